@@ -46,6 +46,8 @@ interface Field<T> {
   readonly width: number;
   /** True if protocol versions below 4 do not have the field. */
   readonly isStamp?: boolean;
+  /** True for a last field that is left out if its value is `undefined`. */
+  readonly isRare?: boolean;
   /**
    * @param hasStamps Whether the receiver knows the fields with `isStamp`. They
    *   exist since protocol version 4.
@@ -83,6 +85,13 @@ const flag: Field<boolean> = {
   width: 1,
   write: (writer, value) => writer.bool(value),
   read: (items, at) => parseFlag(items[at]),
+};
+
+const rareFlag: Field<true | undefined> = {
+  width: 1,
+  isRare: true,
+  write: (writer) => writer.bool(true),
+  read: (items, at) => at < items.length && parseFlag(items[at]) || undefined,
 };
 
 /** A number that can be missing. It is then sent as 0. */
@@ -231,12 +240,14 @@ const LAYOUTS: {
     commitIndex: natural,
     entries,
     founding,
+    recheck: rareFlag,
   }],
   appendEntriesResponse: [6, {
     reject: flag,
     index: natural,
     hintIndex: natural,
     hintTerm: natural,
+    recheck: rareFlag,
   }],
   heartbeat: [7, {
     commitIndex: natural,
@@ -311,8 +322,10 @@ interface Form {
   readonly type: string;
   readonly tag: number;
   readonly fields: readonly (readonly [name: string, field: AnyField])[];
-  /** Number of items in a message: first without stamps, then with stamps. */
+  /** Number of items in a message: without and with its optional last field. */
   readonly widths: readonly [number, number];
+  /** Name of the field with `isRare`. A message with a stamp has none. */
+  readonly rare: string | undefined;
 }
 
 const FORMS: readonly Form[] = Object.entries(LAYOUTS).map(
@@ -321,7 +334,9 @@ const FORMS: readonly Form[] = Object.entries(LAYOUTS).map(
     let width = HEAD_WIDTH;
     for (const [, field] of fields) width += field.width;
     const stamps = fields.filter(([, { isStamp }]) => isStamp === true).length;
-    return { type, tag, fields, widths: [width - stamps, width] };
+    const rare = fields.find(([, { isRare }]) => isRare === true)?.[0];
+    const least = width - (rare === undefined ? stamps : 1);
+    return { type, tag, fields, widths: [least, width], rare };
   },
 );
 const BY_TYPE = new Map(FORMS.map((form) => [form.type, form]));
@@ -340,7 +355,11 @@ export function writeEnvelope(
 ): boolean {
   const form = BY_TYPE.get(message.type);
   if (form === undefined) fail(`unknown type ${message.type}`);
-  writer.array(form.widths[hasStamps ? 1 : 0]);
+  // The cast is safe, because the layout has every field of the message.
+  const values = message as unknown as Readonly<Record<string, unknown>>;
+  const { rare } = form;
+  const isFull = rare === undefined ? hasStamps : values[rare] !== undefined;
+  writer.array(form.widths[isFull ? 1 : 0]);
   writer.uint(form.tag);
   if (relay !== undefined) writer.value([group, origin, relayToArray(relay)]);
   else if (hasStamps && origin !== 0) {
@@ -351,10 +370,8 @@ export function writeEnvelope(
   writer.uint(message.from);
   writer.uint(message.to);
   writer.uint(message.term);
-  // The cast is safe, because the layout has every field of the message.
-  const values = message as unknown as Readonly<Record<string, unknown>>;
   for (const [name, field] of form.fields) {
-    if (field.isStamp === true && !hasStamps) continue;
+    if (!isFull && (field.isStamp === true || name === rare)) continue;
     field.write(writer, values[name], hasStamps);
   }
   if (message.type === "appendEntries") {

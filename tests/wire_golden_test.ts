@@ -99,6 +99,18 @@ describe("Wire format", () => {
     assertEquals(decodeFrame(unhex(golden)), [{ group: 1, message }]);
   });
 
+  it("appends the flag of a recheck to the append and to its rejection", () => {
+    for (
+      const plain of [SAMPLES.appendEntries, SAMPLES.appendEntriesResponse]
+    ) {
+      const message = { ...plain, recheck: true } as const;
+      const frame = encodeFrame([{ group: 1, message }]);
+      const without = encodeFrame([{ group: 1, message: plain }]);
+      assertEquals([frame.length - without.length, frame.at(-1)], [1, 0xf5]);
+      assertEquals(decodeFrame(frame), [{ group: 1, message }]);
+    }
+  });
+
   it("encodes the origin of a group as the golden bytes, and decodes them", () => {
     const envelope = {
       group: 1,

@@ -111,7 +111,7 @@ function checkLeader(raft: Raft): void {
       `progress of ${id}: appends are in flight in the state ${state}`,
     );
     assertInvariant(
-      progress.denials === 0 || state !== "replicate",
+      progress.loss === "none" || state !== "replicate",
       `progress of ${id}: the state is replicate, but the member has denied an entry`,
     );
   }

@@ -108,6 +108,11 @@ export interface AppendEntries extends MessageHeader {
    * the receiver may not know this configuration.
    */
   readonly founding?: ConfState | undefined;
+  /**
+   * Present if the receiver has acknowledged `prevLogIndex` in this term, but
+   * seems to have lost it. If it rejects this append, it has lost its log.
+   */
+  readonly recheck?: true | undefined;
 }
 
 /** Answers an {@linkcode AppendEntries} or {@linkcode InstallSnapshot}. */
@@ -128,6 +133,8 @@ export interface AppendEntriesResponse extends MessageHeader {
   readonly hintIndex: LogIndex;
   /** Term of `hintIndex` in the follower's log; 0 if unknown. */
   readonly hintTerm: Term;
+  /** Present if the rejected append has {@linkcode AppendEntries.recheck}. */
+  readonly recheck?: true | undefined;
 }
 
 /** Prevents elections and tells a follower the commit index. */

@@ -11,14 +11,6 @@ import { assertInvariant } from "./invariant.ts";
 import { Milestones } from "./milestones.ts";
 import type { LogIndex } from "./types.ts";
 
-/**
- * After this many consecutive rejections of an acknowledged entry, the leader
- * concludes that the member has lost its log. A single rejection may be a
- * delayed old answer. So the leader sends a new probe after each rejection, at
- * least one heartbeat round trip later.
- */
-const PROOF_OF_LOSS = 3;
-
 /** See {@linkcode Progress.state}. */
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
@@ -77,20 +69,16 @@ export class Progress {
   /** Estimates whether large appends are still on their way. */
   readonly delivery: Delivery;
   /**
-   * Number of consecutive denials. In a denial, the member rejects an entry
-   * that it had acknowledged (H80). While this is above 0, the member does not
-   * count towards commits.
+   * Whether the member has lost entries that it had acknowledged (H80).
+   *
+   * - `suspected`: the member has rejected the entry at `matchIndex`. It may
+   *   have sent this rejection before it got the entry, so the leader rechecks.
+   *   Meanwhile, the member does not count towards commits.
+   * - `proven`: the member has also rejected the recheck.
    */
-  denials = 0;
-  /**
-   * True if the leader has sent an append since the last denial (see
-   * `denials`). Also true before the first denial.
-   */
-  hasAsked = true;
-  /** Last index of the leader's log at the last denial (see `denials`). */
+  loss: "none" | "suspected" | "proven" = "none";
+  /** Last index of the leader's log at the last denial; see `maybeDeny`. */
   newestAtDenial: LogIndex = 0;
-  /** Time of the last denial (see `denials`), on the leader's clock. */
-  deniedAt = 0;
   /**
    * Commit index that was last sent to the member. Lowered when `nextIndex`
    * falls, because the member cannot commit entries that it lacks.
@@ -135,10 +123,10 @@ export class Progress {
 
   /**
    * Last index that counts as stored by the member: `matchIndex`, or 0 while
-   * the member may have lost its log (see `denials`).
+   * the member may have lost its log (see `loss`).
    */
   get countedIndex(): LogIndex {
-    return this.denials > 0 ? 0 : this.matchIndex;
+    return this.loss === "none" ? this.matchIndex : 0;
   }
 
   /**
@@ -147,7 +135,7 @@ export class Progress {
    * entry, for example after an operator has brought the lost disk back.
    */
   get lostLog(): boolean {
-    return this.denials >= PROOF_OF_LOSS;
+    return this.loss === "proven";
   }
 
   /** True if no append may be sent now. */
@@ -161,32 +149,25 @@ export class Progress {
    * heartbeat before it sends the next probe. Otherwise, probes and rejections
    * could follow each other endlessly.
    *
-   * @param now The leader's clock.
+   * @param isRecheck Whether the rejected append was a recheck. Only such a
+   * rejection is certainly newer than the acknowledgement: the network can delay
+   * and repeat an older one any number of times (H26).
    * @returns True if the rejection is a denial.
    */
-  maybeDeny(rejected: LogIndex, now: number): boolean {
+  maybeDeny(rejected: LogIndex, isRecheck: boolean): boolean {
     const isDenial = this.state === "probe" && rejected > 0 &&
       rejected === this.matchIndex && this.nextIndex === rejected + 1;
     if (!isDenial) return false;
     this.delivery.forget();
-    // Count at most one rejection per probe. Further rejections may be
-    // duplicates or answers to earlier appends.
-    if (this.hasAsked) this.denials++;
-    this.hasAsked = false;
+    if (this.loss === "none") this.loss = "suspected";
+    else if (isRecheck) this.loss = "proven";
     this.flowPaused = true;
-    this.deniedAt = now;
     return true;
   }
 
-  /**
-   * Returns true if the leader may probe the member again. Called when the
-   * member has answered a heartbeat that was sent at `sentAt`. After a denial
-   * (see `denials`), only a heartbeat that was sent after the denial counts.
-   * Otherwise, an old rejection could still be in flight and look like the
-   * answer to the next probe (H26).
-   */
-  mayAskAgain(sentAt: number): boolean {
-    return this.denials === 0 || this.deniedAt === 0 || sentAt > this.deniedAt;
+  /** Whether the next append is a recheck; see `AppendEntries.recheck`. */
+  get needsRecheck(): boolean {
+    return this.loss !== "none" && this.nextIndex === this.matchIndex + 1;
   }
 
   /**
@@ -258,7 +239,6 @@ export class Progress {
 
   /** Records that an append with this many entries and bytes was sent. */
   sentEntries(count: number, bytes: number): void {
-    this.hasAsked = true;
     this.delivery.sent(this.nextIndex, count, bytes);
     if (this.state === "replicate") {
       if (count > 0) {

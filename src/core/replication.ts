@@ -127,7 +127,9 @@ function sendAppend(
     commitIndex: log.commitIndex,
     entries: sent.entries,
   };
-  raft.send(prevLogIndex === 0 ? withFounding(raft, message) : message);
+  if (prevLogIndex === 0) raft.send(withFounding(raft, message));
+  else if (progress.needsRecheck) raft.send({ ...message, recheck: true });
+  else raft.send(message);
   progress.sentEntries(entries.length, sent.bytes);
   const last = prevLogIndex + entries.length;
   if (entries.length > 0 && last < log.lastIndex) progress.batch.cut(last);
@@ -329,7 +331,7 @@ function handleRejection(
   message: AppendEntriesResponse,
 ): void {
   const { index, hintIndex, hintTerm, from } = message;
-  if (progress.maybeDeny(index, raft.now)) {
+  if (progress.maybeDeny(index, message.recheck === true)) {
     progress.newestAtDenial = raft.log.lastIndex;
     return;
   }
@@ -361,7 +363,7 @@ function handleAcknowledgement(
   }
   const probed = progress.state === "probe" && progress.matchIndex === index;
   if (!progress.maybeUpdate(index) && !probed) return;
-  progress.denials = 0;
+  progress.loss = "none";
   progress.batch.acknowledged(index);
   if (progress.state === "probe") {
     progress.delivery.arrived(0);
@@ -422,11 +424,9 @@ export function handleHeartbeatResponse(
 ): void {
   progress.recentActive = true;
   if (progress.state === "probe" && progress.delivery.isPending) return;
-  if (progress.mayAskAgain(message.sentAt)) {
-    progress.flowPaused = false;
-    if (
-      progress.matchIndex < raft.log.lastIndex || progress.state === "probe"
-    ) maybeSendAppend(raft, message.from, "always");
+  progress.flowPaused = false;
+  if (progress.matchIndex < raft.log.lastIndex || progress.state === "probe") {
+    maybeSendAppend(raft, message.from, "always");
   }
 }
 
@@ -511,6 +511,7 @@ export function handleAppendEntries(raft: Raft, message: AppendEntries): void {
     index: prevLogIndex,
     hintIndex: hint.index,
     hintTerm: hint.term,
+    ...message.recheck && { recheck: true },
   });
 }
 

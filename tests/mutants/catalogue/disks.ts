@@ -60,8 +60,8 @@ const LOST: readonly Mutant[] = [
     tests: ["tests/core/membership_disk_test.ts"],
     patches: [{
       file: PROGRESS,
-      find: `return this.denials >= PROOF_OF_LOSS;`,
-      replace: `return this.denials < 0;`,
+      find: `return this.loss === "proven";`,
+      replace: `return false;`,
     }],
   },
   {
@@ -72,7 +72,7 @@ const LOST: readonly Mutant[] = [
     tests: ["tests/core/membership_disk_test.ts"],
     patches: [{
       file: REPLICATION,
-      find: `if (progress.maybeDeny(index, raft.now)) {`,
+      find: `if (progress.maybeDeny(index, message.recheck === true)) {`,
       replace: `if (index < 0) {`,
     }],
   },
@@ -83,19 +83,19 @@ const LOST: readonly Mutant[] = [
     tests: ["tests/core/membership_disk_test.ts"],
     patches: [{
       file: PROGRESS,
-      find: `const PROOF_OF_LOSS = 3;`,
-      replace: `const PROOF_OF_LOSS = 1;`,
+      find: `this.loss = "suspected";`,
+      replace: `this.loss = "proven";`,
     }],
   },
   {
     id: "lost-log-by-copies",
     hazard: "H26, H80",
     what: "a leader takes copies of one rejection as proof of a lost log",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/regressions/replayed_rejection_test.ts"],
     patches: [{
       file: PROGRESS,
-      find: `if (this.hasAsked) this.denials++;`,
-      replace: `this.denials++;`,
+      find: `else if (isRecheck) this.loss = "proven";`,
+      replace: `else this.loss = "proven";`,
     }],
   },
 ];

@@ -79,9 +79,9 @@ export const FLOW: readonly Mutant[] = [
     what: "a heartbeat answer does not resume appends to a paused follower",
     patches: [{
       file: REPLICATION,
-      find: `  if (progress.mayAskAgain(message.sentAt)) {
-    progress.flowPaused = false;`,
-      replace: `  if (progress.mayAskAgain(message.sentAt)) {`,
+      find: `progress.delivery.isPending) return;
+  progress.flowPaused = false;`,
+      replace: `progress.delivery.isPending) return;`,
     }],
   },
   {
