@@ -233,7 +233,10 @@ export class BodyReader {
     const now = performance.now();
     for (const reading of this.#waiting) {
       if (reading.deadline > now) {
-        this.#timer = setTimeout(this.#sweep, reading.deadline - now);
+        this.#timer = setTimeout(
+          this.#sweep,
+          Math.ceil(reading.deadline - now),
+        );
         return;
       }
       this.#giveUp(reading, bodyTimeout(this.#timeoutMs));

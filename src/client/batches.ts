@@ -522,7 +522,7 @@ export class Batches {
     const now = performance.now();
     for (const call of this.#waiting) {
       if (call.deadline > now) {
-        this.#timer = setTimeout(this.#expire, call.deadline - now);
+        this.#timer = setTimeout(this.#expire, Math.ceil(call.deadline - now));
         return;
       }
       const reason = this.#failure ||

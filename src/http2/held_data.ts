@@ -79,7 +79,7 @@ export class HeldData {
 
   #startTimer(ms: number): void {
     if (ms === Infinity) return;
-    this.#timer = setTimeout(() => this.#endLate(), ms);
+    this.#timer = setTimeout(() => this.#endLate(), Math.ceil(ms));
     this.#timer.unref();
   }
 

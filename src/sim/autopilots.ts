@@ -123,7 +123,8 @@ function clockOf(process: Clock): Clock {
     now: () => SPEED * process.now(),
     wallNow: () => SPEED * process.wallNow(),
     random: () => process.random(),
-    setTimer: (callback, ms) => process.setTimer(callback, ms / SPEED),
+    setTimer: (callback, ms) =>
+      process.setTimer(callback, Math.ceil(ms / SPEED)),
     clearTimer: (timer) => process.clearTimer(timer),
     schedule: (callback) => process.schedule(callback),
   };

@@ -65,7 +65,10 @@ export function drawOptions(seed: number): SimOptions {
     network: drawNetwork(random),
     disk: drawDisk(random),
     host: drawHost(random),
-    clock: drawClock(random, members),
+    clock: {
+      ...drawClock(random, members),
+      roundsDown: new SimRandom(seed).fork("timers").chance(150),
+    },
     clients: drawClients(random),
     sessions: drawSessions(new SimRandom(seed).fork("sessions")),
     limits: drawLimits(new SimRandom(seed).fork("limits")),
@@ -201,7 +204,10 @@ function drawHost(random: SimRandom): HostOptions {
   };
 }
 
-function drawClock(random: SimRandom, members: number): ClockOptions {
+function drawClock(
+  random: SimRandom,
+  members: number,
+): Omit<ClockOptions, "roundsDown"> {
   const drift = random.pick([0, 0, 20, 100]);
   const ratePermille = [];
   for (let i = 0; i < members; i++) {

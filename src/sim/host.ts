@@ -309,6 +309,7 @@ export class SimHost {
       random: this.#random.fork("process"),
       turnMs: options.host.turnMs,
       jitterMs: options.clock.jitterMs,
+      roundsDown: options.clock.roundsDown,
     });
   }
 

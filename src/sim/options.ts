@@ -157,6 +157,12 @@ export interface ClockOptions {
   readonly jitterMs: number;
   /** Rate of each host's clock in thousandths; 1000 is exact. */
   readonly ratePermille: readonly number[];
+  /**
+   * Whether timers follow the rules of Cloudflare Workers: a delay is rounded
+   * down to whole milliseconds, and `jitterMs` is ignored, so that a callback
+   * sees its planned time.
+   */
+  readonly roundsDown: boolean;
 }
 
 /** What clients do. */

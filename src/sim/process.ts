@@ -19,6 +19,8 @@ export interface ProcessParts {
   readonly turnMs: number;
   /** Longest delay of a timer. */
   readonly jitterMs: number;
+  /** See `ClockOptions.roundsDown`. */
+  readonly roundsDown: boolean;
 }
 
 /** A callback that arrived while the process was paused. */
@@ -89,13 +91,13 @@ export class SimProcess implements Clock {
     );
   }
 
-  /** Sets a timer. It may fire late but never early. */
+  /** Sets a timer. Only the fraction of its delay may be missing when it fires. */
   setTimer(callback: () => void, delayMs: number): number {
     const timer = ++this.#lastTimer;
     this.#timers.add(timer);
-    // Round up, because the clock shows whole milliseconds and a timer must not
-    // fire early.
-    const dueAt = Math.ceil(this.now() + Math.max(0, delayMs));
+    // The clock shows whole milliseconds.
+    const round = this.#parts.roundsDown ? Math.floor : Math.ceil;
+    const dueAt = round(this.now() + Math.max(0, delayMs));
     this.#plan(timer, dueAt, callback);
     return timer;
   }
@@ -169,7 +171,7 @@ export class SimProcess implements Clock {
 
   #plan(timer: number, dueAt: number, callback: () => void): void {
     const { clock, host, jitterMs, random, time } = this.#parts;
-    const lateMs = random.below(jitterMs + 1);
+    const lateMs = this.#parts.roundsDown ? 0 : random.below(jitterMs + 1);
     const delay = clock.timeOf(dueAt, time.now) - time.now + lateMs;
     time.later(delay, { type: "timer", host }, () => {
       this.enter(() => {

@@ -173,6 +173,7 @@ const DIMENSIONS: readonly Dimension[] = [
     smaller(clients.count).map((count) => ({ clients: { count } })),
   () => [{ clients: { batchCount: 1 } }],
   () => [{ clock: { jitterMs: 0 } }],
+  () => [{ clock: { roundsDown: false } }],
   () => [{ clock: { ratePermille: [] } }],
   ({ core }) =>
     Object.entries(DEFAULT_CONFIG).flatMap(([name, value]) =>

@@ -55,6 +55,7 @@ export function newProcess(
     random: new SimRandom(1),
     turnMs: 0,
     jitterMs: 0,
+    roundsDown: false,
     ...parts,
   });
 }

@@ -40,6 +40,17 @@ describe("SimProcess", () => {
     }
   });
 
+  it("can round delays down and fire timers at exactly their planned time (H119)", async () => {
+    const time = newTime();
+    const process = newProcess(time, { jitterMs: 30, roundsDown: true });
+    const times: number[] = [];
+    for (const delayMs of [0.9, 7, 20.5]) {
+      process.setTimer(() => times.push(process.now()), delayMs);
+    }
+    await time.runUntil(100);
+    assertEquals(times, [0, 7, 20]);
+  });
+
   it("does not fire cleared timers", async () => {
     const time = newTime();
     const process = newProcess(time);

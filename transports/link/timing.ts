@@ -26,7 +26,8 @@ export interface LinkClock {
 /** The clock of the runtime. */
 export const runtimeClock: LinkClock = {
   now: () => performance.now(),
-  setTimer: (callback, delayMs) => setTimeout(callback, delayMs),
+  // Runtimes drop the fraction of a delay, so the timer would fire early.
+  setTimer: (callback, delayMs) => setTimeout(callback, Math.ceil(delayMs)),
   clearTimer: (timer) => clearTimeout(timer),
 };
 

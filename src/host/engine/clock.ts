@@ -15,7 +15,8 @@ import { scheduler } from "../../scheduler.ts";
  * 2. A callback never runs inside the call that requested it.
  * 3. Callbacks given to `schedule` run in order, in a later macrotask. So one
  *    turn of the host can process everything that has arrived.
- * 4. A timer fires at most once and never early. It may fire late.
+ * 4. A timer fires at most once and never early. It may fire late. The clock may
+ *    round a delay down to whole milliseconds, as Cloudflare Workers do.
  */
 export interface Clock {
   /** Returns the monotonic time in milliseconds, possibly with a fraction. */
@@ -89,7 +90,8 @@ class SystemClock implements Clock {
       this.#timers.delete(timer);
       callback();
     };
-    const delay = Math.min(Math.max(delayMs, 0), MAX_TIMER_MS);
+    // Runtimes drop the fraction of a delay, so the timer would fire early.
+    const delay = Math.min(Math.ceil(Math.max(delayMs, 0)), MAX_TIMER_MS);
     this.#timers.set(timer, setTimeout(fire, delay));
     return timer;
   }
@@ -229,7 +231,10 @@ export class Ticker {
   }
 
   #wait(delayMs: number): void {
-    this.#timer = this.#options.clock.setTimer(() => this.#fire(), delayMs);
+    // A clock that rounds down would never get past the last fraction of a
+    // millisecond: it would fire timers of 0 ms forever (H119).
+    const wholeMs = Math.ceil(delayMs);
+    this.#timer = this.#options.clock.setTimer(() => this.#fire(), wholeMs);
   }
 
   #fire(): void {

@@ -193,10 +193,11 @@ export class Timeouts<C, R> {
     if (at === Infinity) return;
     const { clock, inTurn } = this.#options;
     this.#timerAt = at;
+    // Round up: the machine's time may have a fraction that the clock drops.
     this.#timer = clock.setTimer(() => {
       this.#timer = undefined;
       this.#timerAt = Infinity;
       inTurn(() => this.check());
-    }, at - now);
+    }, Math.ceil(at - now));
   }
 }

@@ -285,6 +285,18 @@ const REST: readonly Mutant[] = [
       replace: `if (raft.id > 0) return;`,
     }],
   },
+  {
+    id: "tick-delay-with-fraction",
+    hazard: "H119",
+    what:
+      "the ticker waits for a fraction of a millisecond that the clock drops",
+    tests: ["tests/host/coarse_clock_test.ts"],
+    patches: [{
+      file: "src/host/engine/clock.ts",
+      find: `const wholeMs = Math.ceil(delayMs);`,
+      replace: `const wholeMs = delayMs;`,
+    }],
+  },
 ];
 
 /** All mutants of this file. */
