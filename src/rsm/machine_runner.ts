@@ -7,7 +7,7 @@
  * @module
  */
 import { RaftError } from "../errors.ts";
-import { frameChunks, FrameReader } from "../snapshot_frames.ts";
+import { FrameReader } from "../snapshot_frames.ts";
 import {
   CommandCodec,
   type Note,
@@ -21,11 +21,11 @@ import {
   type SessionLimitOptions,
   type SessionLimits,
 } from "./limits.ts";
+import { captureMachine } from "./machine_capture.ts";
 import {
   type ApplyOutcome,
   fatalError,
   MachineBatch,
-  machineFailed,
   outcomesOf,
   queryFailed,
   type StateObserver,
@@ -72,6 +72,12 @@ export class MachineRunner<C, R, Q, A> {
   #sessions: Sessions;
   /** See {@linkcode appliedIndex}. */
   #appliedIndex: LogIndex = 0;
+  /**
+   * Index of the last entry that has changed the machine. The `appliedIndex` of
+   * a machine with its own disk stays here while other entries follow, such as
+   * the empty entry of a new leader.
+   */
+  #changedIndex: LogIndex = 0;
   #commandCount = 0;
   #lacksCommands = false;
   /** The running `apply` or `restore`. Never rejects. */
@@ -301,34 +307,7 @@ export class MachineRunner<C, R, Q, A> {
    */
   snapshot(): SnapshotSource {
     const frames = this.sessionFrames();
-    const action = `take a snapshot at index ${this.#appliedIndex}`;
-    const guarded = <T>(work: () => T): T => {
-      try {
-        return work();
-      } catch (cause) {
-        throw machineFailed(action, cause);
-      }
-    };
-    const machine = guarded(() => {
-      const source: unknown = this.#machine.snapshot();
-      if (isSnapshotSource(source)) return source;
-      throw new TypeError(
-        `The machine returned ${
-          source instanceof Promise ? "a promise" : describeFound(source)
-        } as its snapshot, expected an object with the method chunks`,
-      );
-    });
-    return {
-      async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
-        yield* frameChunks(frames);
-        try {
-          for await (const chunk of machine.chunks()) yield requireBytes(chunk);
-        } catch (cause) {
-          throw machineFailed(action, cause);
-        }
-      },
-      release: () => guarded(() => machine.release?.()),
-    };
+    return captureMachine(this.#machine, frames, this.#appliedIndex);
   }
 
   /**
@@ -349,14 +328,16 @@ export class MachineRunner<C, R, Q, A> {
       );
     }
     const sessions = this.#sessions.capture();
-    return { [Symbol.iterator]: () => sessionFrames(sessions, index) };
+    const hasDisk = this.#machine.appliedIndex !== undefined;
+    const changed = hasDisk ? this.#changedIndex : undefined;
+    return { [Symbol.iterator]: () => sessionFrames(sessions, index, changed) };
   }
 
   /**
    * Replaces the state with that of a snapshot. The chunks may have any size.
    * Sessions and `appliedIndex` change only if everything was restored. A
-   * machine with its own disk keeps its state if this state is not older than
-   * the snapshot.
+   * machine with its own disk keeps its state if this state contains all commands
+   * of the snapshot.
    *
    * @throws {RaftError} `corrupt`, `unsupportedFormat` or `unsupported` if the
    * sessions cannot be restored; nothing is changed then. `machineFailed` if
@@ -417,6 +398,7 @@ export class MachineRunner<C, R, Q, A> {
         ? APPLY_STEP
         : this.#admit(session, entry.index, command);
       if (step.type !== "apply") return step;
+      this.#changedIndex = entry.index;
       if (held) {
         if (step.slot !== undefined) step.slot.bytes = null;
         return NONE_STEP;
@@ -445,6 +427,7 @@ export class MachineRunner<C, R, Q, A> {
     const machine = this.#machine;
     switch (note.type) {
       case "skip":
+        if (machine.skip !== undefined) this.#changedIndex = entry.index;
         return batch?.after(() => machine.skip?.(note.count, entry.index));
       case "features":
         assertKnown(note.names, this.knownFeatures);
@@ -484,7 +467,7 @@ export class MachineRunner<C, R, Q, A> {
       const restored = await readSessions(reader);
       assertRestorable(restored, meta.index, this.knownFeatures);
       try {
-        if (!this.#holds(meta.index)) {
+        if (!this.#holds(restored.changedIndex)) {
           await this.#machine.restore(reader.rest());
         }
       } catch (cause) {
@@ -492,6 +475,7 @@ export class MachineRunner<C, R, Q, A> {
       }
       this.#sessions = restored.sessions;
       this.#appliedIndex = meta.index;
+      this.#changedIndex = restored.changedIndex;
       this.#failure = undefined;
     } finally {
       await reader.close();
@@ -578,16 +562,6 @@ export class MachineRunner<C, R, Q, A> {
 }
 
 function noop(): void {}
-
-/** Checks a chunk. A machine in plain JavaScript may return anything. */
-function requireBytes(chunk: unknown): Uint8Array {
-  if (chunk instanceof Uint8Array) return chunk;
-  throw new TypeError(`A chunk is ${typeof chunk}, expected a Uint8Array`);
-}
-
-function isSnapshotSource(source: unknown): source is SnapshotSource {
-  return typeof Reflect.get(Object(source), "chunks") === "function";
-}
 
 function isThenable<A>(value: unknown): value is PromiseLike<A> {
   return value instanceof Object &&

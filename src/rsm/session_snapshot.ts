@@ -6,7 +6,8 @@
  * ["balsa.sessions", 3, index, [maxClients, maxRetiredClients,
  *     maxResultsPerClient, maxResults, maxForgottenClients, maxResultBytes],
  *     null | [latest start, digest, [names in filter…]],   forgotten clients
- *     [active feature…]]                                   only in version 4
+ *     [active feature…],                                   from version 4 on
+ *     index of the machine's last change]                  only in version 5
  * [4, part of the filters' bits]
  * [1, [[client, floor, [sequence…], [result | null…],
  *     [digest | null…], [origin…], [stored at index…]]…]]  active, in order
@@ -19,7 +20,8 @@
  * their last use, so a restored table retires them in the same order as the
  * original. "Stored at" gives the order in which results are removed.
  *
- * Version 4 is only written if the group has active features. Versions 1 and 2
+ * Version 5 is only written for a machine with its own disk. Otherwise,
+ * version 4 is written if the group has active features. Versions 1 and 2
  * can be read but are no longer written. Version 2 has no
  * `maxResultBytes` and no "stored at". Its results are removed in the order of
  * the snapshot. Version 1 also has no forgotten clients, no
@@ -49,6 +51,8 @@ const NAME = "balsa.sessions";
 const VERSION = 3;
 /** The version of a table with active features. */
 const FEATURES_VERSION = 4;
+/** The version of a table that precedes a machine with its own disk. */
+const OWN_DISK_VERSION = 5;
 const KIND = { clients: 1, retired: 2, end: 3, filters: 4 } as const;
 
 /** Estimated encoding overhead of a client or a result, in bytes. */
@@ -66,6 +70,15 @@ const forgottenClients = z.union([
 ]);
 const limitCounts = z.tuple([count, count, count, count, count, count]);
 const header = z.union([
+  z.tuple([
+    z.literal(NAME),
+    z.literal(OWN_DISK_VERSION),
+    count,
+    limitCounts,
+    forgottenClients,
+    z.array(z.string()),
+    count,
+  ]).refine(([, , index, , , , changedIndex]) => changedIndex <= index),
   z.tuple([
     z.literal(NAME),
     z.literal(FEATURES_VERSION),
@@ -127,6 +140,11 @@ export interface RestoredSessions {
   readonly sessions: Sessions;
   /** Index at which the snapshot was taken. */
   readonly index: LogIndex;
+  /**
+   * No later entry of the snapshot has changed the machine. Equals `index` if
+   * the section does not say more.
+   */
+  readonly changedIndex: LogIndex;
 }
 
 /**
@@ -170,16 +188,27 @@ export function assertKnown(
   );
 }
 
-/** Yields the frames of the session section of a snapshot at `index`. */
+/**
+ * Yields the frames of the session section of a snapshot at `index`.
+ *
+ * @param changedIndex For a machine with its own disk: index of the last entry
+ * that has changed the machine.
+ */
 export function* sessionFrames(
   capture: SessionCapture,
   index: LogIndex,
+  changedIndex: LogIndex | undefined,
 ): Generator<Uint8Array, void, undefined> {
   const { limits, clients, retired, features, forgotten } = capture;
+  const [version, ...optional] = changedIndex !== undefined
+    ? [OWN_DISK_VERSION, features, changedIndex]
+    : features.length > 0
+    ? [FEATURES_VERSION, features]
+    : [VERSION];
   const writer = new FrameWriter();
   yield writer.frame([
     NAME,
-    features.length === 0 ? VERSION : FEATURES_VERSION,
+    version,
     index,
     limitsToArray(limits),
     forgotten === undefined ? null : [
@@ -187,7 +216,7 @@ export function* sessionFrames(
       forgotten.digest,
       forgotten.filters.map(({ names }) => names),
     ],
-    ...(features.length === 0 ? [] : [features]),
+    ...optional,
   ]);
   for (const { bits } of forgotten?.filters ?? []) {
     for (let from = 0; from < bits.length; from += FRAME_TARGET_BYTES) {
@@ -279,6 +308,7 @@ export async function readSessions(
 /** Builds a session table from the frames of a section. */
 class SectionReader implements RestoredSessions {
   readonly index: LogIndex;
+  readonly changedIndex: LogIndex;
   readonly sessions: Sessions;
   /** The part of each filter that no frame has provided yet. */
   readonly #missingBits: Uint8Array[] = [];
@@ -297,18 +327,22 @@ class SectionReader implements RestoredSessions {
       throw corrupt("it does not begin with a session section");
     }
     const version = Number(content[1]);
-    if (![1, 2, VERSION, FEATURES_VERSION].includes(version)) {
+    if (
+      ![1, 2, VERSION, FEATURES_VERSION, OWN_DISK_VERSION].includes(version)
+    ) {
       throw new RaftError(
         "unsupportedFormat",
         `Cannot restore sessions: their format version is ${version}, ` +
-          `expected 1 to ${FEATURES_VERSION}`,
+          `expected 1 to ${OWN_DISK_VERSION}`,
       );
     }
-    const [, , index, limits, forgotten = null, features = []] = parse(
-      header,
-      content,
-    );
+    const [, , index, limits, forgotten = null, features = [], changedIndex] =
+      parse(
+        header,
+        content,
+      );
     this.index = index;
+    this.changedIndex = changedIndex ?? index;
     this.#isEarlier = version < VERSION;
     this.sessions = restored(() =>
       new Sessions(

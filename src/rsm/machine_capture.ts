@@ -1,0 +1,62 @@
+/**
+ * Captures the state of a machine for a snapshot, and turns the machine's
+ * mistakes into errors.
+ *
+ * @module
+ */
+import type { LogIndex } from "../core/types.ts";
+import { describeFound } from "../option_checks.ts";
+import { frameChunks } from "../snapshot_frames.ts";
+import type { SnapshotSource } from "../state_machine.ts";
+import { machineFailed } from "./outcomes.ts";
+
+/**
+ * Captures `machine`, which has applied the log up to `index`. The returned
+ * source yields `frames`, and then the machine's own bytes.
+ *
+ * @throws {RaftError} `machineFailed`. The methods of the source do the same.
+ */
+export function captureMachine(
+  machine: { snapshot(): SnapshotSource },
+  frames: Iterable<Uint8Array>,
+  index: LogIndex,
+): SnapshotSource {
+  const action = `take a snapshot at index ${index}`;
+  const guarded = <T>(work: () => T): T => {
+    try {
+      return work();
+    } catch (cause) {
+      throw machineFailed(action, cause);
+    }
+  };
+  const captured = guarded(() => {
+    const source: unknown = machine.snapshot();
+    if (isSnapshotSource(source)) return source;
+    throw new TypeError(
+      `The machine returned ${
+        source instanceof Promise ? "a promise" : describeFound(source)
+      } as its snapshot, expected an object with the method chunks`,
+    );
+  });
+  return {
+    async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
+      yield* frameChunks(frames);
+      try {
+        for await (const chunk of captured.chunks()) yield requireBytes(chunk);
+      } catch (cause) {
+        throw machineFailed(action, cause);
+      }
+    },
+    release: () => guarded(() => captured.release?.()),
+  };
+}
+
+/** Checks a chunk. A machine in plain JavaScript may return anything. */
+function requireBytes(chunk: unknown): Uint8Array {
+  if (chunk instanceof Uint8Array) return chunk;
+  throw new TypeError(`A chunk is ${typeof chunk}, expected a Uint8Array`);
+}
+
+function isSnapshotSource(source: unknown): source is SnapshotSource {
+  return typeof Reflect.get(Object(source), "chunks") === "function";
+}
