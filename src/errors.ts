@@ -97,6 +97,11 @@ export type RaftErrorCode =
    * effect is missing, propose the command with a new sequence number.
    */
   | "sequenceReused"
+  /**
+   * The key-value machine has reached `maxBytes`, so it refuses new locks.
+   * Delete some keys, or raise the limit.
+   */
+  | "storeFull"
   // Lifecycle of members and hosts.
   /**
    * The application has stopped the member or its host. Start it again, or ask

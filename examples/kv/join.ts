@@ -23,15 +23,26 @@ import { askLeader } from "./admin.ts";
 import { nameSchema, peerSchema, WANTED_REACHABLE } from "./config.ts";
 import { EXIT, ExitError, messageOf } from "./exit.ts";
 import { FIRST_GROUP } from "./group_list.ts";
+import { parseOrNull } from "./json.ts";
 import { pause } from "./pause.ts";
 import type { ProcessIo } from "./process_io.ts";
 import { jsonResponse, Problem, type Reply } from "./replies.ts";
 import { jsonOf, refuseTags } from "./request.ts";
-import { jsonPost, Servers, type ServersOptions } from "./servers.ts";
+import {
+  describeError,
+  jsonPost,
+  Servers,
+  type ServersOptions,
+} from "./servers.ts";
 import { type Call, type KvStore, parametersOf } from "./store.ts";
 
 /** Time until a new machine repeats its request. */
 const RETRY_MS = 1_000;
+/**
+ * A new machine gives up after this time, so that its supervisor reports the
+ * failure.
+ */
+const JOIN_MS = 5 * 60_000;
 /** In this group, a host records which members were destroyed. */
 const TOMBSTONE_GROUP = Number.MAX_SAFE_INTEGER;
 
@@ -51,7 +62,6 @@ const joinedSchema: z.ZodType<Joined> = z.object({
   id: z.int(),
   members: z.array(z.object({ id: z.int(), address: z.string() })),
 });
-const errorSchema = z.object({ error: z.object({ message: z.string() }) });
 
 /**
  * The write-ahead log of a server. After it was opened, it tells which member
@@ -175,22 +185,29 @@ export interface JoinOptions
 }
 
 /**
- * Asks the cluster to add this machine. Repeats the request until a member
- * answers.
+ * Asks the cluster to add this machine. Repeats the request after temporary
+ * errors, for up to {@linkcode JOIN_MS}.
  *
- * @throws {ExitError} Code 1 if the cluster refuses the machine, and 0 if the
- * process must stop.
+ * @throws {ExitError} Code 1 if the cluster refuses the machine or the time is
+ * over, and 0 if the process must stop.
  */
 export async function joinCluster(
   { address, asked, ca, deployment, incarnation, joinAt, token }: JoinOptions,
   io: ProcessIo,
 ): Promise<Joined> {
   const servers = new Servers({ endpoints: joinAt, token, ca });
+  const deadline = performance.now() + JOIN_MS;
   let reported = "";
   for (;;) {
     const request = ask(servers, { address, deployment, incarnation });
     const answer = await Promise.race([request, asked.then(stopped)]);
     if (typeof answer !== "string") return answer;
+    if (performance.now() >= deadline) {
+      throw new ExitError(
+        EXIT.failed,
+        `Cannot join the cluster within ${JOIN_MS / 60_000} minutes: ${answer}`,
+      );
+    }
     if (answer !== reported) {
       io.log.warn(`cannot join yet, trying again: ${answer}`);
     }
@@ -215,16 +232,16 @@ async function ask(
   request: JoinRequest,
 ): Promise<Joined | string> {
   let response: Response;
-  let body: unknown;
+  let text: string;
   try {
     response = await servers.call("/join", jsonPost(request));
-    body = await response.json();
+    text = await response.text();
   } catch (error) {
     return messageOf(error);
   }
-  if (response.ok) return joinedSchema.parse(body);
-  const { data } = errorSchema.safeParse(body);
-  const message = data?.error.message ?? `status ${response.status}`;
+  const { data } = joinedSchema.safeParse(parseOrNull(text));
+  if (response.ok && data !== undefined) return data;
+  const message = describeError(response.status, text);
   if (response.status >= 500) return message;
   throw new ExitError(EXIT.failed, `Cannot join the cluster: ${message}`);
 }

@@ -44,6 +44,20 @@ const REPEAT_MS = 50_000;
 const CHECK_MS = 1_000;
 /** How long the first request may take. */
 const FIRST_MS = 10_000;
+/**
+ * Without `--wait`, this process waits as long as others hold the lock, but gives
+ * up if no member can serve for this long.
+ */
+const OUTAGE_MS = 60_000;
+/** This process does not report shorter outages, such as an election. */
+const QUIET_MS = 3_000;
+/**
+ * HTTP statuses after which a later attempt can succeed. 0 means no response. A
+ * member answers 500 if its disk fails, and another member may then answer.
+ */
+const TEMPORARY: ReadonlySet<number> = new Set(
+  [0, 408, 429, 500, 502, 503, 504],
+);
 /** Delay before a failed request is repeated. */
 const RETRY_MS = 200;
 /** Number of renewals per `ttlMs`. */
@@ -146,6 +160,8 @@ class Lock {
   #sentAtDate = -Infinity;
   /** Message of the last renewal, if it failed. */
   #failure = "";
+  /** When a member was last known to serve while this process waited. */
+  #servedAt = 0;
 
   constructor(servers: Servers, { name, ttlMs }: LockOptions, io: ProcessIo) {
     this.#servers = servers;
@@ -159,7 +175,8 @@ class Lock {
    * Waits until this process holds the lock.
    *
    * @throws {ExitError} Code 1, if `waitMs` has passed, a server refuses the
-   *   request, or no member answers at the beginning.
+   *   request permanently, or no member answers at the beginning or for
+   *   {@linkcode OUTAGE_MS}.
    */
   async take(waitMs: number, signal: AbortSignal): Promise<void> {
     const until = performance.now() + waitMs;
@@ -173,7 +190,9 @@ class Lock {
       const health = await this.#servers.call("/healthz", { signal: end });
       await health.arrayBuffer();
     });
+    this.#servedAt = performance.now();
     let lastKey = "";
+    let reported = "";
     for (;;) {
       // The first request may have taken the lock. The server recognizes the
       // repeated request only if this request also has a waiting time.
@@ -181,17 +200,26 @@ class Lock {
       lastKey = key;
       const restMs = Math.max(leastMs, Math.ceil(until - performance.now()));
       const request = { owner, waitMs: Math.min(restMs, MAX_WAIT_MS) };
-      const { code, message, status } = await this.#ask(request, key, signal);
+      const answer = await this.#ask(request, key, signal);
+      const { code, message, status } = answer;
       if (status === 200) return;
-      const isRefused = code === "foreignResponse" ||
-        status >= 400 && status < 500 && status !== 409 &&
-          code !== "sequenceReused";
+      const isServed = status === 409 || code === "sequenceReused";
+      if (isServed) this.#servedAt = performance.now();
+      const outageMs = performance.now() - this.#servedAt;
+      const isRefused = !isServed && !isTemporary(answer) ||
+        waitMs === Infinity && outageMs >= OUTAGE_MS;
       // If the group has forgotten the shared session, the lock may be free. So
       // ask again with another session, even after `waitMs`.
       const isForgotten = code === "sessionExpired" && key.startsWith(session);
       const isOver = signal.aborted ||
         performance.now() >= until && !isForgotten;
-      if (isOver || isRefused) throw new ExitError(EXIT.failed, message);
+      if (isOver || isRefused) throw failureOf(answer);
+      // A request also ends without an answer after `REPEAT_MS` of waiting at a
+      // member that is ready. That is not worth a message.
+      if (outageMs >= QUIET_MS && message !== reported) {
+        this.#io.err(`${message}. Trying again`);
+        reported = message;
+      }
       // Keep the key if no member has answered or the status is 5xx. This
       // process then keeps its place in the queue.
       if (code === "sessionExpired") key = idempotencyKey(crypto.randomUUID());
@@ -265,8 +293,8 @@ class Lock {
     const signal = AbortSignal.timeout(Math.ceil(Math.min(restMs, RELEASE_MS)));
     const path = `?token=${this.#token}`;
     while (!signal.aborted) {
-      const { status } = await this.#send(path, { method: "DELETE", signal });
-      if (status === 200 || status === 409) return;
+      const answer = await this.#send(path, { method: "DELETE", signal });
+      if (!isTemporary(answer)) return;
       await sleep(RETRY_MS);
     }
   }
@@ -308,6 +336,7 @@ class Lock {
     const check = setInterval(async () => {
       const isReady = await this.#servers.isReady().catch(() => false);
       failures = isReady ? 0 : failures + 1;
+      if (isReady) this.#servedAt = performance.now();
       if (failures === 2) lost.abort();
     }, CHECK_MS);
     const leaving = AbortSignal.any([signal, lost.signal]);
@@ -360,6 +389,20 @@ class Lock {
       return { status: 0, body: undefined, code: "unreachable", message };
     }
   }
+}
+
+function isTemporary({ code, status }: Answer): boolean {
+  return TEMPORARY.has(status) && code !== "foreignResponse";
+}
+
+/** Returns the error that ends the command after an answer. */
+function failureOf({ body, code, message, status }: Answer): ExitError {
+  // The advice for other errors is to check for an effect, but a place in the
+  // queue ends by itself.
+  const text = status === 409 || TEMPORARY.has(status)
+    ? message
+    : `${describeError(status, JSON.stringify(body))} (${code})`;
+  return new ExitError(EXIT.failed, text);
 }
 
 /**

@@ -79,6 +79,7 @@ const STATUS: Readonly<Partial<Record<RaftErrorCode, number>>> = {
   invariantBroken: 500,
   storageFailed: 500,
   corrupt: 500,
+  storeFull: 507,
 };
 
 /**

@@ -19,6 +19,13 @@ const RENEW_MS = Math.floor(WAITING_TTL_MS / 3);
  * computer sleeps, so a longer timer would fire too late.
  */
 const MAX_CHECK_MS = 1_000;
+/**
+ * If this many renewals in a row come too late, the group is too slow for the
+ * duration of the lease, and further attempts would fail in the same way.
+ */
+const MAX_LATE_RENEWALS = 5;
+/** How long a proposal is repeated while one leader after another fails. */
+const REPEAT_MS = 10_000;
 
 /** Options of {@linkcode withLock}. */
 export interface WithLockOptions {
@@ -90,8 +97,9 @@ export interface LockMachine {
  * ```
  *
  * @param machine The machine of this process, which the group uses.
- * @throws {RaftError} `leadershipLost` if the lock was lost, and the errors of
- * `propose`.
+ * @throws {RaftError} `storeFull` if the store refuses new data,
+ * `leadershipLost` if the lock was lost or the group is too slow to renew it in
+ * time, and the errors of `propose`.
  * @throws {TypeError} If an option does not exist.
  */
 export async function withLock<T>(
@@ -139,13 +147,14 @@ class HeldLock {
   /** Waits for the lock. Returns its token, and a signal for its loss. */
   async take(): Promise<{ token: number; lost: AbortSignal }> {
     const { signal } = this.#options;
-    for (;;) {
+    for (let failures = 1;; failures++) {
       signal?.throwIfAborted();
       const lease = await this.#enqueue();
       this.#lease = lease;
       const renew = () =>
         repeatIfLeaderFails(() => lease.renew(signal), signal);
       while (await renew()) {
+        failures = 0;
         signal?.throwIfAborted();
         const token = await this.#machine.tokenOf(lease.id);
         // The renewal above may have been applied before this process got the
@@ -154,9 +163,11 @@ class HeldLock {
         if (token !== undefined && await renew()) {
           const lost = await lease.keep(signal);
           if (!lost.aborted) return { token, lost };
+          if (!lease.hasEnded) throw lost.reason;
         }
         await this.#waitForToken(lease);
       }
+      if (failures === MAX_LATE_RENEWALS) throw lease.errorOf(SLOW);
     }
   }
 
@@ -197,10 +208,10 @@ class HeldLock {
       // If the proposal is repeated, the group may apply it twice and create
       // two leases. Nobody renews the first lease, so it delays this process by
       // at most `ttlMs`.
-      repeatIfLeaderFails(() =>
-        this.#group.propose({ type: "lock", name, owner, ttlMs, wait: true })
-      ).then(async ({ result }) => {
-        if (result.type !== "lock") throw unexpected(result);
+      const command = { type: "lock", name, owner, ttlMs, wait: true } as const;
+      const propose = () => this.#group.propose(command);
+      repeatIfLeaderFails(propose, signal).then(async ({ result }) => {
+        if (result.type !== "lock") throw refusalOf(result, `take ${what}`);
         const { lease: id } = result;
         const lease = new KeptLease(this.#group, { id, ttlMs, what });
         resolve(lease);
@@ -235,6 +246,8 @@ const ENDED = "it has expired or was revoked";
 /** Why a lease is lost if no answer to a renewal has arrived in time. */
 const LATE =
   "it was not renewed in time, or the clock of this computer was changed";
+/** Why a lease is lost after {@linkcode MAX_LATE_RENEWALS}. */
+const SLOW = "the group answers too slowly to renew it in time";
 
 const LONG_AGO: Instant = { monotonicMs: 0, wallMs: 0 };
 
@@ -252,6 +265,8 @@ function msSince({ monotonicMs, wallMs }: Instant): number {
 export class KeptLease {
   /** The id of the lease. */
   readonly id: number;
+  /** True once the group has said that the lease does not exist. */
+  hasEnded = false;
   readonly #group: LockGroup;
   readonly #ttlMs: number;
   readonly #what: string;
@@ -282,7 +297,7 @@ export class KeptLease {
   static async grant(group: LockGroup, ttlMs: number): Promise<KeptLease> {
     const sentAt = now();
     const { result } = await group.propose({ type: "grant", ttlMs });
-    if (result.type !== "lease") throw unexpected(result);
+    if (result.type !== "lease") throw refusalOf(result, "create a lease");
     const { lease: id } = result;
     const lease = new KeptLease(group, { id, ttlMs, what: `the lease ${id}` });
     lease.#renewedAt = sentAt;
@@ -298,11 +313,12 @@ export class KeptLease {
     // If the last answer was late, the next renewal is already due, or the lease
     // may have ended since then.
     let isDue = this.#safeMs() <= 2 * this.#ttlMs / 3;
-    while (isDue || this.#safeMs() <= 0) {
+    for (let count = 0; isDue || this.#safeMs() <= 0; count++) {
       isDue = false;
       const renew = () => this.renew(signal);
-      if (await repeatIfLeaderFails(renew, signal)) continue;
-      this.#lose(ENDED);
+      const isSlow = count === MAX_LATE_RENEWALS;
+      if (!isSlow && await repeatIfLeaderFails(renew, signal)) continue;
+      this.#lose(isSlow ? SLOW : ENDED);
       return this.#lost.signal;
     }
     this.#watch();
@@ -334,12 +350,22 @@ export class KeptLease {
       { type: "renew", lease: this.id },
       { signal },
     );
-    if (result.type !== "lease") return false;
+    if (result.type !== "lease") {
+      this.hasEnded = true;
+      return false;
+    }
     // Answers may arrive out of order.
     if (sentAt.monotonicMs >= this.#renewedAt.monotonicMs) {
       this.#renewedAt = sentAt;
     }
     return true;
+  }
+
+  /** Returns the error that reports the loss of the lease. */
+  errorOf(reason: string): Error {
+    const message = `Cannot keep ${this.#what}: ${reason}`;
+    return this.#group.lossError?.(message) ??
+      new RaftError("leadershipLost", message);
   }
 
   /** Returns for how long the lease is certain to last, in milliseconds. */
@@ -373,35 +399,42 @@ export class KeptLease {
 
   #lose(reason: string): void {
     clearTimeout(this.#timer);
-    const message = `Cannot keep ${this.#what}: ${reason}`;
-    this.#lost.abort(
-      this.#group.lossError?.(message) ??
-        new RaftError("leadershipLost", message),
-    );
+    this.#lost.abort(this.errorOf(reason));
   }
 }
 
 /**
  * Repeats a proposal if the leader changes before the result is known. The
- * command may then be applied twice.
+ * command may then be applied twice. Gives up {@linkcode REPEAT_MS} after the
+ * first failure.
  */
 async function repeatIfLeaderFails<T>(
   propose: () => Promise<T>,
   signal?: AbortSignal,
 ): Promise<T> {
-  for (;;) {
+  for (let deadline: number | undefined;;) {
     try {
       return await propose();
     } catch (error) {
       // The reason of the signal may have the code `leadershipLost` too.
       signal?.throwIfAborted();
       if (!isRaftError(error, "leadershipLost")) throw error;
+      deadline ??= performance.now() + REPEAT_MS;
+      if (performance.now() >= deadline) throw error;
     }
   }
 }
 
-function unexpected({ type }: KvResult): Error {
-  return new Error(
-    `Cannot take the lock or the lease: the store returned ${type}, expected lease`,
-  );
+/** Returns the error for a command that has created no lease. */
+function refusalOf({ type }: KvResult, action: string): RaftError {
+  return type === "full"
+    ? new RaftError(
+      "storeFull",
+      `Cannot ${action}: the store has reached maxBytes; delete some keys first`,
+      { outcome: "notAppended" },
+    )
+    : new RaftError(
+      "invariantBroken",
+      `Cannot ${action}: the store returned ${type}, expected a lease`,
+    );
 }

@@ -1,9 +1,16 @@
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import {
   decodeAnswer,
   encodeOperation,
   encodeRequest,
+  KvClient,
+  KvError,
 } from "../../../src/client/mod.ts";
 import { type Answer, assertError, type Call, Trio } from "./trio.ts";
 
@@ -68,6 +75,16 @@ describe("A full store", () => {
     const [refused, deleted] = decodeAnswer(bytes).outcomes;
     assertEquals(refused?.type === "refused" && refused.code, "storeFull");
     assertEquals(deleted?.type, "delete");
+
+    const kv = new KvClient({
+      endpoints: ["http://member"],
+      fetch: async (url, { body = null, ...init }) =>
+        await trio.members[0]?.app.fetch(new Request(url, { ...init, body })) ??
+          Response.error(),
+    });
+    const locking = kv.withLock({ name: "job", owner: "a" }, () => {});
+    const error = await assertRejects(() => locking, KvError);
+    assertEquals([error.code, error.retryable], ["storeFull", false]);
 
     for (const key of ["key-0", "key-1"]) {
       const answer = await trio.call(`/kv/${key}`, { method: "DELETE" });

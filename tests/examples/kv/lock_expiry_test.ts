@@ -83,6 +83,29 @@ class ForgetfulServers extends GrantingServers {
   }
 }
 
+/** Refuses some requests with the same error, and grants all others. */
+class RefusingServers extends GrantingServers {
+  refused = 0;
+  readonly #refuse: (method?: string) => Response | undefined;
+
+  constructor(refuse: (method?: string) => Response | undefined) {
+    super(() => {});
+    this.#refuse = refuse;
+  }
+
+  override call(path: string, init?: CallInit): Promise<Response> {
+    const refusal = this.#refuse(init?.method);
+    // After ten refusals, a command that never gives up fails its test.
+    if (refusal === undefined || this.refused === 10) return super.call(path);
+    this.refused++;
+    return Promise.resolve(refusal);
+  }
+}
+
+function refusal(status: number, code: string): Response {
+  return Response.json({ error: { code, message: `Is ${code}` } }, { status });
+}
+
 describe("the command of kv lock (runLocked)", () => {
   const now = performance.now;
   const wallNow = Date.now;
@@ -114,11 +137,11 @@ describe("the command of kv lock (runLocked)", () => {
   function run(
     servers: Servers,
     file: string,
-    { next = "", waitMs = 0 } = {},
+    { next = "", waitMs = 0, io = processIo } = {},
   ): Promise<number> {
     const command = ["sh", "-c", `touch "$0"; ${next}`, file];
     const options = { name: "job", command, ttlMs: TTL_MS, waitMs };
-    return runLocked(servers, options, processIo);
+    return runLocked(servers, options, io);
   }
 
   it("starts the command while the lock is valid", async () => {
@@ -192,5 +215,51 @@ describe("the command of kv lock (runLocked)", () => {
     const servers = new StoppingServers();
     await assertRejects(() => run(servers, file), ExitError, "is stopping");
     assertEquals([existsSync(file), servers.released], [false, 1]);
+  });
+
+  it("ends with the code of the server if the store is full", async () => {
+    const servers = new RefusingServers((method) =>
+      method === "POST" ? refusal(507, "storeFull") : undefined
+    );
+    const error = await assertRejects(
+      () => run(servers, join(directory, "file"), { waitMs: Infinity }),
+      ExitError,
+      "Is storeFull (storeFull)",
+    );
+    assertEquals([error.exitCode, servers.refused], [1, 1]);
+  });
+
+  it("says once why it tries again, and gives up if no member can serve for a long time", async () => {
+    const servers = new RefusingServers((method) => {
+      if (method !== "POST") return undefined;
+      skippedMs += 25_000;
+      return refusal(503, "noLeader");
+    });
+    const lines: string[] = [];
+    const io = { ...processIo, err: (line: string) => void lines.push(line) };
+    await assertRejects(
+      () => run(servers, join(directory, "file"), { waitMs: Infinity, io }),
+      ExitError,
+      "Is noLeader",
+    );
+    assertEquals(lines, ["Is noLeader. Trying again"]);
+  });
+
+  it("waits without a limit while another client holds the lock", async () => {
+    const servers: RefusingServers = new RefusingServers((method) => {
+      if (method !== "POST" || servers.refused === 3) return undefined;
+      skippedMs += 100_000;
+      return refusal(409, "locked");
+    });
+    const file = join(directory, "file");
+    assertEquals(await run(servers, file, { waitMs: Infinity }), 0);
+  });
+
+  it("does not repeat a release that the server refuses permanently", async () => {
+    const servers = new RefusingServers((method) =>
+      method === "DELETE" ? refusal(401, "unauthorized") : undefined
+    );
+    assertEquals(await run(servers, join(directory, "file")), 0);
+    assertEquals(servers.refused, 1);
   });
 });
