@@ -10,9 +10,11 @@ import { readCheckpoint } from "../wal/checkpoint.ts";
 import {
   checksum,
   decodeHeader,
+  encodeHeader,
   FRAME,
   FRAME_HEADER_BYTES,
   type FrameHead,
+  type LogIdentity,
   MAX_HEADER_BYTES,
   readFrameHead,
   RECORD,
@@ -28,7 +30,8 @@ import {
   type RecordView,
 } from "../wal/records.ts";
 import { findRemains, type ScanTarget } from "../wal/scan.ts";
-import type { LaterEntries } from "./later_entries.ts";
+import { intactRecords } from "./intact_records.ts";
+import type { Replay } from "./replay.ts";
 
 /** Damaged or unfinished data in a file. */
 export interface Problem {
@@ -67,14 +70,14 @@ export interface SegmentPlace {
   readonly fileSystem: WalFileSystem;
   readonly path: string;
   readonly sequence: number;
-  readonly incarnation: string;
+  readonly identity: LogIdentity;
   readonly recordSeed: number;
   /** The last frame of the previous segment. `undefined` if it is unknown. */
   readonly before: FrameHead | undefined;
   /** Receives the traces in the intact records. */
   readonly traces: GroupTraces;
   /** Receives the intact records, if set. */
-  readonly later?: LaterEntries | undefined;
+  readonly replay?: Replay | undefined;
 }
 
 /** The result of checking a segment. */
@@ -98,14 +101,21 @@ export async function checkSegment(
   try {
     const start = new Uint8Array(MAX_HEADER_BYTES);
     const length = await readFully(fileSystem, file, start, 0);
-    const header = decodeHeader(start.subarray(0, length));
+    const found = decodeHeader(start.subarray(0, length));
+    // All fields of a damaged header are known. The checksums of the frames
+    // depend on the header, so they show whether the rebuilt one is right.
+    const { identity, sequence } = place;
+    const capacity = fileSystem.size(file);
+    const header = found.type === "damaged"
+      ? decodeHeader(encodeHeader(identity, { sequence, capacity }))
+      : found;
     if (header.type !== "valid") {
       const what = header.type === "foreign"
         ? `its format version is ${header.version}`
         : "its header is damaged";
       return hopeless(place, what);
     }
-    const isOwn = header.identity.incarnation === place.incarnation &&
+    const isOwn = header.identity.incarnation === identity.incarnation &&
       header.sequence === place.sequence;
     if (!isOwn) return hopeless(place, "it belongs to another log or position");
     const walk = new Walk(place, {
@@ -117,6 +127,7 @@ export async function checkSegment(
       seed: header.seed,
       headerBytes: header.bytes,
     });
+    if (header !== found) walk.add(0, "its header is damaged", "damage");
     if (fileSystem.size(file) < header.capacity) {
       const what =
         `the file ends here, but its capacity is ${header.capacity} bytes`;
@@ -191,6 +202,7 @@ class Walk {
     if (frameAt !== undefined) {
       const what = `no valid frame starts here, but one follows at ${frameAt}`;
       this.add(offset, what, "damage");
+      await this.#rescueBody(offset + FRAME_HEADER_BYTES, frameAt);
       this.#previous = undefined;
       return frameAt;
     }
@@ -210,11 +222,14 @@ class Walk {
       const { frameAt } = await findRemains(this.#target, offset);
       const type = frameAt === undefined ? "leftover" : "damage";
       this.add(offset, `the body of frame ${head.sequence} is damaged`, type);
-      this.#previous = undefined;
-      return frameAt;
+      if (frameAt === undefined || body === undefined) return undefined;
+      this.#checkChain(head, offset);
+      this.#rescue(body, offset + FRAME_HEADER_BYTES, head.sequence);
+      this.#previous = head;
+      return next;
     }
     this.#checkChain(head, offset);
-    this.#checkRecords(body, offset + FRAME_HEADER_BYTES);
+    this.#checkRecords(body, offset + FRAME_HEADER_BYTES, head);
     this.#frames++;
     this.#previous = head;
     this.#last = head;
@@ -227,39 +242,74 @@ class Walk {
     const isNext = head.sequence === (previous?.sequence ?? 0) + 1 &&
       head.previous === (previous?.checksum ?? 0);
     if (isNext) return;
-    this.#place.later?.forget();
+    this.#place.replay?.gap();
     if (previous === undefined) return;
     const what =
       `frame ${head.sequence} does not continue frame ${previous.sequence}`;
     this.add(offset, what, "damage");
   }
 
-  #checkRecords(body: Uint8Array, at: number): void {
+  #checkRecords(body: Uint8Array, at: number, head: FrameHead): void {
+    const { recordSeed, replay, traces } = this.#place;
     try {
-      for (const record of readRecords(body, 0, body.length)) {
+      const records = readRecords(body, 0, body.length);
+      for (const record of records) {
         this.#records++;
-        if (!isIntact(record, this.#place.recordSeed)) {
+        if (!isIntact(record, recordSeed)) {
           const what = `a record of group ${record.group}`;
           this.add(at + record.start, `${what} has a wrong checksum`, "damage");
-          this.#place.later?.forget();
+          replay?.gap();
           continue;
         }
-        const { later, sequence, traces } = this.#place;
-        later?.add(record, {
-          segment: sequence,
-          offset: at + record.start,
-          bytes: record.end - record.start,
-          checksum: record.checksum,
-        });
-        const known = traces.get(record.group) ?? undefined;
-        traces.set(record.group, traceOf(record, known));
+        this.#take(record, at, head.sequence);
         if (record.type === RECORD.entries) {
           this.#entries += readRunHead(record).count;
         }
       }
+      if (head.type !== FRAME.checkpoint) return;
+      // A checkpoint lists all groups, so the others were destroyed.
+      const listed = new Set(records.map(({ group }) => group));
+      for (const group of traces.keys()) {
+        if (!listed.has(group)) traces.set(group, null);
+      }
     } catch (error) {
       this.add(at, messageOf(error), "damage");
+      replay?.gap();
     }
+  }
+
+  /** Takes the intact records of a frame whose header is damaged. */
+  async #rescueBody(from: number, to: number): Promise<void> {
+    const { replay } = this.#place;
+    if (replay === undefined || from >= to) return;
+    const body = await this.#read(from, to - from);
+    // Without the header, nothing shows that this frame follows the last one.
+    replay.gap();
+    if (body) this.#rescue(body, from, (this.#previous?.sequence ?? 0) + 1);
+  }
+
+  /** Takes the intact records of a damaged frame. */
+  #rescue(body: Uint8Array, at: number, frame: number): void {
+    const { recordSeed, replay } = this.#place;
+    if (replay === undefined) return;
+    const { after, before } = intactRecords(body, recordSeed);
+    for (const record of before) this.#take(record, at, frame);
+    replay.gap();
+    for (const record of after) this.#take(record, at, frame);
+  }
+
+  /** Passes on an intact record of the body that begins at offset `at`. */
+  #take(record: RecordView, at: number, frame: number): void {
+    const { replay, sequence, traces } = this.#place;
+    replay?.add(record, {
+      segment: sequence,
+      frame,
+      offset: at + record.start,
+      bytes: record.end - record.start,
+      checksum: record.checksum,
+    });
+    const known = traces.get(record.group) ?? undefined;
+    traces.set(record.group, traceOf(record, known));
   }
 
   async #read(

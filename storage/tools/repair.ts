@@ -1,6 +1,7 @@
 /**
- * Repairs a damaged data directory. The repair drops damaged data and all later
- * entries that depend on it, but keeps the newest intact snapshot of each group.
+ * Repairs a damaged data directory. Each group keeps its newest intact snapshot
+ * and the intact entries that continue it, so damage in one group costs the
+ * others nothing.
  * It writes a new directory and a report, and keeps the old directory.
  *
  * @module
@@ -22,11 +23,7 @@ import {
   tombstoneEntry,
 } from "../../src/storage_checks.ts";
 import { nodeFileSystem, type WalStorage } from "../wal/mod.ts";
-import {
-  type GroupTrace,
-  type GroupTraces,
-  withConf,
-} from "./check_segment.ts";
+import { type GroupTrace, withConf } from "./check_segment.ts";
 import {
   copyGroup,
   createGroup,
@@ -35,16 +32,11 @@ import {
   readSkip,
   skipEntry,
 } from "./copy_group.ts";
-import {
-  type DirectoryOwner,
-  holderOf,
-  type ReadOnlyLog,
-} from "./data_directory.ts";
-import { LaterEntries } from "./later_entries.ts";
+import { holderOf } from "./data_directory.ts";
 import { Refusal } from "./refusal.ts";
 import { replaceDirectory, undoReplacement } from "./replace_directory.ts";
-import { type Dropped, salvage } from "./salvage.ts";
-import { type Verification, verifyOnce } from "./verify.ts";
+import { type Dropped, nodeOf, type Salvage, salvage } from "./salvage.ts";
+import type { Verification } from "./verify.ts";
 
 /** A group that the repair keeps. */
 export interface SavedGroup {
@@ -72,7 +64,7 @@ export interface RepairPlan {
   readonly verification: Verification;
   /** True if some required data cannot be read. */
   readonly isNeeded: boolean;
-  /** Data that the repair drops. */
+  /** Required data that cannot be read. `verification` lists all damage. */
   readonly dropped: readonly Dropped[];
   /** Groups that the repair keeps. */
   readonly groups: readonly SavedGroup[];
@@ -112,7 +104,7 @@ export async function planRepair(directory: string): Promise<RepairPlan> {
   const path = resolve(directory);
   await refuseHeld(path);
   const { plan, log } = await examine(path);
-  await log.storage.close();
+  await log.close();
   return plan;
 }
 
@@ -135,22 +127,18 @@ interface KeptGroup {
 /** A plan and the open log to copy from. */
 interface Examination {
   readonly plan: RepairPlan;
-  readonly log: ReadOnlyLog;
+  readonly log: Salvage;
   readonly kept: readonly KeptGroup[];
   /** Members of the lost groups, if their ids are known. */
   readonly lost: readonly Pick<StoredGroup, "group" | "node">[];
 }
 
 async function examine(path: string): Promise<Examination> {
-  // Do not pass `heldBy`, because no other process uses the directory. If the
-  // directory is locked, this process holds the lock.
-  const traces: GroupTraces = new Map();
-  const later = new LaterEntries();
-  const verification = await verifyOnce(path, { traces, later });
-  const { dropped, groups: readable, log } = await salvage(path);
-  const kept = readable.flatMap((stored) => {
-    const trace = traces.get(stored.group);
-    return trace ? keptGroup(later.continue(log, stored), trace) : [];
+  const log = await salvage(path);
+  const { dropped, traces, verification } = log;
+  const kept = log.groups.flatMap((source) => {
+    const trace = traces.get(source.stored.group);
+    return trace ? keptGroup(source, trace) : [];
   });
   // Damage in data that is no longer required needs no repair.
   const isNeeded = dropped.length > 0;
@@ -158,11 +146,9 @@ async function examine(path: string): Promise<Examination> {
     group === TOMBSTONE_GROUP || lastIndex === 0
   );
   if (isNeeded && isEmpty) {
-    await log.storage.close();
+    await log.close();
     throw new Refusal(
-      `Cannot repair "${path}": no usable data precedes the damage: ${
-        dropped[0]?.why
-      }`,
+      `Cannot repair "${path}": it has no usable data: ${dropped[0]?.why}`,
     );
   }
   const groups = kept.map(({ saved }) => saved);
@@ -179,16 +165,6 @@ async function examine(path: string): Promise<Examination> {
   const what = { dropped, groups, lostGroups, unprotectedGroups };
   const plan = { directory: path, verification, isNeeded, ...what };
   return { plan, log, kept, lost };
-}
-
-/** Returns the id of this host's member. `undefined` if it is unknown. */
-function nodeOf(
-  trace: GroupTrace | null | undefined,
-  { incarnation }: Pick<DirectoryOwner, "incarnation">,
-): NodeId | undefined {
-  const bound = trace?.conf?.conf.incarnations ?? [];
-  return trace?.node ??
-    bound.find((member) => member.incarnation === incarnation)?.id;
 }
 
 /**
@@ -230,7 +206,7 @@ export async function repair(
   await replaceDirectory(path, "repair", async () => {
     const examination = await examine(path);
     const { log, plan } = examination;
-    const end = () => log.storage.close();
+    const end = () => log.close();
     if (!plan.isNeeded) {
       await end();
       throw new Refusal(
@@ -262,13 +238,16 @@ async function copyAll(
   progress: Progress | undefined,
 ): Promise<void> {
   for (const { newest, saved, source } of kept) {
-    const { group, hardState, lastIndex, node } = source.stored;
+    const { group, lastIndex, node } = source.stored;
+    // A group without an election is in term 0, which no entry can have.
+    const term = Math.max(1, source.stored.hardState.term);
+    const hardState = { ...source.stored.hardState, term };
     // If there are other members, they may still have the dropped entries. If
     // this is the only member, the entries are lost, and the member must not
     // assign their revisions again.
     const isAlone = saved.others.length === 0 &&
       newest.conf.voters.includes(node);
-    const last = { index: lastIndex, term: hardState.term };
+    const last = { index: lastIndex, term };
     const more = isAlone ? [skipEntry(last, readSkip())] : [];
     const target = { storage, node, hardState, more };
     await copyGroup(source, target, progress);

@@ -49,7 +49,7 @@ import type {
   UnreadableBlock,
 } from "./frozen_file_system.ts";
 import type { Progress } from "./copy_group.ts";
-import type { LaterEntries } from "./later_entries.ts";
+import type { Replay } from "./replay.ts";
 
 /** Maximum number of attempts to check a directory that changes meanwhile. */
 const MAX_LOOKS = 5;
@@ -156,14 +156,14 @@ export interface VerifyOnceOptions {
   readonly progress?: Progress | undefined;
   /** Receives the traces of all groups in the intact data. */
   readonly traces?: GroupTraces | undefined;
-  /** Receives the entries after the last damaged place. */
-  readonly later?: LaterEntries | undefined;
+  /** Receives the intact records. */
+  readonly replay?: Replay | undefined;
 }
 
 /** Like {@linkcode verify}, but looks only once. */
 export async function verifyOnce(
   directory: string,
-  { heldBy = null, later, progress, traces = new Map() }: VerifyOnceOptions =
+  { heldBy = null, progress, replay, traces = new Map() }: VerifyOnceOptions =
     {},
 ): Promise<Verification> {
   const fileSystem = await freeze(directory, heldBy);
@@ -172,7 +172,7 @@ export async function verifyOnce(
   const problems: Problem[] = [];
   const owner = await findOwner(fileSystem, directory, problems);
   const totals = { segments: 0, frames: 0, records: 0, entries: 0 };
-  const place = { fileSystem, directory, problems, traces, later };
+  const place = { fileSystem, directory, problems, traces, replay };
   let bytes = 0;
   let snapshots = 0;
   if (owner !== undefined) {
@@ -226,7 +226,7 @@ interface Place {
   readonly directory: string;
   readonly problems: Problem[];
   readonly traces: GroupTraces;
-  readonly later: LaterEntries | undefined;
+  readonly replay: Replay | undefined;
 }
 
 /**
@@ -252,9 +252,10 @@ async function findOwner(
 
 async function* segmentsOf(
   place: Place,
-  { incarnation, recordSeed }: DirectoryOwner,
+  identity: DirectoryOwner,
 ): AsyncGenerator<SegmentReport & { readonly size: number }> {
-  const { fileSystem, directory, later, problems, traces } = place;
+  const { fileSystem, directory, problems, replay, traces } = place;
+  const { recordSeed } = identity;
   const sequences = listSegments(fileSystem, directory);
   const ends = new Map<string, FrameHead | undefined>();
   let before: FrameHead | undefined;
@@ -269,7 +270,7 @@ async function* segmentsOf(
     }
     expected = sequence + 1;
     const path = segmentPath(directory, sequence);
-    const log = { fileSystem, incarnation, recordSeed, traces, later };
+    const log = { fileSystem, identity, recordSeed, traces, replay };
     const own = { ...log, path, sequence, before };
     try {
       const report = await checkSegment(own);

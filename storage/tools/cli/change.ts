@@ -15,13 +15,7 @@ import {
 import { planRepair, repair, type RepairPlan } from "../repair.ts";
 import { undoReplacement } from "../replace_directory.ts";
 import { addressOf, type Arguments } from "./arguments.ts";
-import {
-  EXIT,
-  type ExitCode,
-  formatBytes,
-  type ToolIo,
-  UsageError,
-} from "./io.ts";
+import { EXIT, type ExitCode, type ToolIo, UsageError } from "./io.ts";
 import { describeVerification } from "./look.ts";
 import { startBar } from "./progress.ts";
 
@@ -73,10 +67,8 @@ export async function runRepair(
 
 function* describeRepair(plan: RepairPlan): Generator<string> {
   yield* describeVerification(plan.verification);
-  for (const { file, offset, bytes, why } of plan.dropped) {
-    yield bytes === 0
-      ? `would drop unreadable data: ${why}`
-      : `would drop ${formatBytes(bytes)} of ${file} from offset ${offset}`;
+  for (const { why } of plan.dropped) {
+    yield `would drop unreadable data: ${why}`;
   }
   for (const saved of plan.groups) {
     const { group, node, lastIndex, others, needsNewCluster } = saved;
@@ -87,7 +79,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
     }
     yield `would keep group ${group}, member ${node}, up to entry ${lastIndex}`;
     yield others.length === 0
-      ? "  acknowledged writes after that entry are lost"
+      ? "  if there were acknowledged writes after that entry, they are lost"
       : `  acknowledged writes after that entry may exist on members ${
         others.join(",")
       }; if these are a quorum, replace this member instead of repairing it`;

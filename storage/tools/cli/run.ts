@@ -52,7 +52,8 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   repair: {
     takes: ["DIR"],
     flags: { yes: SWITCH },
-    help: "repair DIR [--yes]\n    drop damaged data and all data after it",
+    help:
+      "repair DIR [--yes]\n    drop damaged data and the entries that depend on it",
     run: runRepair,
   },
   backup: {

@@ -366,11 +366,18 @@ describe("balsa repair", () => {
         await storage.write([{ group: TOMBSTONE_GROUP, create, entries }]);
         await storage.close();
       };
+      // The end of the record: its length, then the CBOR array [7, 3].
+      const lost = Buffer.from([3, 0, 0, 0, 0x82, 7, 3]);
       const early = site.path("early");
       await record(early);
       await (await makeLog(early)).close();
+      rmSync(middleOf(early));
       const late = await logOn(site);
       await record(late);
+      const last = readdirSync(late).filter((name) => name.endsWith(".wal"))
+        .map((name) => join(late, name)).sort()
+        .findLast((file) => readFileSync(file).includes(lost)) ?? "";
+      flip(last, readFileSync(last).lastIndexOf(lost));
       const cases = [
         [
           early,
@@ -379,7 +386,6 @@ describe("balsa repair", () => {
         [late, /lose all records of destroyed members .*\n.*refuse/],
       ] as const;
       for (const [directory, shown] of cases) {
-        rmSync(middleOf(directory));
         assertMatch((await balsa("repair", directory)).out, shown);
       }
     }));

@@ -501,7 +501,7 @@ describe("repair", () => {
       assert(error instanceof Refusal, String(error));
       assertMatch(
         error.message,
-        /no usable data precedes the damage: .*\.snap/,
+        /it has no usable data: .*\.snap/,
       );
     }));
 
@@ -517,7 +517,8 @@ describe("repair", () => {
       assert(used instanceof Refusal);
       assertMatch(used.message, /process \d+ is using it/);
       await storage.close();
-      flip(segments(directory)[0] ?? "", 60);
+      // All groups lose their first entries, and none has a snapshot.
+      rmSync(segments(directory)[0] ?? "");
       const before = fingerprint(directory);
       const hopeless = await assertRejects(() => repair(directory));
       assert(hopeless instanceof Refusal, String(hopeless));

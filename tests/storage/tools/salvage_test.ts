@@ -12,6 +12,7 @@ import { describe, it } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { RaftError } from "@balsa/raft";
 import { dump, inspect, planRepair, repair, verify } from "@balsa/raft/tools";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import {
   CONF,
@@ -22,7 +23,7 @@ import {
   makeLog,
   openLog,
 } from "./logs.ts";
-import { founders, type Site, withSite } from "./support.ts";
+import { contents, fill, founders, type Site, withSite } from "./support.ts";
 
 /** Returns the paths of all files with this ending, sorted by name. */
 function files(directory: string, ending: ".wal" | ".idx"): string[] {
@@ -92,7 +93,7 @@ describe("repair, if the log is damaged but its snapshots are intact", () => {
       assertEquals([one?.group, one?.lastIndex], [1, ENTRY_COUNT]);
       assert(two !== undefined && two.lastIndex > 0 && two.lastIndex < 90);
       const [first] = await contentOf(directory);
-      const wanted = { snapshot: 90, lastIndex: 100, term: 2, commit: 90 };
+      const wanted = { snapshot: 90, lastIndex: 100, term: 2, commit: 99 };
       assertEquals(first, { group: 1, ...wanted });
       await (await openLog(directory)).close();
       assertEquals((await verify(directory)).problems, []);
@@ -223,8 +224,94 @@ describe("repair of a log with intact entries after the damage", () => {
     }));
 });
 
+describe("repair of a single member with two groups", () => {
+  it("loses nothing if a snapshot covers the damaged entry", () =>
+    withSite(async (site) => {
+      const options = { node: 1, members: founders(1) };
+      const start = async () => {
+        const running = await site.start("member", "orders", options);
+        const machine = new KvMachine();
+        const startSeven = () =>
+          running.host.startGroup({ ...options, group: 7, machine });
+        return { running, one: running.group, startSeven };
+      };
+      const before = await start();
+      await fill(before.one, "old", 10);
+      await before.one.snapshot();
+      await fill(await before.startSeven(), "seven", 5);
+      await site.stop(before.running);
+      // Both groups continue in a new term.
+      const later = await start();
+      const seven = await later.startSeven();
+      await Promise.all([fill(later.one, "new", 3), fill(seven, "new", 3)]);
+      const wanted = [await contents(later.one), await contents(seven)];
+      await site.stop(later.running);
+      const [segment = ""] = files(site.path("member"), ".wal");
+      flip(segment, fs.readFileSync(segment).indexOf("value of old3"));
+      const { lostGroups } = await repair(site.path("member"));
+      assertEquals(lostGroups, []);
+      const after = await start();
+      const found = [after.one, await after.startSeven()];
+      assertEquals(await Promise.all(found.map((it) => contents(it))), wanted);
+    }));
+});
+
+describe("repair of a frame with the records of several groups", () => {
+  it("shortens at most one group, whichever byte is damaged", () =>
+    withSite(async (site) => {
+      const directory = site.path("log");
+      const storage = await openLog(directory);
+      const groups = [1, 2, 3];
+      for (const group of groups) await create(storage, group);
+      const [segment = ""] = files(directory, ".wal");
+      const ends: number[] = [];
+      for (let index = 1; index <= 4; index++) {
+        await storage.write(groups.map((group) => (
+          { group, entries: [entryAt(group, index)] }
+        )));
+        ends.push(fs.readFileSync(segment).findLastIndex((it) => it !== 0));
+      }
+      await storage.close();
+      const [, start = 0, end = 0] = ends;
+      // The header of the segment, then the frame with the third entries.
+      const offsets = [3, 20, 60];
+      for (let at = start + 1; at <= end; at += 13) offsets.push(at);
+      // The length of the frame's first record.
+      offsets.push(start + 37, start + 40);
+      for (const offset of offsets) {
+        flip(segment, offset);
+        const plan = await planRepair(directory);
+        flip(segment, offset);
+        const kept = plan.groups.map(({ lastIndex }) => lastIndex).sort();
+        const isHeader = offset <= start + 32;
+        assertEquals(kept, [isHeader ? 4 : 2, 4, 4], `byte ${offset}`);
+      }
+    }));
+
+  it("does not join the logs of two groups that had the same id", () =>
+    withSite(async (site) => {
+      const directory = site.path("log");
+      const storage = await openLog(directory);
+      for (const group of [1, 2]) await create(storage, group);
+      for (const group of [1, 2]) await append(storage, group, 1, 4);
+      const [segment = ""] = files(directory, ".wal");
+      const end = () => fs.readFileSync(segment).findLastIndex((it) => it > 0);
+      const from = end() + 1;
+      await storage.destroyGroup(2);
+      await create(storage, 2);
+      await append(storage, 2, 1, 4);
+      const to = end() + 1;
+      await append(storage, 2, 5, 60);
+      await storage.close();
+      fs.writeFileSync(segment, fs.readFileSync(segment).fill(0, from, to));
+      for (const index of files(directory, ".idx")) rmSync(index);
+      const { groups, lostGroups } = await planRepair(directory);
+      assertEquals([groups.map(({ group }) => group), lostGroups], [[1], [2]]);
+    }));
+});
+
 describe("repair of a log with groups that were created after the damage", () => {
-  it("reports them as lost if any trace of them exists", () =>
+  it("keeps them, or reports them as lost if only a trace of them exists", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await makeLog(directory);
@@ -234,24 +321,16 @@ describe("repair of a log with groups that were created after the damage", () =>
       await append(storage, 4, 1, 5);
       await keepSnapshot(storage, 4, 5);
       await storage.close();
-      const cases: readonly ((copy: string) => void)[] = [
-        () => {},
-        // Only the index files and the snapshots are left.
-        (copy) => files(copy, ".wal").slice(2).forEach((it) => rmSync(it)),
-      ];
-      for (const [at, spoil] of cases.entries()) {
-        site.copy("log", `copy-${at}`);
-        const copy = site.path(`copy-${at}`);
-        breakSecond(copy);
-        spoil(copy);
-        const { groups, lostGroups, unprotectedGroups } = await repair(copy);
-        assertEquals(groups.map(({ group }) => group), [1, 2], `case ${at}`);
-        assertEquals(lostGroups, [3, 4], `case ${at}`);
-        assertEquals(unprotectedGroups, [], `case ${at}`);
-        for (const group of lostGroups) {
-          await assertRefused(site, `copy-${at}`, group);
-        }
-      }
+      breakSecond(directory);
+      const { groups: all } = await planRepair(directory);
+      const ends = all.slice(2).map((it) => [it.group, it.lastIndex]);
+      assertEquals(ends, [[3, ENTRY_COUNT], [4, 5]]);
+      // Only the index files and the snapshots are left.
+      for (const segment of files(directory, ".wal").slice(1)) rmSync(segment);
+      const { groups, lostGroups, unprotectedGroups } = await repair(directory);
+      assertEquals(groups.map(({ group }) => group), [1, 2]);
+      assertEquals([lostGroups, unprotectedGroups], [[3, 4], []]);
+      for (const group of lostGroups) await assertRefused(site, "log", group);
     }));
 
   it("neither restores nor reports groups that were destroyed after the damage", () =>
@@ -339,8 +418,8 @@ describe("repair of a log with a group that was replaced after the damage", () =
       await storage.close();
       breakSecond(directory);
       const { groups, lostGroups } = await repair(directory);
-      assertEquals(groups.map(({ group }) => group), [1]);
-      assertEquals(lostGroups, [2]);
+      const two = groups.find(({ group }) => group === 2);
+      assertEquals([two?.node, two?.lastIndex, lostGroups], [5, 0, []]);
     }));
 });
 
