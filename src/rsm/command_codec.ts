@@ -276,6 +276,16 @@ export class CommandCodec<C> {
   }
 }
 
+/**
+ * Decodes an entry without knowing its state machine. The result shares memory
+ * with `data`.
+ *
+ * @throws The errors of {@linkcode CommandCodec.decode}.
+ */
+export function decodeEntry(data: Uint8Array): DecodedEntry {
+  return partsOf(decodeCbor(data));
+}
+
 /** Splits the decoded array of an entry into its parts. */
 function partsOf(array: unknown): DecodedEntry {
   if (!Array.isArray(array)) {

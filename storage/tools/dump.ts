@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
-import { entryPayload } from "../../src/codec.ts";
+import { Buffer, isUtf8 } from "node:buffer";
+import { decodeCbor } from "../../src/codec.ts";
 import type {
   ConfChange,
   Entry,
@@ -14,7 +14,9 @@ import type {
 } from "../../src/core/types.ts";
 import { isRaftError } from "../../src/errors.ts";
 import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import { decodeEntry } from "../../src/rsm/command_codec.ts";
 import type { Storage, StoredGroup } from "../../src/storage.ts";
+import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
 import { errorCode } from "../wal/errors.ts";
 import { MAX_LOOKS, openReadOnly } from "./data_directory.ts";
 
@@ -45,8 +47,18 @@ export interface DumpedEntry {
   readonly term: Term;
   /** Type of the entry. */
   readonly type: Entry["type"];
-  /** Payload in base64. For a command, these are the proposed bytes. */
-  readonly payload: string;
+  /**
+   * The proposed command. Bytes appear as `{ utf8 }` if they are text, and
+   * otherwise as `{ base64 }`. Maps and sets appear as arrays. Other values that
+   * JSON lacks, such as a `bigint` or a `Date`, appear as strings.
+   */
+  readonly command?: unknown;
+  /** The client and the sequence number, if a session proposed the command. */
+  readonly session?: { readonly client: string; readonly sequence: number };
+  /** In place of `command`: an entry that the library itself has written. */
+  readonly note?: unknown;
+  /** In place of `command`: the bytes in base64, if they cannot be decoded. */
+  readonly payload?: string;
   /** The membership change. Only for entries of type `confChange`. */
   readonly change?: ConfChange | undefined;
 }
@@ -72,7 +84,7 @@ export async function* dump(
       const stored = requireGroup(log.opened.groups, directory, options.group);
       const range = { from, through: options.through };
       for await (const entry of entriesOf(log.storage, stored, range)) {
-        yield describeEntry(entry);
+        yield describeEntry(entry, stored.group);
         from = entry.index + 1;
         look = 0;
       }
@@ -126,10 +138,46 @@ export async function* entriesOf(
   }
 }
 
-function describeEntry(entry: Entry): DumpedEntry {
+function describeEntry(entry: Entry, group: GroupId): DumpedEntry {
   const { index, term, type } = entry;
-  const payload = Buffer.from(entryPayload(entry)).toString("base64");
-  return entry.type === "confChange"
-    ? { index, term, type, payload, change: entry.change }
-    : { index, term, type, payload };
+  const head = { index, term, type };
+  if (entry.type === "confChange") return { ...head, change: entry.change };
+  if (entry.type !== "command") return head;
+  try {
+    if (group === TOMBSTONE_GROUP) {
+      return { ...head, note: toJson(decodeCbor(entry.data)) };
+    }
+    const { command, note, session } = decodeEntry(entry.data);
+    if (note !== undefined) return { ...head, note: toJson(note) };
+    const from = session &&
+      { session: { client: session.client, sequence: session.sequence } };
+    return { ...head, ...from, command: toJson(command) };
+  } catch {
+    // A dump is most needed when the log contains something unexpected.
+    return { ...head, payload: Buffer.from(entry.data).toString("base64") };
+  }
+}
+
+/** Converts the values that JSON would drop, change or refuse. */
+function toJson(value: unknown): unknown {
+  if (value instanceof Uint8Array) {
+    const bytes = Buffer.from(value);
+    const utf8 = bytes.toString();
+    const isText = isUtf8(bytes) && !/[^\P{Cc}\t\n\r]/u.test(utf8);
+    return isText ? { utf8 } : { base64: bytes.toString("base64") };
+  }
+  if (value instanceof Date) return value.toJSON();
+  if (typeof value === "bigint") return `${value}n`;
+  if (typeof value !== "object" || value === null) {
+    const isLost = value === undefined ||
+      typeof value === "number" && !Number.isFinite(value);
+    return isLost ? String(value) : value;
+  }
+  if (Array.isArray(value) || value instanceof Map || value instanceof Set) {
+    return [...value].map(toJson);
+  }
+  return Object.fromEntries(
+    Object.entries(value).filter(([, field]) => field !== undefined)
+      .map(([name, field]) => [name, toJson(field)]),
+  );
 }

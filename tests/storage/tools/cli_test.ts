@@ -27,7 +27,7 @@ import {
   tombstoneEntry,
 } from "../../../src/storage_checks.ts";
 import { breathe } from "../wal_steps.ts";
-import { fingerprint, type Site, withSite } from "./support.ts";
+import { fingerprint, founders, type Site, withSite } from "./support.ts";
 
 /** The exit code and output of a command. */
 interface Ran {
@@ -250,6 +250,29 @@ describe("Progress bar", () => {
 });
 
 describe("balsa dump", () => {
+  it("prints commands as JSON, and their bytes as text if they are text", () =>
+    withSite(async (site) => {
+      const options = { node: 1, members: founders(1) };
+      const member = await site.start("member", "orders", options);
+      const text = new TextEncoder().encode("grün\n");
+      await member.group.propose({ type: "put", key: "a", value: text });
+      const value = new Uint8Array([0, 255]);
+      await member.group.session("shop")
+        .propose({ type: "put", key: "b", value }, { sequence: 4 });
+      await site.stop(member);
+      const { out } = await balsa("dump", site.path("member"), "--group", "1");
+      const puts = out.split("\n").map((line) => JSON.parse(line))
+        .filter(({ command }) => command !== undefined)
+        .map(({ command, session }) => [command, session]);
+      assertEquals(puts, [
+        [{ type: "put", key: "a", value: { utf8: "grün\n" } }, undefined],
+        [
+          { type: "put", key: "b", value: { base64: "AP8=" } },
+          { client: "shop", sequence: 4 },
+        ],
+      ]);
+    }));
+
   it("prints the requested entries, one per line", () =>
     withSite(async (site) => {
       const range = ["--from", "49", "--to", "51"];
@@ -366,8 +389,8 @@ describe("balsa repair", () => {
         await storage.write([{ group: TOMBSTONE_GROUP, create, entries }]);
         await storage.close();
       };
-      // The end of the record: its length, then the CBOR array [7, 3].
-      const lost = Buffer.from([3, 0, 0, 0, 0x82, 7, 3]);
+      // The id of the group, which first appears in the record that creates it.
+      const lost = Buffer.from("ffffffffffff1f00", "hex");
       const early = site.path("early");
       await record(early);
       await (await makeLog(early)).close();
@@ -377,7 +400,7 @@ describe("balsa repair", () => {
       const last = readdirSync(late).filter((name) => name.endsWith(".wal"))
         .map((name) => join(late, name)).sort()
         .findLast((file) => readFileSync(file).includes(lost)) ?? "";
-      flip(last, readFileSync(last).lastIndexOf(lost));
+      flip(last, readFileSync(last).indexOf(lost));
       const cases = [
         [
           early,

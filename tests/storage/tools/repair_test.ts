@@ -316,7 +316,7 @@ describe("repair", () => {
             const wanted = entryAt(group, entry.index);
             const data = wanted.type === "command"
               ? Buffer.from(wanted.data).toString("base64")
-              : "";
+              : undefined;
             assertEquals(entry.payload, data);
           }
         }
