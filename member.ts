@@ -22,7 +22,7 @@
  *   directory: "/var/lib/counter",
  *   machine: newCounter(),
  *   // The same random text on all machines: openssl rand -hex 32
- *   secret: [readFileSync("/etc/counter/secret", "utf8").trim()],
+ *   secret: readFileSync("/etc/counter/secret", "utf8").trim(),
  * });
  * const { result } = await group.propose(20);
  * ```
@@ -186,7 +186,6 @@ export async function startMember<C, R, Q = void, A = unknown>(
     members,
     directory,
     listen,
-    secret,
     tls,
     insecure,
     group = 1,
@@ -195,9 +194,10 @@ export async function startMember<C, R, Q = void, A = unknown>(
     transport,
     restore,
     forceNewCluster,
-    ...rest
+    ...others
   }: MemberOptions<C, R, Q, A>,
 ): Promise<RaftGroup<C, R, Q, A>> {
+  const { secret, ...rest } = others;
   checkOptions(
     "Cannot start a member",
     { insecure, ...rest },
@@ -219,7 +219,12 @@ export async function startMember<C, R, Q = void, A = unknown>(
       "Cannot start a member: the option `directory` is missing, expected the path of the member's data directory",
     );
   }
-  const network = chooseTransport({ insecure, listen, secret, tls, transport });
+  // The transport refuses `secret: undefined`, which usually comes from a
+  // missing environment variable. Only `insecure` makes the secret optional.
+  const hasSecret = insecure ? secret !== undefined : "secret" in others;
+  const network = chooseTransport(
+    { insecure, listen, tls, transport, ...hasSecret && { secret } },
+  );
   const address = rest.address ??
     list?.find((member) => member.id === id)?.address;
   const recovery = { restore, forceNewCluster };
@@ -248,15 +253,16 @@ export async function startMember<C, R, Q = void, A = unknown>(
 
 /** Returns the given transport, or else one over TCP. */
 function chooseTransport(
-  { insecure, listen, secret, tls, transport }: Pick<
+  { insecure, transport, ...options }: Pick<
     MemberOptions<never, never, never, never>,
     "insecure" | "listen" | "secret" | "tls" | "transport"
   >,
 ): Transport {
-  const isProtected = secret !== undefined || tls !== undefined;
+  const { listen, tls } = options;
+  const isProtected = "secret" in options || tls !== undefined;
   if (transport === undefined) {
     return isProtected || insecure
-      ? new TcpTransport({ listen, secret, tls })
+      ? new TcpTransport(options)
       : new LocalTransport(listen);
   }
   if (!isProtected && listen === undefined) return transport;

@@ -473,7 +473,7 @@ function makeTransport(
 ): Transport {
   const options = {
     tls,
-    secret,
+    ...secret && { secret },
     listen: config.raftListen ?? undefined,
     maxInbound: Math.floor(files * 2 / 3),
     maxHalfOpen: Math.min(Math.floor(files / 3), 64),

@@ -60,7 +60,10 @@ describe("startMember()", () => {
       `Cannot listen for other members at ${open.listen}: anyone who can reach`,
     );
     for (
-      const protection of [{ secret: ["s".repeat(32)] }, { insecure: true }]
+      const protection of [{ secret: "s".repeat(32) }, { insecure: true }, {
+        secret: undefined,
+        insecure: true,
+      }]
     ) {
       await (await start({ ...open, ...protection })).stop();
     }
@@ -72,6 +75,8 @@ describe("startMember()", () => {
       { secret: ["s".repeat(32)] },
       "`secret` and `tls` cannot be combined with",
     ],
+    [{ secret: undefined, transport: undefined }, "secret is undefined"],
+    [{ secret: "", transport: undefined }, "a secret has 0 bytes"],
     [{ listen: "127.0.0.1:1" }, "`listen`, `secret` and `tls` cannot be"],
     [{ insecure: "no" }, 'insecure is "no", expected one of true, false'],
     [{ id: 4 }, "`members` has no address for member 4"],

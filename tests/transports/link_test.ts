@@ -343,8 +343,8 @@ describe("openChannel()", () => {
     const identity = { deployment: "tests", address: "a:1" };
     const budget = new ByteBudget(2_000);
     const { signal } = new AbortController();
-    for (const secret of [undefined, ["a secret with at least 32 bytes!"]]) {
-      const config = resolveLinkOptions({ secret });
+    for (const link of [{}, { secret: "a secret with at least 32 bytes!" }]) {
+      const config = resolveLinkOptions(link);
       const dialler = { carrier, identity, config, budget };
       const options = { purpose: "messages", signal } as const;
       await assertRejects(

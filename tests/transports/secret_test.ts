@@ -30,12 +30,15 @@ const OTHER = "another secret with 32 bytes or more";
 
 /** Starts a host that uses {@linkcode SECRET} by default. */
 async function host(
-  { address, ...options }: TcpTransportOptions & { address?: string } = {},
+  { address, isOpen, ...options }: TcpTransportOptions & {
+    address?: string;
+    isOpen?: true;
+  } = {},
 ): Promise<Host> {
   const made = new Host(
     new TcpTransport({
       ...PATIENT,
-      secret: [SECRET],
+      ...!isOpen && { secret: SECRET },
       minBackoffMs: 5,
       ...options,
     }),
@@ -187,7 +190,7 @@ describe("A host with a shared secret", () => {
   it("and a host without a secret refuse each other and report the reason", async () => {
     const [target, stranger] = [
       await host(),
-      await host({ secret: undefined }),
+      await host({ isOpen: true }),
     ];
     for (
       const [from, to] of [[target, stranger], [stranger, target]] as const
@@ -334,15 +337,10 @@ describe("The option `secret`", () => {
     new TcpTransport({ secret: ["é".repeat(16), long] });
   });
 
-  it("is refused if it is not an array, and the error says what is expected", () => {
-    const secret: unknown = "hidden";
-    const error = assertThrows(
-      // @ts-expect-error A program without types can pass a string.
-      () => new TcpTransport({ secret }),
-      RangeError,
-      "expected an array of one or two strings, each with at least 32 bytes",
-    );
-    assert(!error.message.includes("hidden"), error.message);
+  it("is refused if it is missing or empty, instead of switching the protection off", () => {
+    for (const secret of [undefined, "", () => undefined, () => ""]) {
+      assertThrows(() => new TcpTransport({ secret }), RangeError, "secret");
+    }
   });
 
   it("is read before the start, so that a missing file prevents the start", () => {

@@ -53,7 +53,7 @@ import type {
 import type { LinkOptions } from "../link/options.ts";
 
 export type { LinkTransport } from "../link/link_transport.ts";
-export type { LinkOptions } from "../link/options.ts";
+export type { LinkOptions, Secrets } from "../link/options.ts";
 export type { TlsCredentials, TlsOptions } from "../node/tls.ts";
 
 /** Options of an {@linkcode HttpTransport}. All have defaults. */

@@ -89,7 +89,7 @@ export interface LinkOptions {
    */
   readonly random?: (() => number) | undefined;
   /**
-   * One or two shared secrets, each with at least 32 random bytes in UTF-8.
+   * A shared secret with at least 32 random bytes in UTF-8, or a list of two.
    * Both hosts of a connection must prove that they know a common secret, and
    * all their data is protected against changes. It is not encrypted.
    *
@@ -103,10 +103,14 @@ export interface LinkOptions {
    * secret was removed.
    *
    * Default: no secret. Hosts with and without a secret refuse each other, with
-   * the code `wrongSecret`.
+   * the code `wrongSecret`. To use no secret, leave the option out. `undefined`
+   * is refused, because it is the value of a missing environment variable.
    */
-  readonly secret?: readonly string[] | (() => readonly string[]) | undefined;
+  readonly secret?: Secrets | (() => Secrets | undefined) | undefined;
 }
+
+/** One shared secret, or a list of one or two. */
+export type Secrets = string | readonly string[];
 
 /** All option names, for `checkOptions`. */
 export const LINK_OPTIONS: OptionTable<LinkOptions> = {
@@ -174,7 +178,7 @@ export function resolveLinkOptions(
     protocol: options.protocol ?? PROTOCOL_VERSIONS,
     random: options.random ?? Math.random,
     clock,
-    secrets: resolveSecrets(options.secret),
+    secrets: resolveSecrets(options),
   };
   const {
     clock: _clock,
@@ -205,15 +209,22 @@ export function resolveLinkOptions(
 /**
  * Checks the secrets now, and those of a function also after each later call.
  */
-function resolveSecrets(secret: LinkOptions["secret"]): LinkConfig["secrets"] {
-  if (secret === undefined) return undefined;
+function resolveSecrets(options: LinkOptions): LinkConfig["secrets"] {
+  if (!("secret" in options)) return undefined;
+  const { secret } = options;
   const read = typeof secret === "function" ? secret : () => secret;
   checkSecrets(read());
   return () => checkSecrets(read());
 }
 
 /** The error messages must not contain the secrets. */
-function checkSecrets(secrets: readonly string[]): readonly string[] {
+function checkSecrets(given: Secrets | undefined): readonly string[] {
+  if (given === undefined) {
+    throw new RangeError(
+      "Cannot configure the transport: secret is undefined. If it comes from an environment variable, set that variable. To run without a secret, leave the option out",
+    );
+  }
+  const secrets = typeof given === "string" ? [given] : given;
   const isList = Array.isArray(secrets) && secrets.length > 0 &&
     secrets.length <= 2;
   if (!isList) {
@@ -221,7 +232,7 @@ function checkSecrets(secrets: readonly string[]): readonly string[] {
       ? `an array with ${secrets.length} elements`
       : `a value of the type ${typeof secrets}`;
     throw new RangeError(
-      `Cannot configure the transport: secret is ${found}, expected an array of one or two strings, each with at least ${MIN_SECRET_BYTES} bytes`,
+      `Cannot configure the transport: secret is ${found}, expected a string of at least ${MIN_SECRET_BYTES} bytes, or an array of one or two`,
     );
   }
   for (const secret of secrets) {

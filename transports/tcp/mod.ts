@@ -40,7 +40,7 @@ export type {
   RefusalCode,
 } from "../link/channel.ts";
 export type { LinkTransport } from "../link/link_transport.ts";
-export type { LinkOptions } from "../link/options.ts";
+export type { LinkOptions, Secrets } from "../link/options.ts";
 export type { TlsCredentials, TlsOptions } from "../node/tls.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */

@@ -143,7 +143,7 @@ export class Member {
     this.#transport = new HttpTransport({
       mounted: true,
       fetch,
-      secret: SECRET === "" ? undefined : [SECRET],
+      ...SECRET !== "" && { secret: SECRET },
     });
     this.#group = startMember(ADDRESSES, storage, this.#transport);
   }

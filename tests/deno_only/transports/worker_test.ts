@@ -42,7 +42,7 @@ function startMember(node: number, addresses: string[], secret: string) {
     storage: new MemoryStorage(),
     transport: new HttpTransport({
       fetch,
-      secret: secret === "" ? undefined : [secret],
+      ...secret !== "" && { secret },
     }),
     tickMs: 100,
     group: 1,
