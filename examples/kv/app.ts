@@ -18,14 +18,14 @@ import { readCluster, startCluster, writeCluster } from "./clusters.ts";
 import { Dashboard, REPORT_PATH, STREAM_PATH } from "./dashboard/dashboard.ts";
 import { ETCD_PATH } from "./etcd.ts";
 import { refuseForeignPage, refuseUnknownHost } from "./foreign_pages.ts";
-import { FIRST_GROUP, isListed, splitPath } from "./group_list.ts";
+import { FIRST_GROUP, readRaftGroup, splitPath } from "./group_list.ts";
 import {
   deleteGroup,
   findUnready,
   listGroupStatuses,
   noSuchGroup,
   postGroup,
-} from "./groups.ts";
+} from "./group_routes.ts";
 import { postJoin } from "./join.ts";
 import type { RequestEnv } from "./listen.ts";
 import { Metrics } from "./metrics.ts";
@@ -116,6 +116,8 @@ export class KvApp {
   readonly #dashboard = new Dashboard(this.#stores);
   /** Callbacks that resume the requests that wait for a group. */
   readonly #early = new Set<() => void>();
+  /** False while an attached group may be one that was deleted. */
+  #areGroupsTrusted = false;
   #draining = false;
   readonly #closing = new AbortController();
 
@@ -256,7 +258,7 @@ export class KvApp {
       if (handler === undefined) reply = await this.#router.fetch(request, env);
       else {
         const call = { request, env, target, group, path };
-        const store = this.#stores.get(group) ?? await this.#storeOf(call);
+        const store = this.#trusted(group) ?? await this.#storeOf(call);
         reply = await handler(store, call);
       }
     } catch (error) {
@@ -314,6 +316,14 @@ export class KvApp {
     this.#numbers.delete(group.group);
     if (this.#stores.get(number)?.group === group) this.#stores.delete(number);
     this.#watches.end(machine);
+  }
+
+  /**
+   * Declares that the attached groups follow a current list. Until then, each
+   * request checks its group in the list with a linearizable read.
+   */
+  trustGroups(): void {
+    this.#areGroupsTrusted = true;
   }
 
   /** Makes `/readyz` answer 503. All other routes keep working. */
@@ -452,23 +462,36 @@ export class KvApp {
    * clients.
    */
   async #started(): Promise<KvStore> {
-    if (!this.#stores.has(FIRST_GROUP)) await this.#attachment(FIRST_GROUP);
+    if (!this.#stores.has(FIRST_GROUP)) {
+      await this.#until(() => this.#stores.has(FIRST_GROUP));
+    }
     return this.#attached(FIRST_GROUP);
   }
 
   /**
    * Returns the store of the request's group. A new group does not start on all
-   * members at the same time. If this member does not run the group yet, this
-   * method checks the list in the first group. If the list contains the group,
-   * the method waits until the group starts.
+   * members at the same time, and a member that has just started may still run
+   * a deleted group. In both cases, the list in the first group decides.
    */
-  async #storeOf({ group }: Call): Promise<KvStore> {
+  async #storeOf(call: Call): Promise<KvStore> {
+    const { group } = call;
     const first = await this.#started();
-    if (!this.#stores.has(group) && await isListed(first, group)) {
-      await this.#attachment(group);
-      if (!this.#stores.has(group)) throw starting(`group ${group}`);
-    }
+    const known = acceptsOldState(call)
+      ? this.#stores.get(group)
+      : this.#trusted(group);
+    if (known !== undefined) return known;
+    const listed = await readRaftGroup(first, group);
+    if (listed === undefined) throw noSuchGroup(`${group}`);
+    const runs = () => (this.#stores.get(group)?.group.group ?? 0) >= listed;
+    await this.#until(runs);
+    if (!runs()) throw starting(`group ${group}`);
     return this.#attached(group);
+  }
+
+  /** Returns the store of a group if it can serve without further checks. */
+  #trusted(group: number): KvStore | undefined {
+    const isTrusted = group === FIRST_GROUP || this.#areGroupsTrusted;
+    return isTrusted ? this.#stores.get(group) : undefined;
   }
 
   /**
@@ -483,8 +506,8 @@ export class KvApp {
     return most;
   }
 
-  /** Waits until a group is attached, but not longer than the timeout. */
-  async #attachment(group: number): Promise<void> {
+  /** Waits for the attachment of a group, but not longer than the timeout. */
+  async #until(isAttached: () => boolean): Promise<void> {
     await new Promise<void>((resolve) => {
       const end = () => {
         clearTimeout(timer);
@@ -492,7 +515,7 @@ export class KvApp {
         resolve();
       };
       const check = () => {
-        if (this.#stores.has(group)) end();
+        if (isAttached()) end();
       };
       const timer = setTimeout(end, this.#options.timeoutMs);
       this.#early.add(check);
@@ -512,6 +535,12 @@ function starting(what: string): Problem {
   return new Problem(503, "starting", `Cannot serve: ${what} is starting`, {
     headers: { "retry-after": RETRY_AFTER_SECONDS },
   });
+}
+
+/** Returns true for stale reads and diagnostics, which need no quorum. */
+function acceptsOldState({ path, request, target }: Call): boolean {
+  return SAFE_METHODS.has(request.method) &&
+    (ADMIN_ROUTES.has(path) || /[?&]consistency=stale(&|$)/.test(target));
 }
 
 /** Calls the handler of the request's method. */

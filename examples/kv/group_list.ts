@@ -88,15 +88,19 @@ export function createdAt(
   return answer.type === "get" ? answer.item?.created : undefined;
 }
 
-/** Returns true if the first group lists this group. */
-export async function isListed(
+/**
+ * Returns the Raft group that has this number now, with a linearizable read.
+ * `undefined` if the list does not contain the group.
+ */
+export async function readRaftGroup(
   first: KvStore,
   group: number,
-): Promise<boolean> {
+): Promise<number | undefined> {
   const { timeoutMs } = first;
   const key = `${GROUP_PREFIX}${group}`;
   const answer = await first.group.read({ type: "get", key }, { timeoutMs });
-  return answer.type === "get" && answer.item !== null;
+  const item = answer.type === "get" ? answer.item : null;
+  return item === null ? undefined : raftGroupOf(item.created);
 }
 
 /** Returns the Raft group for an entry that was created at this revision. */

@@ -61,12 +61,12 @@ export class GroupMembers {
     const status = group.status();
     const wanted = first.status();
     const own = wanted.members.find(({ id }) => id === group.node);
-    // After a restart, this host may know only old members of the first group.
-    // So wait until this host has caught up. A host that was removed from the
-    // first group never catches up. Do not wait in that case, because the other
-    // groups may still need this host.
-    const isBehind = !wanted.ready && wanted.stopped === null;
-    if (own !== undefined && isBehind) return false;
+    // A host that lags may know only old members of the first group, perhaps
+    // from before it was added itself. A removed host never catches up. Do not
+    // wait in that case, because the other groups may still need this host.
+    const isRemoved = wanted.stopped?.code === "removed" ||
+      wanted.conf.removed.includes(group.node);
+    if (!wanted.ready && !isRemoved) return false;
     // After all members have moved, this group can record the new addresses
     // before the first group does. Keep them.
     if (own !== undefined && own.address !== host.address) return false;

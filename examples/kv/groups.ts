@@ -5,42 +5,28 @@
  * in this list, and deletes the data of groups that are not in the list. A
  * member that was down does the same when it returns.
  *
+ * After a restart, the first group replays its log, so the list passes through
+ * old versions that contain deleted groups. Until a linearizable read has shown
+ * that the list is current, a member only resumes the groups whose data it has.
+ * It bootstraps and deletes nothing, and changes no members.
+ *
  * @module
  */
 import { isRaftError, type RaftHost, type StopReason } from "@balsa/raft";
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import type { MemberAddress } from "@balsa/raft/core";
-import { Buffer } from "node:buffer";
-import * as z from "zod";
-import { addressOf } from "./admin.ts";
 import { messageOf } from "./exit.ts";
 import {
-  createdAt,
   FIRST_GROUP,
   GROUP_PREFIX,
-  groupSchema,
   type Listed,
   listGroups,
   raftGroupOf,
 } from "./group_list.ts";
 import { GroupMembers } from "./group_members.ts";
-import { requireQuorum } from "./members.ts";
 import { pause, withLimit } from "./pause.ts";
 import { PLANNED_STOPS } from "./recordings.ts";
-import {
-  jsonResponse,
-  Problem,
-  type Reply,
-  RETRY_AFTER_SECONDS,
-} from "./replies.ts";
-import { jsonOf, refuseTags } from "./request.ts";
-import {
-  type Call,
-  keyOfCall,
-  type KvGroup,
-  type KvStore,
-  parametersOf,
-} from "./store.ts";
+import type { KvGroup } from "./store.ts";
 
 /** Number of groups that start or stop at the same time. */
 const MAX_PARALLEL = 16;
@@ -56,13 +42,6 @@ const POLL_MS = 50;
 const REMOVAL_MS = 60_000;
 /** Time until the same error is logged again. */
 const LOG_AGAIN_MS = 10 * 60_000;
-/** How long a host may take to answer. */
-const ANSWER_MS = 2_000;
-
-const statusSchema = z.object({
-  group: z.int().optional(),
-  leader: z.int().nullable().optional(),
-});
 
 /** A group that runs on this host. */
 export interface RunningGroup {
@@ -86,6 +65,11 @@ export interface GroupsOptions {
    * already.
    */
   readonly onDelete: (deleted: RunningGroup) => void;
+  /**
+   * Called once, when the list is current and no group runs that it lacks.
+   * Before that, a group that was passed to `onStart` may be a deleted one.
+   */
+  readonly onCurrent: () => void;
   /** Called when this host's member of a group has stopped with an error. */
   readonly onFailure: (reason: StopReason) => void;
   /** Writes a line to the log. */
@@ -97,11 +81,18 @@ export class Groups {
   readonly #options: GroupsOptions;
   readonly #running = new Map<number, RunningGroup & { number: number }>();
   readonly #ending = new AbortController();
+  /** Aborts when the list is current, or at the end. */
+  readonly #replay = new AbortController();
   readonly #members: GroupMembers;
   /** Groups whose data could not be deleted completely. */
   readonly #undeleted = new Set<number>();
   /** When each error was last logged. */
   readonly #logged = new Map<string, number>();
+  /**
+   * `replaying` until the list is at least as new as every list on which this
+   * host acted before its restart. `followed` after the first check since then.
+   */
+  #list: "replaying" | "current" | "followed" = "replaying";
 
   /** Call {@linkcode run} to start the groups. */
   constructor(options: GroupsOptions) {
@@ -120,8 +111,10 @@ export class Groups {
     let conf = -1;
     let revision = -1;
     let nextAt = 0;
+    const replayed = this.#untilCurrent();
     while (!signal.aborted) {
       const now = performance.now();
+      if (this.#list === "current") nextAt = now;
       const { version } = group.status().conf;
       const filter = { prefix: GROUP_PREFIX };
       const [change] = machine.changesAfter(revision, filter) ?? [null];
@@ -134,13 +127,34 @@ export class Groups {
       // A change of the members does not end this wait, so check the members
       // at least once a second.
       const waitMs = Math.min(nextAt - now, RETRY_MS);
+      const limit = this.#list === "followed" ? signal : this.#replay.signal;
       if (machine.revision === revision) {
-        await withLimit(waitMs, signal, (end) => machine.changed(end));
+        await withLimit(waitMs, limit, (end) => machine.changed(end));
       }
       // Writes to other keys also end the wait above. This pause limits how
       // often the loop reads the list.
       await pause(PAUSE_MS, signal);
     }
+    await replayed;
+  }
+
+  /** Waits until the replay of the first group has ended. */
+  async #untilCurrent(): Promise<void> {
+    const { signal } = this.#ending;
+    while (!await this.#catchUp()) {
+      if (signal.aborted) return;
+      await pause(RETRY_MS, signal);
+    }
+    this.#list = "current";
+    this.#replay.abort();
+  }
+
+  /** Returns true when the list contains all acknowledged changes. */
+  #catchUp(): Promise<boolean> {
+    const { signal } = this.#ending;
+    return this.#options.first.group
+      .read({ type: "get", key: GROUP_PREFIX }, { signal })
+      .then(() => true, () => false);
   }
 
   /**
@@ -151,15 +165,15 @@ export class Groups {
    * @returns The numbers of the groups that still contain this host.
    */
   async removed(): Promise<readonly number[]> {
-    const { first: { group: { node }, machine } } = this.#options;
+    const { node } = this.#options.first.group;
     let deadline = 0;
     for (;;) {
       const now = performance.now();
       const left = [...this.#running.values()]
         .filter(({ group }) => group.status().stopped === null);
       // A new group cannot elect a leader before its first members start it.
-      const unstarted = listGroups(machine).filter(({ members, raftGroup }) =>
-        !this.#running.has(raftGroup) && members.some(({ id }) => id === node)
+      const unstarted = this.#unstarted().filter(({ members }) =>
+        members.some(({ id }) => id === node)
       );
       const rest = [...left, ...unstarted];
       const isLed = left.some(({ group }) => group.status().leader !== null);
@@ -183,6 +197,7 @@ export class Groups {
   /** Ends {@linkcode run}. The groups continue until their host stops. */
   close(): void {
     this.#ending.abort();
+    this.#replay.abort();
   }
 
   /**
@@ -190,32 +205,67 @@ export class Groups {
    * if a step has failed or continues, and the check must be repeated.
    */
   async #reconcile(): Promise<boolean> {
-    const { first: { machine }, host } = this.#options;
-    const listed = new Map(
-      listGroups(machine).map((one) => [
-        one.raftGroup,
-        one,
-      ]),
-    );
-    // A group with a higher number may be new, because this member may not have
-    // applied its entry in the list yet.
+    if (this.#list === "replaying") return await this.#resume();
+    const { first: { group, machine }, onCurrent } = this.#options;
+    // A member that lags must not bootstrap a group that is deleted already. A
+    // removed host cannot catch up, but a new group may need its vote.
+    const mayStart = this.#unstarted().length === 0 || await this.#catchUp() ||
+      group.status().stopped?.code === "removed";
+    const unstarted = mayStart ? this.#unstarted() : [];
+    const listed = new Set(listGroups(machine).map((one) => one.raftGroup));
+    // After a repair of the first group, this member can have the data of a
+    // group whose entry it has not applied again yet.
     const highest = raftGroupOf(machine.revision);
-    const work = [
-      ...[...listed.values()].filter(({ raftGroup }) =>
-        !this.#running.has(raftGroup)
-      ).map((one) => () => this.#start(one)),
-      ...host.groups().filter((group) =>
-        group !== FIRST_GROUP && group <= highest && !listed.has(group)
-      ).map((group) => () => this.#delete(group)),
-      ...[...this.#running.values()].map((one) => () =>
-        this.#members.correct(one)
-      ),
-    ];
+    const deleted = this.#options.host.groups().filter((group) =>
+      group !== FIRST_GROUP && group <= highest && !listed.has(group)
+    );
+    // Delete first. When a new group has a quorum, an earlier group with the
+    // same number has then lost its own.
+    const areDeleted = await this.#each(deleted, (one) => this.#delete(one));
+    if (this.#ending.signal.aborted) return false;
+    if (this.#list === "current") onCurrent();
+    this.#list = "followed";
+    const areStarted = await this.#each(unstarted, (one) => this.#start(one));
+    return await this.#correctMembers() && areDeleted && areStarted && mayStart;
+  }
+
+  /**
+   * Starts the listed groups whose data this host has. They can then vote and
+   * answer stale reads, even if the first group never gets a quorum.
+   */
+  async #resume(): Promise<boolean> {
+    const { first: { group }, host } = this.#options;
+    const stored = new Set(host.groups());
+    const known = this.#unstarted().filter((one) => stored.has(one.raftGroup));
+    await this.#each(known, (one) => this.#start(one));
+    // A removed host never catches up, but its groups may depend on it.
+    if (group.status().stopped?.code === "removed") {
+      await this.#correctMembers();
+    }
+    return false;
+  }
+
+  #unstarted(): Listed[] {
+    return listGroups(this.#options.first.machine)
+      .filter(({ raftGroup }) => !this.#running.has(raftGroup));
+  }
+
+  #correctMembers(): Promise<boolean> {
+    const running = [...this.#running.values()];
+    return this.#each(running, (one) => this.#members.correct(one));
+  }
+
+  /** Runs a step for each item. Returns true if all steps return true. */
+  async #each<T>(
+    items: readonly T[],
+    step: (item: T) => boolean | Promise<boolean>,
+  ): Promise<boolean> {
+    const work = [...items];
     const results: boolean[] = [];
     const next = async () => {
-      for (let task = work.shift(); task !== undefined; task = work.shift()) {
+      for (let item = work.shift(); item !== undefined; item = work.shift()) {
         if (this.#ending.signal.aborted) return;
-        results.push(await task());
+        results.push(await step(item));
       }
     };
     await Promise.all(Array.from({ length: MAX_PARALLEL }, next));
@@ -231,16 +281,13 @@ export class Groups {
     const { origin } = group.status().conf;
     const isFounder = members.some(({ id }) => id === group.node) &&
       (listed.origin ?? origin) === origin;
-    await this.#attempt(`start group ${number}`, async () => {
+    return await this.#attempt(`start group ${number}`, async () => {
       const founders = isFounder ? { members } : { join: true } as const;
       const running = await start(raftGroup, founders);
       this.#running.set(raftGroup, { ...running, number });
       this.#options.onStart(running, number);
       void this.#reportFailure(running, number);
     });
-    // The first members are only voters. The leader must add the others.
-    const running = this.#running.get(raftGroup);
-    return running !== undefined && this.#members.correct(running);
   }
 
   async #reportFailure({ group }: RunningGroup, number: number) {
@@ -301,281 +348,5 @@ export class Groups {
     if (this.#logged.has(line)) return;
     this.#logged.set(line, now);
     this.#options.log(line);
-  }
-}
-
-// The routes.
-
-const createSchema = z.strictObject({ group: groupSchema });
-
-/**
- * `GET /groups`
- *
- * @throws {Problem} 503, if this member is a witness, which has no list.
- */
-export function listGroupStatuses(
-  { group: first, machine }: KvStore,
-  stores: ReadonlyMap<number, KvStore>,
-  call: Call,
-): Reply {
-  parametersOf(call, []);
-  const { members, node } = first.status();
-  if (members.find(({ id }) => id === node)?.role === "witness") {
-    throw new Problem(
-      503,
-      "witness",
-      "Cannot list the groups: a witness keeps no data. Ask another member",
-    );
-  }
-  const running = [...stores].map(([group, store]) => {
-    const { leader, members } = store.group.status();
-    const voters = members.filter(({ role }) => role === "voter");
-    return { group, leader, members: idsOf(members), voters: idsOf(voters) };
-  });
-  // This member may not have started all groups yet.
-  const others = listGroups(machine).filter(({ number }) => !stores.has(number))
-    .map(({ members, number }) => ({
-      group: number,
-      leader: null,
-      members: idsOf(members),
-      voters: idsOf(members),
-    }));
-  return jsonResponse({ groups: [...running, ...others] });
-}
-
-function idsOf(members: readonly { readonly id: number }[]): readonly number[] {
-  return members.map(({ id }) => id);
-}
-
-/**
- * Returns a group that this member does not run yet, or in which this member
- * has not caught up. Returns `undefined` if no such group exists.
- */
-export function findUnready(
-  stores: ReadonlyMap<number, KvStore>,
-): number | undefined {
-  const isReady = (group: number) => stores.get(group)?.group.status().ready;
-  const machine = stores.get(FIRST_GROUP)?.machine;
-  const others = machine === undefined ? [] : listGroups(machine);
-  return [FIRST_GROUP, ...others.map(({ number }) => number)]
-    .find((group) => isReady(group) !== true);
-}
-
-/** `POST /groups` */
-export async function postGroup(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const body = await store.body(call, parametersOf(call, []));
-  const { group } = jsonOf(body, createSchema, "create the group");
-  return await createGroup(store, call, group);
-}
-
-/**
- * Creates a group, and waits until all members that answer run the group. At
- * least a majority of the members must answer. The other members start the
- * group when they return.
- *
- * @throws {Problem} 409, if the group exists, or if it was deleted after this
- *   request had created it.
- */
-export async function createGroup(
-  store: KvStore,
-  call: Call,
-  group: number,
-): Promise<Reply> {
-  refuseTags(call.request, call.env);
-  // The founders must be the newest members. Otherwise, the group may never get
-  // a leader.
-  await requireQuorum(store, `create group ${group}`);
-  // A witness does not know the list of groups, so only group 1 can use its
-  // vote.
-  const status = store.group.status();
-  const { origin } = status.conf;
-  const members = status.members
-    .filter(({ role }) => role === "voter")
-    .map(({ address, id }) => ({ address, id }));
-  const result = group === FIRST_GROUP ? undefined : await store.propose({
-    type: "put",
-    key: `${GROUP_PREFIX}${group}`,
-    value: Buffer.from(JSON.stringify({ members, origin })),
-    expect: { type: "absent" },
-  }, { once: keyOfCall(call) });
-  if (result?.type !== "put") {
-    throw new Problem(
-      409,
-      "groupExists",
-      `Cannot create group ${group}: it exists already`,
-    );
-  }
-  const ids = idsOf(members);
-  const { revision: created } = result;
-  const which = { created, group, members: ids };
-  const leader = await untilRunning(store, call, which);
-  return jsonResponse({ group, leader, members: ids }, { status: 201 });
-}
-
-/** `DELETE /groups/{group}` */
-export async function deleteGroup(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  parametersOf(call, []);
-  const text = call.path.slice(GROUP_PREFIX.length);
-  const group = /^[1-9]\d{0,14}$/.test(text) ? Number(text) : 0;
-  if (group === FIRST_GROUP) {
-    throw new Problem(
-      409,
-      "firstGroup",
-      "Cannot delete group 1: it lists the other groups",
-    );
-  }
-  const key = `${GROUP_PREFIX}${group}`;
-  refuseTags(call.request, call.env);
-  const command = { type: "delete", key } as const;
-  const result = await store.propose(command, { once: keyOfCall(call) });
-  if (result.type !== "delete" || !result.deleted) throw noSuchGroup(text);
-  await untilDeleted(store, call, group);
-  return jsonResponse({ group, deleted: true });
-}
-
-/** Creates the error for a group that does not exist. */
-export function noSuchGroup(group: string): Problem {
-  return new Problem(
-    404,
-    "noSuchGroup",
-    `Group ${group} does not exist`,
-  );
-}
-
-/** What a host says about a group. */
-interface HostAnswer {
-  readonly status: number;
-  /** Internal number of the group. An earlier group had another one. */
-  readonly raftGroup: number | undefined;
-  readonly leader: number | null;
-}
-
-/**
- * Waits until all members that answer run the new group and know its leader. At
- * the end of the timeout, a majority of the members is enough.
- *
- * @returns The leader.
- * @throws {Problem} 503, if it takes longer than the timeout.
- */
-async function untilRunning(
-  store: KvStore,
-  call: Call,
-  { created, group, members }: {
-    /** The revision at which the group was created. */
-    readonly created: number;
-    readonly group: number;
-    readonly members: readonly number[];
-  },
-): Promise<number> {
-  const deadline = performance.now() + store.timeoutMs;
-  /** The last answer of each member, or `undefined` if it was silent. */
-  const last = new Map<number, HostAnswer | undefined>();
-  const end = new AbortController();
-  // Ask each member on its own, because a machine without power delays its
-  // answer until the end of `ANSWER_MS`.
-  const poll = async (id: number) => {
-    while (!end.signal.aborted) {
-      const answer = await ask(store, call, { group, id });
-      // The member may still delete an earlier group with the same number.
-      const isNew = answer?.raftGroup === raftGroupOf(created);
-      last.set(
-        id,
-        answer && { ...answer, leader: isNew ? answer.leader : null },
-      );
-      if (isNew && answer?.leader !== null) return;
-      await pause(POLL_MS, end.signal);
-    }
-  };
-  for (const id of members) void poll(id);
-  for (;;) {
-    const isLate = performance.now() >= deadline;
-    const answers = [...last.values()].filter((one) => one !== undefined);
-    const leaders = answers.flatMap(({ leader }) => leader ?? []);
-    const [leader] = leaders;
-    const isComplete = isLate ||
-      last.size === members.length && leaders.length === answers.length;
-    const isDone = isComplete && leaders.length > members.length / 2;
-    const isDeleted = createdAt(store.machine, group) !== created;
-    if (isLate || isDone || isDeleted) end.abort();
-    if (isDeleted) {
-      throw new Problem(
-        409,
-        "groupDeleted",
-        `Cannot create group ${group}: this request created it, and it was deleted later`,
-        { details: { outcome: "unknown" } },
-      );
-    }
-    if (isDone && leader !== undefined) return leader;
-    if (isLate) {
-      const count = `${leaders.length} of ${members.length}`;
-      throw late(`create group ${group}`, `only ${count} members run it`);
-    }
-    await pause(POLL_MS);
-  }
-}
-
-/**
- * Waits until all members that answer have deleted a group.
- *
- * @throws {Problem} 503, if it takes longer than the timeout.
- */
-async function untilDeleted(
-  store: KvStore,
-  call: Call,
-  group: number,
-): Promise<void> {
-  const deadline = performance.now() + store.timeoutMs;
-  for (const { id } of store.group.status().members) {
-    for (;;) {
-      const answer = await ask(store, call, { group, id });
-      if (answer === undefined || answer.status === 404) break;
-      // The answer can come from a new group with the same number.
-      if (createdAt(store.machine, group) !== undefined) return;
-      if (performance.now() >= deadline) {
-        throw late(`delete group ${group}`, `member ${id} still has it`);
-      }
-      await pause(POLL_MS);
-    }
-  }
-}
-
-function late(what: string, reason: string): Problem {
-  return new Problem(
-    503,
-    "timeout",
-    `Cannot ${what} in time: ${reason}. The members continue in the background`,
-    {
-      details: { outcome: "unknown" },
-      headers: { "retry-after": RETRY_AFTER_SECONDS },
-    },
-  );
-}
-
-/**
- * Asks a member about a group. Returns `undefined` if the member does not
- * answer.
- */
-async function ask(
-  store: KvStore,
-  call: Call,
-  { group, id }: { readonly group: number; readonly id: number },
-): Promise<HostAnswer | undefined> {
-  try {
-    const address = await addressOf(store, call, id);
-    if (address === null) return undefined;
-    const target = `/groups/${group}/status`;
-    const signal = AbortSignal.timeout(ANSWER_MS);
-    const response = await store.ask(call, { id, address, target, signal });
-    const body = statusSchema.parse(await response.json());
-    const { group: raftGroup, leader = null } = body;
-    return { status: response.status, raftGroup, leader };
-  } catch {
-    return undefined;
   }
 }

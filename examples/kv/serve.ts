@@ -239,6 +239,7 @@ export async function serve(
       void logGroupEvents(config.id, running.group, { log, number, roles });
     },
     onDelete: (deleted) => app.detach(deleted),
+    onCurrent: () => app.trustGroups(),
     onFailure: fail,
     log: (line) => steps.line(line),
   });

@@ -64,6 +64,7 @@ class Server {
         if (number === 7) resolve(running);
       },
       onDelete: (deleted) => this.onDelete(deleted),
+      onCurrent: () => {},
       onFailure: fail,
       log: (line) => LOG.push(line),
     });
@@ -270,6 +271,7 @@ describe("the groups of a KV server", () => {
     const { group, machine } = server.first;
     const app = new KvApp({ timeoutMs: PATIENCE_MS });
     app.attach(group, machine);
+    app.trustGroups();
     server.onStart = (running, number) =>
       app.attach(running.group, running.machine, number);
     const get = async (path: string) => {
@@ -428,6 +430,14 @@ describe("the groups of a KV server", () => {
     const removed = { ...behind, conf, members: [] };
     const cases = [
       { known: behind, isChanged: false },
+      // The server has not applied its own addition yet.
+      {
+        known: {
+          ...behind,
+          members: old.map((one) => ({ ...one, id: 2, address: "host-2:1" })),
+        },
+        isChanged: false,
+      },
       { known: { ...behind, ready: true }, isChanged: true },
       { known: stopped, isChanged: true },
       { known: removed, isChanged: true },

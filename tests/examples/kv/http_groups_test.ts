@@ -143,6 +143,7 @@ describe("groups that clients create", () => {
       app?.attach(group, machine, 7);
       return { group, machine };
     };
+    app?.trustGroups();
     const deleted = await attach(8);
     const created = await attach(9);
     app?.detach(deleted);
