@@ -114,6 +114,28 @@ describe("The commands that StateMachine.due returns", () => {
       }
     }));
 
+  it("are not proposed for a state that the leader only replays", () =>
+    withWorld(1, async (world) => {
+      const earlier = await world.member(1, new Journal());
+      await world.leader([earlier]);
+      // The replay of this log takes several slices.
+      const filler = Array.from({ length: 300 }, () => "filler");
+      for (const command of ["set a 0", ...filler, "ring a"]) {
+        await world.value(earlier.propose(command));
+      }
+      await world.value(earlier.stop());
+      const machine = new Alarms();
+      const apply = machine.apply.bind(machine);
+      const slowly = (entries: readonly Applied<string>[]) =>
+        new Promise((resolve) =>
+          world.clock.setTimer(() => resolve(apply(entries)), 1_000)
+        );
+      await world.member(1, Object.assign(machine, { apply: slowly }));
+      await applied(world, machine, "ring a");
+      await world.advance(10_000);
+      assertEquals(machine.lines.filter((line) => line === "ring a").length, 1);
+    }));
+
   it("are proposed even if there are thousands", () =>
     withWorld(1, async (world) => {
       const [leader] = await start(world);

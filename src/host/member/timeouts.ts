@@ -27,7 +27,13 @@ export interface TimeoutsOptions<C, R> {
   readonly clock: Clock;
   readonly core: Pick<
     RawNode,
-    "appliedIndex" | "lastIndex" | "leader" | "role" | "term" | "wake"
+    | "appliedIndex"
+    | "lastIndex"
+    | "leader"
+    | "role"
+    | "term"
+    | "termAt"
+    | "wake"
   >;
   readonly runner: Pick<
     MachineRunner<C, R, unknown, unknown>,
@@ -97,10 +103,13 @@ export class Timeouts<C, R> {
       now,
     );
     if (commands.length === 0 || pausedUntil > now) return;
-    if (leadership !== undefined) this.#propose(commands, leadership, now);
     // Only the leader proposes the commands. Wake the group, because a sleeping
     // follower does not notice that its leader has failed.
-    else core.wake();
+    if (leadership === undefined) return core.wake();
+    // Until a new leader has applied an entry of its own term, its machine may
+    // be replaying old entries, and ask for commands that are long obsolete.
+    if (core.termAt(core.appliedIndex) !== core.term) return;
+    this.#propose(commands, leadership, now);
   }
 
   /**
