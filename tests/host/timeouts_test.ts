@@ -114,23 +114,27 @@ describe("The commands that StateMachine.due returns", () => {
       }
     }));
 
-  it("are not proposed for a state that the leader only replays", () =>
-    withWorld(1, async (world) => {
-      const earlier = await world.member(1, new Journal());
-      await world.leader([earlier]);
-      // The replay of this log takes several slices.
-      const filler = Array.from({ length: 300 }, () => "filler");
-      for (const command of ["set a 0", ...filler, "ring a"]) {
-        await world.value(earlier.propose(command));
+  it("are not proposed for an old state of a new leader that lags", () =>
+    withWorld(3, async (world) => {
+      const players = await start(world);
+      const [leader, ...others] = players;
+      const machine = others[0]?.machine;
+      assert(leader !== undefined && machine !== undefined);
+      for (const { machine } of others) {
+        const apply = machine.apply.bind(machine);
+        const slowly = (entries: readonly Applied<string>[]) =>
+          new Promise((resolve) =>
+            world.clock.setTimer(() => resolve(apply(entries)), 1_000)
+          );
+        Object.assign(machine, { apply: slowly });
       }
-      await world.value(earlier.stop());
-      const machine = new Alarms();
-      const apply = machine.apply.bind(machine);
-      const slowly = (entries: readonly Applied<string>[]) =>
-        new Promise((resolve) =>
-          world.clock.setTimer(() => resolve(apply(entries)), 1_000)
-        );
-      await world.member(1, Object.assign(machine, { apply: slowly }));
+      // The followers need several seconds from the first command to the last.
+      const filler = Array.from({ length: 300 }, () => "filler");
+      await world.value(Promise.all(
+        ["set a 0", ...filler].map((one) => leader.member.propose(one)),
+      ));
+      await applied(world, leader.machine, "ring a");
+      await world.value(leader.member.stop());
       await applied(world, machine, "ring a");
       await world.advance(10_000);
       assertEquals(machine.lines.filter((line) => line === "ring a").length, 1);
