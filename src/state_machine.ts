@@ -173,8 +173,10 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * @param term The current term.
    * @param stalledMs Total duration of all stalls since the member started, in
    * milliseconds. In a stall, commands are waiting, but the group applies none,
-   * for example because the disks of a quorum hang. If clients can extend a
-   * timeout with a command, add the stalls to this timeout.
+   * for example because the disks of a quorum hang. Stalls in quick succession
+   * count only as long as the longest of them, so timeouts also end in a group
+   * that is merely slow. If clients can extend a timeout with a command, add the
+   * stalls to this timeout.
    * @param features The features that the group has activated, see `features`
    * of `RaftHostOptions`. If earlier releases do not know a command, return it
    * only if this list contains the name of its feature.

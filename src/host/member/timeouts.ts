@@ -21,6 +21,11 @@ const RETRY_MS = 100;
 
 /** Shorter stalls do not count, because every write takes some time. */
 const MIN_STALL_MS = 1_000;
+/**
+ * The group has recovered when it has worked for as long as it was stalled, or
+ * for this many milliseconds.
+ */
+const RECOVERY_MS = 5_000;
 
 /** Dependencies of {@linkcode Timeouts}. */
 export interface TimeoutsOptions<C, R> {
@@ -68,9 +73,11 @@ export class Timeouts<C, R> {
   #appliedIndex: LogIndex = 0;
   /** When the current stall began. `undefined` if the group makes progress. */
   #stalledSince: number | undefined;
-  /** Duration of the current stall, or 0 if it does not count yet. */
+  /** Duration of the longest stall since the group last recovered. */
   #stallMs = 0;
-  /** Duration of all earlier stalls. */
+  /** When the group has recovered, unless another stall begins earlier. */
+  #recoveredAt = 0;
+  /** Sum of the earlier values of `#stallMs`. */
   #earlierStallsMs = 0;
 
   constructor(options: TimeoutsOptions<C, R>) {
@@ -115,21 +122,29 @@ export class Timeouts<C, R> {
   /**
    * Measures the stalls, in which entries are waiting but none is applied. This
    * happens if the disks of a quorum hang.
+   *
+   * Stalls without a recovery between them count only as long as the longest of
+   * them. Otherwise, a busy group with slow disks would be stalled all the time,
+   * and no timeout would ever end, although clients can still write.
    */
   tick(now: number): void {
     const { appliedIndex, lastIndex } = this.#options.core;
     const isStalled = appliedIndex < lastIndex &&
       appliedIndex === this.#appliedIndex;
     this.#appliedIndex = appliedIndex;
-    if (isStalled) {
-      this.#stalledSince ??= now;
-      const stallMs = now - this.#stalledSince;
-      if (stallMs >= MIN_STALL_MS) this.#stallMs = stallMs;
-    } else {
+    if (!isStalled) {
       this.#stalledSince = undefined;
+      return;
+    }
+    if (this.#stalledSince === undefined && now >= this.#recoveredAt) {
       this.#earlierStallsMs += this.#stallMs;
       this.#stallMs = 0;
     }
+    this.#stalledSince ??= now;
+    const stallMs = now - this.#stalledSince;
+    if (stallMs < MIN_STALL_MS) return;
+    this.#stallMs = Math.max(this.#stallMs, stallMs);
+    this.#recoveredAt = now + Math.min(this.#stallMs, RECOVERY_MS);
   }
 
   /** Stops the timer. */

@@ -246,6 +246,45 @@ describe("A lease", () => {
       assertInTime(await leader.ended(lease) - renewedAt, 6_000);
     }));
 
+  it("ends although the disks of a quorum need more than a second for each write", () =>
+    withWorld(3, async (world) => {
+      const [leader, ...followers] = await start(world);
+      const disks = followers.map(({ id }) => world.place(id).disk);
+      const [abandoned, renewed] = [
+        await leader.grant(6_000),
+        await leader.grant(6_000),
+      ];
+      for (let round = 0; round < 8; round++) {
+        for (const disk of disks) disk.hold = true;
+        const renewal = leader.group.propose({ type: "renew", lease: renewed });
+        await world.advance(1_500);
+        if (round < 4) assert(leader.hasLease(abandoned));
+        for (const disk of disks) disk.release();
+        await world.value(renewal);
+      }
+      assert(!leader.hasLease(abandoned));
+      assert(leader.hasLease(renewed));
+    }));
+
+  it("is extended again by a stall after the group has recovered from an earlier one", () =>
+    withWorld(3, async (world) => {
+      const [leader, ...followers] = await start(world);
+      const disks = followers.map(({ id }) => world.place(id).disk);
+      const lease = await leader.grant(14_000);
+      for (let round = 0; round < 2; round++) {
+        for (const disk of disks) disk.hold = true;
+        const write = leader.group.propose(
+          { type: "put", key: "a", value: utf8("a") },
+          { timeoutMs: 60_000 },
+        );
+        await world.advance(20_000);
+        for (const disk of disks) disk.release();
+        await world.value(write);
+        await world.advance(6_000);
+      }
+      assert(leader.hasLease(lease));
+    }));
+
   it("has an accurate remaining time, which the leader never overstates", () =>
     withWorld(3, async (world) => {
       const [leader, follower] = await start(world);
