@@ -39,6 +39,31 @@ describe("a member that receives a snapshot", () => {
       assertEquals(await world.value(read), written);
     }));
 
+  it("restores it only once if that takes longer than the leader waits for an answer", () =>
+    withWorld(3, async (world) => {
+      const machines = [1, 2, 3].map(() => new Mortal());
+      const { follower, leader, written } = await behind(world, machines);
+      const machine = machines[follower.node - 1];
+      assert(machine !== undefined);
+      let restores = 0;
+      let finish = () => {};
+      machine.onRestore = () => {
+        restores++;
+        return new Promise((resolve) => finish = resolve);
+      };
+      world.network.heal();
+      await world.until("the restore begins", () => restores === 1);
+      for (const line of lines("b", 7)) {
+        await write(world, leader, [line]);
+        written.push(line);
+        await world.value(leader.snapshot());
+        await world.advance(20_000);
+      }
+      finish();
+      assertEquals(await world.value(follower.read(null)), written);
+      assertEquals(restores, 1);
+    }));
+
   it("finishes a running apply() call, drops the queued entries, and then restores the snapshot (H67)", () =>
     withWorld(3, async (world) => {
       const slow = new SlowJournal();

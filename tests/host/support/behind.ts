@@ -39,8 +39,10 @@ export interface Scene {
  * Returns a leader and an isolated follower that needs entries which the
  * leader's log no longer has.
  */
-export async function behind(world: World): Promise<Scene> {
-  const machines = [1, 2, 3].map(() => new Mortal());
+export async function behind(
+  world: World,
+  machines: readonly Mortal[] = [1, 2, 3].map(() => new Mortal()),
+): Promise<Scene> {
   const { leader, follower, members } = await world.ledGroup({
     ...NOTHING_TRAILS,
     machines,
