@@ -120,7 +120,7 @@ export interface ServeConfig extends SharedConfig {
   readonly joinAt: string | null;
   /** `null` if the autopilot is off. */
   readonly autopilot:
-    | Pick<AutopilotOptions, "dryRun" | "goneMs" | "voters">
+    | Pick<AutopilotOptions, "dryRun" | "goneMs" | "keep" | "voters">
     | null;
   /** How long a stopping member keeps serving requests, in milliseconds. */
   readonly drainMs: number;
@@ -379,10 +379,17 @@ function readAutopilot(settings: Settings): ServeConfig["autopilot"] {
     anyTimeSchema.pipe(z.int().min(10_000)),
     "expected a time of at least 10s, such as 10m",
   );
+  const keep = settings.read(
+    "autopilot-keep",
+    z.union([z.int(), z.string()])
+      .transform((ids): unknown => `${ids}`.split(",")).pipe(z.array(idSchema)),
+    "expected ids of members, separated by commas",
+  );
   const dryRun = settings.isOn("autopilot-dry-run");
-  if (voters !== undefined) return { voters, goneMs, dryRun };
-  if (goneMs === undefined && !dryRun) return null;
-  const given = dryRun ? "autopilot-dry-run" : "autopilot-after";
+  if (voters !== undefined) return { voters, goneMs, keep, dryRun };
+  if (goneMs === undefined && keep === undefined && !dryRun) return null;
+  const other = keep === undefined ? "autopilot-after" : "autopilot-keep";
+  const given = dryRun ? "autopilot-dry-run" : other;
   throw usage(`Cannot use --${given} without --autopilot`);
 }
 

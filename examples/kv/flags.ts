@@ -279,6 +279,11 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
       "time without contact after which --autopilot replaces a member, at least 10s (10m)",
   },
   {
+    name: "autopilot-keep",
+    value: "ID,…",
+    help: "learners that --autopilot neither promotes nor removes (none)",
+  },
+  {
     name: "autopilot-dry-run",
     help: "only log what --autopilot would do",
   },

@@ -58,6 +58,13 @@ export interface AutopilotOptions {
    */
   readonly goneMs?: number | undefined;
   /**
+   * Ids of learners that are not standbys, such as read replicas in a distant
+   * region. The autopilot neither promotes nor removes them.
+   *
+   * @default {[]}
+   */
+  readonly keep?: readonly NodeId[] | undefined;
+  /**
    * If `true`, the autopilot reports the changes but does not make them.
    *
    * @default {false}
@@ -103,6 +110,7 @@ export type AutopilotGroup = Pick<
 const OPTIONS: OptionTable<AutopilotOptions> = {
   voters: null,
   goneMs: null,
+  keep: null,
   dryRun: SWITCH,
   onEvent: null,
   signal: null,
@@ -120,6 +128,7 @@ const OPTIONS: OptionTable<AutopilotOptions> = {
  * - If there are fewer voters than wanted, a standby becomes a voter.
  * - Learners that are gone are removed, except new ones that have never stored
  *   any data.
+ * - The learners in `keep` are left alone.
  *
  * The autopilot makes one change at a time, and removes at most one voter per
  * `goneMs`. The autopilot measures how long each member has been silent. The
@@ -148,7 +157,11 @@ export async function runAutopilot(
   checkOptions("Cannot run the autopilot", options, OPTIONS);
   checkCount("Cannot run the autopilot", "voters", voters, LEAST_VOTERS);
   checkCount("Cannot run the autopilot", "goneMs", goneMs, LEAST_GONE_MS);
-  const settings = { ...options, clock, goneMs };
+  const keep = [...options.keep ?? []];
+  for (const id of keep) {
+    checkCount("Cannot run the autopilot", "an id in keep", id);
+  }
+  const settings = { ...options, clock, goneMs, keep };
   await group.whileLeading(
     (lost) => new Autopilot(group, settings).run(lost),
     { signal },
@@ -158,6 +171,7 @@ export async function runAutopilot(
 interface Settings extends AutopilotOptions {
   readonly clock: Clock;
   readonly goneMs: number;
+  readonly keep: readonly NodeId[];
 }
 
 /** What the leader has seen of another member. */
@@ -274,7 +288,7 @@ class Autopilot {
 
   /** Returns the next change, or `undefined` if none is necessary. */
   #plan({ conf, members }: GroupStatus): Plan | undefined {
-    const { goneMs, voters: wanted } = this.#settings;
+    const { goneMs, keep, voters: wanted } = this.#settings;
     const { length: count } = conf.voters;
     const gone = members.map(({ id }) => id).filter((id) =>
       (this.#sights.get(id)?.silentMs ?? 0) >= goneMs
@@ -286,15 +300,16 @@ class Autopilot {
       count > wanted && keepsDataQuorums(conf, id);
     const voter = goneVoters.find((id) => !isSurplus(id));
     const surplus = goneVoters.find(isSurplus);
+    const managed = members.filter(({ id }) => !keep.includes(id));
     // Leave a new learner alone until it has stored entries. It may not have
     // started yet, or it may still receive its first snapshot. A new leader
     // does not know the `matchIndex` of a silent learner. So also check whether
     // the configuration contains the learner's data directory.
-    const learner = members.find(({ id, matchIndex }) =>
+    const learner = managed.find(({ id, matchIndex }) =>
       gone.includes(id) && !conf.voters.includes(id) &&
       ((matchIndex ?? 0) > 0 || conf.incarnations.some((it) => it.id === id))
     )?.id;
-    const standby = members.find(({ id, role }) =>
+    const standby = managed.find(({ id, role }) =>
       role === "learner" &&
       (this.#sights.get(id)?.freshLooks ?? 0) >= STANDBY_LOOKS
     )?.id;

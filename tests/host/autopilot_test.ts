@@ -329,6 +329,16 @@ describe("runAutopilot() with standbys", () => {
       ]);
     }));
 
+  it("neither promotes nor removes the learners in `keep`", () =>
+    withWorld(6, async (world) => {
+      const trial = await Trial.start(world);
+      trial.gone.add(5);
+      trial.run({ voters: 5, keep: [4, 5] });
+      await world.advance(3 * GONE_MS);
+      const { conf } = (await trial.leader()).status();
+      assertEquals([conf.voters, conf.learners], [[1, 2, 3, 6], [4, 5]]);
+    }));
+
   it("removes a learner that is gone, and does not promote it", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
@@ -485,6 +495,7 @@ describe("the options of runAutopilot()", () => {
     for (
       const [options, message] of [
         [{ voters: 2 }, "voters is 2, expected a whole number of at least 3"],
+        [{ voters: 3, keep: [4, 0] }, "an id in keep is 0"],
         [{ voters: 3, goneMs: 9_999 }, "goneMs is 9999"],
         [{ voters: 3, goneMs: Infinity }, "goneMs is Infinity"],
       ] as const

@@ -101,6 +101,7 @@ describe("readServeConfig()", () => {
       BALSA_JOIN: "true",
       BALSA_AUTOPILOT: "5",
       BALSA_AUTOPILOT_AFTER: "90m",
+      BALSA_AUTOPILOT_KEEP: "6,7",
       BALSA_AUTOPILOT_DRY_RUN: "true",
       BALSA_DRAIN: "0",
       BALSA_ETCD: "[::1]:2379",
@@ -138,7 +139,7 @@ describe("readServeConfig()", () => {
       log: { format: "json", level: "warn" },
       join: true,
       joinAt: null,
-      autopilot: { voters: 5, goneMs: 5_400_000, dryRun: true },
+      autopilot: { voters: 5, goneMs: 5_400_000, keep: [6, 7], dryRun: true },
       drainMs: 0,
       exitWithStdin: true,
     });
@@ -255,6 +256,7 @@ describe("readServeConfig()", () => {
     [{ "raft-listen": "9001" }, "Cannot use --raft-listen"],
     [{ "http-tls-cert": "a" }, "--http-tls-cert without --http-tls-key"],
     [{ "tls-ca": "a", "tls-key": "a" }, "--tls-key without --tls-cert"],
+    [{ "autopilot-keep": "4" }, "--autopilot-keep without --autopilot"],
     [{ "autopilot-after": "10m" }, "--autopilot-after without --autopilot"],
     [
       { "autopilot-dry-run": "true" },
