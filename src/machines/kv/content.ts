@@ -113,12 +113,11 @@ export class Content {
   }
 
   /** Reads a range at a revision that is available. */
-  range(query: Omit<KvRangeQuery, "type">): KvRangeAnswer {
+  range(query: Omit<KvRangeQuery, "type">, isShared: boolean): KvRangeAnswer {
     const { limit = Infinity, revision } = query;
     const range = toSortRange(query);
     const { store } = this;
     const isPast = revision !== undefined && revision !== store.revision;
-    const isShared = true;
     const items: KvItem[] = [];
     let count = 0;
     for (const [sortKey, stored] of this.entries(range, revision)) {

@@ -205,7 +205,7 @@ export class KvMachine
         return this.#content.unavailable(checked) ?? this.#list(checked);
       case "range":
         return this.#content.unavailable(checked) ??
-          this.#content.range(checked);
+          this.#content.range(checked, this.#shareValues);
       case "leases": {
         const { lease } = checked;
         const found = lease === undefined

@@ -148,9 +148,8 @@ function operate(
       const kept = (step.except ?? []).map(toSortKey);
       const found = [...entriesExcept(content, toSortRange(step), kept)];
       for (const [key] of found) content.remove(key);
-      const isShared = true;
       const removed = found.map(([key, stored]) =>
-        toItem(fromSortKey(key), stored, isShared)
+        toItem(fromSortKey(key), stored, shareValues)
       );
       return { type: "deleteRange", revision: store.latest, removed };
     }
@@ -163,7 +162,7 @@ function operate(
       return { type: "get", item };
     }
     case "range":
-      return content.range(step);
+      return content.range(step, shareValues);
     default: {
       const unreachable: never = step;
       throw unknownType("operation", unreachable);

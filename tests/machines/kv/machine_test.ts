@@ -247,6 +247,26 @@ describe("KvMachine get", () => {
     assertEquals(machine.checksum(), checksum);
   });
 
+  it("returns copies from ranges too, also of values that only the history has (H121)", () => {
+    const machine = new KvMachine({ history: 10 });
+    run(machine, put("a", "value"));
+    const all = { key: "a", end: "b" };
+    const answer = machine.query({ type: "range", ...all });
+    const [result] = run(machine, {
+      type: "txn",
+      then: [{ type: "range", ...all }, { type: "deleteRange", ...all }],
+    });
+    assert(answer.type === "range" && result?.type === "txn");
+    const [read, deleted] = result.results;
+    assert(read?.type === "range" && deleted?.type === "deleteRange");
+    const items = [...answer.items, ...read.items, ...deleted.removed];
+    assertEquals(items.length, 3);
+    for (const { value } of items) value.fill(0);
+    const past = machine.query({ type: "get", key: "a", revision: 1 });
+    assert(past.type === "get");
+    assertEquals(past.item?.value, utf8("value"));
+  });
+
   it("returns the stored bytes without a copy if it shares its values", () => {
     const machine = new KvMachine({ shareValues: true });
     const value = utf8("value");
