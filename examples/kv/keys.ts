@@ -231,12 +231,11 @@ export async function watch(store: KvStore, call: Call): Promise<Reply> {
       `Cannot watch the key: expected 1 to ${MAX_KEY_BYTES} bytes`,
     );
   }
-  const lastEvent = lastEventOf(call);
-  const known = lastEvent ?? integerOf(query, "from");
+  const known = lastEventOf(call) ?? integerOf(query, "from");
   const consistency = known === undefined ? "linearizable" : "stale";
   let newest = await currentRevision(store, call, consistency);
   const last = known ?? newest;
-  if (lastEvent !== undefined && last > newest) {
+  if (last > newest) {
     // Either this member is behind, or the client has seen the event in another
     // cluster, which was at the same address before.
     newest = await currentRevision(store, call, "linearizable");

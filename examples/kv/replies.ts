@@ -274,8 +274,10 @@ export function itemResponse(
   if (status === 412) throw conflict(revision, freshness);
   const headers: Record<string, string> = {
     etag: `"${revision}"`,
-    // Caches may store a value, but must validate it before each use.
-    "cache-control": "no-cache",
+    // Caches may store a value, but must validate it before each use. A proxy
+    // that compressed the value would make the ETag weak, and useless for
+    // `If-Match`.
+    "cache-control": "no-cache, no-transform",
     // A 304 response needs this header too, because caches copy its headers to
     // the stored response.
     "content-type": "application/octet-stream",

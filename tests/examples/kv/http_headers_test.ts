@@ -128,13 +128,13 @@ describe("Cache-Control", () => {
     for (const method of ["GET", "HEAD"]) {
       const fresh = await send([`${method} /kv/cached HTTP/1.1`]);
       assertStringIncludes(fresh, "HTTP/1.1 200 ");
-      assertMatch(fresh, /^cache-control: no-cache\r$/im);
+      assertMatch(fresh, /^cache-control: no-cache, no-transform\r$/im);
       const kept = await send([
         `${method} /kv/cached HTTP/1.1`,
         `If-None-Match: ${tag}`,
       ]);
       assertStringIncludes(kept, "HTTP/1.1 304 ");
-      assertMatch(kept, /^cache-control: no-cache\r$/im);
+      assertMatch(kept, /^cache-control: no-cache, no-transform\r$/im);
       assertMatch(kept, /^etag: /im);
     }
   });

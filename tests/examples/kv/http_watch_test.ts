@@ -114,9 +114,15 @@ describe("GET /watch", () => {
     const last = await trio.put("/kv/future", "0");
     for (const member of [1, 2, 3]) {
       const headers = { "last-event-id": `${last + 1}` };
-      const response = await request("", { headers, member });
-      assertEquals(response.status, 400);
-      assertEquals((await response.json()).error.code, "futureRevision");
+      for (
+        const response of [
+          await request("", { headers, member }),
+          await request(`?from=${last + 1}`, { member }),
+        ]
+      ) {
+        assertEquals(response.status, 400);
+        assertEquals((await response.json()).error.code, "futureRevision");
+      }
     }
   });
 
