@@ -351,13 +351,14 @@ export class SimClients {
     const key = `${sequence} ${this.writes.digestOf(command)}`;
     const isRepeated = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
+    const numbered = sequence === undefined ? {} : { sequence };
     const ask = (target: SimMember) =>
       this.connections.call(
         target,
         "propose",
         (handle, signal) =>
           this.#sessionAt(client, handle, name)
-            .propose(command, { sequence, signal }),
+            .propose(command, { ...numbered, signal }),
       );
     let target = member;
     let mayBeThere = false;

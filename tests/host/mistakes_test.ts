@@ -152,5 +152,10 @@ describe("a group", () => {
           `the name of the client is ${missing}`,
         );
       }
+      const unnumbered: object = { sequence: undefined };
+      assertStringIncludes(
+        await messageOf(() => group.session("till").propose("a", unnumbered)),
+        "sequence is undefined",
+      );
     }));
 });

@@ -245,8 +245,8 @@ describe("a session", () => {
         const session = member.session();
         const all = lines("line", 10);
         const calls = all.map((line, position) => {
-          const sequence = chooser === "caller" ? position : undefined;
-          return session.propose(line, { sequence });
+          const options = chooser === "caller" ? { sequence: position } : {};
+          return session.propose(line, options);
         });
         await world.value(Promise.all(calls));
         assertEquals(await world.value(member.read(null)), all);

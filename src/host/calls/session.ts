@@ -44,9 +44,12 @@ export interface SessionProposeOptions extends WaitOptions {
    * the sequences itself. It stores each command with its sequence before it
    * calls `propose`.
    *
+   * An explicit `undefined` is a `TypeError`. It usually comes from a request
+   * that lacks its number, and a retry of that request would be applied twice.
+   *
    * @default {one more than the highest sequence of this client in the log}
    */
-  readonly sequence?: number | undefined;
+  readonly sequence?: number;
   /**
    * If `true`, a member that is not the leader forwards the command to the
    * leader. If `false`, it rejects the command with `notLeader`, and the error
@@ -244,6 +247,11 @@ export class MemberSession<C, R> implements Session<C, R> {
   ): Promise<Committed<R>> {
     checkProposeOptions(options, SESSION_OPTIONS);
     checkSignal(options.signal);
+    if ("sequence" in options && options.sequence === undefined) {
+      throw new TypeError(
+        "Cannot propose: sequence is undefined, expected a whole number. To let the session choose it, omit the option",
+      );
+    }
     const { catchUp, clock, encode, hold, status, timeoutMs } = this.#context;
     const deadline = deadlineOf(clock.now(), options.timeoutMs, timeoutMs);
     // Later changes to the command object have no effect.
