@@ -29,7 +29,6 @@
  *
  * @module
  */
-import { lookup } from "node:dns/promises";
 import type { MemberAddress, NodeId } from "./src/core/types.ts";
 import type { GroupOptions, RaftHostOptions } from "./src/host/options.ts";
 import type { RaftGroup } from "./src/host/raft_group.ts";
@@ -54,6 +53,8 @@ import {
   TcpTransport,
   type TcpTransportOptions,
 } from "./transports/tcp/mod.ts";
+
+export { isExposed, refuseExposed } from "./transports/node/exposure.ts";
 
 export type { ForceAtStart, RestoreAtStart };
 
@@ -108,8 +109,8 @@ export interface MemberOptions<C, R, Q, A>
   /** Storage to use instead of the write-ahead log in `directory`. */
   readonly storage?: Storage | undefined;
   /**
-   * Transport to use instead of TCP. Set `secret` and `tls` in the options of
-   * this transport. `startMember` does not check whether it is protected.
+   * Transport to use instead of TCP. Set `secret`, `tls` or `insecure` in the
+   * options of this transport.
    */
   readonly transport?: Transport | undefined;
   /**
@@ -258,78 +259,15 @@ function chooseTransport(
     "insecure" | "listen" | "secret" | "tls" | "transport"
   >,
 ): Transport {
+  if (transport === undefined) {
+    return new TcpTransport({ ...options, insecure });
+  }
   const { listen, tls } = options;
   const isProtected = "secret" in options || tls !== undefined;
-  if (transport === undefined) {
-    return isProtected || insecure
-      ? new TcpTransport(options)
-      : new LocalTransport(listen);
-  }
-  if (!isProtected && listen === undefined) return transport;
+  if (!isProtected && !insecure && listen === undefined) return transport;
   throw new RangeError(
-    "Cannot start a member: `listen`, `secret` and `tls` cannot be combined with `transport`. Set them in the options of the transport",
+    "Cannot start a member: `insecure`, `listen`, `secret` and `tls` cannot be combined with `transport`. Set them in the options of the transport",
   );
-}
-
-/**
- * A transport without protection. It starts only if other machines cannot reach
- * its address.
- */
-class LocalTransport extends TcpTransport {
-  readonly #listen: string | undefined;
-
-  constructor(listen: string | undefined) {
-    super({ listen });
-    this.#listen = listen;
-  }
-
-  override async start(
-    ...[identity, handler]: Parameters<Transport["start"]>
-  ): Promise<void> {
-    await refuseExposed(
-      this.#listen ?? identity.address,
-      "Protect it with the option `secret` or `tls`. In a network that you trust, use `insecure: true`",
-    );
-    await super.start(identity, handler);
-  }
-}
-
-/**
- * Checks the address of a transport without a secret and without TLS.
- * {@linkcode startMember} does this for its own transport.
- *
- * @param address Address to listen on, as `host:port`.
- * @param advice End of the error message: how to protect the port.
- * @throws {RangeError} If other machines can reach the address.
- */
-export async function refuseExposed(
-  address: string,
-  advice: string,
-): Promise<void> {
-  if (!await isExposed(address)) return;
-  throw new RangeError(
-    `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. ${advice}`,
-  );
-}
-
-/**
- * Returns true if other machines can reach this port.
- *
- * @param address Address to listen on, as `host:port`.
- */
-export async function isExposed(address: string): Promise<boolean> {
-  const host = address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
-  if (host === "localhost") return false;
-  try {
-    const found = await lookup(host, { all: true });
-    return found.some(({ address: ip }) =>
-      ip !== "::1" && !ip.startsWith("127.")
-    );
-  } catch (error) {
-    // Nobody can listen on a name that does not exist. But with some permissions
-    // of Deno, a program can listen on a name that it cannot look up.
-    return error instanceof Error && "code" in error && error.code === "EPERM";
-  }
 }
 
 /**

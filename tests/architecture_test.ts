@@ -73,6 +73,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "contracts",
       "host",
       "storage/tools",
+      "transports/node",
       "transports/tcp",
       "node:",
     ],

@@ -475,6 +475,7 @@ function makeTransport(
   const options = {
     tls,
     ...secret && { secret },
+    insecure: config.insecure,
     listen: config.raftListen ?? undefined,
     maxInbound: Math.floor(files * 2 / 3),
     maxHalfOpen: Math.min(Math.floor(files / 3), 64),

@@ -231,10 +231,14 @@ const takers: readonly Taker[] = [
     name: "openSqliteKv()",
     call: (options) => openSqliteKv({ path: "none/at/all", ...options }),
   },
-  { name: "TcpTransport", call: (options) => new TcpTransport(options) },
+  {
+    name: "TcpTransport",
+    lists: { insecure: SWITCH },
+    call: (options) => new TcpTransport(options),
+  },
   {
     name: "HttpTransport",
-    lists: { mounted: SWITCH },
+    lists: { insecure: SWITCH, mounted: SWITCH },
     call: (options) => new HttpTransport(options),
   },
   {

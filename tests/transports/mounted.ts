@@ -114,6 +114,7 @@ export class Mounted implements Transport {
       ...PATIENT,
       ...setup,
       mounted: true,
+      insecure: true,
     });
     this.#serve = serve;
   }

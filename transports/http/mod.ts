@@ -36,6 +36,12 @@ import {
 } from "../../src/option_checks.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import { LINK_OPTIONS, resolveLinkOptions } from "../link/options.ts";
+import {
+  type ExposureOptions,
+  isLocalOnly,
+  PROTECTION_ADVICE,
+  refuseExposed,
+} from "../node/exposure.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { Tasks } from "../link/timing.ts";
 import { dialHttp2 } from "./http2_client.ts";
@@ -54,10 +60,12 @@ import type { LinkOptions } from "../link/options.ts";
 
 export type { LinkTransport } from "../link/link_transport.ts";
 export type { LinkOptions, Secrets } from "../link/options.ts";
+export type { ExposureOptions } from "../node/exposure.ts";
 export type { TlsCredentials, TlsOptions } from "../node/tls.ts";
 
 /** Options of an {@linkcode HttpTransport}. All have defaults. */
-export interface HttpTransportOptions extends LinkOptions, TlsOptions {
+export interface HttpTransportOptions
+  extends LinkOptions, TlsOptions, ExposureOptions {
   /**
    * Path of the frame stream. All hosts must use the same path. Default
    * `/balsa/v1/frames`.
@@ -66,7 +74,8 @@ export interface HttpTransportOptions extends LinkOptions, TlsOptions {
   /**
    * Whether another server listens on the host's address and passes its
    * requests to `fetch`. Cannot be combined with `tls`, because a request does
-   * not contain the certificate of its sender. Default `false`.
+   * not contain the certificate of its sender. Needs `secret` or `insecure`,
+   * because the clients of that server can reach the transport. Default `false`.
    */
   readonly mounted?: boolean | undefined;
   /**
@@ -84,6 +93,7 @@ export interface HttpTransportOptions extends LinkOptions, TlsOptions {
 
 const OPTIONS: OptionTable<HttpTransportOptions> = {
   ...LINK_OPTIONS,
+  insecure: SWITCH,
   path: null,
   mounted: SWITCH,
   fetch: null,
@@ -132,6 +142,7 @@ class HttpCarrier implements Carrier {
   readonly ending: Tasks = new Tasks(() => {});
   readonly #server: Http2ServerOptions;
   readonly #isMounted: boolean;
+  readonly #isLocalOnly: boolean;
   /** Sends single requests. Without it, the transport uses HTTP/2 streams. */
   readonly #fetch: HttpTransportOptions["fetch"];
   /**
@@ -149,6 +160,7 @@ class HttpCarrier implements Carrier {
     }
     const config = resolveLinkOptions(options);
     this.#isMounted = options.mounted ?? false;
+    this.#isLocalOnly = isLocalOnly(options);
     const { tls, fetch } = options;
     this.#fetch = fetch;
     if (tls !== undefined && (this.#isMounted || fetch !== undefined)) {
@@ -182,6 +194,16 @@ class HttpCarrier implements Carrier {
 
   closeOutdated(): void {
     this.#server.tls?.closeOutdated();
+  }
+
+  async checkExposure(address: string): Promise<void> {
+    if (!this.#isLocalOnly) return;
+    if (!this.#isMounted) {
+      return await refuseExposed(address, PROTECTION_ADVICE);
+    }
+    throw new RangeError(
+      "Cannot start a mounted transport: every client of its server could change the data. Protect it with the option `secret`. If the server authenticates the members itself, use `insecure: true`",
+    );
   }
 
   async listen(at: HostPort, events: ListenEvents): Promise<Listening> {

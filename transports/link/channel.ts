@@ -100,6 +100,11 @@ export interface Carrier {
    * Called regularly. Closes connections whose peer is no longer trusted.
    */
   closeOutdated?(): void;
+  /**
+   * Called before `listen`, with the address as `host:port`. Rejects if
+   * listening there would let strangers join the deployment.
+   */
+  checkExposure?(address: string): Promise<void>;
 }
 
 /** The host cannot be reached. */

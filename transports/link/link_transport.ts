@@ -161,6 +161,9 @@ export class LinkTransport implements Transport {
     identity: TransportIdentity,
     handler: TransportHandler,
   ): Promise<Started> {
+    if (this.#listen !== false) {
+      await this.#carrier.checkExposure?.(this.#listen ?? identity.address);
+    }
     const config = this.#config;
     const budget = new ByteBudget(config.maxReceiveBytes);
     const tasks = new Tasks((error) => {

@@ -6,7 +6,8 @@
  * connections from other hosts. A handshake compares the protocol versions, the
  * deployments and the addresses. The option `tls` turns on encryption and
  * authentication. The option `secret` turns on authentication without
- * encryption. Without either, use this transport only in a trusted network.
+ * encryption. Without either, the transport listens only on a loopback address,
+ * unless `insecure` is set.
  *
  * @example
  * ```ts
@@ -17,8 +18,18 @@
  *
  * @module
  */
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import {
+  checkOptions,
+  type OptionTable,
+  SWITCH,
+} from "../../src/option_checks.ts";
 import { LinkTransport } from "../link/link_transport.ts";
+import {
+  type ExposureOptions,
+  isLocalOnly,
+  PROTECTION_ADVICE,
+  refuseExposed,
+} from "../node/exposure.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { denoSockets } from "./sockets_deno.ts";
 import { nodeSockets } from "./sockets_node.ts";
@@ -41,19 +52,23 @@ export type {
 } from "../link/channel.ts";
 export type { LinkTransport } from "../link/link_transport.ts";
 export type { LinkOptions, Secrets } from "../link/options.ts";
+export type { ExposureOptions } from "../node/exposure.ts";
 export type { TlsCredentials, TlsOptions } from "../node/tls.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */
-export interface TcpTransportOptions extends LinkOptions, TlsOptions {
+export interface TcpTransportOptions
+  extends LinkOptions, TlsOptions, ExposureOptions {
   /**
    * Opens the connections. Default: the sockets of the runtime. Cannot be
-   * combined with `tls`.
+   * combined with `tls`. The transport does not check who can reach these
+   * sockets.
    */
   readonly sockets?: Carrier | undefined;
 }
 
 const OPTIONS: OptionTable<TcpTransportOptions> = {
   ...LINK_OPTIONS,
+  insecure: SWITCH,
   sockets: null,
   tls: null,
 };
@@ -66,10 +81,18 @@ const runtimeSockets: Carrier = "Deno" in globalThis
   ? denoSockets
   : nodeSockets;
 
+/** The sockets of a transport without authentication. */
+const localSockets: Carrier = {
+  ...runtimeSockets,
+  checkExposure: (address) => refuseExposed(address, PROTECTION_ADVICE),
+};
+
 /** Chooses the sockets. Checks the credentials, if there are any. */
 function socketsOf(options: TcpTransportOptions): Carrier {
   const { sockets, tls } = options;
-  if (tls === undefined) return sockets ?? runtimeSockets;
+  if (tls === undefined) {
+    return sockets ?? (isLocalOnly(options) ? localSockets : runtimeSockets);
+  }
   if (sockets !== undefined) {
     throw new RangeError(
       "Cannot configure the transport: `tls` cannot be combined with `sockets`",

@@ -69,7 +69,7 @@ class LocalTransport extends HttpTransport {
   #address = "";
 
   constructor(setup: object) {
-    super({ ...setup, mounted: true, fetch: fetchHere });
+    super({ ...setup, mounted: true, insecure: true, fetch: fetchHere });
   }
 
   override async start(
@@ -143,7 +143,7 @@ export class Member {
     this.#transport = new HttpTransport({
       mounted: true,
       fetch,
-      ...SECRET !== "" && { secret: SECRET },
+      ...SECRET === "" ? { insecure: true } : { secret: SECRET },
     });
     this.#group = startMember(ADDRESSES, storage, this.#transport);
   }

@@ -1,0 +1,68 @@
+/**
+ * Keeps a transport without authentication away from other machines.
+ *
+ * @module
+ */
+import { lookup } from "node:dns/promises";
+import type { LinkOptions } from "../link/options.ts";
+import type { TlsOptions } from "./tls.ts";
+
+/** The option that allows a transport without authentication. */
+export interface ExposureOptions {
+  /**
+   * Accepts connections from other machines without `secret` and `tls`. Anyone
+   * who can connect can then change the data, so use it only in a network that
+   * you trust. Without this option, `start` throws a `RangeError` unless the
+   * transport listens on a loopback address. Default `false`.
+   */
+  readonly insecure?: boolean | undefined;
+}
+
+/** Says how to protect a transport, at the end of an error message. */
+export const PROTECTION_ADVICE =
+  "Protect it with the option `secret` or `tls`. In a network that you trust, use `insecure: true`";
+
+/** Returns true if only this machine may connect to a transport. */
+export function isLocalOnly(
+  { insecure, secret, tls }: ExposureOptions & LinkOptions & TlsOptions,
+): boolean {
+  return secret === undefined && tls === undefined && insecure !== true;
+}
+
+/**
+ * Checks the address of a transport without a secret and without TLS. The
+ * transports of this library do this when they start.
+ *
+ * @param address Address to listen on, as `host:port`.
+ * @param advice End of the error message: how to protect the port.
+ * @throws {RangeError} If other machines can reach the address.
+ */
+export async function refuseExposed(
+  address: string,
+  advice: string,
+): Promise<void> {
+  if (!await isExposed(address)) return;
+  throw new RangeError(
+    `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. ${advice}`,
+  );
+}
+
+/**
+ * Returns true if other machines can reach this port.
+ *
+ * @param address Address to listen on, as `host:port`.
+ */
+export async function isExposed(address: string): Promise<boolean> {
+  const host = address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
+  if (host === "localhost") return false;
+  try {
+    const found = await lookup(host, { all: true });
+    return found.some(({ address: ip }) =>
+      ip !== "::1" && !ip.startsWith("127.")
+    );
+  } catch (error) {
+    // Nobody can listen on a name that does not exist. But with some permissions
+    // of Deno, a program can listen on a name that it cannot look up.
+    return error instanceof Error && "code" in error && error.code === "EPERM";
+  }
+}
