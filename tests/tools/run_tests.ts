@@ -31,6 +31,12 @@ const reportFolder = "dist/reports";
 /** A run that prints nothing for this long is killed. */
 const patienceMs = 6 * 60_000;
 
+/** Time between two lines that report the progress of a run. */
+const progressMs = 15_000;
+
+/** Matches the line of a passed test in the output of Deno, Node and Bun. */
+const passedTest = /\.\.\. ok \(|^ *✔ |^\(pass\) /gm;
+
 /** Deno prints this message repeatedly for a slow test. */
 const stillRunning = /'.*' has been running for over .*/;
 
@@ -288,7 +294,14 @@ async function run(
     killGroup(child);
   };
   let timer = setTimeout(giveUp, patienceMs);
+  const elapsed = () => (performance.now() - startedAtMs) / 1000;
+  let passedCount = 0;
+  const progress = setInterval(() => {
+    const state = `${passedCount} passed so far (${elapsed().toFixed(0)} s)`;
+    if (!showAll) console.log(`       ${runtime}: ${state}`);
+  }, progressMs);
   const take = async (part: string) => {
+    passedCount += part.match(passedTest)?.length ?? 0;
     if (!stillRunning.test(part)) {
       clearTimeout(timer);
       timer = setTimeout(giveUp, patienceMs);
@@ -301,14 +314,14 @@ async function run(
     child.status,
   ]);
   clearTimeout(timer);
+  clearInterval(progress);
   running.delete(child);
   const text = plain(`${output}\n${errors}`);
   const path = `${reportFolder}/${runtime}.log`;
   await Deno.mkdir(reportFolder, { recursive: true });
   await Deno.writeTextFile(path, text);
   const verdict = readVerdict(runtime, text, status.success);
-  const seconds = (performance.now() - startedAtMs) / 1000;
-  console.log(describeVerdict(verdict, seconds));
+  console.log(describeVerdict(verdict, elapsed()));
   if (overdue.signal.aborted) {
     const hanging = stillRunning.exec(text)?.[0] ?? "a test";
     console.log(`The run was killed because it made no progress: ${hanging}`);
