@@ -1,7 +1,7 @@
 /**
- * The command line of the tools: `deno run -A jsr:@balsa/raft/balsa COMMAND …`.
- * In a clone of the repository, use `deno task balsa`. The program also runs
- * with `node` and `bun`.
+ * The command line of the tools. In a clone of the repository, run
+ * `deno task balsa COMMAND …`. In the installed package, this module runs with
+ * `deno`, `node` and `bun`.
  *
  * @module
  */
