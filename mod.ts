@@ -83,7 +83,6 @@
 export { runAutopilot } from "./src/host/autopilot.ts";
 export type { AutopilotEvent, AutopilotOptions } from "./src/host/autopilot.ts";
 export { RaftHost } from "./src/host/raft_host.ts";
-export type { HostStatus } from "./src/host/raft_host.ts";
 export type { RaftGroup } from "./src/host/raft_group.ts";
 export type {
   BackupOptions,
@@ -112,6 +111,7 @@ export type {
   GroupEvent,
   GroupStatus,
   HostEvent,
+  HostStatus,
   MemberStatus,
   StopReason,
 } from "./src/status.ts";

@@ -375,3 +375,24 @@ export type IgnoredReason =
    * contains an entry that the members could not apply.
    */
   | "unsupported";
+
+/** Counters of a host since its start. */
+export interface HostStatus {
+  /** Number of turns. Each turn handles the events since the previous turn. */
+  readonly turnCount: number;
+  /** Number of batches written to the storage, for all groups together. */
+  readonly writeCount: number;
+  /** Number of frames sent through the transport, for all groups together. */
+  readonly frameCount: number;
+  /**
+   * Number of ignored messages, for example from senders that are not members.
+   */
+  readonly ignoredCount: number;
+  /**
+   * Number of connections and frames that the transport refused, for example
+   * from hosts of another deployment.
+   */
+  readonly refusedCount: number;
+  /** Number of groups on this host that are starting, running or stopping. */
+  readonly groupCount: number;
+}

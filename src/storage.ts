@@ -43,6 +43,15 @@ export interface OpenedStorage {
    * events.
    */
   readonly repairs: readonly StorageRepair[];
+  /**
+   * Required if the storage has no lock, so that a second process can take over
+   * the data. Resolves if no other process had opened the data when the function
+   * was called. The host waits for this before it handles messages and
+   * linearizable reads, and stops its members if the promise rejects.
+   *
+   * @throws {RaftError} `locked` if another process has taken over.
+   */
+  readonly confirmOwnership?: (() => Promise<void>) | undefined;
 }
 
 /** A repair without any loss of durable data. */

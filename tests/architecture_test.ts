@@ -46,7 +46,10 @@ const walls: Readonly<Record<string, Wall>> = {
   sim: { code: ["core", "contracts", "rsm", "host", "storage/memory"] },
   "storage/memory": { code: ["contracts"], types: ["core"] },
   "storage/wal": { code: ["contracts", "node:"], types: ["core"] },
-  "storage/kv": { code: ["contracts"], types: ["core"] },
+  "storage/kv": {
+    code: ["contracts", "storage/wal", "node:"],
+    types: ["core"],
+  },
   "storage/tools": {
     code: ["core", "contracts", "rsm", "storage/wal", "node:"],
   },
@@ -93,6 +96,7 @@ const hostOrder: readonly (readonly string[])[] = [
   [
     "autopilot.ts",
     "first_start.ts",
+    "hot_reload.ts",
     "leader_balance.ts",
     "local_group.ts",
     "tombstones.ts",

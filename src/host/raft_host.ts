@@ -44,7 +44,7 @@ import {
   groupSettings,
   withNewMachine,
 } from "./settings.ts";
-import type { HostEvent } from "../status.ts";
+import type { HostEvent, HostStatus } from "../status.ts";
 import { LeaderBalance } from "./leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { RaftGroup } from "./raft_group.ts";
@@ -54,27 +54,6 @@ import {
   type Snapshots,
 } from "./snapshots/snapshots.ts";
 import { Tombstones } from "./tombstones.ts";
-
-/** Counters of a host since its start. */
-export interface HostStatus {
-  /** Number of turns. Each turn handles the events since the previous turn. */
-  readonly turnCount: number;
-  /** Number of batches written to the storage, for all groups together. */
-  readonly writeCount: number;
-  /** Number of frames sent through the transport, for all groups together. */
-  readonly frameCount: number;
-  /**
-   * Number of ignored messages, for example from senders that are not members.
-   */
-  readonly ignoredCount: number;
-  /**
-   * Number of connections and frames that the transport refused, for example
-   * from hosts of another deployment.
-   */
-  readonly refusedCount: number;
-  /** Number of groups on this host that are starting, running or stopping. */
-  readonly groupCount: number;
-}
 
 /** Options of {@linkcode RaftHost.destroyGroup}. */
 export interface DestroyOptions {
@@ -232,7 +211,7 @@ export class RaftHost implements AsyncDisposable {
       await host.#adopt(opened);
       const { incarnation } = opened;
       const own = { deployment, address, clientAddress, features, incarnation };
-      await transport.start(own, engine);
+      await transport.start(own, engine.ownership.guard(opened));
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
       await host.stop().catch(() => {});

@@ -9,8 +9,7 @@ import { envelopesBytes } from "../envelopes.ts";
 import { RaftError } from "../errors.ts";
 import { systemClock } from "../host/engine/clock.ts";
 import { DEFAULT_TICK_MS } from "../host/options.ts";
-import type { HostStatus } from "../host/raft_host.ts";
-import type { HostEvent } from "../status.ts";
+import type { HostEvent, HostStatus } from "../status.ts";
 import type {
   Envelope,
   SnapshotTransfer,

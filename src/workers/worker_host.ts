@@ -15,7 +15,7 @@ import { Outbox } from "../host/engine/connections.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import type { RaftHostOptions } from "../host/options.ts";
 import type { GroupOf } from "../host/raft_group.ts";
-import type { DestroyOptions, HostStatus } from "../host/raft_host.ts";
+import type { DestroyOptions } from "../host/raft_host.ts";
 import { checkGroupId, checkPart, HOST_OPTIONS } from "../host/settings.ts";
 import {
   checkCount,
@@ -24,7 +24,7 @@ import {
   describeFound,
   type OptionTable,
 } from "../option_checks.ts";
-import type { GroupStatus, HostEvent } from "../status.ts";
+import type { GroupStatus, HostEvent, HostStatus } from "../status.ts";
 import type { Envelope } from "../transport.ts";
 import { GroupThread } from "./group_thread.ts";
 import type { WorkerThread } from "./threads.ts";

@@ -3,9 +3,8 @@
  * file or with an existing instance, including one of `@deno/kv` on Node.
  *
  * A database file is locked while it is open. An existing instance has no lock.
- * If a second process then opens the same data, the next write of the first
- * process rejects with `locked`. Until that write, both members run. So stop the
- * first member before you start the second one.
+ * If a second process then opens the same data, it takes over, and the members
+ * of the first process stop with `locked`.
  *
  * Use a remote instance only for trials, because it can lose acknowledged
  * writes. After a network error, the client of Deno KV sends a commit again. If
@@ -37,6 +36,7 @@ import {
   lockedError,
 } from "./errors.ts";
 import { isSameBytes } from "./bytes.ts";
+import { makeFolderOf } from "./database_folder.ts";
 import { MAX_KEY_BYTES } from "./keys.ts";
 import type {
   KvGuard,
@@ -133,9 +133,11 @@ const inUse = new WeakMap<DenoKvInstance, Set<string>>();
 
 /**
  * Opens a Deno KV database file and locks it through a separate lock file.
+ * Creates the file and its folder if they are missing.
  *
  * @throws {RaftError} `unsupported` if the runtime has no Deno KV, `locked` if
  * another process has the file open, or `storageFailed`.
+ * @throws {RangeError} If `path` is a URL.
  */
 export async function openDenoKv(path: string): Promise<OrderedKv> {
   const open = denoFunction("openKv");
@@ -145,6 +147,12 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       "Cannot open Deno KV: this runtime does not have it, or the flag --unstable-kv is missing",
     );
   }
+  if (/^https?:\/\//.test(path)) {
+    throw new RangeError(
+      `Cannot open Deno KV: "${path}" is a URL, expected the path of a file`,
+    );
+  }
+  await makeFolderOf(path);
   const lock = takeLock(path);
   try {
     const openFile = async () => {
@@ -157,6 +165,7 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
     return new DenoKv(opened, {
       name: path,
       prefix: ["balsa"],
+      isExclusive: true,
       release: () => {
         opened.close();
         lock.close();
@@ -209,6 +218,7 @@ export async function useDenoKv(
   const engine = new DenoKv(kv, {
     name,
     prefix,
+    isExclusive: false,
     release: () => void prefixes.delete(text),
   });
   inUse.set(kv, prefixes.add(text));
@@ -219,12 +229,14 @@ export async function useDenoKv(
 interface Opening {
   readonly name: string;
   readonly prefix: readonly DenoKvKeyPart[];
+  readonly isExclusive: boolean;
   readonly release: () => void;
 }
 
 class DenoKv implements OrderedKv {
   readonly name: string;
   readonly limits: KvLimits;
+  readonly isExclusive: boolean;
   readonly #kv: DenoKvInstance;
   readonly #opening: Opening;
   /** The last {@linkcode KvGuard} that held, and the version of its row. */
@@ -239,6 +251,7 @@ class DenoKv implements OrderedKv {
     this.#kv = kv;
     this.#opening = opening;
     this.name = opening.name;
+    this.isExclusive = opening.isExclusive;
     const prefixBytes = sizeOf(opening.prefix);
     if (prefixBytes > MAX_PREFIX_BYTES) {
       throw new RangeError(

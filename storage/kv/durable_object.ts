@@ -105,6 +105,8 @@ export async function useDurableObjectKv(
 class DurableObjectKv implements OrderedKv {
   readonly name: string;
   readonly limits: KvLimits = LIMITS;
+  /** The platform runs one object per name. */
+  readonly isExclusive = true;
   readonly #storage: DurableObjectStorage;
   readonly #release: () => void;
   #isClosed = false;

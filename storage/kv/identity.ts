@@ -8,8 +8,8 @@ import { hashBytes } from "../../src/checksum.ts";
 import { RaftError } from "../../src/errors.ts";
 import { joinBytes } from "../../src/codec.ts";
 import { toHex } from "../../src/describe_data.ts";
-import { getU64, setU64, viewOf } from "./bytes.ts";
-import { corruption, nameRow } from "./errors.ts";
+import { getU64, isSameBytes, setU64, viewOf } from "./bytes.ts";
+import { corruption, failed, fencedError, nameRow } from "./errors.ts";
 import {
   EPOCH_KEY,
   FIRST_KEY,
@@ -84,6 +84,21 @@ export async function takeOwnership(
     await kv.commit([identity], ownership.guard);
   }
   return ownership;
+}
+
+/**
+ * Checks that no other process has opened the data after this one.
+ *
+ * @throws {RaftError} `locked` if one has, or `storageFailed`.
+ */
+export async function confirmOwnership(
+  kv: OrderedKv,
+  { guard }: Ownership,
+): Promise<void> {
+  const epoch = await kv.get(guard.key).catch((error) => {
+    throw failed(`read "${kv.name}"`, error);
+  });
+  if (!isSameBytes(epoch, guard.value)) throw fencedError(kv.name);
 }
 
 /**

@@ -30,7 +30,7 @@ import { failed } from "./errors.ts";
 import { Flusher } from "./flusher.ts";
 import type { Group } from "./group.ts";
 import { GroupTable } from "./groups.ts";
-import { type Ownership, takeOwnership } from "./identity.ts";
+import { confirmOwnership, type Ownership, takeOwnership } from "./identity.ts";
 import type { OrderedKv } from "./ordered_kv.ts";
 import { readEntries, type ReadSource, readTail } from "./reader.ts";
 import { type RecoveredGroup, recoverGroups } from "./recovery.ts";
@@ -91,9 +91,8 @@ interface OpenData {
  * `corrupt` with the name of the row.
  *
  * If the engine has a lock, a second opening rejects with `locked`. Otherwise
- * the second opening takes over: the next write of the first storage rejects
- * with `locked` and stores nothing. The member of the first storage must then
- * stop.
+ * the second opening takes over: the first storage stores nothing more, and its
+ * members stop with `locked` before they confirm another read.
  */
 export class KvStorage implements Storage {
   readonly #options: KvStorageOptions;
@@ -330,6 +329,8 @@ export class KvStorage implements Storage {
         incarnation: ownership.incarnation,
         groups: stored,
         repairs: [],
+        ...kv.isExclusive !== true &&
+          { confirmOwnership: () => confirmOwnership(kv, ownership) },
       };
     } catch (error) {
       await kv.close().catch(() => {});

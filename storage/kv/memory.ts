@@ -145,6 +145,7 @@ interface RowStore {
 
 class OpenMemoryKv implements OrderedKv {
   readonly name = "memory";
+  readonly isExclusive = true;
   readonly #store: RowStore;
   #isOver = false;
   /** Settles when all earlier commits have settled. */

@@ -11,7 +11,8 @@
  * 3. A commit with a guard takes effect only if the guard's key has the guard's
  *    value at that moment. Otherwise it changes nothing and rejects with
  *    `locked`.
- * 4. `get` and `list` see every commit that has resolved.
+ * 4. `get` and `list` see every commit that has resolved, also in another
+ *    process that has the same data open.
  * 5. Keys are sorted by their unsigned bytes. A prefix sorts before longer
  *    keys.
  * 6. `list` yields complete rows in order. If a row changes while `list` runs,
@@ -99,6 +100,14 @@ export interface OrderedKv {
   readonly name: string;
   /** Limits of the engine. */
   readonly limits: KvLimits;
+  /**
+   * True if a lock keeps all other processes from opening the data until
+   * `close`. Otherwise, the host checks with a `get` that no other process has
+   * taken over, before it handles messages and linearizable reads.
+   *
+   * @default false
+   */
+  readonly isExclusive?: boolean | undefined;
   /**
    * Reads the value of a row. Resolves with `undefined` if the row does not
    * exist.

@@ -29,6 +29,8 @@
  */
 import { RaftError } from "../../src/errors.ts";
 import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import { nodeFileSystem } from "../wal/file_system.ts";
+import type { DirectoryLock } from "../wal/lock.ts";
 import {
   closedError,
   failed,
@@ -37,6 +39,7 @@ import {
   lockedError,
 } from "./errors.ts";
 import { isSameBytes } from "./bytes.ts";
+import { makeFolderOf } from "./database_folder.ts";
 import type {
   KvGuard,
   KvLimits,
@@ -83,8 +86,9 @@ export interface SqliteDatabase {
 /** Options of {@linkcode openSqliteKv}. */
 export interface SqliteKvOptions {
   /**
-   * Path of the database file. Created if it does not exist. The file must not
-   * contain other data.
+   * Path of the database file. The file and its folder are created if they are
+   * missing. A file with other data is refused. The lock is in the folder
+   * `<path>.lock`.
    */
   readonly path: string;
   /**
@@ -128,22 +132,45 @@ const HARDEN = [
  * @throws {RaftError} `unsupported` if the runtime has no SQLite, `locked` if
  * another process has the file open, `corrupt`, or `storageFailed`.
  */
-// deno-lint-ignore require-await -- a rejection, never a throw
 export async function openSqliteKv(
   options: SqliteKvOptions,
 ): Promise<OrderedKv> {
   checkOptions("Cannot open a database", options, OPTIONS);
   const { path } = options;
   const driver = options.driver ?? runtimeDriver();
-  const database = guarded(path, () => driver(path));
+  const lock = await takeLock(path);
+  let database: SqliteDatabase | undefined;
   try {
     return guarded(path, () => {
+      database = driver(path);
       setUp(database, path);
-      return new SqliteKv(database, path);
+      return new SqliteKv(database, path, lock);
     });
   } catch (error) {
-    database.close();
+    try {
+      database?.close();
+    } finally {
+      await lock?.release();
+    }
     throw error;
+  }
+}
+
+/**
+ * Takes the same kind of lock as the write-ahead log. SQLite's own lock is not
+ * enough: POSIX releases it as soon as any code in this process closes the
+ * database file, for example after copying it.
+ */
+async function takeLock(path: string): Promise<DirectoryLock | undefined> {
+  if (path === ":memory:") return undefined;
+  await makeFolderOf(path);
+  const fileSystem = nodeFileSystem();
+  const folder = `${path}.lock`;
+  try {
+    fileSystem.makeDirectory(folder);
+    return await fileSystem.lock(folder);
+  } catch (error) {
+    throw failed(`lock "${folder}"`, error);
   }
 }
 
@@ -216,7 +243,9 @@ function readOne(
 class SqliteKv implements OrderedKv {
   readonly name: string;
   readonly limits: KvLimits = LIMITS;
+  readonly isExclusive = true;
   readonly #database: SqliteDatabase;
+  readonly #lock: DirectoryLock | undefined;
   readonly #get: SqliteStatement;
   readonly #set: SqliteStatement;
   readonly #delete: SqliteStatement;
@@ -224,8 +253,13 @@ class SqliteKv implements OrderedKv {
   readonly #backward: SqliteStatement;
   #isClosed = false;
 
-  constructor(database: SqliteDatabase, path: string) {
+  constructor(
+    database: SqliteDatabase,
+    path: string,
+    lock: DirectoryLock | undefined,
+  ) {
     this.name = path;
+    this.#lock = lock;
     this.#database = database;
     this.#get = database.prepare("SELECT v FROM balsa_rows WHERE k = ?");
     this.#set = database.prepare(
@@ -264,6 +298,7 @@ class SqliteKv implements OrderedKv {
     guard?: KvGuard,
   ): Promise<void> {
     this.#requireOpen();
+    this.#lock?.confirm();
     guarded(this.name, () => {
       this.#database.exec("BEGIN IMMEDIATE");
       try {
@@ -276,14 +311,17 @@ class SqliteKv implements OrderedKv {
     });
   }
 
-  // deno-lint-ignore require-await -- a rejection, never a throw
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    guarded(this.name, () => {
-      for (const statement of this.#statements()) statement.finalize?.();
-      this.#database.close();
-    });
+    try {
+      guarded(this.name, () => {
+        for (const statement of this.#statements()) statement.finalize?.();
+        this.#database.close();
+      });
+    } finally {
+      await this.#lock?.release();
+    }
   }
 
   #statements(): readonly SqliteStatement[] {

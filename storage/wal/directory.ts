@@ -204,8 +204,8 @@ async function isLeftOver(options: DirectoryOptions): Promise<boolean> {
  * its parent is synced (H51). This includes directories that existed before:
  * the process that created them may have been killed before it synced them.
  */
-async function syncAbove(
-  { fileSystem, directory }: DirectoryOptions,
+export async function syncAbove(
+  { fileSystem, directory }: Pick<DirectoryOptions, "fileSystem" | "directory">,
   made: readonly string[],
 ): Promise<void> {
   for (let at = directory; at !== dirname(at); at = dirname(at)) {

@@ -101,6 +101,7 @@ describe("Reads.serve()", () => {
       return "pending" as const;
     };
     const reads = new Reads<null, string>({
+      ownership: { pass: (work) => work() },
       clock: new ManualClock(),
       core: { role: "leader", leader: 1, term: 1, readIndex },
       maxPendingCount: 10,

@@ -10,6 +10,7 @@ import type { LogIndex, NodeId, Term } from "../../core/types.ts";
 import { RaftError } from "../../errors.ts";
 import type { HostMetrics } from "../../host_metrics.ts";
 import type { Clock } from "../engine/clock.ts";
+import type { OwnershipGate } from "../engine/ownership.ts";
 import {
   type ForwardableWait,
   PendingCall,
@@ -51,6 +52,8 @@ export interface ReadsOptions {
   readonly retryMs: number;
   /** Returns true while this leader's lease is valid (thesis §6.4.1). */
   readonly holdsLease: () => boolean;
+  /** Delays reads until the storage confirms that no other process has it. */
+  readonly ownership: Pick<OwnershipGate, "pass">;
   /** Requests a turn that calls `flush`. */
   readonly wake: () => void;
   /** Describes the failed connections to other members, for an error message. */
@@ -152,14 +155,14 @@ export class Reads<Q, A> {
 
   /** Adds a linearizable read, which needs a confirmed index. */
   add(query: Q, wait: ForwardableWait): Promise<A> {
-    return this.#open({ value: query }, wait, (read) => this.#queue.push(read));
+    return this.#open({ value: query }, wait, (read) => this.#enqueue(read));
   }
 
   /**
    * Resolves when this member has applied all previously acknowledged writes.
    */
   barrier(wait: ForwardableWait): Promise<unknown> {
-    return this.#open(null, wait, (read) => this.#queue.push(read));
+    return this.#open(null, wait, (read) => this.#enqueue(read));
   }
 
   /** Adds a read of the current applied state. */
@@ -184,7 +187,7 @@ export class Reads<Q, A> {
     if (!this.#options.holdsLease()) return this.add(query, wait);
     return this.#open({ value: query }, wait, (read) => {
       read.isLeased = true;
-      this.#addConfirmed(read, commitIndex);
+      this.#whenOwner(() => this.#addConfirmed(read, commitIndex));
     });
   }
 
@@ -300,6 +303,23 @@ export class Reads<Q, A> {
       enqueue(read);
       this.#calls.add(read);
     });
+  }
+
+  #enqueue(read: Read<Q, A>): void {
+    this.#whenOwner(() => this.#queue.push(read));
+  }
+
+  /**
+   * A lease or a group with one voter confirms a read without any message. So
+   * the read itself waits until the ownership of the storage is confirmed.
+   */
+  #whenOwner(work: () => void): void {
+    let isLate = false;
+    this.#options.ownership.pass(() => {
+      work();
+      if (isLate) this.#options.wake();
+    });
+    isLate = true;
   }
 
   /**

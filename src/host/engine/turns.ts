@@ -28,6 +28,7 @@ import {
 } from "./connections.ts";
 import { EventStream } from "./event_stream.ts";
 import { MAX_SETTLED_PER_TURN, Tasks, WritePipeline } from "./io.ts";
+import { OwnershipGate } from "./ownership.ts";
 import { Refusals } from "./refusals.ts";
 
 /**
@@ -144,6 +145,7 @@ export class HostEngine implements TransportHandler {
       type === "stopped" || type === "repaired" || type === "damaged",
   );
   readonly tasks: Tasks = new Tasks();
+  readonly ownership: OwnershipGate = new OwnershipGate(this);
   readonly pipeline: WritePipeline;
   readonly connections: Connections;
   readonly outbox: Outbox;
@@ -249,6 +251,7 @@ export class HostEngine implements TransportHandler {
     this.#closed = true;
     this.#ticker.stop();
     this.#absenceTicker.stop();
+    this.ownership.close();
     this.observer?.close();
     this.observer = undefined;
     this.events.end();

@@ -582,7 +582,7 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   #newReads(settings: GroupSettings): Reads<Q, A> {
-    const { clock, connections, metrics } = this.#engine;
+    const { clock, connections, metrics, ownership } = this.#engine;
     return new Reads<Q, A>({
       clock,
       describeLost: () => connections.describeLost(this.group),
@@ -592,6 +592,7 @@ export class Member<C, R, Q, A> implements Participant {
         this.#engine.clocksAgree() && clock.now() < this.core.leaseUntil,
       maxPendingCount: settings.core.maxPendingReads,
       metrics,
+      ownership,
       retryMs: this.#electionMs / 2,
       wake: () => this.wake(),
     });

@@ -203,8 +203,8 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/lease_test.ts"],
     patches: [{
       file: READS,
-      find: `this.#addConfirmed(read, commitIndex);`,
-      replace: `this.#addConfirmed(read, 0 * commitIndex);`,
+      find: `this.#addConfirmed(read, commitIndex)`,
+      replace: `this.#addConfirmed(read, 0 * commitIndex)`,
     }],
   },
   {

@@ -108,7 +108,8 @@ export class FilesUnderTest implements StorageUnderTest {
   async crash(): Promise<void> {
     const from = this.#directory();
     this.#generation++;
-    cpSync(from, this.#directory(), { recursive: true });
+    const filter = (path: string) => !path.endsWith(".db.lock");
+    cpSync(from, this.#directory(), { recursive: true, filter });
     for (const storage of this.#attached.splice(0)) await storage.close();
   }
 
@@ -124,7 +125,9 @@ export class FilesUnderTest implements StorageUnderTest {
 
   fingerprint(): Promise<string> {
     const directory = this.#directory();
-    const files = readdirSync(directory).sort().map((name) =>
+    const files = readdirSync(directory).filter((name) =>
+      !name.endsWith(".db.lock")
+    ).sort().map((name) =>
       `${name}=${readFileSync(join(directory, name)).toString("base64")}`
     );
     return Promise.resolve(files.join("\n"));

@@ -114,6 +114,12 @@ if (await hasSqlite()) {
       await checkUnflushedCommit((path) => openSqliteKv({ path }));
     });
 
+    it("creates the folder of the database", async () => {
+      const folder = mkdtempSync(join(tmpdir(), "balsa-folder-"));
+      await (await openSqlite(join(folder, "data", "member-1"))).close();
+      rmSync(folder, { recursive: true });
+    });
+
     it("rejects a database that cannot move its log to the main file", async () => {
       const folder = mkdtempSync(join(tmpdir(), "balsa-busy-"));
       const path = join(folder, "raft.db");

@@ -53,6 +53,12 @@ describe("KvStorage in Deno KV after a crash", () => {
 });
 
 describe("openDenoKv", () => {
+  it("creates the folder of the database", async () => {
+    const folder = await Deno.makeTempDir();
+    await (await openDenoKv(`${folder}/data/member-1/raft.kv`)).close();
+    await Deno.remove(folder, { recursive: true });
+  });
+
   it("keeps all later commits if a killed process left a commit that is not on the disk (H44)", async () => {
     await checkUnflushedCommit(openDenoKv);
   });

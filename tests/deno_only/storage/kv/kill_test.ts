@@ -112,6 +112,29 @@ function denoChild(): readonly string[] {
 }
 
 describe("the lock of a storage engine", () => {
+  it("excludes other processes after its owner has read the SQLite file", async () => {
+    const directory = await Deno.makeTempDir({ dir: folder });
+    const owner = storageIn("sqlite", directory);
+    await owner.open({ deployment: "kill" });
+    await Deno.readFile(`${directory}/raft.db`);
+    const [bun = "", ...program] = bunChild;
+    const child = new Deno.Command(bun, {
+      args: [...program, "sqlite", directory, "1"],
+      env: { BALSA_KILL_CHILD: "yes" },
+      stdout: "piped",
+      stderr: "piped",
+    }).spawn();
+    // The child ends without output, or acknowledges a write.
+    const output = child.stdout.getReader();
+    const { done } = await output.read();
+    if (!done) child.kill("SIGKILL");
+    await output.cancel();
+    const errors = await new Response(child.stderr).text();
+    await child.status;
+    await owner.close();
+    assert(done && errors.includes("is using it"), errors);
+  });
+
   for (const [name, engine, command] of children) {
     it(`excludes other processes until its owner is killed: ${name}`, async () => {
       const directory = await Deno.makeTempDir({ dir: folder });
