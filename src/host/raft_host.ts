@@ -45,6 +45,7 @@ import {
   withNewMachine,
 } from "./settings.ts";
 import type { HostEvent, HostStatus } from "../status.ts";
+import { startReloadable } from "./hot_reload.ts";
 import { LeaderBalance } from "./leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { RaftGroup } from "./raft_group.ts";
@@ -160,7 +161,7 @@ export class RaftHost implements AsyncDisposable {
    * `unsupportedFormat`, `storageFailed`, `unreachable`.
    */
   static start(options: RaftHostOptions): Promise<RaftHost> {
-    return RaftHost.startWith(options, SEAMS);
+    return startReloadable(options, () => RaftHost.startWith(options, SEAMS));
   }
 
   /**

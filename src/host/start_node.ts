@@ -4,6 +4,7 @@
  * @module
  */
 import { copyOptions } from "./first_start.ts";
+import { startReloadable } from "./hot_reload.ts";
 import {
   DEFAULT_TICK_MS,
   type GroupOptions,
@@ -22,7 +23,13 @@ import { RaftHost, SEAMS } from "./raft_host.ts";
  * @throws {RaftError} The same codes as `RaftHost.start` and
  * `RaftHost.startGroup`.
  */
-export async function startNode<C, R, Q, A>(
+export function startNode<C, R, Q, A>(
+  options: RaftHostOptions & GroupOptions<C, R, Q, A>,
+): Promise<RaftGroup<C, R, Q, A>> {
+  return startReloadable(options, () => start(options));
+}
+
+async function start<C, R, Q, A>(
   options: RaftHostOptions & GroupOptions<C, R, Q, A>,
 ): Promise<RaftGroup<C, R, Q, A>> {
   checkOptions("Cannot start a member", options, {
