@@ -111,7 +111,8 @@ async function main(): Promise<void> {
   const { compare, data, earlier, json, only, quick, ...given } = settings
     .parse(values);
   const withEtcd = compare !== undefined;
-  if (withEtcd && spawnSync("etcd", ["--version"]).status !== 0) {
+  const etcd = withEtcd ? spawnSync("etcd", ["--version"]) : undefined;
+  if (etcd !== undefined && etcd.status !== 0) {
     console.error(
       "Cannot compare with etcd: the program is not installed. On Debian, it " +
         "is in the package etcd-server.",
@@ -147,7 +148,8 @@ async function main(): Promise<void> {
       parts.push(["versions", (context) => measureVersions(context, earlier)]);
     }
     for (const [part, measure] of parts) {
-      const machine = await describeMachine(runtime, directory);
+      const machine = await describeMachine(runtime, directory) +
+        (etcd === undefined ? "" : ` ${`${etcd.stdout}`.split("\n")[0]}.`);
       console.log(`\n${machine}`);
       const tables = await measure(context);
       for (const table of tables) {
