@@ -284,7 +284,8 @@ export type HostEvent =
     /**
      * The transport refused a connection or a frame. For each peer, the host
      * reports the same code at most once a minute. `refusedCount` of `HostStatus`
-     * counts all refusals.
+     * counts all refusals. With the code `ownCredentials`, the transport has
+     * refused the TLS credentials of this host itself.
      */
     readonly type: "refused";
     /** Address of the socket. */

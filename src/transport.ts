@@ -179,6 +179,17 @@ export interface TransportIdentity {
   readonly features?: readonly string[] | undefined;
 }
 
+/** The state of the credentials with which a host proves its address. */
+export interface CredentialStatus {
+  /** When the credentials in use expire, in milliseconds since 1970. */
+  readonly expiresAt: number;
+  /**
+   * Why peers would refuse the newest credentials, or `null` if they would
+   * accept them.
+   */
+  readonly problem: string | null;
+}
+
 /**
  * Carries messages between hosts.
  *
@@ -230,6 +241,11 @@ export interface Transport {
    * commands. If the transport lacks this property, commands may have any size.
    */
   readonly maxCommandBytes?: number | undefined;
+  /**
+   * The current state of the host's certificates, if the transport has any.
+   * `explain()` of each group includes its problem.
+   */
+  readonly credentials?: CredentialStatus | undefined;
   /**
    * Checks an address. Groups call it before they add an address to their
    * configuration. If the transport lacks this method, groups accept every

@@ -51,7 +51,14 @@ const walls: Readonly<Record<string, Wall>> = {
     types: ["core"],
   },
   "storage/tools": {
-    code: ["core", "contracts", "rsm", "storage/wal", "node:"],
+    code: [
+      "core",
+      "contracts",
+      "rsm",
+      "storage/wal",
+      "transports/node",
+      "node:",
+    ],
   },
   "transports/memory": { code: ["contracts"], types: ["core"] },
   "transports/link": { code: ["contracts", "node:"], types: ["core"] },

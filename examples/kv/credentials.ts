@@ -4,12 +4,14 @@
  * @module
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { createSecureContext, type SecureContext } from "node:tls";
+import type { SecureContext } from "node:tls";
+import type { Transport } from "@balsa/raft/transport";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import type { AccessTokens } from "./access.ts";
 import type { CredentialFile, CredentialFiles } from "./config.ts";
 import { messageOf } from "./exit.ts";
 import { usage } from "./flags.ts";
+import { HttpCertificate } from "./http_certificate.ts";
 import { ReloadedFiles, type ReloadedFilesOptions } from "./reloaded_files.ts";
 
 /**
@@ -29,14 +31,16 @@ export interface Credentials {
   readonly secret: (() => readonly string[]) | undefined;
   /**
    * Reads the files that have changed. Without this call, the member would read
-   * a file, and log its change, only when it next uses the file's content.
+   * a file, and log its change, only when it next uses the file's content. A new
+   * certificate of the HTTP server is checked and used only after this call.
+   * Never rejects.
    */
-  readonly readChanged: () => void;
+  readonly readChanged: () => Promise<void>;
   /**
-   * Returns when the first certificate of this member expires, in milliseconds
-   * since 1970. Returns 0 if there is none.
+   * Returns when the certificate of the HTTP server expires, in milliseconds
+   * since 1970, or `undefined` without one.
    */
-  readonly certificateEnd: () => number;
+  readonly httpExpiresAt: () => number | undefined;
 }
 
 /** A certificate and its private key, in PEM. */
@@ -51,49 +55,26 @@ const LEAST_SECRET_BYTES = 32;
 /**
  * Reads the files. They are read again when they change.
  *
- * @param log Writes a line to the log when the files have changed, or if a
- *   certificate has expired.
+ * @param log Writes a line to the log when the files have changed, or if clients
+ *   would refuse a certificate.
+ * @param httpHosts The names that the certificate of the HTTP server needs.
  * @throws {ExitError} Code 2, if a file cannot be used.
  */
 export function readCredentials(
   files: CredentialFiles,
   log: ReloadedFilesOptions<unknown>["log"],
+  httpHosts: readonly string[] = [],
 ): Credentials {
-  const ends = new Map<CredentialFile, number>();
-  const readPair = <T>(
-    name: CredentialFile,
-    [certificates = "", key = ""]: readonly string[],
-    build: (pair: CertificatePair) => T,
-  ): T => {
-    const pair = parsePair(certificates, key);
-    const end = Date.parse(new X509Certificate(pair.cert).validTo);
-    const now = Date.now();
-    const hasExpired = end <= now;
-    // If this function throws, the member continues to use the old certificate.
-    if (hasExpired && (ends.get(name) ?? 0) > now) {
-      throw new Error(
-        "The new certificate has expired, and the old one is still valid",
-      );
-    }
-    const built = build(pair);
-    ends.set(name, end);
-    if (hasExpired) {
-      log(`uses the expired certificate in ${files[name]}`, "warn");
-    }
-    return built;
-  };
   const reloaded: ReloadedFiles<unknown>[] = [];
-  const readChanged = () => {
-    for (const file of reloaded) void file.value;
-  };
   const read = <T>(
     names: readonly CredentialFile[],
     parse: (...texts: readonly string[]) => T,
+    verb?: string,
   ): (() => T) | undefined => {
     const paths = names.flatMap((name) => files[name] ?? []);
     if (paths.length < names.length) return undefined;
     try {
-      const found = new ReloadedFiles({ paths, parse, log });
+      const found = new ReloadedFiles({ paths, parse, log, verb });
       reloaded.push(found);
       return () => found.value;
     } catch (error) {
@@ -101,31 +82,44 @@ export function readCredentials(
       throw usage(`Cannot use ${flags}: ${messageOf(error)}`);
     }
   };
-  const http = read(
-    ["http-tls-cert", "http-tls-key"],
-    (...pair) => readPair("http-tls-cert", pair, createSecureContext),
-  );
-  const pair = read(
-    ["tls-cert", "tls-key"],
-    (...pair) => readPair("tls-cert", pair, (valid) => valid),
-  );
-  // Use new authorities even if the new certificate cannot be used.
-  const authorities = read(["tls-ca"], parseCertificates);
+  // `HttpCertificate` and the transport decide whether to use these files.
+  const httpPair = read(["http-tls-cert", "http-tls-key"], parsePair, "checks");
+  const pair = read(["tls-cert", "tls-key"], parsePair, "checks");
+  const authorities = read(["tls-ca"], parseCertificates, "checks");
+  const ca = read(["ca"], parseCertificates) ?? authorities;
+  const http = httpPair && new HttpCertificate({
+    read: () => ({ ...httpPair(), ca: ca?.() }),
+    file: files["http-tls-cert"] ?? "",
+    hosts: httpHosts,
+    log,
+  });
   return {
     tokens: {
       client: read(["token-file"], parseTokens),
       admin: read(["admin-token-file"], parseTokens),
     },
-    http,
-    ca: read(["ca"], parseCertificates) ?? authorities,
+    http: http && (() => http.context),
+    ca,
     tls: pair && authorities && (() => ({ ...pair(), ca: authorities() })),
     secret: read(["secret-file"], parseSecrets),
-    readChanged,
-    certificateEnd() {
-      readChanged();
-      return ends.size === 0 ? 0 : Math.min(...ends.values());
+    async readChanged() {
+      for (const file of reloaded) void file.value;
+      await http?.check();
     },
+    httpExpiresAt: () => http?.expiresAt,
   };
+}
+
+/**
+ * Returns when the first certificate that a member uses expires, in milliseconds
+ * since 1970, or 0 without certificates.
+ */
+export function certificateEnd(
+  { httpExpiresAt }: Credentials,
+  { credentials }: Transport,
+): number {
+  const ends = [httpExpiresAt() || [], credentials?.expiresAt || []].flat();
+  return ends.length === 0 ? 0 : Math.min(...ends);
 }
 
 /**
@@ -185,7 +179,7 @@ function linesOf(text: string): readonly string[] {
  * Checks that a certificate belongs to a key. On Deno, `createSecureContext`
  * accepts any texts, and then every handshake fails.
  */
-function parsePair(certificates: string, key: string): CertificatePair {
+function parsePair(certificates = "", key = ""): CertificatePair {
   const cert = parseCertificates(certificates);
   const own = new X509Certificate(cert);
   if (own.checkPrivateKey(createPrivateKey(key))) return { cert, key };

@@ -89,6 +89,7 @@ function describeHostEvent(event: HostEvent): string | undefined {
         ? `${event.address} is connected`
         : `${event.address} is ${event.state.type}: ${event.state.reason}`;
     case "refused":
+      if (event.code === "ownCredentials") return event.reason;
       return `refused ${event.remote}: ${event.code}: ${event.reason}`;
     case "ignored":
       // The other members need a moment to notice that a member has stopped.

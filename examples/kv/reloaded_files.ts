@@ -20,6 +20,8 @@ export interface ReloadedFilesOptions<T> {
   readonly parse: (...texts: readonly string[]) => T;
   /** Writes a line to the log. */
   readonly log: (line: string, level: "info" | "warn") => void;
+  /** What the log says that the program does with new content. @default {"uses"} */
+  readonly verb?: string | undefined;
   /** Returns the time in milliseconds. @default {performance.now} */
   readonly now?: (() => number) | undefined;
 }
@@ -65,7 +67,7 @@ export class ReloadedFiles<T> {
   }
 
   #update(): void {
-    const { log, parse, paths } = this.#options;
+    const { log, parse, paths, verb = "uses" } = this.#options;
     try {
       const texts = paths.map((path, index) =>
         // A pipe can be read only once.
@@ -77,7 +79,7 @@ export class ReloadedFiles<T> {
       if (isNew) this.#value = parse(...texts);
       this.#texts = texts;
       this.#failure = "";
-      if (isNew) log(`uses the new content of ${paths.join(", ")}`, "info");
+      if (isNew) log(`${verb} the new content of ${paths.join(", ")}`, "info");
     } catch (error) {
       const failure = messageOf(error);
       if (failure === this.#failure) return;

@@ -18,7 +18,7 @@ import { DEFAULT_CONFIG, type MemberAddress } from "@balsa/raft/core";
 import type { RaftMetrics } from "@balsa/raft/metrics";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
-import { TcpTransport } from "@balsa/raft/transports/tcp";
+import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
 import { KvApp, type KvGroup } from "./app.ts";
 import {
   formatHostPort,
@@ -27,7 +27,11 @@ import {
   type ServeConfig,
 } from "./config.ts";
 import { reservedOf } from "./connections.ts";
-import { type Credentials, readCredentials } from "./credentials.ts";
+import {
+  certificateEnd,
+  type Credentials,
+  readCredentials,
+} from "./credentials.ts";
 import { markDiverged, refuseDiverged } from "./diverged.ts";
 import { startEtcd } from "./etcd.ts";
 import { logGroupEvents, logHostEvents } from "./event_log.ts";
@@ -35,6 +39,7 @@ import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
 import { usage } from "./flags.ts";
 import { FIRST_GROUP } from "./group_list.ts";
 import { Groups, type RunningGroup } from "./groups.ts";
+import { httpHostsOf } from "./http_certificate.ts";
 import { joinCluster, MemberStorage } from "./join.ts";
 import { type HttpServer, listen } from "./listen.ts";
 import type { Log } from "./log.ts";
@@ -143,7 +148,10 @@ export async function serve(
   const credentials = readCredentials(
     given.files,
     (line, level) => log[level](`the member ${line}`),
+    httpHostsOf(given),
   );
+  await credentials.readChanged();
+  const transport = makeTransport(given, credentials, shares.peers);
   setInterval(credentials.readChanged, CHECK_FILES_MS).unref();
   const app = new KvApp({
     timeoutMs: given.timeoutMs,
@@ -172,7 +180,7 @@ export async function serve(
     name: "balsa_kv_certificate_expiry_timestamp_seconds",
     type: "gauge",
     help: "Time when the first certificate expires, or 0 without certificates.",
-    read: () => credentials.certificateEnd() / 1000,
+    read: () => certificateEnd(credentials, transport) / 1000,
   }, {
     name: "balsa_kv_disk_free_bytes",
     type: "gauge",
@@ -198,7 +206,7 @@ export async function serve(
   const host = await startHost(given, {
     clientAddress,
     storage,
-    transport: makeTransport(given, credentials, shares.peers),
+    transport,
     metrics: app.metrics.raft,
   }).catch(async (error) => {
     await server.close(0);
@@ -352,6 +360,9 @@ async function startHost(
       ...parts,
     });
   } catch (error) {
+    if (error instanceof TlsCredentialsError) {
+      throw usage(`${error.message}. Check --tls-cert and --tls-ca`);
+    }
     if (error instanceof RangeError && config.raft === null) {
       // After `force-new-cluster`, only the log contains the new address.
       const hasData = parts.storage.node !== undefined;

@@ -196,6 +196,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     const { clock, connections, refusals } = this.#options.engine;
     return explain(member.status(), {
       connections,
+      credentialProblem: this.#options.engine.credentialProblem,
       foreigner: member.peers.foreigner(clock.now()),
       isDiskStalled: member.core.status().stalled,
       isAlive: (id) => member.isAlive(id),

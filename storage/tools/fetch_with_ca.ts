@@ -6,6 +6,11 @@
 import { Buffer } from "node:buffer";
 import type { IncomingMessage } from "node:http";
 import { Agent, request } from "node:https";
+import { checkServerIdentity, type ConnectionOptions } from "node:tls";
+import {
+  isWronglyTrusted,
+  trustOptions,
+} from "../../transports/node/certificates.ts";
 
 /** Options of {@linkcode fetchWithCa}. */
 export interface FetchWithCaOptions {
@@ -66,7 +71,8 @@ export async function fetchWithCa(
     const sent = request(target, {
       method,
       headers: { ...length, ...headers },
-      ca,
+      ...trustOptions(ca),
+      ...serverCheck(ca),
       agent,
       signal,
     }, (message) => {
@@ -81,6 +87,22 @@ export async function fetchWithCa(
     sent.on("error", reject);
     sent.end(body);
   });
+}
+
+/**
+ * Returns the option that refuses servers which Deno trusts by mistake. Bun would
+ * not reuse connections with this option.
+ */
+function serverCheck(ca: string): ConnectionOptions {
+  if (!("Deno" in globalThis)) return {};
+  const message =
+    "Unable to verify the certificate: no valid authority signed it";
+  return {
+    checkServerIdentity: (host, peer) =>
+      isWronglyTrusted(peer, ca)
+        ? new Error(message)
+        : checkServerIdentity(host, peer),
+  };
 }
 
 /** Returns the body of a response. It fails if the connection breaks. */

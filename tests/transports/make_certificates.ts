@@ -1,6 +1,7 @@
 /**
  * Writes `certificates.ts` with the certificates of the TLS tests. They are
- * valid until 2126, so run this only to add one. It needs `openssl`:
+ * valid until 2126, so run this only to add one. It needs `openssl` 3.0,
+ * because later versions cannot create certificates of X.509 version 1:
  *
  *     deno run -A tests/transports/make_certificates.ts
  */
@@ -23,19 +24,26 @@ async function openssl(...args: string[]): Promise<void> {
   if (!success) throw new Error(new TextDecoder().decode(stderr));
 }
 
+const USAGES =
+  "keyUsage=critical,digitalSignature\nextendedKeyUsage=serverAuth,clientAuth";
 const AUTHORITY = "basicConstraints=critical,CA:TRUE";
 
 /** Makes a key and a certificate that `authority` signs. */
 async function issue(
   name: string,
-  { authority, subject, extensions, period = VALID }: {
+  { authority, subject, extensions, keyOf, period = VALID }: {
     readonly authority: string;
     readonly subject: string;
+    /** Empty for a certificate of version 1. */
     readonly extensions: string;
+    /** Uses the key of this certificate instead of a new one. */
+    readonly keyOf?: string;
     readonly period?: readonly [from: string, to: string];
   },
 ): Promise<void> {
-  const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"];
+  const key = keyOf
+    ? ["-new", "-key", `${keyOf}.key`]
+    : ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"];
   const request = ["-keyout", `${name}.key`, "-out", `${name}.csr`];
   const subjectArgs = ["-nodes", "-subj", subject];
   await openssl("req", ...key, ...subjectArgs, ...request);
@@ -46,7 +54,8 @@ async function issue(
     : ["-cert", `${authority}.pem`, "-keyfile", `${authority}.key`];
   await openssl(
     ...["ca", "-batch", "-notext", "-config", "config", "-rand_serial"],
-    ...["-extfile", "extensions", "-in", `${name}.csr`, "-out", `${name}.pem`],
+    ...extensions === "" ? [] : ["-extfile", "extensions"],
+    ...["-in", `${name}.csr`, "-out", `${name}.pem`],
     ...["-startdate", period[0], "-enddate", period[1], ...signer],
   );
 }
@@ -73,18 +82,31 @@ for (const name of ["ca", "otherCa"]) {
     extensions: AUTHORITY,
   });
 }
-await issue("intermediate", {
-  authority: "ca",
-  subject: "/CN=Balsa tests: intermediate",
-  extensions: AUTHORITY,
+const subject = "/CN=Balsa tests: intermediate";
+const intermediate = { authority: "ca", subject, extensions: AUTHORITY };
+await issue("intermediate", intermediate);
+await issue("expiredIntermediate", {
+  ...intermediate,
+  keyOf: "intermediate",
+  period: EXPIRED,
 });
+await issue("expiredCa", {
+  authority: "expiredCa",
+  subject: "/CN=Balsa tests",
+  extensions: AUTHORITY,
+  keyOf: "ca",
+  period: EXPIRED,
+});
+await issue("version1", { authority: "otherCa", subject, extensions: "" });
 const hosts = [
   ["host", "ca", PLACES],
-  ["renewed", "ca", PLACES],
+  ["renewed", "ca", `${PLACES}\n${USAGES}`],
   ["chained", "intermediate", PLACES],
   ["expired", "ca", PLACES, EXPIRED],
   ["elsewhere", "ca", "IP:127.0.0.9,DNS:elsewhere.example"],
   ["stranger", "otherCa", PLACES],
+  ["serverOnly", "ca", `${PLACES}\nextendedKeyUsage=serverAuth`],
+  ["forged", "version1", PLACES],
 ] as const;
 for (const [name, authority, names, period = VALID] of hosts) {
   await issue(name, {
@@ -113,7 +135,16 @@ export const CA = ${await read("ca.pem")};
 /** Another authority with the same name. */
 export const OTHER_CA = ${await read("otherCa.pem")};
 
-const INTERMEDIATE = ${await read("intermediate.pem")};
+/** An authority that \`CA\` has signed. */
+export const INTERMEDIATE = ${await read("intermediate.pem")};
+
+/** An earlier certificate for the key of \`CA\`. */
+export const EXPIRED_CA = ${await read("expiredCa.pem")};
+
+/** An earlier certificate for the key of \`INTERMEDIATE\`. */
+export const EXPIRED_INTERMEDIATE = ${await read("expiredIntermediate.pem")};
+
+const VERSION_1 = ${await read("version1.pem")};
 
 /**
  * The credentials of hosts. Certificates without another description are valid
@@ -128,11 +159,17 @@ const notes: Readonly<Record<string, string>> = {
   expired: "This one expired in 2021.",
   elsewhere: "This one is valid for 127.0.0.9 and elsewhere.example.",
   stranger: "`OTHER_CA` has signed this one.",
+  serverOnly: "Its extended key usage lacks `clientAuth`.",
+  forged: "`OTHER_CA` has signed its intermediate, which has X.509 version 1.",
+};
+const chains: Readonly<Record<string, string>> = {
+  chained: " + INTERMEDIATE",
+  forged: " + VERSION_1",
 };
 for (const [name] of hosts) {
   if (notes[name] !== undefined) text += `  /** ${notes[name]} */\n`;
   const cert = await read(`${name}.pem`);
-  const more = name === "chained" ? " + INTERMEDIATE" : "";
+  const more = chains[name] ?? "";
   text += `  ${name}: {\n    cert: ${cert}${more},\n`;
   text += `    key: ${await read(`${name}.key`)},\n    ca: CA,\n  },\n`;
 }

@@ -4,17 +4,18 @@ import { assertEquals } from "@std/assert";
 import { eventually, Host } from "../../src/testing/transport_host.ts";
 import { HttpTransport } from "../../transports/http/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
-import { HOSTS } from "./certificates.ts";
+import { CA, HOSTS, OTHER_CA } from "./certificates.ts";
 import { freeAddress } from "./ports.ts";
 import { SECRET } from "./secret_peer.ts";
 
 for (const Transport of [TcpTransport, HttpTransport]) {
   describe(`${Transport.name} with mutual TLS and a shared secret`, () => {
     async function host(
-      name: "host" | "elsewhere",
+      name: "host" | "stranger",
       secret: string = SECRET,
     ): Promise<Host> {
-      const transport = new Transport({ tls: HOSTS[name], secret: [secret] });
+      const tls = { ...HOSTS[name], ca: name === "host" ? CA : CA + OTHER_CA };
+      const transport = new Transport({ tls, secret: [secret] });
       const address = await freeAddress();
       const made = new Host(transport, { deployment: "d", address });
       await made.start();
@@ -26,7 +27,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const good = await host("host");
       await good.connect(target);
       const strangers = [
-        [await host("elsewhere"), "wrongCertificate"],
+        [await host("stranger"), "wrongCertificate"],
         [await host("host", SECRET.toUpperCase()), "wrongSecret"],
       ] as const;
       for (const [stranger, expected] of strangers) {

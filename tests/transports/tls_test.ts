@@ -5,12 +5,19 @@
  */
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import { connect, type ConnectionOptions } from "node:tls";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { connect, type ConnectionOptions, createServer } from "node:tls";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { eventually, Host } from "../../src/testing/transport_host.ts";
 import { HttpTransport } from "../../transports/http/mod.ts";
-import { TcpTransport } from "../../transports/tcp/mod.ts";
-import { CA, HOSTS, OTHER_CA } from "./certificates.ts";
+import { TcpTransport, TlsCredentialsError } from "../../transports/tcp/mod.ts";
+import {
+  CA,
+  EXPIRED_CA,
+  EXPIRED_INTERMEDIATE,
+  HOSTS,
+  INTERMEDIATE,
+  OTHER_CA,
+} from "./certificates.ts";
 import { freeAddress, PATIENT, RawSocket } from "./ports.ts";
 import type {
   TcpTransportOptions,
@@ -20,6 +27,9 @@ import { parseAddress } from "../../transports/link/channel.ts";
 
 /** Options that both transports have. */
 type Options = Omit<TcpTransportOptions, "sockets">;
+
+/** A host that trusts its own authority, which the others do not know. */
+const STRANGER = { ...HOSTS.stranger, ca: CA + OTHER_CA };
 
 /** Creates hosts that use one of the transports. */
 class Network {
@@ -70,7 +80,7 @@ class Network {
   }
 
   /** Dials `target` and returns the first reported state. */
-  async dial(target: Host, options: Options): Promise<string> {
+  async dial(target: Pick<Host, "address">, options: Options): Promise<string> {
     const dialler = await this.host(options);
     await eventually("a report", () => {
       dialler.transport.send(target.address, []);
@@ -152,20 +162,29 @@ async function resumeSession(
   });
 }
 
+/** Credentials that peers refuse, and a part of the reason. */
+const REFUSED: readonly (readonly [TlsCredentials, string])[] = [
+  [HOSTS.stranger, "no trusted authority has signed"],
+  [HOSTS.forged, "no trusted authority has signed"],
+  [{ ...HOSTS.host, ca: OTHER_CA }, "no trusted authority has signed"],
+  [
+    { ...HOSTS.chained, cert: HOSTS.chained.cert.replace(INTERMEDIATE, "") },
+    'its issuer is "CN=Balsa tests: intermediate"',
+  ],
+  [{ ...HOSTS.host, ca: EXPIRED_CA }, '"CN=Balsa tests" is valid only from'],
+  [HOSTS.expired, "the certificate is valid only from"],
+  [HOSTS.elsewhere, "expected 127.0.0.1"],
+  [HOSTS.serverOnly, "lacks clientAuth"],
+];
+
 for (const Transport of [TcpTransport, HttpTransport]) {
   const network = new Network(Transport);
 
   describe(`${Transport.name} with mutual TLS`, () => {
     it("refuses a host without a trusted certificate for its address, and both sides report the reason", () =>
       network.withTarget({}, async (target) => {
-        const { expired, elsewhere, stranger } = HOSTS;
         const cases: readonly [tls: Options["tls"], words: string[]][] = [
-          [{ ...stranger, ca: CA }, ["wrongCertificate", "is not trusted"]],
-          [{ ...expired, ca: CA }, [
-            "wrongCertificate",
-            "until Jan  1 00:00:00 2021",
-          ]],
-          [elsewhere, ["wrongCertificate", "127.0.0.9", "expected 127.0.0.1"]],
+          [STRANGER, ["wrongCertificate", "is not trusted"]],
           [undefined, ["malformedFrame", "this host expects TLS"]],
         ];
         for (const [tls, words] of cases) {
@@ -175,7 +194,24 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         }
       }));
 
-    it("refuses a peer that has no certificate or uses TLS 1.2", () =>
+    it("refuses a host that claims an address outside its certificate", () =>
+      network.withTarget({}, async (target) => {
+        const transport = new Transport({
+          tls: HOSTS.elsewhere,
+          listen: false,
+        });
+        const identity = { deployment: "d", address: "127.0.0.9:1" };
+        const liar = new Host(transport, identity);
+        await liar.start();
+        // The transport has checked the true address by now.
+        identity.address = "127.0.0.1:1";
+        transport.send(target.address, []);
+        const words = ["wrongCertificate", "127.0.0.9", "expected 127.0.0.1"];
+        await refusal(target, words);
+        await transport.close();
+      }));
+
+    it("refuses a peer that has no valid certificate or uses TLS 1.2", () =>
       network.withTarget({}, async (target) => {
         const remotes: string[] = [];
         const report = target.refused.bind(target);
@@ -186,6 +222,11 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         const old = { ...HOSTS.host, maxVersion: "TLSv1.2" } as const;
         const cases: readonly [ConnectionOptions, string][] = [
           [{ ca: CA, ALPNProtocols: ["h2"] }, "has no certificate"],
+          [
+            { ...HOSTS.expired, ALPNProtocols: ["h2"] },
+            "until Jan  1 00:00:00 2021",
+          ],
+          [{ ...HOSTS.forged, ALPNProtocols: ["h2"] }, "is not trusted"],
           [old, "the TLS handshake failed"],
         ];
         for (const [tls, words] of cases) {
@@ -208,19 +249,35 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       }));
 
     it("does not connect to a host without a trusted certificate for the dialled address", async () => {
-      const { expired, elsewhere, stranger } = HOSTS;
-      const cases: readonly [tls: Options["tls"], words: string[]][] = [
-        [{ ...stranger, ca: CA }, ["is not trusted"]],
+      const { expired, elsewhere, forged, stranger } = HOSTS;
+      const cases: readonly [tls: TlsCredentials, words: string[]][] = [
+        [stranger, ["is not trusted"]],
+        [forged, ["is not trusted"]],
         [expired, ["until Jan  1 00:00:00 2021"]],
         [elsewhere, ["127.0.0.9", "expected 127.0.0.1"]],
-        [undefined, ["does not use TLS"]],
       ];
-      for (const [tls, words] of cases) {
-        const target = await network.host({ tls });
-        const state = await network.dial(target, { tls: HOSTS.host });
-        assertIncludes(state, ["rejected: Cannot connect: ", ...words]);
-        await target.transport.close();
+      for (const [{ cert, key }, words] of cases) {
+        // A transport would not start with these credentials.
+        const server = createServer({ cert, key, ALPNProtocols: ["h2"] });
+        server.on(
+          "secureConnection",
+          (it) => it.on("error", () => {}).resume(),
+        );
+        const address = await freeAddress();
+        await new Promise<void>((done) =>
+          server.listen(parseAddress(address), done)
+        );
+        // The second connection may resume the session of the first one.
+        for (let times = 0; times < 2; times++) {
+          const state = await network.dial({ address }, { tls: HOSTS.host });
+          assertIncludes(state, ["rejected: Cannot connect: ", ...words]);
+        }
+        await new Promise((done) => server.close(done));
       }
+      const plain = await network.host({});
+      const state = await network.dial(plain, { tls: HOSTS.host });
+      assertIncludes(state, ["rejected: Cannot connect: ", "does not use TLS"]);
+      await plain.transport.close();
     });
 
     it("reports a host whose process is not running", async () => {
@@ -240,6 +297,27 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const b = await network.host({ tls: HOSTS.host }, "localhost");
       await a.connect(b);
       await b.connect(a);
+      await Promise.all([a.transport.close(), b.transport.close()]);
+    });
+
+    it("trusts an intermediate authority without trusting its root", async () => {
+      const tls = { ...HOSTS.chained, ca: INTERMEDIATE };
+      const [a, b] = [await network.host({ tls }), await network.host({ tls })];
+      await a.connect(b);
+      const state = await network.dial(b, { tls: HOSTS.host });
+      assertIncludes(state, ["rejected", "is not trusted"]);
+      await Promise.all([a.transport.close(), b.transport.close()]);
+    });
+
+    it("ignores expired copies of authorities in `cert` and `ca`", async () => {
+      const { cert, key } = HOSTS.chained;
+      const tls = {
+        cert: cert.replace(INTERMEDIATE, EXPIRED_INTERMEDIATE + INTERMEDIATE),
+        key,
+        ca: EXPIRED_INTERMEDIATE + EXPIRED_CA + OTHER_CA + CA,
+      };
+      const [a, b] = [await network.host({ tls }), await network.host({ tls })];
+      await a.connect(b);
       await Promise.all([a.transport.close(), b.transport.close()]);
     });
 
@@ -263,11 +341,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         tls = { ...HOSTS.renewed, ca: CA + OTHER_CA };
         assertEquals(await certificateAt(target.address), "renewed");
 
-        let own = HOSTS.elsewhere;
-        const dialler = await network.host({ tls: () => own });
-        dialler.transport.send(target.address, []);
-        await refusal(target, ["wrongCertificate", "127.0.0.9"]);
-        own = { ...HOSTS.stranger, ca: CA };
+        const dialler = await network.host({ tls: STRANGER });
         await dialler.connect(target);
         await dialler.transport.close();
       });
@@ -279,7 +353,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const tls = () => ({ ...HOSTS.host, ca });
       const host = await network.host({ ...options, tls });
       const [old, current] = await Promise.all([
-        network.host({ tls: { ...HOSTS.stranger, ca: CA } }),
+        network.host({ tls: STRANGER }),
         network.host({ tls: HOSTS.host }),
       ]);
       for (const peer of [old, current]) {
@@ -300,30 +374,74 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await Promise.all(hosts.map(({ transport }) => transport.close()));
     });
 
-    it("fails only new connections while the credentials cannot be read", async () => {
-      let isBroken = false;
-      const tls = () => {
-        if (isBroken) throw new Error("no such file");
-        return HOSTS.host;
-      };
-      await network.withTarget({ tls, senders: 2 }, async (target) => {
-        const dialler = await network.host({ tls });
-        isBroken = true;
-        const state = await network.dial(target, { tls: HOSTS.host });
-        assertIncludes(state, ["unreachable"]);
-        await refusal(target, ["no such file"]);
-        dialler.transport.send(target.address, []);
-        await eventually(
-          "a report",
-          () =>
-            dialler.states(target.address).some((it) =>
-              it.type === "unreachable" && it.reason.includes("no such file")
-            ),
+    it("does not start with credentials that its peers would refuse", async () => {
+      for (const [tls, words] of REFUSED) {
+        await assertRejects(
+          () => network.host({ tls }),
+          TlsCredentialsError,
+          words,
         );
-        isBroken = false;
-        await dialler.connect(target);
-        await dialler.transport.close();
-      });
+      }
+    });
+
+    it("keeps its old credentials and reports it if its peers would refuse the new ones", async () => {
+      let read = () => HOSTS.host;
+      const host = await network.host({ tls: () => read() });
+      const peer = await network.host({ tls: HOSTS.host });
+      const cases: readonly (readonly [() => TlsCredentials, string])[] = [
+        ...REFUSED.map(([tls, words]) => [() => tls, words] as const),
+        [() => ({ ...HOSTS.host, key: HOSTS.renewed.key }), "private key"],
+        [() => assert(false, "no such file") as never, "no such file"],
+      ];
+      for (const [next, words] of cases) {
+        read = next;
+        assertEquals(
+          await network.dial(host, { tls: HOSTS.host }),
+          "connected",
+        );
+        host.transport.disconnect(peer.address);
+        await host.connect(peer);
+        await refusal(host, ["ownCredentials", "keeps its old", words]);
+        assertIncludes(`${host.transport.credentials?.problem}`, [words]);
+      }
+      read = () => HOSTS.renewed;
+      assertEquals(await certificateAt(host.address), "renewed");
+      assertEquals(host.transport.credentials?.problem, null);
+      await Promise.all([host.transport.close(), peer.transport.close()]);
+    });
+
+    it("reports wrong credentials without a new connection, and still removes an authority", async () => {
+      let tls = { ...HOSTS.host, ca: CA + OTHER_CA };
+      const options = { keepaliveMs: 20, maxMissedPings: 10 };
+      const host = await network.host({ ...options, tls: () => tls });
+      tls = { ...HOSTS.expired, ca: CA };
+      await refusal(host, ["ownCredentials", "until Jan  1 00:00:00 2021"]);
+      assertEquals(await certificateAt(host.address), "host");
+      const state = await network.dial(host, { tls: STRANGER });
+      assertIncludes(state, ["rejected", "is not trusted"]);
+      await host.transport.close();
+    });
+
+    it("connects at every step of a change to another authority", async () => {
+      const own = [HOSTS.host, HOSTS.host];
+      const hosts = await Promise.all(
+        own.map((first, at) => network.host({ tls: () => own[at] ?? first })),
+      );
+      const steps = [
+        { ...HOSTS.host, ca: CA + OTHER_CA },
+        STRANGER,
+        { ...HOSTS.stranger, ca: OTHER_CA },
+      ];
+      for (const tls of steps) {
+        for (const [at, host] of hosts.entries()) {
+          own[at] = tls;
+          const other = hosts[1 - at] ?? host;
+          host.transport.disconnect(other.address);
+          await host.connect(other);
+          assertEquals(host.transport.credentials?.problem, null);
+        }
+      }
+      await Promise.all(hosts.map(({ transport }) => transport.close()));
     });
 
     it("limits the number and the duration of TLS handshakes", () =>

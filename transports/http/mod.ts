@@ -61,7 +61,11 @@ import type { LinkOptions } from "../link/options.ts";
 export type { LinkTransport } from "../link/link_transport.ts";
 export type { LinkOptions, Secrets } from "../link/options.ts";
 export type { ExposureOptions } from "../node/exposure.ts";
-export type { TlsCredentials, TlsOptions } from "../node/tls.ts";
+export {
+  type TlsCredentials,
+  TlsCredentialsError,
+} from "../node/credentials.ts";
+export type { TlsOptions } from "../node/tls.ts";
 
 /** Options of an {@linkcode HttpTransport}. All have defaults. */
 export interface HttpTransportOptions
@@ -192,8 +196,8 @@ class HttpCarrier implements Carrier {
     return Promise.resolve(new PostClient(at, options));
   }
 
-  closeOutdated(): void {
-    this.#server.tls?.closeOutdated();
+  get credentials(): TlsSource | undefined {
+    return this.#server.tls;
   }
 
   async checkExposure(address: string): Promise<void> {

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import type { CredentialStatus } from "../../src/transport.ts";
 
 /** A host and a port. */
 export interface HostPort {
@@ -97,14 +98,30 @@ export interface Carrier {
   /** Starts listening. Rejects if the port is not available. */
   listen(at: HostPort, events: ListenEvents): Promise<Listening>;
   /**
-   * Called regularly. Closes connections whose peer is no longer trusted.
-   */
-  closeOutdated?(): void;
-  /**
    * Called before `listen`, with the address as `host:port`. Rejects if
    * listening there would let strangers join the deployment.
    */
   checkExposure?(address: string): Promise<void>;
+  /** Absent if the carrier does not authenticate hosts. */
+  readonly credentials?: CarrierCredentials | undefined;
+}
+
+/** The credentials with which a {@linkcode Carrier} proves its address. */
+export interface CarrierCredentials {
+  /** The result of the latest check. */
+  readonly status: CredentialStatus;
+  /**
+   * Called first. Rejects if peers would not accept the credentials for
+   * `address`. `report` gets the problems that later checks find.
+   */
+  start(address: string, report: (problem: string) => void): Promise<void>;
+  /**
+   * Called regularly. Looks for new credentials, and closes connections whose
+   * peer is no longer trusted.
+   */
+  review(): Promise<void>;
+  /** Resolves when no check is running. */
+  settled(): Promise<void>;
 }
 
 /** The host cannot be reached. */

@@ -13,6 +13,7 @@ import { type LinkOptions, resolveLinkOptions } from "./options.ts";
 import { type LinkContext, OutboundLink } from "./outbound.ts";
 import { type LinkClock, Pause, runtimeClock, Tasks } from "./timing.ts";
 import type {
+  CredentialStatus,
   Envelope,
   PeerState,
   SnapshotTransfer,
@@ -81,6 +82,11 @@ export class LinkTransport implements Transport {
   /** Maximum size of a command, in bytes. Depends on `maxFrameBytes`. */
   get maxCommandBytes(): number {
     return this.#config.maxFrameBytes - MESSAGE_OVERHEAD_BYTES;
+  }
+
+  /** The state of the TLS credentials. `undefined` without TLS. */
+  get credentials(): CredentialStatus | undefined {
+    return this.#carrier.credentials?.status;
   }
 
   async start(
@@ -164,6 +170,10 @@ export class LinkTransport implements Transport {
     if (this.#listen !== false) {
       await this.#carrier.checkExposure?.(this.#listen ?? identity.address);
     }
+    const { credentials } = this.#carrier;
+    await credentials?.start(identity.address, (problem) => {
+      this.#refused(identity.address, "ownCredentials", problem);
+    });
     const config = this.#config;
     const budget = new ByteBudget(config.maxReceiveBytes);
     const tasks = new Tasks((error) => {
@@ -188,7 +198,7 @@ export class LinkTransport implements Transport {
       tasks,
       contact: (address) => this.#links.get(address)?.contact(),
       closeOutdated: (secrets) => {
-        this.#carrier.closeOutdated?.();
+        if (credentials !== undefined) tasks.run(credentials.review());
         if (secrets === undefined) return;
         for (const link of this.#links.values()) link.closeOutdated(secrets);
       },
@@ -249,6 +259,7 @@ export class LinkTransport implements Transport {
     // Close the listener last, because `close` may wait until all connections
     // have ended.
     await listening.close();
+    await this.#carrier.credentials?.settled();
     this.#links.clear();
   }
 

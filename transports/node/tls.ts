@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createServer as createTcpServer, type Socket } from "node:net";
 import {
   checkServerIdentity,
@@ -14,7 +13,9 @@ import {
   TLSSocket,
 } from "node:tls";
 import { messageOf } from "../../src/errors.ts";
+import type { CredentialStatus } from "../../src/transport.ts";
 import {
+  type CarrierCredentials,
   formatAddress,
   type ListenEvents,
   type Listening,
@@ -22,7 +23,10 @@ import {
   type RefusalCode,
   RejectedError,
 } from "../link/channel.ts";
+import { includesAll, isWronglyTrusted } from "./certificates.ts";
+import { type TlsCredentials, tlsSettings } from "./credentials.ts";
 import { connectOptions } from "./names.ts";
+import { OwnCredentials } from "./own_credentials.ts";
 import {
   connected,
   type HandshakeLimits,
@@ -32,24 +36,6 @@ import {
 import type { HostPort } from "../link/channel.ts";
 import type { Objection } from "../link/handshake.ts";
 
-/** The certificates and the key of a host, as PEM texts. */
-export interface TlsCredentials {
-  /**
-   * The certificate of this host, followed by intermediate certificates. Its
-   * `subjectAltName` must contain the host name or the IP address of the host's
-   * address. The certificate is used for outbound and inbound connections, so
-   * an extended key usage must allow both `clientAuth` and `serverAuth`.
-   */
-  readonly cert: string;
-  /** The private key of `cert`, without a password. */
-  readonly key: string;
-  /**
-   * The certificates of the authorities that may sign the certificates of
-   * hosts. Authorities of the runtime or the operating system are not trusted.
-   */
-  readonly ca: string;
-}
-
 /** The option for mutual TLS. */
 export interface TlsOptions {
   /**
@@ -57,18 +43,20 @@ export interface TlsOptions {
    * prove with a certificate that they are the host of their address. Use this
    * option on all hosts or on none. Default: no TLS.
    *
-   * A function is called again for each new connection, so it can return new
-   * certificates at any time. Open connections continue. If the function throws
-   * or returns unusable credentials, the new connection fails and the error
-   * appears in the `peer` or `refused` event. The host also calls the function
-   * regularly. If an authority was removed from `ca`, the host closes all older
-   * connections, and the hosts connect again.
+   * The host checks its own credentials as a peer would: the key, the validity
+   * period, the name, the usage and the chain to an authority in `ca`. If the
+   * first ones fail, the transport does not start and throws a
+   * `TlsCredentialsError`.
+   *
+   * A function is called regularly and for each new connection, so it can return
+   * new certificates at any time. If it throws or the new credentials fail the
+   * check, the host keeps the old ones. It then reports the reason in
+   * `explain()` and in a `refused` event with the code `ownCredentials`. Open
+   * connections continue, unless an authority was removed from `ca`: then the
+   * host closes all older connections, and the hosts connect again.
    */
   readonly tls?: TlsCredentials | (() => TlsCredentials) | undefined;
 }
-
-/** First line of a certificate in PEM. */
-const BEGIN = "-----BEGIN CERTIFICATE-----";
 
 /**
  * `_parent` is the socket below a TLS socket. All runtimes have this field, but
@@ -77,9 +65,8 @@ const BEGIN = "-----BEGIN CERTIFICATE-----";
 type WithParent<S extends Socket> = S & { readonly _parent?: Socket | null };
 
 /** The credentials of a host, and the connections that depend on them. */
-export class TlsSource {
-  /** Returns the current credentials. */
-  readonly read: () => TlsCredentials;
+export class TlsSource implements CarrierCredentials {
+  readonly #own: OwnCredentials;
   /** The authorities with which each open connection was checked. */
   readonly #open = new Map<Socket, string>();
   /**
@@ -88,14 +75,26 @@ export class TlsSource {
    */
   readonly #checked = new Map<string, { ca: string; end: number }>();
 
-  /**
-   * Checks the first credentials.
-   *
-   * @throws {RangeError} If they cannot be used.
-   */
+  /** @throws {TlsCredentialsError} If the first credentials are damaged. */
   constructor(tls: TlsCredentials | (() => TlsCredentials)) {
-    this.read = typeof tls === "function" ? tls : () => tls;
-    tlsSettings(this.read());
+    this.#own = new OwnCredentials(tls);
+  }
+
+  get status(): CredentialStatus {
+    return this.#own.status;
+  }
+
+  start(address: string, report: (problem: string) => void): Promise<void> {
+    return this.#own.start(parseAddress(address).host, report);
+  }
+
+  settled(): Promise<void> {
+    return this.#own.settled();
+  }
+
+  /** Returns the credentials for a new connection. Never rejects. */
+  current(): Promise<TlsCredentials> {
+    return this.#own.current();
   }
 
   /** Adds an open connection that was checked with the authorities in `ca`. */
@@ -105,14 +104,8 @@ export class TlsSource {
   }
 
   /** Closes connections that were opened before an authority was removed. */
-  closeOutdated(): void {
-    let ca: string;
-    try {
-      ({ ca } = tlsSettings(this.read()));
-    } catch {
-      // The next new connection reports the error.
-      return;
-    }
+  async review(): Promise<void> {
+    const { ca } = await this.#own.review();
     for (const [socket, before] of this.#open) {
       if (!includesAll(ca, before)) socket.destroy();
     }
@@ -129,7 +122,7 @@ export class TlsSource {
     const who = address ?? "the connecting host";
     const below = socket._parent ?? socket;
     if (!(socket instanceof TLSSocket)) return `${who} does not use TLS`;
-    const certificate = socket.getPeerCertificate();
+    const certificate = socket.getPeerCertificate(true);
     if (!certificate?.valid_to) return `${who} has no certificate`;
     const { fingerprint256, subject, subjectaltname } = certificate;
     const { valid_from: start, valid_to: end } = certificate;
@@ -155,7 +148,7 @@ export class TlsSource {
         ? null
         : `${who} resumed a TLS session whose certificate is not trusted`;
     }
-    if (socket.authorized) {
+    if (socket.authorized && !isWronglyTrusted(certificate, ca)) {
       const now = Date.now();
       for (const [fingerprint, { end }] of this.#checked) {
         if (end <= now) this.#checked.delete(fingerprint);
@@ -163,67 +156,9 @@ export class TlsSource {
       this.#checked.set(fingerprint256, { ca, end: Date.parse(end) });
       return null;
     }
-    return `the certificate of ${who} is not trusted: ${socket.authorizationError} (it is for ${names} and valid from ${start} until ${end})`;
+    const reason = socket.authorizationError ?? "no valid authority signed it";
+    return `the certificate of ${who} is not trusted: ${reason} (it is for ${names} and valid from ${start} until ${end})`;
   }
-}
-
-/** Returns true if `ca` contains all certificates of `before`. */
-function includesAll(ca: string, before: string): boolean {
-  return ca === before ||
-    before.split(BEGIN).every((certificate) => ca.includes(certificate));
-}
-
-/** Options of `node:tls` for clients and servers. */
-export interface TlsSettings extends TlsCredentials {
-  readonly minVersion: "TLSv1.3";
-  readonly requestCert: true;
-  readonly rejectUnauthorized: false;
-}
-
-/**
- * Returns the options for a new TLS connection or server.
- *
- * With these options, `node:tls` accepts peers with any certificate, because it
- * does not always report why it refuses a certificate. The caller must check
- * every peer with {@linkcode TlsSource.distrustOf}.
- *
- * @throws {RangeError} If the credentials cannot be used.
- */
-export function tlsSettings({ cert, key, ca }: TlsCredentials): TlsSettings {
-  try {
-    const settings = {
-      cert: readCertificates(cert),
-      key,
-      ca: readCertificates(ca),
-      minVersion: "TLSv1.3",
-      requestCert: true,
-      rejectUnauthorized: false,
-    } as const;
-    const own = new X509Certificate(settings.cert);
-    if (own.checkPrivateKey(createPrivateKey(key))) return settings;
-    throw new Error("`key` is not the private key of `cert`");
-  } catch (error) {
-    throw new RangeError(
-      `Cannot use the TLS credentials: ${messageOf(error)}`,
-    );
-  }
-}
-
-/**
- * Checks the certificates of a PEM text. If one of them were damaged, Deno would
- * end the process when a peer connects. With an empty `ca`, `node:tls` would
- * trust all public authorities.
- *
- * Adds missing newlines between the certificates. `cat` leaves them out if the
- * first file does not end with a newline, and Deno would ignore the second
- * certificate.
- */
-function readCertificates(pem: string): string {
-  const certificates = pem.split(BEGIN).slice(1)
-    .map((rest) => `${BEGIN}${rest.trimEnd()}\n`);
-  if (certificates.length === 0) throw new Error("There is no certificate");
-  for (const certificate of certificates) new X509Certificate(certificate);
-  return certificates.join("");
 }
 
 /**
@@ -242,13 +177,13 @@ export async function dialTls<T>(
     readonly open: (socket: TLSSocket) => T;
   },
 ): Promise<T> {
-  const settings = tlsSettings(tls.read());
+  const credentials = await tls.current();
   const socket = connect({
-    ...settings,
+    ...tlsSettings(credentials),
     ...connectOptions(at),
     ...alpn === undefined ? {} : { ALPNProtocols: [alpn] },
   });
-  tls.add(socket, settings.ca);
+  tls.add(socket, credentials.ca);
   return await connected(socket, {
     event: "secureConnect",
     signal,
@@ -284,7 +219,11 @@ export async function listenTls(
   options: TlsListenOptions,
   events: TlsListenEvents,
 ): Promise<Listening> {
-  const listener = new TlsListener(options, events);
+  const listener = new TlsListener(
+    options,
+    events,
+    await options.tls.current(),
+  );
   const server = createTcpServer((socket) => listener.accept(socket));
   await listenOn(server, { ...at, backlog: options.maxHalfOpen });
   return {
@@ -310,22 +249,22 @@ class TlsListener {
   readonly #server: Server;
   /** The credentials that the server uses. */
   #credentials: TlsCredentials;
-  /** The authorities that the server trusts, as `tlsSettings` returns them. */
-  #ca: string;
 
-  constructor(options: TlsListenOptions, events: TlsListenEvents) {
+  constructor(
+    options: TlsListenOptions,
+    events: TlsListenEvents,
+    credentials: TlsCredentials,
+  ) {
     this.#options = options;
     this.#events = events;
     this.#handshakes = new Handshakes(options, (socket, code) => {
       this.#report(socket, { code, message: REASONS[code] ?? code });
       socket.destroy();
     });
-    const { tls, alpn } = options;
-    this.#credentials = { ...tls.read() };
-    const settings = tlsSettings(this.#credentials);
-    this.#ca = settings.ca;
+    const { alpn } = options;
+    this.#credentials = credentials;
     this.#server = createServer({
-      ...settings,
+      ...tlsSettings(credentials),
       ...alpn === undefined ? {} : { ALPNProtocols: [...alpn] },
     });
     this.#server.on("secureConnection", (socket) => this.#secured(socket));
@@ -349,7 +288,7 @@ class TlsListener {
         return this.#refuse(socket, { code: "malformedFrame", message });
       }
       socket.unshift(first);
-      this.#encrypt(socket);
+      void this.#encrypt(socket);
     });
   }
 
@@ -358,22 +297,21 @@ class TlsListener {
   }
 
   /** Starts the TLS handshake with the current credentials. */
-  #encrypt(socket: Socket): void {
+  async #encrypt(socket: Socket): Promise<void> {
+    const next = await this.#options.tls.current();
+    if (socket.destroyed) return;
     try {
-      const next = this.#options.tls.read();
       const { cert, key, ca } = this.#credentials;
       if (next.cert !== cert || next.key !== key || next.ca !== ca) {
-        const settings = tlsSettings(next);
-        this.#server.setSecureContext(settings);
-        this.#credentials = { ...next };
-        this.#ca = settings.ca;
+        this.#server.setSecureContext(tlsSettings(next));
+        this.#credentials = next;
       }
     } catch (error) {
       const message = messageOf(error);
       this.#report(socket, { code: "wrongCertificate", message });
       return void socket.destroy();
     }
-    this.#options.tls.add(socket, this.#ca);
+    this.#options.tls.add(socket, next.ca);
     this.#server.emit("connection", socket);
   }
 

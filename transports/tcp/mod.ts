@@ -45,6 +45,7 @@ export { keepAccepting } from "../../src/keep_accepting.ts";
 export type {
   ByteChannel,
   Carrier,
+  CarrierCredentials,
   HostPort,
   ListenEvents,
   Listening,
@@ -53,7 +54,16 @@ export type {
 export type { LinkTransport } from "../link/link_transport.ts";
 export type { LinkOptions, Secrets } from "../link/options.ts";
 export type { ExposureOptions } from "../node/exposure.ts";
-export type { TlsCredentials, TlsOptions } from "../node/tls.ts";
+export {
+  checkTlsCredentials,
+  type TlsCheck,
+  type TlsCheckOptions,
+  type TlsCredentials,
+  TlsCredentialsError,
+  type TlsProblem,
+} from "../node/credentials.ts";
+export type { CredentialStatus } from "../../src/transport.ts";
+export type { TlsOptions } from "../node/tls.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */
 export interface TcpTransportOptions

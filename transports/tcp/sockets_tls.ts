@@ -26,6 +26,6 @@ export function tlsSockets(tls: TlsSource, limits: HandshakeLimits): Carrier {
         },
         refused,
       }),
-    closeOutdated: () => tls.closeOutdated(),
+    credentials: tls,
   };
 }

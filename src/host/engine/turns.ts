@@ -235,6 +235,10 @@ export class HostEngine implements TransportHandler {
     });
   }
 
+  get credentialProblem(): string | null {
+    return this.#options.transport.credentials?.problem ?? null;
+  }
+
   /** @throws {RangeError} If the address is invalid for the transport. */
   checkAddress(address: string): void {
     this.#options.transport.checkAddress?.(address);

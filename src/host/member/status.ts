@@ -316,6 +316,8 @@ const SILENT_MS = 3_000;
 /** What a member knows in addition to its status. */
 export interface Observations {
   readonly connections: Pick<Connections, "isConnected" | "states">;
+  /** Why peers would refuse the credentials of this host, or `null`. */
+  readonly credentialProblem: string | null;
   /** A member of another group with the same number, or `null` for none. */
   readonly foreigner: MemberAddress | null;
   /** True if the disk hangs. See `stalled` of the core. */
@@ -402,9 +404,9 @@ export function explain(
 /** Describes unfinished and failed work of this member. */
 function describeOwnWork(
   { appliedIndex, commitIndex, node, snapshotProblem }: GroupStatus,
-  { isDiskStalled }: Observations,
+  { credentialProblem, isDiskStalled }: Observations,
 ): string[] {
-  const reasons: string[] = [];
+  const reasons = credentialProblem === null ? [] : [credentialProblem];
   if (isDiskStalled) {
     reasons.push(
       `the disk of member ${node} does not complete a write: check whether it is overloaded or broken`,

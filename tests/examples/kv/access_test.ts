@@ -1,6 +1,5 @@
 /** Tests which requests a server accepts, and how it reads its credentials. */
 import {
-  assert,
   assertEquals,
   assertMatch,
   assertStringIncludes,
@@ -16,6 +15,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it, mock } from "node:test";
+import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { KvApp } from "../../../examples/kv/app.ts";
 import { readCredentials } from "../../../examples/kv/credentials.ts";
 import { ExitError } from "../../../examples/kv/exit.ts";
@@ -193,66 +193,63 @@ describe("readCredentials()", () => {
     assertEquals(lines, [`uses the new content of ${files["token-file"]}`]);
   });
 
-  it("knows when a replaced certificate expires, without a new connection", () => {
-    const { expired } = HOSTS;
-    const { certificateEnd } = readCredentials({
-      "http-tls-cert": pem("own-cert", expired.cert),
-      "http-tls-key": pem("own-key", expired.key),
-    }, () => {});
-    assert(certificateEnd() < Date.now());
-    pem("own-cert", cert);
-    pem("own-key", key);
-    const later = performance.now() + 1_000;
-    const clock = mock.method(performance, "now", () => later);
-    const end = certificateEnd();
-    clock.mock.restore();
-    assert(end > Date.now());
-  });
-
-  it("uses new authorities although the new certificate has expired", () => {
-    const { tls } = readCredentials({
-      "tls-cert": pem("own-cert", cert),
-      "tls-key": pem("own-key", key),
-      "tls-ca": pem("own-ca", ca),
-    }, () => {});
-    pem("own-cert", HOSTS.expired.cert);
-    pem("own-key", HOSTS.expired.key);
-    pem("own-ca", OTHER_CA);
-    const later = performance.now() + 1_000;
-    const clock = mock.method(performance, "now", () => later);
-    const found = tls?.();
-    clock.mock.restore();
-    assertEquals(found, { cert, key, ca: OTHER_CA });
-  });
-
-  it("keeps a valid certificate if the new one has expired", () => {
+  /** Starts with one certificate for HTTP, and replaces it by another one. */
+  async function replace(first: TlsCredentials, second: TlsCredentials) {
     const lines: string[] = [];
-    const { certificateEnd } = readCredentials({
-      "http-tls-cert": pem("own-cert", cert),
-      "http-tls-key": pem("own-key", key),
-    }, (line, level) => lines.push(`${level}: ${line}`));
-    pem("own-cert", HOSTS.expired.cert);
-    pem("own-key", HOSTS.expired.key);
-    const later = performance.now() + 1_000;
-    const clock = mock.method(performance, "now", () => later);
-    const end = certificateEnd();
-    clock.mock.restore();
-    assert(end > Date.now());
-    assertEquals(lines.length, 1);
-    assertMatch(
-      `${lines[0]}`,
-      /^warn: cannot use .*: The new certificate has expired/,
+    const files = {
+      "http-tls-cert": pem("own-cert", first.cert),
+      "http-tls-key": pem("own-key", first.key),
+      ca: pem("own-ca", ca),
+    };
+    const { http, httpExpiresAt, readChanged } = readCredentials(
+      files,
+      (line, level) => level === "warn" && lines.push(line),
+      ["127.0.0.1"],
     );
-  });
+    await readChanged();
+    const context = http?.();
+    pem("own-cert", second.cert);
+    pem("own-key", second.key);
+    const later = performance.now() + 1_000;
+    const clock = mock.method(performance, "now", () => later);
+    await readChanged();
+    clock.mock.restore();
+    const isValid = (httpExpiresAt() ?? 0) > Date.now();
+    return {
+      isReplaced: http?.() !== context,
+      isValid,
+      warnings: lines.join(),
+    };
+  }
 
-  it("warns if the first certificate has expired", () => {
-    const lines: string[] = [];
-    const path = pem("own-cert", HOSTS.expired.cert);
-    readCredentials({
-      "http-tls-cert": path,
-      "http-tls-key": pem("own-key", HOSTS.expired.key),
-    }, (line, level) => lines.push(`${level}: ${line}`));
-    assertEquals(lines, [`warn: uses the expired certificate in ${path}`]);
+  for (
+    const [name, reason] of [
+      ["expired", "is valid only from"],
+      ["stranger", "no trusted authority"],
+      ["elsewhere", "expected 127.0.0.1"],
+    ] as const
+  ) {
+    it(`keeps the certificate for HTTP if clients would refuse the new one: ${name}`, async () => {
+      const { warnings, ...state } = await replace(HOSTS.host, HOSTS[name]);
+      assertEquals(state, { isReplaced: false, isValid: true });
+      assertMatch(warnings, /^keeps its old certificate/);
+      assertStringIncludes(warnings, reason);
+    });
+
+    it(`warns about a first certificate for HTTP that clients refuse, and replaces it: ${name}`, async () => {
+      const { warnings, ...state } = await replace(HOSTS[name], HOSTS.host);
+      assertEquals(state, { isReplaced: true, isValid: true });
+      assertMatch(warnings, /^uses the certificate in .* may refuse it/);
+      assertStringIncludes(warnings, reason);
+    });
+  }
+
+  it("accepts a certificate for HTTP that is only for servers", async () => {
+    assertEquals(await replace(HOSTS.host, HOSTS.serverOnly), {
+      isReplaced: true,
+      isValid: true,
+      warnings: "",
+    });
   });
 
   it("reads several authorities, even without a newline between them", () => {

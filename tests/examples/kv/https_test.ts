@@ -11,7 +11,12 @@ import {
 } from "node:tls";
 import { type HttpServer, listen } from "../../../examples/kv/listen.ts";
 import { Servers } from "../../../examples/kv/servers.ts";
-import { CA, HOSTS, OTHER_CA } from "../../transports/certificates.ts";
+import {
+  CA,
+  HOSTS,
+  INTERMEDIATE,
+  OTHER_CA,
+} from "../../transports/certificates.ts";
 import { RawClient } from "./raw_client.ts";
 
 const LOCAL = { host: "127.0.0.1", port: 0 };
@@ -94,16 +99,32 @@ describe("fetchWithCa()", () => {
     await assertRejects(() => fetchWithCa(url, { ca: OTHER_CA }));
   });
 
-  it("refuses a server whose certificate has another name or has expired", async () => {
-    for (const wrong of [HOSTS.elsewhere, HOSTS.expired]) {
-      const tls = () => createSecureContext(wrong);
+  it("refuses a server whose certificate has another name, has expired or is forged", async () => {
+    for (const wrong of [HOSTS.elsewhere, HOSTS.expired, HOSTS.forged]) {
+      const context = createSecureContext({ cert: wrong.cert, key: wrong.key });
+      const tls = () => context;
       const other = await listen(LOCAL, answer, { tls });
       const { port } = other.address;
-      await assertRejects(() =>
-        fetchWithCa(`https://127.0.0.1:${port}`, { ca })
-      );
+      // The second request may resume the TLS session of the first one.
+      for (let times = 0; times < 2; times++) {
+        await assertRejects(() =>
+          fetchWithCa(`https://127.0.0.1:${port}`, { ca })
+        );
+      }
       await other.close(0);
     }
+  });
+
+  it("trusts a chain by its root or by its intermediate authority", async () => {
+    const { cert, key } = HOSTS.chained;
+    const tls = () => createSecureContext({ cert, key });
+    const other = await listen(LOCAL, answer, { tls });
+    for (const ca of [OTHER_CA + CA, INTERMEDIATE]) {
+      const at = `https://127.0.0.1:${other.address.port}`;
+      const response = await fetchWithCa(at, { ca });
+      assertEquals(response.status, 200, await response.text());
+    }
+    await other.close(0);
   });
 
   it("ends the response when its reader cancels it", async () => {

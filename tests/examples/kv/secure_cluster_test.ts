@@ -233,12 +233,34 @@ describe("a cluster with TLS, tokens and a secret", () => {
     while (!isTold) assertEquals(await shownName(), "renewed");
     await telling;
   });
+
+  it("keeps its certificate for other members if a foreign authority has signed the new one", async () => {
+    write("tls-ca", CA);
+    write("tls-cert", HOSTS.stranger.cert);
+    write("tls-key", HOSTS.stranger.key);
+    await first.errorLine(
+      /keeps its old TLS credentials.*no trusted authority/,
+    );
+    const explanation = await (await ask("/explain", ADMIN)).text();
+    assertStringIncludes(explanation, "keeps its old TLS credentials");
+    assertEquals(await shownName(raft[0]), "host");
+  });
+
+  it("does not start with a certificate that other members would refuse", async () => {
+    write("http-tls-cert", HOSTS.renewed.cert);
+    const [port] = await freePorts(1);
+    http.push(0);
+    const members = ["--id", "9", "--members", `9=127.0.0.1:${port}`];
+    const { code, err } = await serve(3, ...members).end();
+    assertEquals(code, 2, err);
+    assertMatch(err, /no trusted authority .* Check --tls-cert and --tls-ca/);
+  });
 });
 
 /** Returns the name in the certificate of the first member. */
-function shownName(): Promise<string> {
+function shownName(port = http[0]): Promise<string> {
   return new Promise((resolve, reject) => {
-    const at = { host: "127.0.0.1", port: http[0], ca: CA };
+    const at = { ...HOSTS.host, host: "127.0.0.1", port };
     const socket = connect(at, () => {
       resolve(String(socket.getPeerCertificate().subject.CN));
       socket.destroy();

@@ -1,0 +1,149 @@
+/**
+ * Reads certificates and follows their chains, with the same results on all
+ * runtimes.
+ *
+ * @module
+ */
+import { Buffer } from "node:buffer";
+import { X509Certificate } from "node:crypto";
+import type { PeerCertificate } from "node:tls";
+
+/** First line of a certificate in PEM. */
+const BEGIN = "-----BEGIN CERTIFICATE-----";
+/** Maximum number of certificates of a peer that are examined. */
+const MAX_CHAIN = 10;
+
+/**
+ * Parses all certificates of a PEM text, even if `cat` has left out the newline
+ * between two of them. If a damaged certificate reached `node:tls`, Deno would
+ * end the process when a peer connects, and with an empty list of authorities,
+ * `node:tls` would trust all public ones.
+ *
+ * @throws {Error} If a certificate is damaged, or there is none.
+ */
+export function parseCertificates(
+  pem: string,
+): readonly [X509Certificate, ...X509Certificate[]] {
+  const [first, ...others] = pem.split(BEGIN).slice(1)
+    .map((rest) => new X509Certificate(`${BEGIN}${rest.trimEnd()}\n`));
+  if (first === undefined) throw new Error("There is no certificate");
+  return [first, ...others];
+}
+
+/** Encodes certificates as one PEM text. */
+export function pemOf(certificates: readonly X509Certificate[]): string {
+  return certificates.map((one) => `${one.toString().trimEnd()}\n`).join("");
+}
+
+/** Returns when a certificate expires, in milliseconds since 1970. */
+export function endOf({ validTo }: X509Certificate): number {
+  return Date.parse(validTo);
+}
+
+/** Returns true if the validity period of a certificate includes the present. */
+export function isCurrent(certificate: X509Certificate): boolean {
+  const now = Date.now();
+  return Date.parse(certificate.validFrom) <= now && now < endOf(certificate);
+}
+
+/**
+ * Returns a chain of signatures from a certificate to one of the authorities,
+ * including both ends, or `undefined` if there is none. All certificates in the
+ * result are valid now.
+ *
+ * @param presented The certificate, followed by intermediate certificates in
+ *   any order.
+ */
+export function findChain(
+  presented: readonly X509Certificate[],
+  authorities: readonly X509Certificate[],
+): readonly X509Certificate[] | undefined {
+  const [leaf, ...others] = presented;
+  if (leaf === undefined || !isCurrent(leaf)) return undefined;
+  const roots = authorities.filter(isCurrent);
+  // Each intermediate is followed only once, which bounds the work.
+  const unused = new Set(others.filter((one) => one.ca && isCurrent(one)));
+  const follow = (last: X509Certificate): X509Certificate[] | undefined => {
+    if (roots.some(({ raw }) => raw.equals(last.raw))) return [last];
+    const root = roots.find((one) => hasSigned(one, last));
+    if (root !== undefined) return [last, root];
+    for (const next of unused) {
+      if (!hasSigned(next, last)) continue;
+      unused.delete(next);
+      const rest = follow(next);
+      if (rest !== undefined) return [last, ...rest];
+    }
+    return undefined;
+  };
+  return follow(leaf);
+}
+
+function hasSigned(issuer: X509Certificate, signed: X509Certificate): boolean {
+  try {
+    return issuer.subject === signed.issuer && signed.verify(issuer.publicKey);
+  } catch {
+    // Deno throws if the signature is for another type of key.
+    return false;
+  }
+}
+
+/** A certificate as `getPeerCertificate(true)` returns it. */
+type LinkedCertificate = Pick<PeerCertificate, "raw"> & {
+  readonly issuerCertificate?: LinkedCertificate | undefined;
+};
+
+/**
+ * Returns true if the runtime may have accepted a certificate that no valid
+ * authority in `ca` has signed. Deno 2.9 compares only names, and no signatures,
+ * if a server's chain contains a certificate of X.509 version 1. Anyone can
+ * create such a chain. Deno also trusts authorities that have expired.
+ */
+export function isWronglyTrusted(peer: LinkedCertificate, ca: string): boolean {
+  if (!("Deno" in globalThis)) return false;
+  try {
+    const presented: X509Certificate[] = [];
+    let link: LinkedCertificate | undefined = peer;
+    while (link !== undefined && presented.length < MAX_CHAIN) {
+      presented.push(new X509Certificate(link.raw));
+      const next: LinkedCertificate | undefined = link.issuerCertificate;
+      link = next === link ? undefined : next;
+    }
+    return findChain(presented, parseCertificates(ca)) === undefined;
+  } catch {
+    return true;
+  }
+}
+
+/**
+ * OpenSSL's trust settings for `serverAuth` and `clientAuth`, in DER, as
+ * `openssl x509 -addtrust` appends them to a certificate.
+ */
+const TRUST = "3016301406082b0601050507030106082b06010505070302";
+
+/**
+ * Returns the options of `node:tls` that trust these authorities, even if they
+ * are not roots. A cluster can then have its own authority below that of a
+ * company, without trusting every certificate of the company.
+ *
+ * Deno always does this, and Bun with `allowPartialTrustChain`. The servers of
+ * Node ignore that option, but accept a `TRUSTED CERTIFICATE`, which the other
+ * runtimes cannot read.
+ */
+export function trustOptions(
+  ca: string,
+): { readonly ca: string; readonly allowPartialTrustChain: true } {
+  const isNode = !("Deno" in globalThis || "Bun" in globalThis);
+  const texts = parseCertificates(ca).map((one) => {
+    if (!isNode || one.subject === one.issuer) return pemOf([one]);
+    const der = Buffer.concat([one.raw, Buffer.from(TRUST, "hex")]);
+    const lines = der.toString("base64").match(/.{1,64}/g)?.join("\n");
+    return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}\n-----END TRUSTED CERTIFICATE-----\n`;
+  });
+  return { ca: texts.join(""), allowPartialTrustChain: true };
+}
+
+/** Returns true if `ca` contains all certificates of `before`. */
+export function includesAll(ca: string, before: string): boolean {
+  return ca === before ||
+    before.split(BEGIN).every((certificate) => ca.includes(certificate));
+}

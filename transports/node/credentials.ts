@@ -1,0 +1,312 @@
+/**
+ * Checks the TLS credentials of a host as its peers will.
+ *
+ * @module
+ */
+import { createPrivateKey, type X509Certificate } from "node:crypto";
+import { Duplex } from "node:stream";
+import {
+  checkServerIdentity,
+  connect,
+  createServer,
+  type TLSSocket,
+} from "node:tls";
+import { messageOf } from "../../src/errors.ts";
+import {
+  endOf,
+  findChain,
+  isCurrent,
+  parseCertificates,
+  pemOf,
+  trustOptions,
+} from "./certificates.ts";
+
+/** The certificates and the key of a host, as PEM texts. */
+export interface TlsCredentials {
+  /**
+   * The certificate of this host, followed by intermediate certificates. Its
+   * `subjectAltName` must contain the host name or the IP address of the host's
+   * address. The certificate is used for outbound and inbound connections, so
+   * an extended key usage must allow both `clientAuth` and `serverAuth`.
+   */
+  readonly cert: string;
+  /** The private key of `cert`, without a password. */
+  readonly key: string;
+  /**
+   * The certificates of the authorities that may sign the certificates of
+   * hosts, including that of this host. They may be roots or intermediate
+   * authorities. Expired ones are ignored. Authorities of the runtime or the
+   * operating system are not trusted.
+   */
+  readonly ca: string;
+}
+
+/** The peers of a host would refuse its TLS credentials. */
+export class TlsCredentialsError extends RangeError {
+  override readonly name = "TlsCredentialsError";
+
+  /** Creates an error that gives `reason`. */
+  constructor(reason: string) {
+    super(`Cannot use the TLS credentials: ${reason}`);
+  }
+}
+
+/** Options of {@linkcode checkTlsCredentials}. */
+export interface TlsCheckOptions {
+  /** The host names and IP addresses at which peers reach the host. */
+  readonly hosts: readonly string[];
+  /**
+   * Whether the certificate also identifies the host when it connects to
+   * others, as in the transports. Use `false` for a server of clients.
+   *
+   * @default {true}
+   */
+  readonly mutual?: boolean | undefined;
+}
+
+/** A reason why peers would refuse a certificate. */
+export interface TlsProblem {
+  /** The check that has failed. */
+  readonly kind: "format" | "period" | "name" | "usage" | "trust";
+  /** The reason in words. It contains no secrets. */
+  readonly message: string;
+}
+
+/** The result of {@linkcode checkTlsCredentials}. */
+export interface TlsCheck {
+  /** Empty if peers with the same authorities accept the certificate. */
+  readonly problems: readonly TlsProblem[];
+  /**
+   * When the first certificate in the chain to the authority expires, in
+   * milliseconds since 1970. 0 if the credentials cannot be read.
+   */
+  readonly expiresAt: number;
+}
+
+/** Time limit of a handshake in memory, which takes a few milliseconds. */
+const HANDSHAKE_MS = 10_000;
+/** Start of the extension for extended key usages in DER, with its length. */
+const USAGE_EXTENSION = /^(?:..)*?0603551d25(?:0101ff)?04(?:81)?(..)/;
+/** Object identifiers of extended key usages, in DER. */
+const USAGES = {
+  serverAuth: "06082b06010505070301",
+  clientAuth: "06082b06010505070302",
+} as const;
+
+/**
+ * Checks credentials as a peer would: the key, the validity period, the names,
+ * the usage and the chain to an authority. This includes a TLS handshake in
+ * memory. The transports do this by themselves; call it for other servers.
+ * Never rejects.
+ *
+ * @param credentials Without `ca`, the authorities of the system are trusted.
+ */
+export async function checkTlsCredentials(
+  credentials: Omit<TlsCredentials, "ca"> & {
+    readonly ca?: string | undefined;
+  },
+  { hosts, mutual = true }: TlsCheckOptions,
+): Promise<TlsCheck> {
+  try {
+    const { ca, cert, key } = credentials;
+    const presented = parsePair(cert, key);
+    const [own] = presented;
+    const authorities = ca === undefined ? undefined : parseCertificates(ca);
+    const chain = authorities && findChain(presented, authorities);
+    const problems = [...findProblems(own, hosts, mutual)];
+    const refusal = authorities !== undefined && chain === undefined
+      ? describeIssuer(presented, authorities)
+      : await shakeHands(credentials, mutual);
+    if (refusal !== null) problems.push({ kind: "trust", message: refusal });
+    const needed = chain ?? [own, ...presented.filter(isCurrent)];
+    return { problems, expiresAt: Math.min(...needed.map(endOf)) };
+  } catch (error) {
+    const problem = { kind: "format", message: messageOf(error) } as const;
+    return { problems: [problem], expiresAt: 0 };
+  }
+}
+
+/**
+ * Returns credentials in a form that all runtimes treat alike. It lacks expired
+ * authorities and intermediates, because Node and Bun may prefer them to their
+ * renewed copies.
+ *
+ * @throws {TlsCredentialsError} If the texts are damaged, or the key does not
+ *   belong to the certificate.
+ */
+export function normalize({ ca, cert, key }: TlsCredentials): TlsCredentials {
+  try {
+    const [own, ...intermediates] = parsePair(cert, key);
+    return {
+      cert: pemOf([own, ...withoutExpired(intermediates)]),
+      key,
+      ca: pemOf(withoutExpired(parseCertificates(ca))),
+    };
+  } catch (error) {
+    throw new TlsCredentialsError(messageOf(error));
+  }
+}
+
+/** If none is valid, returns all, so that the check can name them. */
+function withoutExpired(
+  all: readonly X509Certificate[],
+): readonly X509Certificate[] {
+  return all.some(isCurrent) ? all.filter(isCurrent) : all;
+}
+
+/** Options of `node:tls` for clients and servers. */
+export interface TlsSettings extends TlsCredentials {
+  readonly minVersion: "TLSv1.3";
+  readonly requestCert: true;
+  readonly rejectUnauthorized: false;
+}
+
+/**
+ * Returns the options for a new TLS connection or server.
+ *
+ * With these options, `node:tls` accepts peers with any certificate, because it
+ * does not always report why it refuses a certificate. The caller must check
+ * every peer with `TlsSource.distrustOf`.
+ */
+export function tlsSettings({ ca, cert, key }: TlsCredentials): TlsSettings {
+  return {
+    cert,
+    key,
+    ...trustOptions(ca),
+    minVersion: "TLSv1.3",
+    requestCert: true,
+    rejectUnauthorized: false,
+  };
+}
+
+function parsePair(
+  cert: string,
+  key: string,
+): ReturnType<typeof parseCertificates> {
+  const presented = parseCertificates(cert);
+  if (presented[0].checkPrivateKey(createPrivateKey(key))) return presented;
+  throw new Error("`key` is not the private key of the first `cert`");
+}
+
+/** Finds the problems for which Deno's handshake gives no specific reason. */
+function* findProblems(
+  own: X509Certificate,
+  hosts: readonly string[],
+  isMutual: boolean,
+): Generator<TlsProblem> {
+  if (!isCurrent(own)) {
+    yield { kind: "period", message: `the certificate ${periodOf(own)}` };
+  }
+  const asPeer = own.toLegacyObject();
+  const other = hosts.find((host) => checkServerIdentity(host, asPeer));
+  if (other !== undefined) {
+    const names = own.subjectAltName ?? nameOf(own.subject);
+    const message = `the certificate is for ${names}, expected ${other}`;
+    yield { kind: "name", message };
+  }
+  const allowed = usagesOf(own);
+  for (const [name, id] of Object.entries(USAGES)) {
+    if (allowed === undefined || allowed.includes(id)) continue;
+    if (name === "clientAuth" && !isMutual) continue;
+    const message = `the extended key usage of the certificate lacks ${name}`;
+    yield { kind: "usage", message };
+  }
+}
+
+/**
+ * Returns the extended key usages as hexadecimal DER, or `undefined` if the
+ * certificate allows all. On Deno, `keyUsage` contains another extension.
+ */
+function usagesOf({ raw }: X509Certificate): string | undefined {
+  const hex = raw.toString("hex");
+  const [head, length] = USAGE_EXTENSION.exec(hex) ?? [];
+  if (head === undefined || length === undefined) return undefined;
+  return hex.slice(head.length, head.length + 2 * Number.parseInt(length, 16));
+}
+
+/** Explains why no chain leads from a certificate to an authority. */
+function describeIssuer(
+  presented: ReturnType<typeof parseCertificates>,
+  authorities: readonly X509Certificate[],
+): string {
+  const expired = [...presented, ...authorities].find((one) =>
+    !isCurrent(one) && presented.some(({ issuer }) => issuer === one.subject)
+  );
+  return expired === undefined
+    ? `no trusted authority has signed the certificate (its issuer is ${
+      nameOf(presented[0].issuer)
+    }); add the missing intermediate certificate or authority`
+    : `the authority ${nameOf(expired.subject)} ${periodOf(expired)}`;
+}
+
+function nameOf(name: string | undefined): string {
+  return JSON.stringify((name ?? "").replaceAll("\n", ", "));
+}
+
+function periodOf({ validFrom, validTo }: X509Certificate): string {
+  return `is valid only from ${validFrom} until ${validTo}`;
+}
+
+/**
+ * Connects a client and a server with these credentials in memory, so that all
+ * rules of the runtime apply. Returns why one of them refuses, or `null`.
+ */
+async function shakeHands(
+  { ca, cert, key }: Parameters<typeof checkTlsCredentials>[0],
+  isMutual: boolean,
+): Promise<string | null> {
+  const trust = ca === undefined ? {} : trustOptions(ca);
+  const lenient = { ...trust, rejectUnauthorized: false };
+  const settings = isMutual && ca !== undefined
+    ? tlsSettings({ ca, cert, key })
+    : undefined;
+  const [near, far] = pipes();
+  const sockets: Duplex[] = [near, far];
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  const failure = await new Promise<unknown>((resolve) => {
+    timer = setTimeout(() => resolve("it does not end"), HANDSHAKE_MS);
+    let sides = settings === undefined ? 1 : 2;
+    const judge = (socket: TLSSocket) => {
+      if (!socket.authorized) resolve(socket.authorizationError ?? "refused");
+      else if (--sides === 0) resolve(null);
+    };
+    const server = createServer(settings ?? { cert, key });
+    server.on("tlsClientError", resolve);
+    server.on("secureConnection", (socket) => {
+      sockets.push(socket.on("error", resolve));
+      if (settings !== undefined) judge(socket);
+    });
+    server.emit("connection", far);
+    const client = connect({
+      ...settings ?? lenient,
+      socket: near,
+      // `findProblems` checks the names.
+      checkServerIdentity: () => undefined,
+    }, () => judge(client));
+    sockets.push(client.on("error", resolve));
+  }).catch((error) => error);
+  clearTimeout(timer);
+  for (const socket of sockets.reverse()) socket.destroy();
+  return failure === null
+    ? null
+    : `a TLS handshake with the certificate fails: ${messageOf(failure)}`;
+}
+
+/** Returns both ends of a connection in memory. */
+function pipes(): readonly [Duplex, Duplex] {
+  const end = (other: () => Duplex) =>
+    new Duplex({
+      read() {},
+      write(chunk: Uint8Array, _, done) {
+        // The runtime may use the buffer again.
+        const bytes = new Uint8Array(chunk);
+        queueMicrotask(() => {
+          other().push(bytes);
+          done();
+        });
+      },
+    }).on("error", () => {});
+  const near: Duplex = end(() => far);
+  const far: Duplex = end(() => near);
+  return [near, far];
+}

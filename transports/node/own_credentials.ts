@@ -1,0 +1,139 @@
+/**
+ * Decides which TLS credentials a host uses while its files change.
+ *
+ * @module
+ */
+import { messageOf } from "../../src/errors.ts";
+import type { CredentialStatus } from "../../src/transport.ts";
+import {
+  checkTlsCredentials,
+  normalize,
+  type TlsCredentials,
+  TlsCredentialsError,
+} from "./credentials.ts";
+
+/** Unchanged credentials are checked this often, because they can expire. */
+const RECHECK_MS = 60_000;
+const KEEPS_OLD =
+  "the host keeps its old TLS credentials, because it cannot use the new ones";
+const HAS_NONE = "the host has no TLS credentials that its peers accept";
+
+/** The newest credentials of a host that its peers accept. */
+export class OwnCredentials {
+  readonly #read: () => TlsCredentials;
+  #inUse: TlsCredentials;
+  /** The last result of `#read`. `undefined` if it must be checked again. */
+  #seen: TlsCredentials | undefined;
+  #status: CredentialStatus = { expiresAt: 0, problem: null };
+  #checkedAt = 0;
+  /** Resolves when all started checks have ended. Never rejects. */
+  #checks: Promise<void> = Promise.resolve();
+  #hosts: readonly string[] = [];
+  #report: (problem: string) => void = () => {};
+
+  /** @throws {TlsCredentialsError} If the first credentials are damaged. */
+  constructor(tls: TlsCredentials | (() => TlsCredentials)) {
+    this.#read = typeof tls === "function" ? tls : () => tls;
+    this.#seen = { ...this.#read() };
+    this.#inUse = normalize(this.#seen);
+  }
+
+  /** Describes the credentials in use, and why newer ones are not. */
+  get status(): CredentialStatus {
+    return this.#status;
+  }
+
+  /**
+   * Checks the first credentials.
+   *
+   * @param host The host name or IP address at which peers reach this host.
+   * @param report Called after each later check that fails.
+   * @throws {TlsCredentialsError} If peers would refuse the credentials.
+   */
+  async start(host: string, report: (problem: string) => void): Promise<void> {
+    this.#hosts = [host];
+    this.#report = report;
+    const reason = await this.#adopt(this.#inUse);
+    if (reason !== null) throw new TlsCredentialsError(reason);
+  }
+
+  /** Returns the credentials for a new connection. Never rejects. */
+  async current(): Promise<TlsCredentials> {
+    try {
+      const next = { ...this.#read() };
+      if (this.#seen === undefined || !isSame(next, this.#seen)) {
+        this.#seen = next;
+        this.#checks = this.#checks.then(() => this.#consider(next));
+      }
+    } catch (error) {
+      this.#seen = undefined;
+      this.#fail(KEEPS_OLD, messageOf(error));
+    }
+    await this.#checks;
+    return this.#inUse;
+  }
+
+  /**
+   * Like {@linkcode current}, but also notices the passing of time: a refused
+   * certificate may have become valid, and the one in use may have expired.
+   */
+  review(): Promise<TlsCredentials> {
+    const now = Date.now();
+    const { expiresAt, problem } = this.#status;
+    const isOld = Math.abs(now - this.#checkedAt) >= RECHECK_MS;
+    if (problem !== null || isOld || now >= expiresAt) this.#seen = undefined;
+    return this.current();
+  }
+
+  /** Resolves when no check is running. */
+  settled(): Promise<void> {
+    return this.#checks;
+  }
+
+  async #consider(next: TlsCredentials): Promise<void> {
+    const reason = await this.#adopt(next);
+    if (reason === null) {
+      this.#status = { ...this.#status, problem: null };
+      return;
+    }
+    // A wrong certificate must not delay the removal of an authority, and wrong
+    // authorities must not delay the renewal of a certificate.
+    const old = this.#inUse;
+    const mixed = [{ ...old, ca: next.ca }, { ...next, ca: old.ca }, old];
+    for (const other of mixed) {
+      if (!isSame(other, next) && await this.#adopt(other) === null) {
+        return this.#fail(KEEPS_OLD, reason);
+      }
+    }
+    this.#fail(HAS_NONE, reason);
+  }
+
+  /** Uses credentials if they pass the check. Otherwise, returns the reason. */
+  async #adopt(given: TlsCredentials): Promise<string | null> {
+    this.#checkedAt = Date.now();
+    let credentials = given;
+    try {
+      credentials = normalize(given);
+    } catch {
+      // The check finds the same damage.
+    }
+    const { expiresAt, problems: [problem] } = await checkTlsCredentials(
+      credentials,
+      { hosts: this.#hosts },
+    );
+    if (problem !== undefined) return problem.message;
+    this.#inUse = credentials;
+    this.#status = { ...this.#status, expiresAt };
+    return null;
+  }
+
+  #fail(result: string, reason: string): void {
+    const problem = `${result}: ${reason}`;
+    this.#status = { ...this.#status, problem };
+    this.#report(problem);
+  }
+}
+
+function isSame(a: TlsCredentials, b: TlsCredentials): boolean {
+  return a.cert === b.cert && a.key === b.key && a.ca === b.ca;
+}
