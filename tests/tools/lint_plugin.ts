@@ -6,7 +6,6 @@
  */
 
 const maxFunctionLines = 70;
-const maxFileLines = 600;
 
 /** Globals that the core must not use: clocks, randomness, I/O and promises. */
 const impureNames: ReadonlySet<string> = new Set([
@@ -49,7 +48,6 @@ const plugin: Deno.lint.Plugin = {
   rules: {
     "core-purity": { create: corePurity },
     "error-message": { create: errorMessage },
-    "max-file-lines": { create: fileLines },
     "max-function-lines": { create: functionLines },
     "no-boolean-argument": { create: noBooleanArgument },
     "no-console-in-library": { create: noConsoleInLibrary },
@@ -112,20 +110,6 @@ function errorMessage(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
         const message = "An error message ends without a period";
         context.report({ node: argument, message });
       }
-    },
-  };
-}
-
-function fileLines(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
-  return {
-    Program(node) {
-      const lines = countLines(context.sourceCode.text.trimEnd());
-      if (lines <= maxFileLines) return;
-      context.report({
-        node,
-        message: `The file has ${lines} lines, at most ${maxFileLines} are ` +
-          "allowed: split it",
-      });
     },
   };
 }

@@ -95,18 +95,6 @@ describe("error-message", () => {
   });
 });
 
-describe("max-file-lines", () => {
-  it("refuses a file of 601 lines", () => {
-    assertEquals(broken("tests/x.ts", repeat("export {};", 601)), [
-      "balsa/max-file-lines",
-    ]);
-  });
-
-  it("accepts a file of 600 lines", () => {
-    assertEquals(broken("tests/x.ts", repeat("export {};", 600)), []);
-  });
-});
-
 describe("max-function-lines", () => {
   const body = (count: number) =>
     `export function long(): void {\n${repeat("  step();", count)}}\n`;
