@@ -110,8 +110,9 @@ const CHUNK_BYTES = 256 << 10;
  *
  * The members compare their states from time to time. A member whose state
  * differs from that of the majority stops with `diverged`. A state with more
- * than 100,000 values is not compared, because this would take too long. The
- * group option `stateCheckMs: 0` turns the comparison off.
+ * than 100,000 values is not compared, because this would take too long, and
+ * `explain()` then says so. The group option `stateCheckMs: 0` turns the
+ * comparison off.
  *
  * @throws {TypeError} If `initial` is not plain data or a function is missing.
  *
@@ -219,8 +220,8 @@ class DefinedMachine<State, Command, Outcome, Query, Answer>
     return copyOf(answer);
   }
 
-  checksum(): number {
-    return hashState(this.#state);
+  checksum(): number | undefined {
+    return hashState(this.#state) || undefined;
   }
 
   snapshot(): { chunks(): AsyncIterable<Uint8Array> } {

@@ -143,8 +143,9 @@ export type RaftErrorCode =
   | "snapshotFailed"
   /**
    * The state of this member differs from that of the majority, or there is no
-   * majority. Check whether the state machine is deterministic. Then replace
-   * the wrong member with a new member that has an empty disk.
+   * majority. The storage remembers this. Check whether the state machine is
+   * deterministic. Then start the member with the option `recheck`, or replace
+   * it if a majority has outvoted it.
    */
   | "diverged"
   /**

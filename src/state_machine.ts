@@ -192,8 +192,11 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * on nothing else. The members compare these integers after writes. A member
    * that differs from the majority stops; see the option `stateCheckMs` of the
    * group. The member can do nothing else while this method runs.
+   *
+   * Return `undefined` if the state cannot be compared, for example because it is
+   * too large. The member reports this as `stateProblem` in its status.
    */
-  checksum?(): number;
+  checksum?(): number | undefined;
   /**
    * Returns the state as pairs of a key and a value. If the checksum of a member
    * is wrong, the member uses these pairs to name the first key that differs.

@@ -68,6 +68,13 @@ export interface GroupStatus {
    * succeeds, the log grows.
    */
   readonly snapshotProblem: string | null;
+  /**
+   * What is wrong with the comparison of the members' states, or `null` if
+   * nothing is: a voter has reported another state than this member has, the
+   * machine returns no checksum, or the member waits for its `recheck`. A
+   * difference appears with the first report, before any majority has decided.
+   */
+  readonly stateProblem: string | null;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */
   readonly lastIndex: LogIndex;
   /** Last index that is durable on this member. */

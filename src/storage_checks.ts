@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { encodeCbor } from "./codec.ts";
+import { decodeCbor, encodeCbor } from "./codec.ts";
 import type {
   AppliedConf,
   Entry,
@@ -32,8 +32,8 @@ export interface LogBounds {
 
 /**
  * Number of the group in which a host stores its tombstones of destroyed
- * members. No Raft group can have this number. Storages treat it like any other
- * group.
+ * members and its verdicts. No Raft group can have this number. Storages treat it
+ * like any other group.
  */
 export const TOMBSTONE_GROUP: GroupId = Number.MAX_SAFE_INTEGER;
 
@@ -46,6 +46,51 @@ export function tombstoneEntry(
   { group, node }: { readonly group: GroupId; readonly node: NodeId },
 ): Entry {
   return { type: "command", term: 1, index, data: encodeCbor([group, node]) };
+}
+
+/** What the comparisons of the states have found about a host's member. */
+export interface Verdict {
+  /** Index of a comparison. This one and all earlier ones are closed. */
+  readonly index: LogIndex;
+  /** Why the member must not serve, or `null` if it may. */
+  readonly message: string | null;
+}
+
+/**
+ * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a verdict: the
+ * CBOR array `[group, index, message]`.
+ */
+export function verdictEntry(
+  index: LogIndex,
+  group: GroupId,
+  verdict: Verdict,
+): Entry {
+  const data = encodeCbor([group, verdict.index, verdict.message]);
+  return { type: "command", term: 1, index, data };
+}
+
+/** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
+export type HostRecord =
+  | { readonly group: GroupId; readonly node: NodeId }
+  | { readonly group: GroupId; readonly verdict: Verdict };
+
+/**
+ * Decodes an entry of {@linkcode TOMBSTONE_GROUP}. Returns `undefined` if it is
+ * malformed.
+ */
+export function parseHostRecord(entry: Entry): HostRecord | undefined {
+  let value: unknown;
+  try {
+    value = entry.type === "command" ? decodeCbor(entry.data) : undefined;
+  } catch {
+    return undefined;
+  }
+  if (!Array.isArray(value)) return undefined;
+  const [group, number, message] = value;
+  if (![group, number].every(Number.isSafeInteger)) return undefined;
+  if (value.length === 2) return { group, node: number };
+  if (message !== null && typeof message !== "string") return undefined;
+  return { group, verdict: { index: number, message } };
 }
 
 const NO_RUNS: readonly TermRun[] = [];

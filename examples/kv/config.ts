@@ -110,6 +110,8 @@ export interface ServeConfig extends SharedConfig {
   readonly insecure: boolean;
   /** True if the given addresses replace the addresses on disk. */
   readonly moved: boolean;
+  /** The group option `recheck`, for all groups. */
+  readonly recheck: number | undefined;
   readonly data: string;
   /** True if this member joins a running group. */
   readonly join: boolean;
@@ -317,6 +319,7 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
     raftListen: listen === undefined ? null : formatHostPort(listen),
     insecure: settings.isOn("insecure"),
     moved: settings.isOn("moved"),
+    recheck: settings.read("recheck", positiveSchema, WANTED_ID),
     http,
     etcd: settings.read("etcd", hostPortSchema, WANTED_HOST_PORT) ?? null,
     etcdAdvertise:

@@ -265,6 +265,12 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
     help:
       "use the new addresses in --members after this member, or all members, moved",
   },
+  {
+    name: "recheck",
+    value: "INDEX",
+    help:
+      "start a member that stopped with `diverged` at this index; it serves when a new comparison confirms its state",
+  },
   ...SHARED,
   {
     name: "autopilot",

@@ -32,7 +32,6 @@ import {
   type Credentials,
   readCredentials,
 } from "./credentials.ts";
-import { markDiverged, refuseDiverged } from "./diverged.ts";
 import { startEtcd } from "./etcd.ts";
 import { logGroupEvents, logHostEvents } from "./event_log.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
@@ -92,6 +91,7 @@ const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "unsupportedFormat",
   "storageFailed",
   "replacedDisk",
+  "diverged",
 ]);
 
 /**
@@ -142,7 +142,6 @@ export async function serve(
   // Listen for signals before the first await, so that an early signal does not
   // interrupt the start.
   const asked = stopRequested({ withStdin: given.exitWithStdin });
-  refuseDiverged(given.data);
   const advertised = parseHostPort(given.advertise ?? "")?.host ?? [];
   const shares = shareFiles(given.etcd !== null);
   const credentials = readCredentials(
@@ -239,7 +238,12 @@ export async function serve(
   const groups = new Groups({
     host,
     first: { group, machine },
-    start: (number, founders) => startKvGroup(config, host, number, founders),
+    start: (number, founders) =>
+      startKvGroup(config, host, number, founders).catch((error) => {
+        // Another attempt cannot help.
+        if (isRaftError(error, "diverged")) fail(error);
+        throw error;
+      }),
     onStart(running, number) {
       app.attach(running.group, running.machine, number);
       const report = (line: string) => recordings.line(line);
@@ -298,13 +302,6 @@ export async function serve(
     log.error(`member ${config.id} failed: ${code}: ${message}`, { code });
     if (cause !== undefined && FAULTS.has(code)) log.error(inspect(cause));
     void keepRecording(group, config.data, warn);
-    if (code === "diverged") {
-      markDiverged(
-        config.data,
-        message,
-        (line) => log.error(`member ${config.id}: ${line}`),
-      );
-    }
   }
   app.drain();
   connections.drain();
@@ -426,6 +423,7 @@ async function startKvGroup(
     leaseReads: config.leaseReads,
     snapshotEntries: config.snapshotEntries,
     snapshotTrailing: config.snapshotTrailing,
+    recheck: config.recheck,
   });
   return { group, machine };
 }

@@ -487,10 +487,10 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return { deadline, forward: forward ?? true, signal };
   }
 
-  /** @throws {RaftError} If the member is stopping or has stopped. */
+  /** @throws {RaftError} If the member is stopping, stopped or suspect. */
   #assertRunning(outcome?: "notAppended"): void {
-    if (this.#member.phase === "running") return;
-    throw this.#member.stopError(outcome);
+    if (this.#member.phase !== "running") throw this.#member.stopError(outcome);
+    this.#member.checks.assertConfirmed(outcome);
   }
 
   /** @throws {RaftError} If the member has stopped. */

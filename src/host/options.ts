@@ -19,6 +19,7 @@ import type { Transport } from "../transport.ts";
 import type { Clock } from "./engine/clock.ts";
 
 export const DEFAULT_TICK_MS = 50;
+export const DEFAULT_STATE_CHECK_MS = 10_000;
 
 /** Options of {@linkcode RaftHost.start}. */
 export interface RaftHostOptions {
@@ -222,13 +223,28 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
   /**
    * The members compare their states this many milliseconds after a write, if
    * the machine has the method `checksum`. A member whose state differs from
-   * that of the majority stops with `diverged`. If there is no majority,
-   * members stop one after another until the group has no quorum. 0 turns the
-   * comparison off. The group uses the leader's value.
+   * that of the majority stops with `diverged`. If all voters have reported and
+   * there is no majority, they all stop. A state from another member's snapshot
+   * counts as a separate vote only after a comparison has confirmed it. 0 turns
+   * the comparison off. The group uses the leader's value.
    *
    * @default {10_000}
    */
   readonly stateCheckMs?: number | undefined;
+  /**
+   * Starts a member that has stopped with `diverged`, after you have removed the
+   * cause. Every storage remembers that verdict, and without this option the
+   * start rejects with `diverged`. The value is the `index` of that error, a log
+   * index. So the option has no effect on a later verdict, and can stay set.
+   *
+   * The member computes its state again from its snapshot and its log. It votes
+   * and stores entries, but it is not `ready` and rejects calls with `diverged`
+   * until a comparison with the other voters has confirmed its state. If the
+   * state is still wrong, it stops again.
+   *
+   * @default {0, which names no verdict}
+   */
+  readonly recheck?: number | undefined;
   /**
    * Limits on what the group stores about its session clients. After each
    * start, a member writes its limits to the log before its first session
@@ -363,6 +379,7 @@ export interface GroupSettings {
   readonly maxMessageBytes: number;
   readonly snapshots: SnapshotSettings;
   readonly stateCheckMs: number;
+  readonly recheck: number;
   /** `undefined` keeps the group's current limits. */
   readonly sessions: SessionLimits | undefined;
   readonly core: CoreConfig;

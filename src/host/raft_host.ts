@@ -29,7 +29,7 @@ import { EVENT_OPTIONS } from "./calls/pending_call.ts";
 import type { Transfers } from "./calls/transfers.ts";
 import { RecordedNode } from "./engine/recorder.ts";
 import { HostEngine } from "./engine/turns.ts";
-import { Member } from "./member/member.ts";
+import { Member, type MemberOptions } from "./member/member.ts";
 import { limited } from "./member/shutdown.ts";
 import { ReceivedTickets } from "./member/tickets.ts";
 import {
@@ -49,11 +49,7 @@ import { startReloadable } from "./hot_reload.ts";
 import { LeaderBalance } from "./leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { RaftGroup } from "./raft_group.ts";
-import {
-  type Restored,
-  restoreGroup,
-  type Snapshots,
-} from "./snapshots/snapshots.ts";
+import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
 import { Tombstones } from "./tombstones.ts";
 
 /** Options of {@linkcode RaftHost.destroyGroup}. */
@@ -282,7 +278,8 @@ export class RaftHost implements AsyncDisposable {
    * `replacedDisk` if the configuration has another data directory for this
    * member. `unsupported` if the group already runs on this host, or if its
    * state machine is still busy. `removedMember` if this member was destroyed on
-   * this host. `corrupt`, `stopped`, `storageFailed`, `machineFailed`.
+   * this host. `diverged` if the member has stopped with this code, see the
+   * option `recheck`. `corrupt`, `stopped`, `storageFailed`, `machineFailed`.
    */
   async startGroup<C, R, Q = void, A = unknown>(
     options: GroupOptions<C, R, Q, A>,
@@ -308,13 +305,14 @@ export class RaftHost implements AsyncDisposable {
         incarnation: this.#engine.incarnation,
         moved: this.#options.moved,
       });
+      const verdict = await this.#tombstones.verdictOn(settings, !found);
       checkMachineIndex(options.machine, initial);
       const { storage } = this.#engine;
       const stored = await withUncommitted(storage, initial);
       const runner = this.#seams.newRunner(options.machine);
       runner.knownFeatures = this.#options.features ?? [];
       const restored = await restoreGroup(runner, storage, stored);
-      const parts = { stored, runner, restored };
+      const parts = { stored, runner, restored, verdict };
       const member = this.#member(options, settings, parts);
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
@@ -514,11 +512,9 @@ export class RaftHost implements AsyncDisposable {
   #member<C, R, Q, A>(
     options: GroupOptions<C, R, Q, A>,
     settings: GroupSettings,
-    { stored, restored, runner }: {
-      readonly stored: StoredGroup;
-      readonly restored: Restored;
-      readonly runner: MachineRunner<C, R, Q, A>;
-    },
+    { stored, restored, runner, verdict }:
+      & Pick<MemberOptions<C, R, Q, A>, "restored" | "runner" | "verdict">
+      & { readonly stored: StoredGroup },
   ): Member<C, R, Q, A> {
     const { moved } = this.#options;
     const members = moved === true ? options.members : undefined;
@@ -543,6 +539,7 @@ export class RaftHost implements AsyncDisposable {
         members,
       }),
       tickets,
+      verdict,
     });
     return member;
   }

@@ -21,11 +21,12 @@ import { parseLimits } from "../rsm/limits.ts";
 import { MAX_MESSAGE_ENTRIES, parseFeatures } from "../schema.ts";
 import type { StateMachine } from "../state_machine.ts";
 import { TOMBSTONE_GROUP } from "../storage_checks.ts";
-import type {
-  GroupOptions,
-  GroupSettings,
-  RaftHostOptions,
-  SnapshotSettings,
+import {
+  DEFAULT_STATE_CHECK_MS,
+  type GroupOptions,
+  type GroupSettings,
+  type RaftHostOptions,
+  type SnapshotSettings,
 } from "./options.ts";
 
 export const HOST_OPTIONS: OptionTable<RaftHostOptions> = {
@@ -170,6 +171,7 @@ const OWN_GROUP_OPTIONS: OptionTable<OwnGroupOptions> = {
   snapshotBytes: null,
   snapshotTrailing: null,
   stateCheckMs: null,
+  recheck: null,
   sessions: null,
 };
 
@@ -258,8 +260,9 @@ export function groupSettings<C, R, Q, A>(
   for (const [name, value] of Object.entries(settings)) {
     checkCount("Cannot start a group", name, value);
   }
-  const { stateCheckMs = 10_000 } = options;
+  const { recheck = 0, stateCheckMs = DEFAULT_STATE_CHECK_MS } = options;
   checkCount("Cannot start a group", "stateCheckMs", stateCheckMs, 0);
+  checkCount("Cannot start a group", "recheck", recheck, 0);
   const sizes = sizeLimits(options, maxCommandBytes);
   return {
     group: options.group,
@@ -268,6 +271,7 @@ export function groupSettings<C, R, Q, A>(
     maxMessageBytes: maxCommandBytes,
     snapshots: snapshotSettings(options),
     stateCheckMs,
+    recheck,
     sessions: options.sessions && parseLimits(options.sessions),
     core: resolveConfig({ ...coreOverrides(options, tickMs), ...sizes }),
   };

@@ -8,13 +8,24 @@
  * member could then vote twice in a term, or help to elect a leader that lacks
  * committed entries (H80).
  *
+ * The same log contains the verdicts on members whose state was wrong, so every
+ * storage keeps them without knowing about them.
+ *
  * @module
  */
-import { decodeCbor } from "../codec.ts";
 import { EMPTY_CONF, type GroupId, type NodeId } from "../core/types.ts";
 import { RaftError } from "../errors.ts";
 import type { GroupWrite, Storage, StoredGroup } from "../storage.ts";
-import { TOMBSTONE_GROUP, tombstoneEntry } from "../storage_checks.ts";
+import {
+  type HostRecord,
+  parseHostRecord,
+  TOMBSTONE_GROUP,
+  tombstoneEntry,
+  type Verdict,
+  verdictEntry,
+} from "../storage_checks.ts";
+import { refuseDiverged, type VerdictRecord } from "./member/verdict.ts";
+import type { GroupSettings } from "./options.ts";
 
 /** Largest number of bytes per read of the tombstone log. */
 const PAGE_BYTES = 1 << 20;
@@ -24,15 +35,19 @@ const PAGE_BYTES = 1 << 20;
  */
 const MAX_VOID_COUNT = 1_000;
 
+const NO_VERDICT: Verdict = { index: 0, message: null };
+
 /**
  * The tombstones of one host, stored in the log of {@linkcode TOMBSTONE_GROUP}.
  * Each entry is a command that holds the CBOR array `[group, node]`. An entry
- * with node 0 voids all earlier tombstones of the group. When most of the log
- * is void, it is rewritten from index 1.
+ * with node 0 voids all earlier tombstones of the group. An entry with a verdict
+ * replaces the group's earlier verdict. When most of the log is void, it is
+ * rewritten from index 1.
  */
 export class Tombstones {
   readonly #write: (write: GroupWrite) => Promise<void>;
   readonly #nodes = new Map<GroupId, readonly NodeId[]>();
+  readonly #verdicts = new Map<GroupId, Verdict>();
   /** Number of valid tombstones. */
   #count = 0;
   /** Last index of the log, or `null` before the first tombstone. */
@@ -59,8 +74,9 @@ export class Tombstones {
       const range = { group, from, through: lastIndex, maxBytes: PAGE_BYTES };
       const entries = await storage.read(range);
       for (const entry of entries) {
-        if (entry.type !== "command") throw unreadable(entry.index);
-        this.#note(...parse(entry.data, entry.index));
+        const record = parseHostRecord(entry);
+        if (record === undefined) throw unreadable(entry.index);
+        this.#take(record);
       }
       if (entries.length === 0) throw unreadable(from);
       from += entries.length;
@@ -80,38 +96,69 @@ export class Tombstones {
   /** Records a destroyed member. Resolves when this is durable. */
   async add(group: GroupId, node: NodeId): Promise<void> {
     if (this.has(group, node)) return;
-    await this.#append(group, node);
+    await this.#append({ group, node });
   }
 
   /** Invalidates all tombstones of a group. Resolves when this is durable. */
   async clear(group: GroupId): Promise<void> {
-    if (this.#nodes.has(group)) await this.#append(group, 0);
+    if (this.#nodes.has(group)) await this.#append({ group, node: 0 });
   }
 
-  async #append(group: GroupId, node: NodeId): Promise<void> {
+  /**
+   * Returns the verdict on a member that is about to start.
+   *
+   * @param isNew True if the storage has no data of the group. An earlier verdict
+   * was then about other data.
+   * @throws {RaftError} `diverged` if the member must not start.
+   */
+  async verdictOn(
+    settings: Pick<GroupSettings, "group" | "recheck">,
+    isNew: boolean,
+  ): Promise<VerdictRecord> {
+    const { group } = settings;
+    const save = (verdict: Verdict) => this.#append({ group, verdict });
+    if (isNew && this.#verdicts.has(group)) await save(NO_VERDICT);
+    const stored = this.#verdicts.get(group) ?? NO_VERDICT;
+    refuseDiverged(settings, stored);
+    return { stored, save };
+  }
+
+  async #append(record: HostRecord): Promise<void> {
     const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
     const create = this.#lastIndex === null ? { node: 1, snapshot } : undefined;
     const last = this.#lastIndex ?? 0;
-    // Do not rewrite the log during another write. The tombstone of that write
-    // is not in `#nodes` yet and would be lost.
+    // Do not rewrite the log during another write. The record of that write is
+    // not in memory yet and would be lost.
     const isVoid = this.#writing === 0 &&
-      last >= 2 * this.#count + MAX_VOID_COUNT;
+      last >= 2 * (this.#count + this.#verdicts.size) + MAX_VOID_COUNT;
     const kept = isVoid ? this.#all() : [];
     const from = isVoid ? 1 : last + 1;
-    const entries = [...kept, { group, node }].map((tombstone, position) =>
-      tombstoneEntry(from + position, tombstone)
+    const entries = [...kept, record].map((one, position) =>
+      "node" in one
+        ? tombstoneEntry(from + position, one)
+        : verdictEntry(from + position, one.group, one.verdict)
     );
     this.#lastIndex = from + kept.length;
     this.#writing++;
     await this.#write({ group: TOMBSTONE_GROUP, create, entries });
     this.#writing--;
-    this.#note(group, node);
+    this.#take(record);
   }
 
-  #all(): { readonly group: GroupId; readonly node: NodeId }[] {
-    return [...this.#nodes].flatMap(([group, nodes]) =>
-      nodes.map((node) => ({ group, node }))
-    );
+  #all(): HostRecord[] {
+    return [
+      ...[...this.#nodes].flatMap(([group, nodes]) =>
+        nodes.map((node) => ({ group, node }))
+      ),
+      ...[...this.#verdicts].map(([group, verdict]) => ({ group, verdict })),
+    ];
+  }
+
+  #take(record: HostRecord): void {
+    const { group } = record;
+    if ("node" in record) this.#note(group, record.node);
+    else if (record.verdict.index === 0) this.#verdicts.delete(group);
+    else this.#verdicts.set(group, record.verdict);
   }
 
   #note(group: GroupId, node: NodeId): void {
@@ -126,24 +173,9 @@ export class Tombstones {
   }
 }
 
-function parse(data: Uint8Array, index: number): [GroupId, NodeId] {
-  let value: unknown;
-  try {
-    value = decodeCbor(data);
-  } catch (cause) {
-    throw unreadable(index, cause);
-  }
-  if (!Array.isArray(value)) throw unreadable(index);
-  const [group, node]: unknown[] = value;
-  const isValid = Number.isSafeInteger(group) && Number.isSafeInteger(node);
-  if (!isValid) throw unreadable(index);
-  return [Number(group), Number(node)];
-}
-
-function unreadable(index: number, cause?: unknown): RaftError {
+function unreadable(index: number): RaftError {
   return new RaftError(
     "corrupt",
     `Cannot read the tombstones of destroyed members: entry ${index} of group ${TOMBSTONE_GROUP} is not a tombstone`,
-    { cause },
   );
 }

@@ -103,6 +103,11 @@ export interface ChecksumNote {
   readonly member: NodeId;
   /** An unsigned 32-bit integer. */
   readonly checksum: number;
+  /**
+   * The other members from whose snapshots this state descends, unless a
+   * comparison has confirmed it since.
+   */
+  readonly copiedFrom: readonly NodeId[];
 }
 
 /**
@@ -372,7 +377,7 @@ function contentOf(note: Note): unknown {
     case "check":
       return null;
     case "checksum":
-      return [note.index, note.member, note.checksum];
+      return [note.index, note.member, note.checksum, ...note.copiedFrom];
     case "clear":
       return note.client;
     case "features":
@@ -404,9 +409,9 @@ function noteFrom([type, content]: readonly unknown[]): Note {
   }
   if (type === NOTE.check && content === null) return { type: "check" };
   if (type === NOTE.checksum && Array.isArray(content)) {
-    const [index, member, checksum] = content;
-    if (isSequence(index) && isSequence(member) && isSequence(checksum)) {
-      return { type: "checksum", index, member, checksum };
+    const [index, member, checksum, ...copiedFrom] = content;
+    if ([index, member, checksum, ...copiedFrom].every(isSequence)) {
+      return { type: "checksum", index, member, checksum, copiedFrom };
     }
   }
   if (type === NOTE.clear && isClientId(content)) {

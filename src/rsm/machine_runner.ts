@@ -39,7 +39,13 @@ import {
   sessionFrames,
 } from "./session_snapshot.ts";
 import { Sessions } from "./sessions.ts";
-import type { Entry, LogIndex, SnapshotMeta, Term } from "../core/types.ts";
+import type {
+  Entry,
+  LogIndex,
+  NodeId,
+  SnapshotMeta,
+  Term,
+} from "../core/types.ts";
 import type {
   DueCommands,
   SnapshotSource,
@@ -66,6 +72,11 @@ export class MachineRunner<C, R, Q, A> {
   readonly #codec: CommandCodec<C>;
   /** Compares this machine with those of the other members. */
   checks: StateObserver | undefined;
+  /**
+   * The members that have computed parts of this state since a comparison last
+   * confirmed it. Snapshots contain the list, so it follows every copy.
+   */
+  computedBy: readonly NodeId[] = [];
   /** The features that this program knows. `undefined` accepts all. */
   knownFeatures: readonly string[] | undefined;
   /** The session table at `#appliedIndex`. */
@@ -78,7 +89,6 @@ export class MachineRunner<C, R, Q, A> {
    * the empty entry of a new leader.
    */
   #changedIndex: LogIndex = 0;
-  #commandCount = 0;
   #lacksCommands = false;
   /** The running `apply` or `restore`. Never rejects. */
   #pending: Promise<void> | undefined;
@@ -124,11 +134,11 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Number of commands that the machine has received since the start.
+   * Index of the last entry that may have changed the machine.
    * `undefined` if the machine has no method `checksum`.
    */
-  get checkableCount(): number | undefined {
-    return this.#machine.checksum && this.#commandCount;
+  get checkableIndex(): LogIndex | undefined {
+    return this.#machine.checksum && this.#changedIndex;
   }
 
   /**
@@ -210,7 +220,6 @@ export class MachineRunner<C, R, Q, A> {
     const batch = new MachineBatch<C, R>();
     const steps: Step[] = [];
     for (const entry of entries) steps.push(this.#plan(entry, batch));
-    this.#commandCount += batch.commands.length;
     let results: R[] | Promise<R[]>;
     try {
       results = batch.applyTo(this.#machine);
@@ -269,7 +278,8 @@ export class MachineRunner<C, R, Q, A> {
     const machine = this.#machine;
     if (
       machine.due === undefined || this.#pending !== undefined ||
-      this.#failure !== undefined || this.#lacksCommands || this.isReplaying
+      this.#failure !== undefined || this.#lacksCommands || this.isReplaying ||
+      this.checks?.isSuspect === true
     ) return undefined;
     try {
       const due: unknown = machine.due(now, term, stalledMs, this.features);
@@ -329,8 +339,9 @@ export class MachineRunner<C, R, Q, A> {
     }
     const sessions = this.#sessions.capture();
     const hasDisk = this.#machine.appliedIndex !== undefined;
-    const changed = hasDisk ? this.#changedIndex : undefined;
-    return { [Symbol.iterator]: () => sessionFrames(sessions, index, changed) };
+    const changedIndex = hasDisk ? this.#changedIndex : undefined;
+    const about = { changedIndex, computedBy: this.computedBy };
+    return { [Symbol.iterator]: () => sessionFrames(sessions, index, about) };
   }
 
   /**
@@ -474,6 +485,7 @@ export class MachineRunner<C, R, Q, A> {
         throw this.#fail(`restore a snapshot at index ${meta.index}`, cause);
       }
       this.#sessions = restored.sessions;
+      this.computedBy = restored.computedBy;
       this.#appliedIndex = meta.index;
       this.#changedIndex = restored.changedIndex;
       this.#failure = undefined;

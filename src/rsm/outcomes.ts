@@ -49,6 +49,8 @@ export type ComparableMachine = Pick<
 
 /** Compares the machines of the members. */
 export interface StateObserver {
+  /** True if nothing may depend on the state, because it may be wrong. */
+  readonly isSuspect: boolean;
   /** Called when the machine has reached the log entry that contains `note`. */
   noted(note: StateNote, entry: EntryId, machine: ComparableMachine): void;
 }

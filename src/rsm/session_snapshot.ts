@@ -7,7 +7,8 @@
  *     maxResultsPerClient, maxResults, maxForgottenClients, maxResultBytes],
  *     null | [latest start, digest, [names in filter…]],   forgotten clients
  *     [active feature…],                                   from version 4 on
- *     index of the machine's last change]                  only in version 5
+ *     index of the machine's last change,                  from version 5 on
+ *     [member that has computed the state…]]               from version 6 on
  * [4, part of the filters' bits]
  * [1, [[client, floor, [sequence…], [result | null…],
  *     [digest | null…], [origin…], [stored at index…]]…]]  active, in order
@@ -20,8 +21,8 @@
  * their last use, so a restored table retires them in the same order as the
  * original. "Stored at" gives the order in which results are removed.
  *
- * Version 5 is only written for a machine with its own disk. Otherwise,
- * version 4 is written if the group has active features. Versions 1 and 2
+ * Members write version 6. Without a member, for example in tools, the lowest
+ * version from 3 on is written that can hold the content. Versions 1 and 2
  * can be read but are no longer written. Version 2 has no
  * `maxResultBytes` and no "stored at". Its results are removed in the order of
  * the snapshot. Version 1 also has no forgotten clients, no
@@ -45,7 +46,7 @@ import {
   type SessionCapture,
   Sessions,
 } from "./sessions.ts";
-import type { LogIndex } from "../core/types.ts";
+import type { LogIndex, NodeId } from "../core/types.ts";
 
 const NAME = "balsa.sessions";
 const VERSION = 3;
@@ -53,6 +54,8 @@ const VERSION = 3;
 const FEATURES_VERSION = 4;
 /** The version of a table that precedes a machine with its own disk. */
 const OWN_DISK_VERSION = 5;
+/** The version that names the members that have computed the state. */
+const MEMBERS_VERSION = 6;
 const KIND = { clients: 1, retired: 2, end: 3, filters: 4 } as const;
 
 /** Estimated encoding overhead of a client or a result, in bytes. */
@@ -70,6 +73,16 @@ const forgottenClients = z.union([
 ]);
 const limitCounts = z.tuple([count, count, count, count, count, count]);
 const header = z.union([
+  z.tuple([
+    z.literal(NAME),
+    z.literal(MEMBERS_VERSION),
+    count,
+    limitCounts,
+    forgottenClients,
+    z.array(z.string()),
+    count,
+    z.array(count),
+  ]).refine(([, , index, , , , changedIndex]) => changedIndex <= index),
   z.tuple([
     z.literal(NAME),
     z.literal(OWN_DISK_VERSION),
@@ -145,6 +158,8 @@ export interface RestoredSessions {
    * the section does not say more.
    */
   readonly changedIndex: LogIndex;
+  /** See `computedBy` of `MachineRunner`. */
+  readonly computedBy: readonly NodeId[];
 }
 
 /**
@@ -188,19 +203,20 @@ export function assertKnown(
   );
 }
 
-/**
- * Yields the frames of the session section of a snapshot at `index`.
- *
- * @param changedIndex For a machine with its own disk: index of the last entry
- * that has changed the machine.
- */
+/** Yields the frames of the session section of a snapshot at `index`. */
 export function* sessionFrames(
   capture: SessionCapture,
   index: LogIndex,
-  changedIndex: LogIndex | undefined,
+  { changedIndex, computedBy }: {
+    /** For a machine with its own disk: the last entry that has changed it. */
+    readonly changedIndex: LogIndex | undefined;
+    readonly computedBy: readonly NodeId[];
+  },
 ): Generator<Uint8Array, void, undefined> {
   const { limits, clients, retired, features, forgotten } = capture;
-  const [version, ...optional] = changedIndex !== undefined
+  const [version, ...optional] = computedBy.length > 0
+    ? [MEMBERS_VERSION, features, changedIndex ?? index, computedBy]
+    : changedIndex !== undefined
     ? [OWN_DISK_VERSION, features, changedIndex]
     : features.length > 0
     ? [FEATURES_VERSION, features]
@@ -309,6 +325,7 @@ export async function readSessions(
 class SectionReader implements RestoredSessions {
   readonly index: LogIndex;
   readonly changedIndex: LogIndex;
+  readonly computedBy: readonly NodeId[];
   readonly sessions: Sessions;
   /** The part of each filter that no frame has provided yet. */
   readonly #missingBits: Uint8Array[] = [];
@@ -328,19 +345,18 @@ class SectionReader implements RestoredSessions {
     }
     const version = Number(content[1]);
     if (
-      ![1, 2, VERSION, FEATURES_VERSION, OWN_DISK_VERSION].includes(version)
+      !Number.isInteger(version) || version < 1 || version > MEMBERS_VERSION
     ) {
       throw new RaftError(
         "unsupportedFormat",
         `Cannot restore sessions: their format version is ${version}, ` +
-          `expected 1 to ${OWN_DISK_VERSION}`,
+          `expected 1 to ${MEMBERS_VERSION}`,
       );
     }
-    const [, , index, limits, forgotten = null, features = [], changedIndex] =
-      parse(
-        header,
-        content,
-      );
+    const [, , index, limits, forgotten = null, features = [], ...machine] =
+      parse(header, content);
+    const [changedIndex, computedBy = []] = machine;
+    this.computedBy = computedBy;
     this.index = index;
     this.changedIndex = changedIndex ?? index;
     this.#isEarlier = version < VERSION;

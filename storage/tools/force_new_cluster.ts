@@ -21,11 +21,18 @@ import type {
   NodeId,
   Term,
 } from "../../src/core/types.ts";
+import { EMPTY_CONF } from "../../src/core/types.ts";
 import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
-import type { StoredGroup } from "../../src/storage.ts";
-import { newestConf, TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
+import type { Storage, StoredGroup } from "../../src/storage.ts";
+import {
+  newestConf,
+  parseHostRecord,
+  TOMBSTONE_GROUP,
+  verdictEntry,
+} from "../../src/storage_checks.ts";
 import {
   copyGroup,
+  createGroup,
   idsOf,
   type Progress,
   readSkip,
@@ -248,7 +255,30 @@ function forcing(
       const target = { storage, group: id, node, hardState, more };
       await copyGroup(source, target, progress);
     }
+    await copyVerdicts(log, plan, storage);
   };
+}
+
+/** A wrong state stays wrong in the new cluster, so its verdict stays too. */
+async function copyVerdicts(
+  log: ReadOnlyLog,
+  { asGroup, groups }: ForcePlan,
+  storage: Pick<Storage, "write">,
+): Promise<void> {
+  const group = TOMBSTONE_GROUP;
+  const stored = log.opened.groups.find((it) => it.group === group);
+  if (stored === undefined) return;
+  const entries: Entry[] = [];
+  for await (const entry of entriesOf(log.storage, stored, {})) {
+    const record = parseHostRecord(entry);
+    if (record === undefined || !("verdict" in record)) continue;
+    if (!groups.some((it) => it.group === record.group)) continue;
+    const id = asGroup ?? record.group;
+    entries.push(verdictEntry(entries.length + 1, id, record.verdict));
+  }
+  if (entries.length === 0) return;
+  await createGroup(storage, { group, node: 1, conf: EMPTY_CONF });
+  await storage.write([{ group, entries }]);
 }
 
 async function planFor(

@@ -13,9 +13,6 @@ import { lockDirectory, lockHolder } from "../wal/lock.ts";
 import { refuseUnfinished, requireDataDirectory } from "./data_directory.ts";
 import { Refusal } from "./refusal.ts";
 
-/** The file that marks a directory with a wrong state. */
-const MARK = "diverged";
-
 /** Describes the contents of a new directory. */
 export interface Draft {
   /** Deployment of the new directory. */
@@ -280,7 +277,6 @@ async function makeDirectory(
     const { incarnation } = await storage.open({ deployment });
     await fill(storage, incarnation);
     await storage.close();
-    copyMark(target, part);
     await fileSystem.syncDirectory(part);
     giveToOwner(part, target);
     fs.renameSync(part, path);
@@ -298,18 +294,6 @@ async function makeDirectory(
     }
     throw error;
   }
-}
-
-/**
- * Copies the file with which the key-value server marks a directory with a
- * wrong state. Does not copy other files, because the database of a state
- * machine may contain commands that the new log lacks.
- */
-function copyMark(from: string, to: string): void {
-  const file = join(from, MARK);
-  if (!fs.existsSync(file)) return;
-  const content = fs.readFileSync(file);
-  fs.writeFileSync(join(to, MARK), content, { flush: true });
 }
 
 /**

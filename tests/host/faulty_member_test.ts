@@ -65,7 +65,7 @@ describe("a proposal of a faulty member", () => {
           to: leader.node,
           term: 0,
           ticket,
-          commands: [encodeNote({ type: "checksum", ...note })],
+          commands: [encodeNote({ type: "checksum", copiedFrom: [], ...note })],
           change: null,
         });
         return leader.status().lastIndex - lastIndex;

@@ -59,6 +59,21 @@ describe("members that compare their states", () => {
       assertEquals(members[0]?.status().lastIndex, lastIndex);
     }));
 
+  it("compare their states although all of them restart before the check", () =>
+    withWorld(3, async (world) => {
+      const options = { stateCheckMs: 5 * INTERVAL_MS };
+      const machines = [0, 0, 0].map((fault) => new Checked(fault));
+      const { leader } = await world.ledGroup({ machines, ...options });
+      await world.value(leader.propose("a"));
+      for (const id of [1, 2, 3]) await world.restartHost(id);
+      const again = await world.group({
+        machines: [0, 5, 0].map((fault) => new Checked(fault)),
+        ...options,
+      });
+      await world.advance(10 * INTERVAL_MS);
+      assertEquals(codes(again), [undefined, "diverged", undefined]);
+    }));
+
   for (const wrong of [1, 2, 3]) {
     it(`stop member ${wrong} if only its state differs`, () =>
       withWorld(3, async (world) => {
@@ -80,17 +95,7 @@ describe("members that compare their states", () => {
   it("stop if all states differ, even if the group then has no quorum", () =>
     withWorld(3, async (world) => {
       const members = await compared(world, [1, 2, 3]);
-      const stopped = codes(members).filter((code) => code === "diverged");
-      assert(stopped.length >= 2, `${codes(members)}`);
-      // The operator has removed the cause. The log still has the old reports.
-      const again = [];
-      for (const { node } of members) {
-        again.push(await world.restart(node, new Checked(0)));
-      }
-      const leader = await world.leader(again);
-      await world.value(leader.propose("b"));
-      await world.advance(15_000);
-      assertEquals(codes(again), [undefined, undefined, undefined]);
+      assertEquals(codes(members), ["diverged", "diverged", "diverged"]);
     }));
 });
 
@@ -146,6 +151,20 @@ describe("members whose machines come from defineMachine()", () => {
       assertStringIncludes(message, "differs from its state before a restart");
     }));
 
+  it("report a state that is too large to be compared", () =>
+    withWorld(1, async (world) => {
+      const machines = [newMachine(false)];
+      const { leader } = await world.ledGroup({ machines });
+      for (let count = 0; count < 4; count++) {
+        await world.value(leader.propose("a".repeat(900_000)));
+      }
+      assertEquals(leader.explain().reasons, []);
+      await world.advance(15_000);
+      const { reasons, serving } = leader.explain();
+      assertStringIncludes(reasons.join(), "is not compared with the others");
+      assertEquals(serving, true);
+    }));
+
   it("stop a member whose apply is not deterministic", () =>
     withWorld(3, async (world) => {
       const machines = [false, true, false].map(newMachine);
@@ -168,15 +187,24 @@ describe("StateChecks", () => {
         term: 1,
         conf: { ...EMPTY_CONF, voters: [1] },
       },
-      runner: { checkableCount: 1 },
+      runner: { checkableIndex: 1, computedBy: [] },
       proposals: {
         add() {
           count++;
           return new Promise<never>(() => {});
         },
       },
-      intervalMs: INTERVAL_MS,
-      timeoutMs: INTERVAL_MS,
+      settings: {
+        recheck: 0,
+        stateCheckMs: INTERVAL_MS,
+        timeoutMs: INTERVAL_MS,
+      },
+      electionMs: INTERVAL_MS,
+      tasks: { start: () => {} },
+      verdict: {
+        stored: { index: 0, message: null },
+        save: () => Promise.resolve(),
+      },
       inTurn: (work) => work(),
       onWrong: () => {},
       onFailure: () => {},

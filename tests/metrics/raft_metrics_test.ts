@@ -114,6 +114,7 @@ function fakeGroup(
       snapshotIndex: 0,
       snapshotBytes: 0,
       snapshotProblem: null,
+      stateProblem: null,
       lastIndex: 0,
       stableIndex: 0,
       commitIndex: 0,

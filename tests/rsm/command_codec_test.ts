@@ -78,8 +78,24 @@ describe("CommandCodec.encode()", () => {
       [{ type: "skip", count: 10 ** 12 }, "8203" + "1b000000e8d4a51000"],
       [{ type: "check" }, "8204f6"],
       [
-        { type: "checksum", index: 9, member: 2, checksum: 0xffff_ffff },
+        {
+          type: "checksum",
+          index: 9,
+          member: 2,
+          checksum: 0xffff_ffff,
+          copiedFrom: [],
+        },
         "8205" + "83" + "09" + "02" + "1affffffff",
+      ],
+      [
+        {
+          type: "checksum",
+          index: 9,
+          member: 2,
+          checksum: 7,
+          copiedFrom: [1, 3],
+        },
+        "8205" + "85" + "09" + "02" + "07" + "01" + "03",
       ],
       [{ type: "clear", client: "c" }, "8206" + "6163"],
       [{ type: "features", names: ["a"] }, "820a" + "81" + "6161"],

@@ -48,6 +48,7 @@ import { StateChecks } from "./state_checks.ts";
 import { describeMember, Freshness } from "./status.ts";
 import type { ReceivedTickets } from "./tickets.ts";
 import { Timeouts } from "./timeouts.ts";
+import type { VerdictRecord } from "./verdict.ts";
 
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
 const MAX_READYS_PER_TURN = 8;
@@ -62,6 +63,7 @@ export interface MemberOptions<C, R, Q, A> {
   /** Addresses of all members, including this one. */
   readonly memberLocations: MemberLocations;
   readonly tickets: ReceivedTickets;
+  readonly verdict: VerdictRecord;
 }
 
 /**
@@ -79,6 +81,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly transfers: Transfers;
   readonly memberships: Memberships;
   readonly snapshots: Snapshots;
+  readonly checks: StateChecks<R>;
   /**
    * Resolves when the member has stopped, its background work is done and all
    * its writes are durable. Only the machine may still be busy.
@@ -91,7 +94,6 @@ export class Member<C, R, Q, A> implements Participant {
   readonly #announcer: Announcer;
   readonly #applier: Applier<R>;
   readonly #timeouts: Timeouts<C, R>;
-  readonly #checks: StateChecks<R>;
   readonly #notices: CommitNotices;
   readonly #durability: Durability;
   readonly #binder: DiskBinder;
@@ -135,7 +137,8 @@ export class Member<C, R, Q, A> implements Participant {
       // After a repair, the log can end before the stored configuration.
       confIndex: Math.min(memberLocations.index, core.lastIndex),
       electionMs: this.#electionMs,
-      intervalMs: settings.stateCheckMs,
+      settings,
+      verdict: options.verdict,
       priority: settings.core.priority,
       proposals: this.proposals,
       runner,
@@ -162,8 +165,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.memberships = new Memberships(shared);
     this.#binder = new DiskBinder(shared);
     this.#timeouts = new Timeouts(shared);
-    this.#checks = new StateChecks(shared);
-    runner.checks = this.#checks;
+    this.checks = runner.checks = new StateChecks(shared);
     this.snapshots = new Snapshots({
       ...shared,
       applier: this.#applier,
@@ -192,7 +194,7 @@ export class Member<C, R, Q, A> implements Participant {
    */
   get phase(): "running" | "stopping" | "stopped" {
     if (this.isStopped) return "stopped";
-    const isRunning = this.#stopping === null && !this.#checks.isWrong;
+    const isRunning = this.#stopping === null && !this.checks.isWrong;
     return isRunning ? "running" : "stopping";
   }
 
@@ -464,7 +466,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.proposals.installed({ term, index });
       this.memberships.installed(meta);
       this.#announcer.restored(conf, index);
-      this.#checks.restored();
+      this.checks.restored();
       this.inTurn(() => this.#timeouts.check());
     }
     this.#announcer.events.emit({ type: "snapshot", index, term, kind });
@@ -490,6 +492,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.transfers.leaderChanged();
     this.memberships.leaderChanged();
     this.snapshots.leaderChanged();
+    this.checks.look();
     this.#timeouts.check();
   }
 
@@ -519,7 +522,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.snapshots.taker.applied(entries);
     this.#announcer.applied(last);
     this.#timeouts.check();
-    this.#checks.applied(last.term);
+    this.checks.look();
   }
 
   // Stopping.
@@ -553,7 +556,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#announcer.stop(reason);
     this.#notices.stop();
     this.#timeouts.stop();
-    this.#checks.stop();
+    this.checks.stop();
     this.#rejectCalls();
     this.snapshots.stop(() => this.stopError());
     this.#work = [];

@@ -5,17 +5,19 @@
  * The leader appends a `check` entry to the log. Each member computes the
  * checksum of its machine when it applies this entry. So all checksums describe
  * the state at the same log index. The voters then append their checksums, and
- * each member compares its own checksum with that of the majority.
+ * each member compares its own checksum with them (see `opinions.ts`).
  *
- * A member with a wrong state immediately refuses all calls. If its machine has
- * the method `items`, the member first finds out which key differs, and then
- * stops.
+ * A member that loses the comparison immediately refuses all calls, and so do
+ * all voters if nobody wins. The member stores this verdict, finds out which
+ * key differs if its machine has the method `items`, and then stops. It starts
+ * again only with the option `recheck`, and then serves only after a later
+ * comparison has confirmed its state.
  *
  * @module
  */
 import type { RawNode } from "../../core/raw_node.ts";
-import type { EntryId, LogIndex, NodeId, Term } from "../../core/types.ts";
-import { RaftError } from "../../errors.ts";
+import type { EntryId, LogIndex, NodeId } from "../../core/types.ts";
+import { type ProposalOutcome, RaftError } from "../../errors.ts";
 import {
   type ChecksumNote,
   encodeNote,
@@ -26,9 +28,17 @@ import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { Clock } from "../engine/clock.ts";
+import type { Tasks } from "../engine/io.ts";
+import { DEFAULT_STATE_CHECK_MS, type GroupSettings } from "../options.ts";
 import { DifferenceSearch } from "./difference_search.ts";
+import { type Report, tally } from "./opinions.ts";
+import {
+  type Conviction,
+  describeConviction,
+  type VerdictRecord,
+} from "./verdict.ts";
 
-/** Largest number of unfinished checks that a member remembers. */
+/** Largest number of checks that a member remembers. */
 const MAX_CHECKS = 8;
 
 /** The state at one `check` entry. */
@@ -36,8 +46,10 @@ interface Check {
   readonly index: LogIndex;
   /** This member's checksum. */
   readonly own: number;
-  /** The checksums of the voters, including this member. */
-  readonly reports: Map<NodeId, number>;
+  /** True if this member has reported `own` since its start. */
+  readonly isReported: boolean;
+  /** The reports of the voters, including this member. */
+  readonly reports: Map<NodeId, Report>;
 }
 
 /** Dependencies of {@linkcode StateChecks}. */
@@ -46,13 +58,17 @@ export interface StateChecksOptions<R> {
   readonly core: Pick<RawNode, "id" | "role" | "conf" | "lastIndex" | "term">;
   readonly runner: Pick<
     MachineRunner<unknown, R, unknown, unknown>,
-    "checkableCount"
+    "checkableIndex" | "computedBy"
   >;
   readonly proposals: Pick<Proposals<R>, "add">;
-  /** Milliseconds from a command to the next check, or 0 for no checks. */
-  readonly intervalMs: number;
-  /** How long a proposal may take, in milliseconds. */
-  readonly timeoutMs: number;
+  readonly settings: Pick<
+    GroupSettings,
+    "recheck" | "stateCheckMs" | "timeoutMs"
+  >;
+  /** Shortest election timeout in milliseconds. */
+  readonly electionMs: number;
+  readonly tasks: Pick<Tasks, "start">;
+  readonly verdict: VerdictRecord;
   /** Runs `work` in the host's next turn. */
   readonly inTurn: (work: () => void) => void;
   /**
@@ -61,7 +77,7 @@ export interface StateChecksOptions<R> {
    */
   readonly onWrong: () => void;
   /** Called when a member with a wrong state must stop. */
-  readonly onFailure: (error: RaftError) => void;
+  readonly onFailure: (error: unknown) => void;
 }
 
 /** The state comparisons of one member. */
@@ -69,52 +85,103 @@ export class StateChecks<R> {
   readonly #options: StateChecksOptions<R>;
   /** Index of the last entry that the log had when this member started. */
   readonly #replayedIndex: LogIndex;
-  /** Value of `checkableCount` at the last call of {@linkcode applied}. */
-  #commandCount = 0;
+  /** The checks up to this index led to a verdict that is being revised. */
+  readonly #disregarded: LogIndex;
   #timer: number | undefined;
-  /** Unfinished checks, oldest first. */
+  /** The last confirmed check and all later ones, oldest first. */
   #checks: Check[] = [];
-  /** Index of the last check at which this member agreed with the majority. */
+  /** The commands before this index need no further check. */
+  #checkedAt: LogIndex = 0;
+  /** Index of the last check that confirmed the state of this member. */
   #agreedAt: LogIndex = 0;
-  #isWrong = false;
+  /** The members whose last report differs from this state, and its check. */
+  readonly #dissenters = new Map<NodeId, LogIndex>();
+  /** True if this member will request a check without a new command. */
+  #wantsCheck = false;
+  /** False if the machine returned no checksum at the last check. */
+  #isComparable = true;
+  #standing: "trusted" | "rechecking" | "wrong" = "trusted";
   #isStopped = false;
   /** Created for the first search in which this member takes part. */
   #search: DifferenceSearch | undefined;
 
   constructor(options: StateChecksOptions<R>) {
     this.#options = options;
-    this.#replayedIndex = options.core.lastIndex;
+    const { core, runner, settings: { recheck }, verdict: { stored } } =
+      options;
+    this.#replayedIndex = core.lastIndex;
+    // A voter may have stopped before it learned of a tie. It then has the check
+    // in its log, but no verdict.
+    const isPending = recheck > stored.index && recheck <= core.lastIndex;
+    this.#disregarded = isPending ? recheck : stored.index;
+    const isDoubted = isPending || stored.message !== null;
+    if (isDoubted && runner.checkableIndex !== undefined) {
+      this.#standing = "rechecking";
+    }
+    this.#adopt();
   }
 
   /** True if the state of this member is wrong. The member then stops soon. */
   get isWrong(): boolean {
-    return this.#isWrong;
+    return this.#standing === "wrong";
   }
 
-  /** Called after entries were applied. `term` is that of the last entry. */
-  applied(term: Term): void {
-    const { clock, core, inTurn, intervalMs, runner } = this.#options;
-    const { checkableCount = 0 } = runner;
-    if (checkableCount === this.#commandCount) return;
-    this.#commandCount = checkableCount;
-    // After a restart, the replay of the log causes no check.
-    if (term !== core.term) return;
-    if (this.#timer !== undefined || intervalMs === 0) return;
-    this.#timer = clock.setTimer(() => {
-      this.#timer = undefined;
-      inTurn(() => {
-        if (core.role === "leader") this.#propose({ type: "check" });
-      });
-    }, intervalMs);
+  /** True if nothing may depend on the state of this member. */
+  get isSuspect(): boolean {
+    return this.#standing !== "trusted";
+  }
+
+  /** See `stateProblem` of `GroupStatus`. */
+  get problem(): string | null {
+    const { core: { id }, settings } = this.#options;
+    const problems = [];
+    if (this.#standing === "rechecking") problems.push(describeRecheck(id));
+    const dissenters = this.#currentDissenters;
+    if (dissenters.length > 0) {
+      const ids = dissenters.map(([other]) => other).sort((a, b) => a - b);
+      const index = Math.max(...dissenters.map(([, at]) => at));
+      problems.push(
+        `the state of member ${id} differs from the state that member ${
+          ids.join(" and ")
+        } reported at entry ${index}: ${
+          this.#isDisputed
+            ? "no majority has decided which one is right, so keep the data of all members"
+            : `a majority has confirmed member ${id}`
+        }`,
+      );
+    }
+    if (!this.#isComparable && settings.stateCheckMs > 0) {
+      problems.push(
+        `the state of member ${id} is not compared with the others: its machine returns no checksum, for example because the state is too large for defineMachine()`,
+      );
+    }
+    return problems.length === 0 ? null : problems.join("; ");
+  }
+
+  /** @throws {RaftError} `diverged` until a recheck has confirmed the state. */
+  assertConfirmed(outcome?: ProposalOutcome): void {
+    if (this.#standing !== "rechecking") return;
+    const reason = describeRecheck(this.#options.core.id);
+    throw new RaftError("diverged", `Cannot serve the call: ${reason}`, {
+      outcome,
+    });
+  }
+
+  /** Called after entries were applied, and when the leader has changed. */
+  look(): void {
+    if (this.#standing === "rechecking" && this.#timer === undefined) {
+      this.#propose({ type: "check" });
+    }
+    this.#schedule();
   }
 
   /** Called when the machine has reached the log entry that contains `note`. */
   noted(note: StateNote, entry: EntryId, machine: ComparableMachine): void {
     switch (note.type) {
       case "check":
-        return this.#reached(entry, (machine.checksum?.() ?? 0) >>> 0);
+        return this.#reached(entry, machine.checksum?.());
       case "checksum":
-        return this.#reported(note, entry, machine);
+        return this.#reported(note, machine);
       default:
         if (this.#isOld(entry)) return;
         this.#search ??= this.#newSearch();
@@ -122,56 +189,186 @@ export class StateChecks<R> {
     }
   }
 
+  /** Called when a snapshot has replaced the state. */
+  restored(): void {
+    this.#checks = [];
+    this.#dissenters.clear();
+    this.#adopt();
+    this.#schedule();
+  }
+
+  /** Stops all timers and proposes nothing more. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#search?.stop();
+    this.#clearTimer();
+  }
+
+  #clearTimer(): void {
+    if (this.#timer !== undefined) this.#options.clock.clearTimer(this.#timer);
+    this.#timer = undefined;
+  }
+
+  /** Replaces the timer by one that runs `work` in a turn. */
+  #later(delayMs: number, work: () => void): void {
+    const { clock, inTurn } = this.#options;
+    this.#clearTimer();
+    this.#timer = clock.setTimer(() => {
+      this.#timer = undefined;
+      inTurn(work);
+    }, delayMs);
+  }
+
+  /** Continues the computation of a state that may be from a snapshot. */
+  #adopt(): void {
+    const { core, runner } = this.#options;
+    runner.computedBy = [...this.#copiedFrom, core.id];
+    // Until a check confirms the copy, the group has one opinion less.
+    this.#wantsCheck = runner.computedBy.length > 1;
+  }
+
+  /** Plans the next check if there is a reason for one. */
+  #schedule(): void {
+    const { core, runner, settings } = this.#options;
+    if (this.#timer !== undefined || this.#isStopped || this.isWrong) return;
+    const delayMs = settings.stateCheckMs ||
+      (this.#standing === "rechecking" ? DEFAULT_STATE_CHECK_MS : 0);
+    if (delayMs === 0 || runner.checkableIndex === undefined) return;
+    if (!this.#hasUnchecked && !this.#needsDecision) return;
+    this.#later(delayMs, () => {
+      const leads = core.role === "leader";
+      if (!this.#needsDecision && !(leads && this.#hasUnchecked)) return;
+      this.#wantsCheck = false;
+      this.#propose({ type: "check" });
+      // The proposal may be lost.
+      this.#schedule();
+    });
+  }
+
+  get #hasUnchecked(): boolean {
+    return (this.#options.runner.checkableIndex ?? 0) > this.#checkedAt;
+  }
+
+  /** True if this member asks for a check, whether it leads or not. */
+  get #needsDecision(): boolean {
+    return this.#wantsCheck || this.#standing === "rechecking" ||
+      this.#isDisputed;
+  }
+
+  /** True if a voter disagrees, and no majority has confirmed this member. */
+  get #isDisputed(): boolean {
+    return this.#currentDissenters.some(([, at]) => at > this.#agreedAt);
+  }
+
+  get #currentDissenters(): [member: NodeId, check: LogIndex][] {
+    if (this.#dissenters.size === 0) return [];
+    const voters = this.#voters;
+    return [...this.#dissenters].filter(([id]) => voters.includes(id));
+  }
+
   /** Called when this member has applied a `check` entry. */
-  #reached(entry: EntryId, own: number): void {
-    const { index } = entry;
-    this.#checks.push({ index, own, reports: new Map() });
-    if (this.#checks.length > MAX_CHECKS) this.#checks.shift();
+  #reached(entry: EntryId, checksum: number | undefined): void {
     const { core } = this.#options;
-    if (this.#isOld(entry) || !this.#voters.includes(core.id)) return;
-    this.#propose({ type: "checksum", member: core.id, index, checksum: own });
+    const { index } = entry;
+    // A machine in plain JavaScript may return anything.
+    this.#isComparable = Number.isInteger(checksum);
+    if (index <= this.#disregarded) return;
+    const own = this.#isComparable ? Number(checksum) >>> 0 : 0;
+    const isOld = this.#isOld(entry);
+    // Nobody reports for an old check. It counts only if the log has reports.
+    if (!isOld) this.#checkedAt = index;
+    const isReported = !isOld && this.#voters.includes(core.id);
+    this.#checks.push({ index, own, isReported, reports: new Map() });
+    if (this.#checks.length > MAX_CHECKS) this.#checks.shift();
+    if (!isReported) return;
+    const report = { member: core.id, copiedFrom: this.#copiedFrom };
+    this.#propose({ type: "checksum", index, checksum: own, ...report });
   }
 
   /** Called when this member has applied an entry with a voter's checksum. */
-  #reported(
-    { checksum, index, member }: ChecksumNote,
-    entry: EntryId,
-    machine: ComparableMachine,
-  ): void {
-    const check = this.#checks.find((one) => one.index === index);
-    if (check === undefined || this.#isWrong) return;
-    check.reports.set(member, checksum);
-    const voters = this.#voters;
-    const reports = [...check.reports].filter(([id]) => voters.includes(id));
-    const agree = reports.filter(([, sum]) => sum === check.own);
-    const others = reports.filter(([, sum]) => sum !== check.own);
-    const quorum = Math.floor(voters.length / 2) + 1;
-    if (agree.length >= quorum) {
-      this.#agreedAt = Math.max(this.#agreedAt, index);
-      this.#checks = this.#checks.filter((one) => one.index > index);
-      return;
+  #reported(note: ChecksumNote, machine: ComparableMachine): void {
+    const check = this.#checks.find((one) => one.index === note.index);
+    if (check === undefined || this.isWrong) return;
+    const { index, own } = check;
+    check.reports.set(note.member, note);
+    if (index >= (this.#dissenters.get(note.member) ?? 0)) {
+      if (note.checksum === own) this.#dissenters.delete(note.member);
+      else this.#dissenters.set(note.member, index);
     }
-    const right = others.find(([, sum]) =>
-      others.filter(([, other]) => other === sum).length >= quorum
-    );
-    // Without a majority, wait until every voter has reported. If there is
-    // still no majority then, no member knows which state is right, and this
-    // member stops.
-    if (right === undefined && reports.length < voters.length) return;
-    // Ignore an old check without a majority, because the operator may have
-    // removed the cause since then. If the cause still exists, the next check
-    // finds the difference.
-    if (right === undefined && this.#isOld(entry)) return;
-    this.#isWrong = true;
-    const { onFailure, onWrong } = this.#options;
-    const ids = others.map(([id]) => id);
-    const stop = (difference: string) =>
-      onFailure(this.#diverged(index, ids, difference));
-    const [other] = right ?? others[0] ?? [];
-    if (machine.items === undefined || other === undefined) return stop("");
+    if (index <= this.#agreedAt) return;
+    const voters = this.#voters;
+    const reports = [...check.reports.values()]
+      .filter(({ member }) => voters.includes(member));
+    const result = tally(reports, voters.length);
+    if (result.type === "open") return;
+    if (result.type === "decided" && result.checksum === own) {
+      return this.#confirmed(index);
+    }
+    const { id } = this.#options.core;
+    // A tie says nothing about a member that took no part, such as one that was
+    // added later and now replays the log.
+    if (result.type === "tied" && !voters.includes(id)) return;
+    // The old reports may be from the machine before its correction.
+    if (this.#standing === "rechecking" && !check.isReported) return;
+    const from = this.#agreedAt + 1;
+    this.#convict({ from, id, index, own, reports, result }, machine);
+  }
+
+  /** Called when the check at `index` has confirmed this member's state. */
+  #confirmed(index: LogIndex): void {
+    const { core, runner } = this.#options;
+    this.#agreedAt = index;
+    this.#checkedAt = Math.max(this.#checkedAt, index);
+    this.#checks = this.#checks.filter((one) => one.index >= index);
+    this.#wantsCheck = false;
+    if (this.#isComparable) runner.computedBy = [core.id];
+    if (this.#standing !== "rechecking") return;
+    this.#standing = "trusted";
+    // Later starts replay the checks before this one, and must disregard them.
+    this.#store(index - 1, null, () => {});
+  }
+
+  /** Refuses all calls, and stops the member when the verdict is durable. */
+  #convict(conviction: Conviction, machine: ComparableMachine): void {
+    const { electionMs, onFailure, onWrong } = this.#options;
+    const { index, own, reports, result } = conviction;
+    this.#standing = "wrong";
     onWrong();
+    let isStopping = false;
+    const stop = (difference: string) => {
+      if (isStopping) return;
+      isStopping = true;
+      const message = describeConviction(conviction, difference);
+      const error = new RaftError("diverged", message, { index });
+      const fail = () => onFailure(error);
+      // After a tie, the group loses its quorum. Before that, all voters must
+      // learn that the last report is committed, or they would keep serving.
+      const end = result.type === "tied"
+        ? () => this.#later(electionMs, fail)
+        : fail;
+      this.#store(index, message, end);
+    };
+    const other = reports.find(({ checksum }) =>
+      result.type === "decided"
+        ? checksum === result.checksum
+        : checksum !== own
+    );
+    if (machine.items === undefined || other === undefined) return stop("");
+    // The process may end during the search.
+    this.#store(index, describeConviction(conviction, ""), () => {});
     this.#search ??= this.#newSearch();
-    this.#search.start(other, stop);
+    this.#search.start(other.member, stop);
+  }
+
+  /** Stores a verdict, and calls `then` in a turn when it is durable. */
+  #store(index: LogIndex, message: string | null, then: () => void): void {
+    // The storage may be closed already. The next start replays the check.
+    if (this.#isStopped) return;
+    const { inTurn, onFailure, tasks, verdict } = this.#options;
+    tasks.start(
+      verdict.save({ index, message }).then(() => inTurn(then)),
+      (error) => inTurn(() => onFailure(error)),
+    );
   }
 
   /**
@@ -182,17 +379,10 @@ export class StateChecks<R> {
     return index <= this.#replayedIndex || term !== this.#options.core.term;
   }
 
-  /** Called when a snapshot has replaced the state. */
-  restored(): void {
-    this.#checks = [];
-  }
-
-  /** Stops all timers and proposes nothing more. */
-  stop(): void {
-    this.#isStopped = true;
-    this.#search?.stop();
-    if (this.#timer !== undefined) this.#options.clock.clearTimer(this.#timer);
-    this.#timer = undefined;
+  /** The other members that have computed unconfirmed parts of this state. */
+  get #copiedFrom(): readonly NodeId[] {
+    const { core, runner } = this.#options;
+    return runner.computedBy.filter((id) => id !== core.id);
   }
 
   /** The voters that are not witnesses. Witnesses have no state. */
@@ -211,30 +401,16 @@ export class StateChecks<R> {
     // A member can stop in the middle of a turn. The remaining steps of the
     // turn still run.
     if (this.#isStopped) return;
-    const { clock, inTurn, proposals, timeoutMs } = this.#options;
-    const deadline = clock.now() + timeoutMs;
+    const { clock, inTurn, proposals, settings } = this.#options;
+    const deadline = clock.now() + settings.timeoutMs;
     const wait = { deadline, forward: true, signal: undefined };
     // If a note is lost, the next check still works.
     proposals.add(encodeNote(note), wait).catch(() => {});
     // The host passes the proposal to the core in its next turn. Request one.
     inTurn(() => {});
   }
+}
 
-  /** @param difference A sentence about the first key that differs, or "". */
-  #diverged(
-    index: LogIndex,
-    others: readonly NodeId[],
-    difference: string,
-  ): RaftError {
-    const { id } = this.#options.core;
-    const where = `because of an entry from ${this.#agreedAt + 1} to ${index}`;
-    const detail = difference && `${difference}. `;
-    // After a restart, a member applies old entries again.
-    const message = others.includes(id)
-      ? `The state of member ${id} differs from its state before a restart, ${where}. ${detail}Check whether the new release changes the initial state or the effect of a command`
-      : `The state of member ${id} differs from the state of member ${
-        others.join(" and ")
-      }, ${where}. ${detail}Check whether the state machine is deterministic. To repair a member, replace it by one with an empty disk`;
-    return new RaftError("diverged", message, { index });
-  }
+function describeRecheck(id: NodeId): string {
+  return `member ${id} serves again when a comparison with the other voters has confirmed its state`;
 }

@@ -34,6 +34,10 @@ interface DescribedMember {
     RawNode,
     "liveLeader" | "status" | "termAt"
   >;
+  readonly checks: {
+    readonly isSuspect: boolean;
+    readonly problem: string | null;
+  };
   readonly peers: Peers;
   readonly runner: {
     /**
@@ -90,6 +94,7 @@ export function describeMember(sources: StatusSources): GroupStatus {
     snapshotIndex: snapshots.index,
     snapshotBytes: snapshots.bytes,
     snapshotProblem: snapshots.problem,
+    stateProblem: member.checks.problem,
     lastIndex: core.lastIndex,
     stableIndex: core.stableIndex,
     commitIndex: core.commitIndex,
@@ -100,7 +105,7 @@ export function describeMember(sources: StatusSources): GroupStatus {
     quiesced: core.quiesced,
     members: describeMembers(core, sources),
     staleMs,
-    ready: ready && stopped === null,
+    ready: ready && stopped === null && !member.checks.isSuspect,
     features,
     stopped,
   };
@@ -348,7 +353,7 @@ export function explain(
   const silent = members.filter(({ id }) =>
     id !== node && !observations.isAlive(id)
   );
-  const reasons: string[] = [];
+  const reasons = status.stateProblem === null ? [] : [status.stateProblem];
   // A follower hears only from the leader, so it cannot judge the others.
   const knowsOthers = leads || leader === null;
   const hasQuorum = !knowsOthers ||

@@ -44,6 +44,7 @@ import {
 type SnapshotRunner = Pick<
   MachineRunner<unknown, unknown, unknown, unknown>,
   | "appliedIndex"
+  | "checks"
   | "isReplaying"
   | "lacksCommands"
   | "restore"
@@ -283,6 +284,8 @@ export class Snapshots {
     const isSettled = runner.appliedIndex === index && !applier.isBusy &&
       !runner.isReplaying;
     if (!isSettled || term === undefined) return null;
+    // Keep the log, from which a corrected machine can compute the state again.
+    if (runner.checks?.isSuspect === true) return null;
     const { conf } = core;
     const isWitness = runner.lacksCommands ||
       conf.witnesses.includes(this.#options.node);

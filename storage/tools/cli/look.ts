@@ -52,7 +52,7 @@ function* describeGroup(found: GroupInspection): Generator<string> {
   const { conf, group, hardState, node, snapshot } = found;
   const { firstIndex, lastIndex, lastTerm } = found;
   if (group === TOMBSTONE_GROUP) {
-    yield `group ${group}, destroyed members: ${lastIndex} records`;
+    yield `group ${group}, destroyed and diverged members: ${lastIndex} records`;
     return;
   }
   yield `group ${group}, member ${node}`;

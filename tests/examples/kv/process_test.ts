@@ -20,7 +20,6 @@ import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
-import { markDiverged } from "../../../examples/kv/diverged.ts";
 import { freePorts, isPortFree } from "../../chaos/cluster.ts";
 import {
   containerScript,
@@ -83,6 +82,32 @@ async function activateFeature(data: string): Promise<void> {
   } finally {
     await host.stop();
   }
+}
+
+/**
+ * Runs the only member with a machine whose state changes at a restart. Returns
+ * the index of the verdict.
+ */
+async function diverge(data: string): Promise<number | undefined> {
+  const host = await RaftHost.start({
+    deployment: "kv",
+    storage: new WalStorage({ directory: data }),
+    transport: new MemoryNetwork().transport(),
+  });
+  const start = (sum: number) => {
+    const machine = Object.assign(new KvMachine(), { checksum: () => sum });
+    return host.startGroup({ group: 1, node: 1, machine, stateCheckMs: 1 });
+  };
+  const group = await start(1);
+  const { index } = await group.propose({ type: "delete", key: "none" });
+  // The check and the checksum follow the command.
+  while (group.status().appliedIndex < index + 2) {
+    await new Promise((resolve) => setTimeout(resolve, 5));
+  }
+  await group.stop();
+  const reason = await (await start(2)).closed;
+  await host.stop();
+  return reason.index;
 }
 
 function hooks(): void {
@@ -281,14 +306,17 @@ describe("serve", () => {
     assertStringIncludes(err, "Cannot use the data directory");
   });
 
-  it("exits with 3 if the state of the member was wrong", async () => {
+  it("exits with 3 if the state of the member was wrong, until --recheck", async () => {
     const [http = 0, raft = 0] = await freePorts(2);
-    const data = join(directory, "wrong");
-    mkdirSync(data);
-    writeFileSync(join(data, "diverged"), "");
-    const { code, err } = await start(alone(http, raft, "wrong")).end();
+    const args = alone(http, raft, "wrong");
+    const server = start(args);
+    await server.line(/^ready/);
+    assertEquals((await server.signal("SIGTERM")).code, 0);
+    const index = await diverge(join(directory, "wrong"));
+    const { code, err } = await start(args).end();
     assertEquals(code, 3, err);
-    assertStringIncludes(err, "the state of this member was wrong");
+    assertStringIncludes(err, `\`recheck\` set to ${index}`);
+    await start([...args, "--recheck", `${index}`]).line(/^ready/);
   });
 
   it("exits with 3 if a later release has written its log", async () => {
@@ -301,13 +329,6 @@ describe("serve", () => {
     const { code, err } = await start(args).end();
     assertEquals(code, 3, err);
     assertStringIncludes(err, "member 1 failed: unsupportedFormat: ");
-  });
-
-  it("reports a full disk when it marks the state of a member as wrong", () => {
-    const lines: string[] = [];
-    const report = (line: string) => void lines.push(line);
-    markDiverged(join(directory, "missing"), "two values differ", report);
-    assertStringIncludes(lines.join(), "Do not start it again");
   });
 
   const foreign: readonly [string, readonly string[]][] = [

@@ -35,6 +35,9 @@ import {
   placeDirectory,
   replaceDirectory,
 } from "../../../storage/tools/replace_directory.ts";
+import { WalStorage } from "@balsa/raft/storage/wal";
+import { Tombstones } from "../../../src/host/tombstones.ts";
+import { TOMBSTONE_GROUP } from "../../../src/storage_checks.ts";
 import { flip, makeLog, openLog } from "./logs.ts";
 import { fingerprint, type Site, withSite } from "./support.ts";
 
@@ -291,11 +294,25 @@ describe("Replacing a directory", () => {
       await (await openLog(directory)).close();
     }));
 
-  it("keeps the file `diverged`, which marks a directory with a wrong state", () =>
+  it("keeps the verdict on a member with a wrong state", () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
-      const mark = join(directory, "diverged");
-      writeFileSync(mark, "the state was wrong");
+      const settings = { group: 1, recheck: 0 };
+      const withVerdict = async (
+        use: (log: Tombstones) => Promise<unknown>,
+      ) => {
+        const storage = new WalStorage({ directory });
+        const { deployment } = await inspect(directory);
+        const { groups } = await storage.open({ deployment });
+        const log = new Tombstones((write) => storage.write([write]));
+        const stored = groups.find(({ group }) => group === TOMBSTONE_GROUP);
+        if (stored !== undefined) await log.load(storage, stored);
+        await use(log).finally(() => storage.close());
+      };
+      await withVerdict(async (log) => {
+        const { save } = await log.verdictOn(settings, false);
+        await save({ index: 2, message: "the state was wrong" });
+      });
       const tools: readonly (() => Promise<unknown>)[] = [
         () => {
           flip(join(directory, "0000000000000002.wal"), 3);
@@ -305,8 +322,11 @@ describe("Replacing a directory", () => {
       ];
       for (const replace of tools) {
         await replace();
-        assertEquals(fs.readFileSync(mark, "utf8"), "the state was wrong");
-        assertEquals((await inspect(directory)).groups.length > 0, true);
+        await assertRejects(
+          () => withVerdict((log) => log.verdictOn(settings, false)),
+          RaftError,
+          "the state was wrong",
+        );
       }
     }));
 

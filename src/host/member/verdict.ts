@@ -1,0 +1,80 @@
+/**
+ * What a host remembers about a member whose state was wrong. Supervisors
+ * restart processes, and a restarted member would serve its wrong state until
+ * the next comparison.
+ *
+ * @module
+ */
+import type { LogIndex, NodeId } from "../../core/types.ts";
+import { RaftError } from "../../errors.ts";
+import type { Verdict } from "../../storage_checks.ts";
+import type { GroupSettings } from "../options.ts";
+import { describeCamps, type Report, type Tally } from "./opinions.ts";
+
+/** The durable verdict on one member. */
+export interface VerdictRecord {
+  /** The verdict when the member starts. */
+  readonly stored: Verdict;
+  /** Replaces the verdict. Resolves when this is durable. */
+  readonly save: (verdict: Verdict) => Promise<void>;
+}
+
+/**
+ * @throws {RaftError} `diverged` if the member's state was wrong, unless the
+ * option `recheck` names this verdict.
+ */
+export function refuseDiverged(
+  { group, recheck }: Pick<GroupSettings, "group" | "recheck">,
+  { index, message }: Verdict,
+): void {
+  if (message === null || recheck === index) return;
+  throw new RaftError(
+    "diverged",
+    `Cannot start group ${group}: this member has stopped because of its state. ${message}`,
+    { index },
+  );
+}
+
+/** A comparison after which a member must not serve. */
+export interface Conviction {
+  readonly id: NodeId;
+  /** First entry that may have caused the difference. */
+  readonly from: LogIndex;
+  /** Index of the `check` entry. */
+  readonly index: LogIndex;
+  /** The checksum of the member `id`. */
+  readonly own: number;
+  readonly reports: readonly Report[];
+  readonly result: Tally;
+}
+
+/**
+ * Explains a verdict, and what the operator can do.
+ *
+ * @param difference A sentence about the first key that differs, or "".
+ */
+export function describeConviction(
+  { from, id, index, own, reports, result }: Conviction,
+  difference: string,
+): string {
+  const others = reports.filter(({ checksum }) => checksum !== own)
+    .map(({ member }) => member);
+  const cause = `because of an entry from ${from} to ${index}. ${
+    difference && `${difference}. `
+  }`;
+  const recheck =
+    `When the cause is removed, start the member with \`recheck\` set to ${index}`;
+  // After a restart, a member applies old entries again.
+  if (others.includes(id)) {
+    return `The state of member ${id} differs from its state before a restart, ${cause}Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
+  }
+  // A single opinion is no better than that of this member.
+  const advice = result.type === "decided" && result.opinions > 1
+    ? "To repair a member, replace it by one with an empty disk"
+    : `No majority decides which state is right (${
+      describeCamps(reports)
+    }), so keep the data of all members`;
+  return `The state of member ${id} differs from the state of member ${
+    others.join(" and ")
+  }, ${cause}Check whether the state machine is deterministic. ${advice}. ${recheck}`;
+}
