@@ -3,10 +3,17 @@
  *
  * @module
  */
+import { parseArgs } from "node:util";
 import { Call, type Command } from "./client.ts";
 import { COMMANDS, SECTIONS } from "./commands.ts";
 import { EXIT, ExitError } from "./exit.ts";
-import { expectedForm, type ParsedFlags, parseFlags, usage } from "./flags.ts";
+import {
+  expectedForm,
+  optionsOf,
+  type ParsedFlags,
+  parseFlags,
+  usage,
+} from "./flags.ts";
 import { helpFor } from "./help.ts";
 import { lostOutput } from "./output.ts";
 import type { ProcessIo } from "./process_io.ts";
@@ -28,33 +35,55 @@ export async function runCommand(
   args: readonly string[],
   io: ProcessIo,
 ): Promise<number> {
-  const [name, rest] = splitCommand(args);
+  let name = "";
   try {
+    const [found, rest] = splitCommand(args);
+    name = found;
     return await runNamed(name, rest, io);
   } catch (error) {
     const isUsage = error instanceof ExitError && error.exitCode === EXIT.usage;
     if (!isUsage) throw error;
     const isKnown = namesBelow(name).length > 0;
-    const isLate = args[0]?.startsWith("-") === true &&
-      args.some((word) => namesBelow(word).length > 0);
-    const advice = isLate
-      ? "flags come after the command"
-      : `see kv help${isKnown ? ` ${name}` : ""}`;
-    throw usage(`${error.message}; ${advice}`);
+    throw usage(`${error.message}; see kv help${isKnown ? ` ${name}` : ""}`);
   }
 }
 
-/** Splits the arguments into the name of the command and the rest. */
+/**
+ * Splits the arguments into the name of the command and the rest. Flags may come
+ * before and between the words of the name.
+ */
 function splitCommand(
   args: readonly string[],
 ): readonly [name: string, rest: readonly string[]] {
-  const [first = "cluster", second = ""] = args;
-  if (first === "--help" || first === "-h") return ["help", []];
-  if (first.startsWith("-")) return ["cluster", args];
-  const pair = `${first} ${second}`;
-  return Object.hasOwn(COMMANDS, pair)
-    ? [pair, args.slice(2)]
-    : [first, args.slice(1)];
+  // `deno task` passes the separator `--` on to the program.
+  if (args[0] === "--") return splitCommand(args.slice(1));
+  // A flag takes a value either in all commands or in none.
+  const specs = Object.values(COMMANDS).flatMap(({ flags }) => flags);
+  const options = optionsOf(specs);
+  const { tokens } = parseArgs({
+    args: [...args],
+    options,
+    strict: false,
+    tokens: true,
+  });
+  const end = tokens.findIndex(({ kind }) => kind === "option-terminator");
+  const [first, second] = tokens.slice(0, end < 0 ? undefined : end)
+    .filter((token) => token.kind === "positional");
+  if (first === undefined) {
+    return /^(--help|-h)$/.test(args[0] ?? "")
+      ? ["help", []]
+      : ["cluster", args];
+  }
+  // The word after an unknown flag may be its value, so report the flag.
+  if (namesBelow(first.value).length === 0) {
+    parseFlags(args.slice(0, first.index), specs);
+  }
+  const pair = `${first.value} ${second?.value}`;
+  const words = Object.hasOwn(COMMANDS, pair) ? [first, second] : [first];
+  return [
+    words.length === 2 ? pair : first.value,
+    args.filter((_, at) => !words.some((word) => word?.index === at)),
+  ];
 }
 
 /** Returns the commands with this name or first word. */
@@ -70,7 +99,7 @@ async function runNamed(
   io: ProcessIo,
 ): Promise<number> {
   const command = Object.hasOwn(COMMANDS, name) ? COMMANDS[name] : undefined;
-  const isHelp = command === undefined && /^(--help|-h)$/.test(args[0] ?? "");
+  const isHelp = args.includes("--help") || args.includes("-h");
   if (command === undefined && !isHelp) {
     const names = namesBelow(name);
     throw usage(
@@ -81,7 +110,7 @@ async function runNamed(
         }`,
     );
   }
-  const parsed = parseFlags(args, command?.flags ?? []);
+  const parsed = parseFlags(command ? args : [], command?.flags ?? []);
   if (command === undefined || parsed.help) {
     io.out(helpFor(name, SECTIONS));
     return await finish(EXIT.ok, io);

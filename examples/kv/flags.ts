@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { parseArgs } from "node:util";
+import { parseArgs, type ParseArgsConfig } from "node:util";
 import { EXIT, ExitError } from "./exit.ts";
 
 /**
@@ -339,6 +339,19 @@ export function variableOf(flag: string): string {
   return `BALSA_${flag.toUpperCase().replaceAll("-", "_")}`;
 }
 
+/** Returns the options of `parseArgs` for these flags and for `--help`. */
+export function optionsOf(
+  specs: readonly FlagSpec[],
+): NonNullable<ParseArgsConfig["options"]> {
+  return Object.fromEntries([
+    ["help", { type: "boolean", short: "h" }],
+    ...specs.map(({ name, value }) => [
+      name,
+      { type: value === undefined ? "boolean" : "string" },
+    ]),
+  ]);
+}
+
 /**
  * Splits arguments into flags and positional arguments. Accepts `--name value`
  * and `--name=value`. All arguments after `--` are positional.
@@ -352,13 +365,7 @@ export function parseFlags(
   // Turn off `strict`, so that the errors below can use our own wording.
   const { positionals, tokens } = parseArgs({
     args: [...args],
-    options: Object.fromEntries([
-      ["help", { type: "boolean", short: "h" }],
-      ...specs.map(({ name, value }) => [
-        name,
-        { type: value === undefined ? "boolean" : "string" },
-      ]),
-    ]),
+    options: optionsOf(specs),
     allowPositionals: true,
     strict: false,
     tokens: true,

@@ -7,7 +7,7 @@
  */
 import process from "node:process";
 import type { ToolIo } from "./cli/io.ts";
-import { runTool } from "./cli/run.ts";
+import { runTool, splitCommand } from "./cli/run.ts";
 
 // `deno task` passes the separator `--` on to the program.
 const words = process.argv.slice(2);
@@ -16,7 +16,7 @@ const args = words[0] === "--" ? words.slice(1) : words;
 // Stop a dump if the reader closes the pipe, as in `balsa dump … | head`. Other
 // commands must finish, because their changes and exit codes matter.
 process.stdout.on("error", () => {
-  if (args[0] === "dump") process.exit(0);
+  if (splitCommand(args)[0] === "dump") process.exit(0);
 });
 
 // Without this setting, Deno and Bun send requests to localhost through the

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { parseArgs } from "node:util";
 import { Arguments, type FlagSpecs } from "./arguments.ts";
 import { runBackup, runRestore, runVerifyBackup } from "./backups.ts";
 import { runForce, runRepair } from "./change.ts";
@@ -113,6 +114,25 @@ object with the single field "error". Exit codes: 0 success and no damage;
 without --yes).`;
 
 /**
+ * Splits the arguments into the name of the command and the rest. Flags may come
+ * before the name.
+ */
+export function splitCommand(
+  args: readonly string[],
+): readonly [name: string, rest: readonly string[]] {
+  // A flag takes a value either in all commands or in none.
+  const flags = Object.values(COMMANDS).map(({ flags }) => flags);
+  const { tokens } = parseArgs({
+    args: [...args],
+    options: Object.assign({}, ...flags),
+    strict: false,
+    tokens: true,
+  });
+  const at = tokens.find(({ kind }) => kind === "positional")?.index ?? 0;
+  return [args[at] ?? "help", args.toSpliced(at, 1)];
+}
+
+/**
  * Runs a command of `deno task balsa` and returns its exit code. Never throws.
  *
  * @param args The name of the command and its arguments, as in a shell.
@@ -121,7 +141,7 @@ export async function runTool(
   args: readonly string[],
   io: ToolIo,
 ): Promise<ExitCode> {
-  const [name = "help", ...rest] = args;
+  const [name, rest] = splitCommand(args);
   try {
     const isHelp = name === "help" || args.includes("--help") ||
       args.includes("-h");

@@ -76,8 +76,16 @@ describe("runCommand()", () => {
       "Cannot delete: --if-revision and --idempotency-key need KEY, not --prefix; see kv help delete",
     ],
     [
-      "--endpoint h:1 get a",
-      "Cannot read the flags: unknown flag --endpoint; flags come after the command",
+      "--endpont h:1 get a",
+      "Cannot read the flags: unknown flag --endpont; see kv help",
+    ],
+    [
+      "--endpoint h:1 gte a",
+      'Cannot run "gte": unknown command; see kv help',
+    ],
+    [
+      "--ttl 1s get a",
+      "Cannot read the flags: unknown flag --ttl; see kv help get",
     ],
     [
       "constructor",
@@ -93,6 +101,31 @@ describe("runCommand()", () => {
       assertEquals([error.exitCode, error.message], [EXIT.usage, message]);
     });
   }
+});
+
+describe("the position of flags", () => {
+  it("does not matter for any command", async () => {
+    for (const [name, { flags }] of Object.entries(COMMANDS)) {
+      const words = name.split(" ");
+      const help = await run(...words, "--help");
+      // The value looks like a command.
+      const given = flags.flatMap(({ name, value }) =>
+        value === undefined ? [`--${name}`] : [`--${name}`, "list"]
+      );
+      for (const at of words.keys()) {
+        const args = words.toSpliced(at, 0, ...given, "--help");
+        assertEquals(await run(...args), help, args.join(" "));
+      }
+    }
+  });
+
+  it("does not change the value of a flag", async () => {
+    await assertRejects(
+      () => run("lease", "--endpoint", "127.0.0.1:1", "list"),
+      ExitError,
+      "Cannot reach 127.0.0.1:1",
+    );
+  });
 });
 
 describe("the help", () => {

@@ -110,6 +110,15 @@ describe("balsa", () => {
     }
   });
 
+  it("accepts flags before the command", () =>
+    withSite(async (site) => {
+      const directory = await logOn(site);
+      const flags = ["--json", "--group", "1", "--to", "2"];
+      const ran = await balsa(...flags, "dump", directory);
+      assertEquals(ran.code, 0, ran.err);
+      assertEquals(ran, await balsa("dump", directory, ...flags));
+    }));
+
   it("rejects empty arguments, because an empty path means the working directory", async () => {
     const wrong: readonly (readonly string[])[] = [
       ["inspect", ""],
