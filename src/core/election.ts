@@ -22,8 +22,8 @@ export type CampaignKind = "preVote" | "election" | "transfer";
  *
  * It must be a voter that may lead, is not the leader (H08) and has a complete
  * log (H80). All committed membership changes must be applied (H77), and the
- * disk must work (H20). If the member has promised to ignore candidates, it may
- * campaign only for a leadership transfer.
+ * disk and the state machine must work (H20). If the member has promised to
+ * ignore candidates, it may campaign only for a leadership transfer.
  *
  * @returns True if a campaign has started.
  */
@@ -31,7 +31,7 @@ export function maybeCampaign(raft: Raft, kind: CampaignKind): boolean {
   if (raft.role === "leader" || !raft.promotable) return false;
   // Terms above 2^53 - 1 cannot be counted exactly.
   if (raft.term >= Number.MAX_SAFE_INTEGER) return false;
-  if (raft.log.mayHoldUnappliedConf || raft.disk.isStalled) return false;
+  if (raft.log.mayHoldUnappliedConf || raft.isStalled) return false;
   // This member has promised to vote for no candidate, not even for itself.
   if (kind !== "transfer" && raft.lease.ignoreCandidateTicks > 0) return false;
   campaign(raft, kind);

@@ -187,11 +187,6 @@ export class DiskWatch {
    * pending.
    */
   ticks = 0;
-  /**
-   * Whether this leader has tried to transfer its leadership since its disk
-   * began to hang.
-   */
-  hasHandedOver = false;
   readonly #stallTicks: number;
 
   constructor(holdsTerm: boolean, stallTicks: number) {
@@ -215,7 +210,6 @@ export class DiskWatch {
     this.#durable = number;
     if (this.#first > 0 && number >= this.#first) this.holdsTerm = true;
     this.ticks = 0;
-    this.hasHandedOver = false;
   }
 
   /** Passes the private fields to a visitor. */

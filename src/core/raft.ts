@@ -135,6 +135,10 @@ export class Raft {
   readonly preference: Preference = new Preference();
   /** Detects a disk that does not complete its writes. */
   readonly disk: DiskWatch;
+  /** Whether the state machine hangs, as the host reported at the last tick. */
+  isMachineStalled = false;
+  /** Whether this leader has tried a transfer since it became stalled. */
+  hasHandedOver = false;
   /** Whether this member sleeps, and how long it has been idle. */
   readonly rest: Rest = new Rest();
   /** What this member knows about removals. */
@@ -217,6 +221,11 @@ export class Raft {
     const mayHavePromised = this.config.leaseMs > 0 && this.disk.holdsTerm;
     this.lease = new Lease(mayHavePromised ? this.config.electionTicks : 0);
     this.drawElectionTimeout();
+  }
+
+  /** Whether the disk or the state machine hangs. The member must not lead. */
+  get isStalled(): boolean {
+    return this.disk.isStalled || this.isMachineStalled;
   }
 
   /**

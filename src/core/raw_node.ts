@@ -213,14 +213,14 @@ export class RawNode {
   }
 
   /**
-   * Advances the time by one tick. Call this method at most once per tick
-   * period. If the calls are late, skip the missed ticks instead of catching
-   * up.
+   * Advances the time by one tick. Call this at most once per tick period. If
+   * the calls are late, skip the missed ticks instead of catching up.
    *
    * @param now Time of a monotonic clock in milliseconds. Leases need it.
+   * @param isMachineStalled If the state machine hangs, a leader hands over.
    */
-  tick(now = 0): void {
-    tick(this.#raft, now);
+  tick(now = 0, isMachineStalled = false): void {
+    tick(this.#raft, now, isMachineStalled);
   }
 
   /**

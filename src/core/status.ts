@@ -88,6 +88,8 @@ export interface CoreStatus {
    * disk must not lead.
    */
   readonly stalled: boolean;
+  /** Whether the state machine hangs. Such a member must not lead either. */
+  readonly machineStalled: boolean;
   /** The current configuration. */
   readonly conf: ConfState;
   /**
@@ -119,6 +121,7 @@ export function statusOf(raft: Raft): CoreStatus {
     quiesced: raft.rest.isAsleep,
     fresh: raft.fresh,
     stalled: raft.disk.isStalled,
+    machineStalled: raft.isMachineStalled,
     conf: raft.tracker.conf,
     progress: raft.role === "leader" ? progressOf(raft) : [],
   };

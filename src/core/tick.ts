@@ -22,9 +22,12 @@ import { tickHandOver, tickStall } from "./transfer.ts";
  * Advances the time by one tick.
  *
  * @param now Time of a monotonic clock in milliseconds. Leases need it.
+ * @param isMachineStalled Whether the state machine hangs (H20).
  */
-export function tick(raft: Raft, now: number): void {
+export function tick(raft: Raft, now: number, isMachineStalled: boolean): void {
   raft.now = Math.max(raft.now, Math.floor(now));
+  if (!raft.isStalled) raft.hasHandedOver = false;
+  raft.isMachineStalled = isMachineStalled;
   if (raft.rest.isAsleep) return;
   raft.disk.tick();
   if (raft.lease.ignoreCandidateTicks > 0) raft.lease.ignoreCandidateTicks--;

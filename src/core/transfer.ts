@@ -1,7 +1,7 @@
 /**
  * Transfers the leadership to another member (thesis §3.10). A leader does this
  * on request, when a membership change has removed its vote, or when its disk
- * hangs (H20).
+ * or its state machine hangs (H20).
  *
  * @module
  */
@@ -179,16 +179,16 @@ function findSuccessor(raft: Raft): NodeId | null {
 }
 
 /**
- * If the leader's disk hangs, transfers leadership to the live voter that has
- * stored the most entries. If no voter can take over now, or if the transfer
- * fails, the leader steps down and the other members elect a new one. If the
- * group has no other member that can lead, the leader continues.
+ * If the leader's disk or state machine hangs, transfers leadership to the live
+ * voter that has stored the most entries. If no voter can take over now, or if
+ * the transfer fails, the leader steps down and the other members elect a new
+ * one. If the group has no other member that can lead, the leader continues.
  */
 export function tickStall(raft: Raft): void {
-  if (!raft.disk.isStalled || raft.transferTarget !== null) return;
+  if (!raft.isStalled || raft.transferTarget !== null) return;
   if (!hasSuccessor(raft)) return;
-  const heir = raft.disk.hasHandedOver ? null : findSuccessor(raft);
-  raft.disk.hasHandedOver = true;
+  const heir = raft.hasHandedOver ? null : findSuccessor(raft);
+  raft.hasHandedOver = true;
   if (heir === null) raft.becomeFollower(raft.term, null);
   else transfer(raft, heir);
 }

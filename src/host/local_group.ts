@@ -200,6 +200,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       foreigner: member.peers.foreigner(clock.now()),
       isDiskStalled: member.core.status().stalled,
       isAlive: (id) => member.isAlive(id),
+      machineWait: member.machineWatch.describe(),
       peers: member.peers,
       refusal: refusals.latest(clock.now()),
       snapshots: member.snapshots,

@@ -29,6 +29,8 @@ const LEFT_OUT: ReadonlySet<string> = new Set([
   // sleep, priorities and witnesses.
   "readOnly",
   "disk",
+  "isMachineStalled",
+  "hasHandedOver",
   "rest",
   "preference",
   "omission",

@@ -481,6 +481,7 @@ export class Applier<R> {
   #taken = 0;
   /** The running asynchronous apply. No other apply starts before it ends. */
   #running: Promise<void> | null = null;
+  #runningCount = 0;
   /** True while a snapshot is replacing the machine's state. */
   #isHeld = false;
   #sliceCount = FIRST_SLICE_COUNT;
@@ -497,6 +498,11 @@ export class Applier<R> {
   /** True while an asynchronous apply is running. */
   get isBusy(): boolean {
     return this.#running !== null;
+  }
+
+  /** Number of entries in the running asynchronous apply; 0 if none runs. */
+  get runningCount(): number {
+    return this.isBusy ? this.#runningCount : 0;
   }
 
   /**
@@ -546,6 +552,7 @@ export class Applier<R> {
       return;
     }
     const { inTurn, onFailure } = this.#options;
+    this.#runningCount = entries.length;
     this.#running = this.#finish(entries, outcomes).catch((error) =>
       inTurn(() => onFailure(error))
     );

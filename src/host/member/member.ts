@@ -35,6 +35,7 @@ import { CommitNotices } from "./commit_notices.ts";
 import { DiskBinder } from "./disk_binder.ts";
 import { Announcer } from "./events.ts";
 import type { MemberLocations } from "./locations.ts";
+import { MachineWatch } from "./machine_watch.ts";
 import { Peers } from "./peers.ts";
 import {
   foreignGroupReason,
@@ -82,6 +83,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly memberships: Memberships;
   readonly snapshots: Snapshots;
   readonly checks: StateChecks<R>;
+  readonly machineWatch: MachineWatch;
   /**
    * Resolves when the member has stopped, its background work is done and all
    * its writes are durable. Only the machine may still be busy.
@@ -160,6 +162,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#durability = new Durability(shared);
     this.#notices = new CommitNotices(shared);
     this.#applier = new Applier(shared);
+    this.machineWatch = new MachineWatch(options, this.#applier);
     this.#loads = new Loads(shared);
     this.transfers = new Transfers(shared);
     this.memberships = new Memberships(shared);
@@ -208,7 +211,7 @@ export class Member<C, R, Q, A> implements Participant {
   get isAsleep(): boolean {
     if (this.isStopped) return true;
     return this.core.quiesced && this.pendingCount === 0 &&
-      this.#stopping === null;
+      this.#stopping === null && !this.machineWatch.isWatching;
   }
 
   get absent(): readonly NodeId[] {
@@ -337,7 +340,8 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   tick(now: number): void {
-    this.core.tick(now);
+    this.machineWatch.tick();
+    this.core.tick(now, this.machineWatch.isStalled);
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
     this.proposals.unblock();
     this.proposals.expire(now);

@@ -327,6 +327,8 @@ export interface Observations {
   readonly foreigner: MemberAddress | null;
   /** True if the disk hangs. See `stalled` of the core. */
   readonly isDiskStalled: boolean;
+  /** Describes a long call of the state machine, or is `null` for none. */
+  readonly machineWait: string | null;
   /** Returns true if the given member is probably running and reachable. */
   readonly isAlive: (id: NodeId) => boolean;
   readonly peers: Pick<Peers, "addressOf">;
@@ -409,7 +411,7 @@ export function explain(
 /** Describes unfinished and failed work of this member. */
 function describeOwnWork(
   { appliedIndex, commitIndex, node, snapshotProblem }: GroupStatus,
-  { credentialProblem, isDiskStalled }: Observations,
+  { credentialProblem, isDiskStalled, machineWait }: Observations,
 ): string[] {
   const reasons = credentialProblem === null ? [] : [credentialProblem];
   if (isDiskStalled) {
@@ -417,6 +419,7 @@ function describeOwnWork(
       `the disk of member ${node} does not complete a write: check whether it is overloaded or broken`,
     );
   }
+  if (machineWait !== null) reasons.push(machineWait);
   if (appliedIndex < commitIndex) {
     reasons.push(
       `member ${node} still has to apply ${

@@ -379,8 +379,8 @@ const TERMS: readonly Mutant[] = [
     patches: [{
       file: ELECTION,
       find:
-        `if (raft.log.mayHoldUnappliedConf || raft.disk.isStalled) return false;`,
-      replace: `if (raft.disk.isStalled) return false;`,
+        `if (raft.log.mayHoldUnappliedConf || raft.isStalled) return false;`,
+      replace: `if (raft.isStalled) return false;`,
     }],
   },
   {

@@ -281,7 +281,7 @@ const REST: readonly Mutant[] = [
     tests: ["tests/core/stall_test.ts"],
     patches: [{
       file: TRANSFER,
-      find: `if (!raft.disk.isStalled || raft.transferTarget !== null) return;`,
+      find: `if (!raft.isStalled || raft.transferTarget !== null) return;`,
       replace: `if (raft.id > 0) return;`,
     }],
   },

@@ -1,0 +1,116 @@
+/**
+ * Tells a state machine that hangs from one that is slow (H20).
+ *
+ * @module
+ */
+import type { LogIndex } from "../../core/types.ts";
+import type { Applier } from "../engine/io.ts";
+import type { GroupSettings } from "../options.ts";
+
+/**
+ * One call of `apply` may take this many times `stallTicks`. It gets more time
+ * than a flush, because it runs the program's code for many commands.
+ */
+const LEAST_FACTOR = 5;
+/** However slow earlier calls were, a call hangs after this many `stallTicks`. */
+const MOST_FACTOR = 60;
+/** A call may take this many times as long as earlier calls suggest. */
+const MARGIN = 3;
+/** At each tick with progress, earlier calls count less by this factor. */
+const DECAY = 0.9;
+/** `explain()` names a call that has been running for this many milliseconds. */
+const NOTABLE_MS = 1_000;
+
+/** Dependencies of {@linkcode MachineWatch}. */
+export interface MachineWatchOptions {
+  readonly runner: {
+    readonly appliedIndex: LogIndex;
+    readonly pending: Promise<void> | undefined;
+  };
+  readonly engine: { readonly tickMs: number };
+  readonly settings: GroupSettings;
+}
+
+/**
+ * Measures the asynchronous calls of `apply` and `restore`. It counts ticks
+ * instead of milliseconds, so that a pause of the process does not count.
+ */
+export class MachineWatch {
+  readonly #options: MachineWatchOptions;
+  readonly #applier: Pick<Applier<never>, "runningCount">;
+  /** The machine's applied index at the last tick. */
+  #appliedIndex: LogIndex = -1;
+  /** Whole ticks for which the current call has been running. */
+  #ticks = 0;
+  /** Number of entries in the current call; 0 for a restore. */
+  #count = 0;
+  /** Ticks that the slowest recent call of `apply` took. */
+  #callTicks = 0;
+  /** Ticks per entry of the recent call with the slowest entries. */
+  #entryTicks = 0;
+
+  constructor(
+    { engine, runner, settings }: MachineWatchOptions,
+    applier: Pick<Applier<never>, "runningCount">,
+  ) {
+    this.#options = { engine, runner, settings };
+    this.#applier = applier;
+  }
+
+  /** True while the watch needs ticks, even if the group sleeps. */
+  get isWatching(): boolean {
+    return this.#ticks > 0 || this.#options.runner.pending !== undefined;
+  }
+
+  /**
+   * True if `apply` takes far longer than usual. A restore is never stalled: it
+   * may take any time, and the member does not campaign meanwhile anyway.
+   */
+  get isStalled(): boolean {
+    const { stallTicks } = this.#options.settings.core;
+    if (stallTicks === 0 || this.#count === 0) return false;
+    const usual = Math.max(this.#callTicks, this.#entryTicks * this.#count);
+    const limit = Math.max(LEAST_FACTOR * stallTicks, MARGIN * usual);
+    return this.#ticks >= Math.min(limit, MOST_FACTOR * stallTicks);
+  }
+
+  /** Called at every tick. */
+  tick(): void {
+    const { appliedIndex, pending } = this.#options.runner;
+    if (appliedIndex !== this.#appliedIndex) this.#progressed(appliedIndex);
+    else if (pending !== undefined) {
+      this.#ticks++;
+      this.#count = this.#applier.runningCount;
+    }
+  }
+
+  /** Describes a call that takes long. Returns `null` if there is none. */
+  describe(): string | null {
+    const { engine: { tickMs }, runner, settings: { node } } = this.#options;
+    const ms = this.#ticks * tickMs;
+    if (runner.pending === undefined) return null;
+    if (ms < NOTABLE_MS && !this.isStalled) return null;
+    const method = this.#count === 0 ? "restore" : "apply";
+    const wait =
+      `the state machine of member ${node} has not returned from ${method} for ${
+        (ms / 1_000).toFixed(1)
+      } s`;
+    return this.isStalled
+      ? `${wait}: check what it waits for, or restart the member`
+      : wait;
+  }
+
+  /** Remembers how long the finished call took. */
+  #progressed(appliedIndex: LogIndex): void {
+    const count = this.#count;
+    this.#callTicks *= DECAY;
+    this.#entryTicks *= DECAY;
+    if (count > 0) {
+      this.#callTicks = Math.max(this.#callTicks, this.#ticks);
+      this.#entryTicks = Math.max(this.#entryTicks, this.#ticks / count);
+    }
+    this.#appliedIndex = appliedIndex;
+    this.#ticks = 0;
+    this.#count = 0;
+  }
+}
