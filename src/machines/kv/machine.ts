@@ -155,6 +155,11 @@ export class KvMachine
     return this.#store.revision;
   }
 
+  /** The last lease id that the store has chosen itself. */
+  get lastLeaseId(): number {
+    return this.#leases.lastId;
+  }
+
   /** The oldest revision that can be read. */
   get oldestRevision(): number {
     return this.#store.oldest;
@@ -458,6 +463,9 @@ export class KvMachine
       case "compact":
         this.#store.compact(Math.min(command.revision, this.#store.revision));
         return { type: "compact", oldest: this.#store.oldest };
+      case "startAt":
+        if (this.revision === 0) this.skip(command.revision);
+        return { type: "startAt", revision: this.revision };
       case "setFull":
         this.#content.isFull = command.isFull;
         return { type: "setFull" };

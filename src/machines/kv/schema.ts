@@ -200,6 +200,7 @@ const single = z.discriminatedUnion("type", [
     wait: z.boolean().optional(),
   }),
   z.strictObject({ type: z.literal("compact"), revision }),
+  z.strictObject({ type: z.literal("startAt"), revision: id.max(2 ** 52) }),
   z.strictObject({ type: z.literal("setFull"), isFull: z.boolean() }),
 ]) satisfies z.ZodType<KvSingleCommand>;
 

@@ -246,6 +246,18 @@ export interface KvCompact {
 }
 
 /**
+ * Lets the revisions and lease ids of a new store continue after a number, for
+ * example after those of a store that it replaces. Has no effect unless the
+ * revision of the store is 0, so it is safe to retry.
+ */
+export interface KvStartAt {
+  /** The type of the command. */
+  readonly type: "startAt";
+  /** The revision of the store after the command, from 1 to 2^52. */
+  readonly revision: number;
+}
+
+/**
  * Marks the store as full or no longer full. The leader writes this command
  * when the size of the store crosses the limit, see `maxBytes` of `KvOptions`.
  * Do not propose it yourself.
@@ -287,6 +299,7 @@ export type KvSingleCommand =
   | KvRevoke
   | KvLock
   | KvCompact
+  | KvStartAt
   | KvSetFull;
 
 /** The result of a command. */
@@ -363,6 +376,8 @@ export type KvSingleResult =
    * `grant` and `lock`. Nothing changed.
    */
   | { readonly type: "full" }
+  /** The result of a {@linkcode KvStartAt}, with the revision of the store. */
+  | { readonly type: "startAt"; readonly revision: number }
   /** The result of a {@linkcode KvSetFull}. */
   | { readonly type: "setFull" };
 
