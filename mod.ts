@@ -82,6 +82,7 @@
  */
 export { runAutopilot } from "./src/host/autopilot.ts";
 export type { AutopilotEvent, AutopilotOptions } from "./src/host/autopilot.ts";
+export { combineBackups } from "./src/host/snapshots/backup.ts";
 export { RaftHost } from "./src/host/raft_host.ts";
 export type { RaftGroup } from "./src/host/raft_group.ts";
 export type {

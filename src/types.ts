@@ -6,6 +6,7 @@
  * @module
  */
 export type { BackupManifest } from "./backup_format.ts";
+export type { BackupContents } from "./backup_set.ts";
 export type {
   CheckedOutcome,
   MachineDefinition,

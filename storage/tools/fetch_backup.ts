@@ -5,7 +5,7 @@
  */
 import fs from "node:fs";
 import { dirname } from "node:path";
-import { BackupReader } from "../../src/backup_format.ts";
+import { type BackupContents, readBackup } from "../../src/backup_set.ts";
 import { messageOf, RaftError } from "../../src/errors.ts";
 import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
 import { errorCode } from "../wal/errors.ts";
@@ -91,14 +91,15 @@ async function store(
   body: ReadableStream<Uint8Array>,
   part: string,
   progress: Progress | undefined,
-): Promise<Omit<CheckedBackup, "file">> {
+): Promise<BackupContents> {
   const handle = await fs.promises.open(part, "wx", 0o600);
   try {
-    const reader = await BackupReader.open(copied(body, handle, progress));
-    for await (const _ of reader.chunks());
+    const chunks = copied(body, handle, progress);
+    const contents = await readBackup(chunks, async (reader) => {
+      for await (const _ of reader.chunks());
+    });
     await handle.sync();
-    const { manifest, bytes, digest } = reader;
-    return { manifest, bytes, digest: digest ?? "" };
+    return contents;
   } finally {
     await handle.close();
   }

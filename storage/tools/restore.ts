@@ -4,7 +4,8 @@
  * @module
  */
 import fs from "node:fs";
-import { type BackupManifest, BackupReader } from "../../src/backup_format.ts";
+import type { BackupManifest, BackupReader } from "../../src/backup_format.ts";
+import { type BackupContents, readBackup } from "../../src/backup_set.ts";
 import { originOf } from "../../src/checksum.ts";
 import type {
   ConfState,
@@ -19,6 +20,7 @@ import {
   type OptionTable,
   SWITCH,
 } from "../../src/option_checks.ts";
+import type { Storage } from "../../src/storage.ts";
 import {
   createGroup,
   idsOf,
@@ -39,7 +41,12 @@ export interface RestoreOptions {
   readonly directory: string;
   /** Name of the new deployment. */
   readonly deployment: string;
-  /** Id of the group in the new cluster. @default {the id in the backup} */
+  /**
+   * Id of the group in the new cluster. A backup of several groups is refused
+   * with this option.
+   *
+   * @default {the ids in the backup}
+   */
   readonly group?: GroupId | undefined;
   /** Id of this member. */
   readonly node: NodeId;
@@ -90,15 +97,9 @@ const OPTIONS: OptionTable<RestoreOptions> = {
 };
 
 /** A backup that was read completely and has no errors. */
-export interface CheckedBackup {
+export interface CheckedBackup extends BackupContents {
   /** Path of the file. */
   readonly file: string;
-  /** Description of the contents. */
-  readonly manifest: BackupManifest;
-  /** Size of the state in bytes. */
-  readonly bytes: number;
-  /** SHA-256 of the file without its last 32 bytes, in hexadecimal. */
-  readonly digest: string;
 }
 
 /** The result of {@linkcode restore}. */
@@ -107,7 +108,7 @@ export interface RestoreOutcome extends CheckedBackup {
   readonly directory: string;
   /** Incarnation of the new directory. */
   readonly incarnation: string;
-  /** The initial configuration of the group. */
+  /** The initial configuration of the first group. */
   readonly conf: ConfState;
 }
 
@@ -124,16 +125,20 @@ export async function verifyBackup(
   file: string,
   progress?: Progress,
 ): Promise<CheckedBackup> {
-  const reader = await BackupReader.open(readFile(file));
-  for await (const _ of reader.chunks()) progress?.(reader.bytes);
-  const { manifest, bytes, digest } = reader;
-  return { file, manifest, bytes, digest: digest ?? "" };
+  let done = 0;
+  const contents = await readBackup(readFile(file), async (reader) => {
+    for await (const { length } of reader.chunks()) {
+      done += length;
+      progress?.(done);
+    }
+  });
+  return { file, ...contents };
 }
 
 /**
- * Creates the data directory for one member of a new cluster. The backup is
- * checked completely before anything is written. If the operation fails, no
- * directory remains.
+ * Creates the data directory for one member of a new cluster, with all groups of
+ * the backup. The backup is checked completely before anything is written. If
+ * the operation fails, no directory remains.
  *
  * @throws {Refusal} If the directory is not empty, or if the backup is from a
  * deployment with the same name and `sameDeployment` is not set.
@@ -148,45 +153,84 @@ export async function restore(
   const { file, directory, deployment, node, progress } = options;
   requireEmpty(directory);
   const checked = await verifyBackup(file);
-  const { manifest } = checked;
-  const conf = confFor(checked, options);
-  const group = options.group ?? manifest.group;
-  const { index, term } = manifest;
+  const { digest, groups, manifest } = checked;
+  if (manifest.index === 0 && groups.length === 1) {
+    throw new Refusal(
+      `Cannot restore "${file}": the backup is empty, create a new cluster without it`,
+    );
+  }
+  if (options.group !== undefined && groups.length > 1) {
+    throw new RangeError(
+      `Cannot restore "${file}" as group ${options.group}: it contains ${groups.length} groups, expected one`,
+    );
+  }
+  // Check the options for all groups before anything is written.
+  for (const one of groups) confFor(one, digest, options);
+  const steps = Math.ceil(readSkip(options.skipRevisions) / SKIP_STEP);
+  const { incarnation } = await placeDirectory(directory, {
+    deployment,
+    fill: async (storage) => {
+      let done = 0;
+      const read = await readBackup(readFile(file), async (reader) => {
+        const conf = confFor(reader.manifest, digest, options);
+        const { group = reader.manifest.group } = options;
+        const target = { storage, group, node, conf, steps };
+        await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
+        done += reader.bytes;
+      });
+      if (read.digest === digest) return;
+      throw new Refusal(`Cannot restore "${file}": it has changed meanwhile`);
+    },
+  });
+  const conf = confFor(manifest, digest, options);
+  return { ...checked, directory, incarnation, conf };
+}
+
+/** Where and how a group is restored. */
+interface GroupTarget {
+  readonly storage: Pick<Storage, "write" | "snapshotWriter">;
+  readonly group: GroupId;
+  readonly node: NodeId;
+  readonly conf: ConfState;
+  /** Revisions to skip, in units of `SKIP_STEP`. */
+  readonly steps: number;
+}
+
+async function restoreGroup(
+  reader: BackupReader,
+  { conf, group, node, steps, storage }: GroupTarget,
+  progress: Progress,
+): Promise<void> {
+  const { index, term } = reader.manifest;
   // Members can be restored with different numbers, and then have different
   // entries at the same index. Raft replaces an entry only if its term differs
   // from the leader's entry. So each number gets its own term.
-  const steps = Math.ceil(readSkip(options.skipRevisions) / SKIP_STEP);
   const skip = skipEntry({ index, term: term + steps }, steps * SKIP_STEP);
   // All members begin with the same term. No skip entry has a higher term than
   // this one. So all later entries have higher terms than the skip entries, and
   // no skip entry can replace them.
   const firstTerm = term + MAX_SKIP / SKIP_STEP;
-  const { incarnation } = await placeDirectory(directory, {
-    deployment,
-    fill: async (storage) => {
-      const reader = await BackupReader.open(readFile(file));
-      await createGroup(storage, { group, node, conf: EMPTY_CONF });
-      const meta = { index, term, conf };
-      const snapshot = { group, meta, chunks: reader.chunks() };
-      await installSnapshot(storage, snapshot, progress);
-      const hardState = { term: firstTerm, vote: null, commit: index };
-      await storage.write([{ group, hardState, entries: [skip] }]);
-    },
-  });
-  return { ...checked, directory, incarnation, conf };
+  const chunks = reader.chunks();
+  if (index === 0) {
+    // A stale backup can contain a group that has applied nothing yet.
+    await createGroup(storage, { group, node, conf });
+    for await (const _ of chunks);
+  } else {
+    await createGroup(storage, { group, node, conf: EMPTY_CONF });
+    const meta = { index, term, conf };
+    await installSnapshot(storage, { group, meta, chunks }, progress);
+  }
+  const hardState = { term: firstTerm, vote: null, commit: index };
+  await storage.write([{ group, hardState, entries: [skip] }]);
 }
 
-/** Returns the initial configuration of the group. */
+/** Returns the initial configuration of a group. */
 function confFor(
-  { digest, manifest }: CheckedBackup,
+  manifest: BackupManifest,
+  digest: string,
   options: RestoreOptions,
 ): ConfState {
   const { deployment, group = manifest.group, members, node } = options;
-  if (manifest.index === 0) {
-    throw new Refusal(
-      `Cannot restore "${options.file}": the backup is empty, create a new cluster without it`,
-    );
-  }
   const ids = [...new Set(members.map(({ id }) => id))].sort((a, b) => a - b);
   const isValid = ids.length === members.length && ids.includes(node) &&
     ids.every((id) => Number.isSafeInteger(id) && id >= 1);

@@ -5,6 +5,7 @@
  * @module
  */
 import { backupChunks, type BackupManifest } from "../../backup_format.ts";
+import { setChunks } from "../../backup_set.ts";
 import type { Clock } from "../engine/clock.ts";
 import { paced } from "../engine/bulk.ts";
 import type { Capture } from "./taker.ts";
@@ -76,4 +77,44 @@ export function backupOf(
     }
   }
   return { manifest, chunks, release };
+}
+
+/**
+ * Combines the backups of several groups into one, which `restore` brings back
+ * as a whole. Each group keeps the state at which it was captured, so the groups
+ * are not from the same instant. The `manifest` is that of the first group.
+ * Streaming or releasing the result releases all backups.
+ *
+ * @example
+ * ```ts ignore
+ * const backups = await Promise.all(groups.map((group) => group.backup()));
+ * await writeFile("shop.backup", combineBackups(backups).chunks());
+ * ```
+ *
+ * @throws {RangeError} If the list is empty, contains a group twice, or mixes
+ * deployments.
+ */
+export function combineBackups(given: readonly GroupBackup[]): GroupBackup {
+  const backups = [...given];
+  const [first] = backups;
+  const manifests = backups.map(({ manifest }) => manifest);
+  const groups = new Set(manifests.map(({ group }) => group));
+  const deployments = new Set(manifests.map(({ deployment }) => deployment));
+  if (
+    first === undefined || groups.size < backups.length || deployments.size > 1
+  ) {
+    throw new RangeError(
+      `Cannot combine ${backups.length} backups: they are from ${groups.size} groups of ${deployments.size} deployments, expected distinct groups of one deployment`,
+    );
+  }
+  if (backups.length === 1) return first;
+  const release = () => backups.forEach((backup) => backup.release());
+  async function* chunks(): AsyncGenerator<Uint8Array, void, undefined> {
+    try {
+      yield* setChunks(backups);
+    } finally {
+      release();
+    }
+  }
+  return { manifest: first.manifest, chunks, release };
 }

@@ -119,8 +119,9 @@ export async function runRestore(
 }
 
 /**
- * Returns a signal that aborts when the user interrupts the process, so that
- * the command can remove its files. A second interruption ends the process.
+ * Returns a signal that aborts when the user interrupts the process or closes
+ * its terminal, so that the command can remove its files. A second interruption
+ * ends the process.
  */
 function interruption(): {
   readonly signal: AbortSignal;
@@ -128,8 +129,10 @@ function interruption(): {
 } {
   const controller = new AbortController();
   const stop = () => controller.abort(new Error("The command was interrupted"));
-  const names = ["SIGINT", "SIGTERM"] as const;
-  for (const name of names) process.once(name, stop);
+  const names = ["SIGHUP", "SIGINT", "SIGTERM"] as const;
+  // A terminal that closes can send SIGHUP twice.
+  process.on("SIGHUP", stop);
+  for (const name of names.slice(1)) process.once(name, stop);
   return {
     signal: controller.signal,
     ignore: () => {
@@ -148,9 +151,11 @@ async function tell(
 }
 
 function* describeBackup(checked: CheckedBackup): Generator<string> {
-  const { file, manifest, bytes, digest } = checked;
-  const { deployment, group, index, term, conf, takenAtMs } = manifest;
-  yield `${file}: deployment "${deployment}", group ${group}, entries up to ${index} of term ${term}`;
+  const { file, groups, manifest, bytes, digest } = checked;
+  for (const { deployment, group, index, term } of groups) {
+    yield `${file}: deployment "${deployment}", group ${group}, entries up to ${index} of term ${term}`;
+  }
+  const { conf, takenAtMs } = manifest;
   yield `  taken ${new Date(takenAtMs).toISOString()}, ${
     formatBytes(bytes)
   } of state, voters ${conf.voters.join(",")}`;

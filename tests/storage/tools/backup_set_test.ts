@@ -1,0 +1,97 @@
+import { Buffer } from "node:buffer";
+import { describe, it } from "node:test";
+import { existsSync, writeFileSync } from "node:fs";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { combineBackups, isRaftError } from "@balsa/raft";
+import { inspect, restore, verify, verifyBackup } from "@balsa/raft/tools";
+import type { GroupBackup } from "@balsa/raft/types";
+import { backupChunks } from "../../../src/backup_format.ts";
+import { readBackup } from "../../../src/backup_set.ts";
+import { EMPTY_CONF } from "../../../src/core/types.ts";
+import { addressOf, withSite } from "./support.ts";
+
+/** Returns a backup whose state is `group` bytes long. */
+function backupOf(group: number, index = 5, released: number[] = []) {
+  const manifest = {
+    deployment: "orders",
+    group,
+    index,
+    term: Math.min(index, 2),
+    conf: { ...EMPTY_CONF, voters: [1] },
+    takenAtMs: 0,
+  };
+  const chunks = () => backupChunks(manifest, streamOf(new Uint8Array(group)));
+  return { manifest, chunks, release: () => void released.push(group) };
+}
+
+/** Yields the bytes in small chunks. */
+async function* streamOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += 5) yield bytes.subarray(at, at + 5);
+}
+
+async function bytesOf(...backups: GroupBackup[]): Promise<Uint8Array> {
+  const parts: Uint8Array[] = [];
+  for await (const part of combineBackups(backups).chunks()) parts.push(part);
+  return new Uint8Array(Buffer.concat(parts));
+}
+
+function read(bytes: Uint8Array) {
+  return readBackup(streamOf(bytes), async (reader) => {
+    for await (const _ of reader.chunks());
+  });
+}
+
+describe("a backup of several groups", () => {
+  it("has a fixed format", async () => {
+    const bytes = await bytesOf(backupOf(1), backupOf(2));
+    const start = Buffer.from(bytes.subarray(0, 51)).toString("hex");
+    assertEquals([start, (await read(bytes)).digest], [
+      "42414c534153455400000007b71c72b883637365740102000000130f1e2eba8264646174614c42414c534142414b0000000100",
+      "b548a9d9a7df46c5a009cfabb66ca53f704e70d7a92b37aef4bb3929189a0d01",
+    ]);
+  });
+
+  it("is refused if it is cut off, changed or extended anywhere", async () => {
+    const bytes = await bytesOf(backupOf(1), backupOf(2));
+    const damaged = [...bytes.keys()].flatMap((at) => [
+      bytes.subarray(0, at),
+      bytes.map((byte, position) => position === at ? byte ^ 1 : byte),
+    ]);
+    for (const one of [...damaged, Uint8Array.of(...bytes, 0)]) {
+      assert(isRaftError(await assertRejects(() => read(one)), "corrupt"));
+    }
+  });
+
+  it("is restored as a whole, even with a group that has applied nothing", () =>
+    withSite(async (site) => {
+      const file = site.path("backup");
+      const backups = [backupOf(1), backupOf(4, 0), backupOf(9, 7)];
+      writeFileSync(file, await bytesOf(...backups));
+      const { bytes, groups } = await verifyBackup(file);
+      assertEquals([bytes, groups], [14, backups.map((one) => one.manifest)]);
+      const directory = site.path("new");
+      const members = [{ id: 7, address: addressOf(7) }];
+      const options = { file, directory, deployment: "new", node: 7, members };
+      await assertRejects(() => restore({ ...options, group: 1 }), RangeError);
+      assertEquals(existsSync(directory), false);
+      await restore(options);
+      const found = (await inspect(directory)).groups;
+      // Each log ends with the entry that skips revisions.
+      assertEquals(
+        found.map(({ group, lastIndex }) => [group, lastIndex]),
+        [[1, 6], [4, 1], [9, 8]],
+      );
+      assertEquals((await verify(directory)).problems, []);
+    }));
+
+  it("releases all groups if its reader leaves early", async () => {
+    const released: number[] = [];
+    const backups = [1, 2].map((group) => backupOf(group, 5, released));
+    for await (const _ of combineBackups(backups).chunks()) break;
+    assertEquals(released, [1, 2]);
+  });
+
+  it("cannot contain a group twice", () => {
+    assertThrows(() => combineBackups([backupOf(1), backupOf(1)]), RangeError);
+  });
+});
