@@ -18,7 +18,8 @@ import { readCluster, startCluster, writeCluster } from "./clusters.ts";
 import { Dashboard, REPORT_PATH, STREAM_PATH } from "./dashboard/dashboard.ts";
 import { ETCD_PATH } from "./etcd.ts";
 import { refuseForeignPage, refuseUnknownHost } from "./foreign_pages.ts";
-import { FIRST_GROUP, readRaftGroup, splitPath } from "./group_list.ts";
+import { backUpGroups } from "./group_backup.ts";
+import { FIRST_GROUP, splitPath } from "./group_list.ts";
 import {
   deleteGroup,
   findUnready,
@@ -26,6 +27,7 @@ import {
   noSuchGroup,
   postGroup,
 } from "./group_routes.ts";
+import { GroupStores } from "./group_stores.ts";
 import { postJoin } from "./join.ts";
 import type { RequestEnv } from "./listen.ts";
 import { Metrics } from "./metrics.ts";
@@ -37,7 +39,6 @@ import {
   Problem,
   type Reply,
   responseOf,
-  RETRY_AFTER_SECONDS,
   SAFE_METHODS,
   textResponse,
 } from "./replies.ts";
@@ -114,10 +115,7 @@ export class KvApp {
    */
   readonly #numbers = new Map<number, number>();
   readonly #dashboard = new Dashboard(this.#stores);
-  /** Callbacks that resume the requests that wait for a group. */
-  readonly #early = new Set<() => void>();
-  /** False while an attached group may be one that was deleted. */
-  #areGroupsTrusted = false;
+  readonly #groups: GroupStores;
   #draining = false;
   readonly #closing = new AbortController();
 
@@ -128,6 +126,7 @@ export class KvApp {
       options.hostNames?.map((name) => name.toLowerCase()),
     );
     this.#tokens = options.tokens ?? {};
+    this.#groups = new GroupStores(this.#stores, options.timeoutMs);
     this.#backups = new Backups(options);
     this.#bodies = new BodyReader(options);
     this.#watches = new Watches(options);
@@ -165,7 +164,7 @@ export class KvApp {
           method,
           async (call: Call) => {
             if (ADMIN_ROUTES.has(path)) this.#authorize(call);
-            return await handler(await this.#storeOf(call), call);
+            return await handler(await this.#groups.of(call), call);
           },
         ] as const
       );
@@ -174,13 +173,16 @@ export class KvApp {
     const get = (path: string, handler: Handler) =>
       app.all(path, (context) => dispatch(context, [["GET", handler]]));
     const first = (handler: StoreHandler): Handler => async (call) =>
-      await handler(await this.#started(), call);
+      await handler(await this.#groups.first(), call);
     const admin = (handler: Handler): Handler => (call) => {
       this.#authorize(call);
       return handler(call);
     };
     get("/backup", admin((call) => this.#backup(call)));
-    get("/status", (call) => getStatus(this.#attached(call.group), call));
+    get(
+      "/status",
+      (call) => getStatus(this.#groups.attached(call.group), call),
+    );
     const other: readonly (readonly [string, Handlers<Handler>])[] = [
       ["/groups", [
         [
@@ -258,7 +260,7 @@ export class KvApp {
       if (handler === undefined) reply = await this.#router.fetch(request, env);
       else {
         const call = { request, env, target, group, path };
-        const store = this.#trusted(group) ?? await this.#storeOf(call);
+        const store = this.#groups.usable(group) ?? await this.#groups.of(call);
         reply = await handler(store, call);
       }
     } catch (error) {
@@ -304,10 +306,9 @@ export class KvApp {
       deployment: this.#options.deployment,
       timeoutMs: this.#options.timeoutMs,
     });
-    this.#stores.set(number, store);
     this.#numbers.set(group.group, number);
     if (number === FIRST_GROUP) this.#dashboard.follow(group);
-    for (const goOn of this.#early) goOn();
+    this.#groups.attach(number, store);
   }
 
   /** Removes a deleted group. Keeps a new group that has the same number. */
@@ -323,7 +324,7 @@ export class KvApp {
    * request checks its group in the list with a linearizable read.
    */
   trustGroups(): void {
-    this.#areGroupsTrusted = true;
+    this.#groups.areTrusted = true;
   }
 
   /** Makes `/readyz` answer 503. All other routes keep working. */
@@ -401,19 +402,30 @@ export class KvApp {
   async #cluster(call: Call): Promise<KvStore> {
     const id = call.path.slice("/cluster/".length);
     if (!/^[1-9]\d{0,14}$/.test(id)) throw noSuchGroup(id);
-    return await this.#storeOf({ ...call, group: Number(id) });
+    return await this.#groups.of({ ...call, group: Number(id) });
   }
 
   async #backup(call: Call): Promise<Reply> {
     const { request } = call;
     const query = parametersOf(call, ["consistency"]);
     const consistency = choiceOf(query, "consistency", "linearizable", "stale");
+    if (call.group !== FIRST_GROUP) {
+      throw new Problem(
+        409,
+        "notFirstGroup",
+        `Cannot back up only group ${call.group}: /backup contains all groups`,
+      );
+    }
     if (request.method === "HEAD") {
       return new Response(null, { headers: BACKUP_HEADERS });
     }
-    const { group } = await this.#storeOf(call);
+    const first = await this.#groups.first();
+    const storeOf = (group: number) => this.#groups.of({ ...call, group });
     const { timeoutMs } = this.#options;
-    return await this.#backups.respond(group, { consistency, timeoutMs });
+    return await this.#backups.respond(
+      { backup: (options = {}) => backUpGroups(first, storeOf, options) },
+      { consistency, timeoutMs },
+    );
   }
 
   #ready(call: Call): Reply {
@@ -426,7 +438,7 @@ export class KvApp {
         "Cannot serve: the member is stopping",
       );
     }
-    const status = this.#attached(call.group).group.status();
+    const status = this.#groups.attached(call.group).group.status();
     const behind = groups === "all" ? findUnready(this.#stores) : undefined;
     const own = status.members.find(({ id }) => id === status.node);
     if (status.ready && behind === undefined && own?.role === "witness") {
@@ -457,44 +469,6 @@ export class KvApp {
   }
 
   /**
-   * Waits until the member has started, and returns its store. A proxy sends
-   * requests as soon as the port is open, and would pass an early 503 on to its
-   * clients.
-   */
-  async #started(): Promise<KvStore> {
-    if (!this.#stores.has(FIRST_GROUP)) {
-      await this.#until(() => this.#stores.has(FIRST_GROUP));
-    }
-    return this.#attached(FIRST_GROUP);
-  }
-
-  /**
-   * Returns the store of the request's group. A new group does not start on all
-   * members at the same time, and a member that has just started may still run
-   * a deleted group. In both cases, the list in the first group decides.
-   */
-  async #storeOf(call: Call): Promise<KvStore> {
-    const { group } = call;
-    const first = await this.#started();
-    const known = acceptsOldState(call)
-      ? this.#stores.get(group)
-      : this.#trusted(group);
-    if (known !== undefined) return known;
-    const listed = await readRaftGroup(first, group);
-    if (listed === undefined) throw noSuchGroup(`${group}`);
-    const runs = () => (this.#stores.get(group)?.group.group ?? 0) >= listed;
-    await this.#until(runs);
-    if (!runs()) throw starting(`group ${group}`);
-    return this.#attached(group);
-  }
-
-  /** Returns the store of a group if it can serve without further checks. */
-  #trusted(group: number): KvStore | undefined {
-    const isTrusted = group === FIRST_GROUP || this.#areGroupsTrusted;
-    return isTrusted ? this.#stores.get(group) : undefined;
-  }
-
-  /**
    * Returns the highest result of `numberOf` for all groups, or 0 if there are
    * no groups.
    */
@@ -505,42 +479,6 @@ export class KvApp {
     }
     return most;
   }
-
-  /** Waits for the attachment of a group, but not longer than the timeout. */
-  async #until(isAttached: () => boolean): Promise<void> {
-    await new Promise<void>((resolve) => {
-      const end = () => {
-        clearTimeout(timer);
-        this.#early.delete(check);
-        resolve();
-      };
-      const check = () => {
-        if (isAttached()) end();
-      };
-      const timer = setTimeout(end, this.#options.timeoutMs);
-      this.#early.add(check);
-      check();
-    });
-  }
-
-  #attached(group: number): KvStore {
-    const store = this.#stores.get(group);
-    if (store !== undefined) return store;
-    if (this.#stores.has(FIRST_GROUP)) throw noSuchGroup(`${group}`);
-    throw starting("the member");
-  }
-}
-
-function starting(what: string): Problem {
-  return new Problem(503, "starting", `Cannot serve: ${what} is starting`, {
-    headers: { "retry-after": RETRY_AFTER_SECONDS },
-  });
-}
-
-/** Returns true for stale reads and diagnostics, which need no quorum. */
-function acceptsOldState({ path, request, target }: Call): boolean {
-  return SAFE_METHODS.has(request.method) &&
-    (ADMIN_ROUTES.has(path) || /[?&]consistency=stale(&|$)/.test(target));
 }
 
 /** Calls the handler of the request's method. */

@@ -12,7 +12,6 @@ import type { Call, Command, Commands } from "./client.ts";
 import { membersSchema } from "./config.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
 import { type FlagSpec, JSON_FORM, usage } from "./flags.ts";
-import { FIRST_GROUP } from "./group_list.ts";
 import { formatBytes, progressBar, showProgress } from "./output.ts";
 
 /**
@@ -41,13 +40,16 @@ export async function runBackup(call: Call): Promise<ExitCode> {
       )
     ),
   );
-  const { bytes, manifest } = checked;
+  const { bytes, groups, manifest } = checked;
+  const extent = groups.length === 1
+    ? `up to entry ${manifest.index}`
+    : `all ${groups.length} groups`;
   io.out(
     call.form === "json"
       ? JSON.stringify(checked)
       : `wrote and verified ${file}: ${
         formatBytes(bytes)
-      } of "${manifest.deployment}", up to entry ${manifest.index}`,
+      } of "${manifest.deployment}", ${extent}`,
   );
   return EXIT.ok;
 }
@@ -81,8 +83,6 @@ export async function runRestore(call: Call): Promise<ExitCode> {
     file,
     directory: flags.get("data") ?? join("data", `member-${node}`),
     deployment: required("deployment"),
-    // The server always has this group. A backup can come from another one.
-    group: FIRST_GROUP,
     node,
     members: members.data,
     sameDeployment: flags.has("same-deployment"),
@@ -245,8 +245,8 @@ function refuseDifferentIds(words: readonly string[]): void {
 }
 
 /**
- * Runs `work` with a signal that aborts when the user interrupts the process. So
- * `work` can remove its incomplete files.
+ * Runs `work` with a signal that aborts when the user interrupts the process or
+ * closes its terminal. So `work` can remove its incomplete files.
  */
 async function untilInterrupted<T>(
   work: (signal: AbortSignal) => Promise<T>,
@@ -254,8 +254,10 @@ async function untilInterrupted<T>(
   const controller = new AbortController();
   const stop = () =>
     controller.abort(new Error("Cannot finish: the command was interrupted"));
-  const names = ["SIGINT", "SIGTERM"] as const;
-  for (const name of names) process.once(name, stop);
+  const names = ["SIGHUP", "SIGINT", "SIGTERM"] as const;
+  // A terminal that closes can send SIGHUP twice.
+  process.on("SIGHUP", stop);
+  for (const name of names.slice(1)) process.once(name, stop);
   try {
     return await work(controller.signal);
   } catch (error) {

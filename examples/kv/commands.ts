@@ -513,10 +513,11 @@ ${ESCAPES}`,
     },
     backup: {
       takes: "FILE",
-      help: "write a backup to a new file and verify it",
+      help: "write all groups to a new file and verify it",
       flags: [
         { ...CONSISTENCY, value: "linearizable|stale" },
-        ...USUAL,
+        JSON_FORM,
+        ...CONNECTION,
       ],
       examples: ["kv.backup", "kv.backup --consistency stale"],
       run: runBackup,

@@ -14,6 +14,8 @@ import type { KvStore } from "./store.ts";
 
 /** Prefix of the keys that list the groups. */
 export const GROUP_PREFIX = "/groups/";
+/** Prefix of the keys of `group_revisions.ts`. They follow the list. */
+export const FLOOR_PREFIX = "/groups/revisions/";
 /** The first group of a server, which lists the others. */
 export const FIRST_GROUP = 1;
 /** The number of a group. Paths contain at most 15 digits. */
@@ -60,7 +62,7 @@ export function listGroups(machine: KvMachine): Listed[] {
     });
     if (answer.type !== "list") return listed;
     listed.push(...answer.items.flatMap(toListed));
-    if (answer.next === null) return listed;
+    if (answer.next === null || answer.next >= FLOOR_PREFIX) return listed;
     after = answer.next;
   }
 }
@@ -70,6 +72,7 @@ export function listGroups(machine: KvMachine): Listed[] {
  * an earlier version let clients write these keys.
  */
 function toListed({ created, key, value }: KvItem): Listed[] {
+  if (key.startsWith(FLOOR_PREFIX)) return [];
   const { data } = entrySchema.safeParse(parseOrNull(`${Buffer.from(value)}`));
   const number = groupSchema.safeParse(Number(key.slice(GROUP_PREFIX.length)));
   if (data === undefined || !number.success) return [];

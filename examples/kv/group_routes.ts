@@ -14,6 +14,7 @@ import {
   listGroups,
   raftGroupOf,
 } from "./group_list.ts";
+import { retireRevisions, startRevisions } from "./group_revisions.ts";
 import { requireQuorum } from "./members.ts";
 import { pause } from "./pause.ts";
 import {
@@ -140,6 +141,11 @@ export async function createGroup(
   const { revision: created } = result;
   const which = { created, group, members: ids };
   const leader = await untilRunning(store, call, which);
+  const started = store.groups.get(group);
+  if (started?.group.group === raftGroupOf(created)) {
+    // If this fails, the first request to the group repeats it.
+    await startRevisions(store, started, group).catch(() => {});
+  }
   return jsonResponse({ group, leader, members: ids }, { status: 201 });
 }
 
@@ -160,8 +166,9 @@ export async function deleteGroup(
   }
   const key = `${GROUP_PREFIX}${group}`;
   refuseTags(call.request, call.env);
-  const command = { type: "delete", key } as const;
-  const result = await store.propose(command, { once: keyOfCall(call) });
+  const once = keyOfCall(call);
+  await retireRevisions(store, group);
+  const result = await store.propose({ type: "delete", key }, { once });
   if (result.type !== "delete" || !result.deleted) throw noSuchGroup(text);
   await untilDeleted(store, call, group);
   return jsonResponse({ group, deleted: true });

@@ -473,12 +473,12 @@ describe("the client commands", () => {
     await succeed("remove", "5");
   });
 
-  it("restore a backup of any group into a new cluster", async () => {
+  it("restore a backup into a new cluster", async () => {
     await succeed("groups", "create", "7");
     await succeed("put", "kept", "value", "--group", "7");
     const file = join(directory, "backup");
     assertMatch(
-      await succeed("backup", file, "--group", "7"),
+      await succeed("backup", file),
       /^wrote and verified .* of "kv"/,
     );
     const again = await start("backup", file, ...at).end();
@@ -507,7 +507,7 @@ describe("the client commands", () => {
       .line(/^ready/);
     const endpoint = `127.0.0.1:${http}`;
     assertEquals(
-      (await run("get", "kept", "--endpoint", endpoint)).out,
+      (await run("get", "kept", "--group", "7", "--endpoint", endpoint)).out,
       "value",
     );
   });

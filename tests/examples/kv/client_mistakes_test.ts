@@ -105,21 +105,23 @@ describe("the client commands", () => {
     assertEquals(sent, bytes);
   });
 
-  it("leave no incomplete file when they are interrupted (backup)", async () => {
-    const endpoint = await listen(({ url }, response) => {
-      if (url === "/explain") response.end("{}");
-      else response.write("B");
+  for (const signal of ["SIGTERM", "SIGHUP"] as const) {
+    it(`leave no incomplete file after ${signal} (backup)`, async () => {
+      const endpoint = await listen(({ url }, response) => {
+        if (url === "/explain") response.end("{}");
+        else response.write("B");
+      });
+      const folder = mkdtempSync(join(directory, "backup-"));
+      const backup = new ServerProcess([
+        ...["backup", join(folder, "kv.backup")],
+        ...["--endpoint", endpoint],
+      ]);
+      while (readdirSync(folder).length === 0) {
+        await new Promise((resolve) => setTimeout(resolve, 20));
+      }
+      const { code, err } = await backup.signal(signal);
+      assertEquals([code, readdirSync(folder)], [1, []]);
+      assertStringIncludes(err, "Cannot finish: the command was interrupted");
     });
-    const folder = mkdtempSync(join(directory, "backup-"));
-    const backup = new ServerProcess([
-      ...["backup", join(folder, "kv.backup")],
-      ...["--endpoint", endpoint],
-    ]);
-    while (readdirSync(folder).length === 0) {
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
-    const { code, err } = await backup.signal("SIGTERM");
-    assertEquals([code, readdirSync(folder)], [1, []]);
-    assertStringIncludes(err, "Cannot finish: the command was interrupted");
-  });
+  }
 });

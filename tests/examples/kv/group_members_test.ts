@@ -295,7 +295,8 @@ describe("the groups of a KV server", () => {
     const key = "/groups/7";
     const value = new TextEncoder().encode(JSON.stringify({ members }));
     await group.propose({ type: "put", key, value });
-    await (await server.seventh).group.ready;
+    await server.seventh;
+    assertEquals(await get("/kv"), 200);
     await group.propose({ type: "delete", key });
     await deleted;
     assertEquals(statuses, [200, 503, 200, 503]);

@@ -11,7 +11,11 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
 import { KvApp } from "../../../examples/kv/app.ts";
-import { Groups, type GroupsOptions } from "../../../examples/kv/groups.ts";
+import {
+  Groups,
+  type GroupsOptions,
+  type RunningGroup,
+} from "../../../examples/kv/groups.ts";
 import { listen } from "../../../examples/kv/listen.ts";
 import { pause } from "../../../examples/kv/pause.ts";
 
@@ -35,6 +39,8 @@ export interface StartOptions {
 interface Server {
   readonly app: KvApp;
   readonly host: RaftHost;
+  /** The last group that has started with each number. */
+  readonly groups: ReadonlyMap<number, RunningGroup>;
   stop(): Promise<void>;
 }
 
@@ -120,11 +126,15 @@ export class GroupServers {
     };
     const first = await start(1, { members: this.#members });
     app.attach(first.group, first.machine);
+    const started = new Map<number, RunningGroup>();
     const groups = new Groups({
       host,
       first,
       start,
-      onStart: ({ group, machine }, at) => app.attach(group, machine, at),
+      onStart: (running, number) => {
+        started.set(number, running);
+        app.attach(running.group, running.machine, number);
+      },
       onDelete: (deleted) => app.detach(deleted),
       onCurrent: () => app.trustGroups(),
       onFailure: () => {},
@@ -136,6 +146,6 @@ export class GroupServers {
       app.close();
       await Promise.all([ended, http.close(0), host.stop()]);
     };
-    return { app, host, stop };
+    return { app, groups: started, host, stop };
   }
 }

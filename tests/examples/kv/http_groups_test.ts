@@ -140,6 +140,7 @@ describe("groups that clients create", () => {
       const options = { group: number, node: 1, members, machine };
       const group = await host?.startGroup(options);
       if (group === undefined) throw new Error("no host");
+      await group.propose({ type: "startAt", revision: number });
       app?.attach(group, machine, 7);
       return { group, machine };
     };

@@ -73,7 +73,7 @@ export class ServerProcess {
   }
 
   /** Sends a signal and waits until the process ends. */
-  async signal(signal: "SIGTERM" | "SIGINT" | "SIGKILL"): Promise<Ended> {
+  async signal(signal: NodeJS.Signals): Promise<Ended> {
     this.send(signal);
     return await this.end();
   }
