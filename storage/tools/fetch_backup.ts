@@ -61,13 +61,13 @@ export async function fetchBackup(
   options: FetchBackupOptions,
 ): Promise<CheckedBackup> {
   checkOptions("Cannot fetch a backup", options, OPTIONS);
-  const { file, progress } = options;
+  const { file } = options;
   if (fs.existsSync(file)) throw isThere(file);
   const body = await bodyOf(options);
   // Use a unique name, because another process may fetch the same backup.
   const part = `${file}.${crypto.randomUUID()}.part`;
   try {
-    const checked = await store(body, part, progress);
+    const checked = await store(body, part, options);
     // Create an empty file first. Renaming alone would replace a file that
     // another process has created meanwhile. A hard link would need only one
     // step, but not every file system supports hard links.
@@ -90,11 +90,11 @@ export async function fetchBackup(
 async function store(
   body: ReadableStream<Uint8Array>,
   part: string,
-  progress: Progress | undefined,
+  options: FetchBackupOptions,
 ): Promise<BackupContents> {
   const handle = await fs.promises.open(part, "wx", 0o600);
   try {
-    const chunks = copied(body, handle, progress);
+    const chunks = copied(body, handle, options);
     const contents = await readBackup(chunks, async (reader) => {
       for await (const _ of reader.chunks());
     });
@@ -137,13 +137,18 @@ async function bodyOf(
 async function* copied(
   body: ReadableStream<Uint8Array>,
   handle: fs.promises.FileHandle,
-  progress: Progress | undefined,
+  { progress, signal }: FetchBackupOptions,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const reader = body.getReader();
+  // On Deno, an aborted request does not always end a read of its body.
+  const cancel = () => void reader.cancel().catch(() => {});
+  signal?.addEventListener("abort", cancel);
+  if (signal?.aborted === true) cancel();
   let done = 0;
   try {
     for (;;) {
       const next = await readNext(reader);
+      signal?.throwIfAborted();
       if (next === undefined) return;
       await handle.writeFile(next);
       done += next.length;
@@ -151,7 +156,8 @@ async function* copied(
       yield next;
     }
   } finally {
-    reader.cancel().catch(() => {});
+    signal?.removeEventListener("abort", cancel);
+    cancel();
   }
 }
 
