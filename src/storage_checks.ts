@@ -69,10 +69,31 @@ export function verdictEntry(
   return { type: "command", term: 1, index, data };
 }
 
+/** The storages of a host with several workers. */
+export interface StorageSet {
+  /**
+   * Id of this storage: its incarnation when it joined the set. A repair changes
+   * the incarnation, but not this id.
+   */
+  readonly own: string;
+  /** Ids of all storages, by the number of their worker. */
+  readonly all: readonly string[];
+}
+
+/**
+ * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a set of
+ * storages: the CBOR array `[own, all]`.
+ */
+export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
+  const data = encodeCbor([set.own, set.all]);
+  return { type: "command", term: 1, index, data };
+}
+
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
   | { readonly group: GroupId; readonly node: NodeId }
-  | { readonly group: GroupId; readonly verdict: Verdict };
+  | { readonly group: GroupId; readonly verdict: Verdict }
+  | StorageSet;
 
 /**
  * Decodes an entry of {@linkcode TOMBSTONE_GROUP}. Returns `undefined` if it is
@@ -86,6 +107,11 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
     return undefined;
   }
   if (!Array.isArray(value)) return undefined;
+  const [own, all] = value;
+  if (Array.isArray(all)) {
+    const isValid = [own, ...all].every((id) => typeof id === "string");
+    return isValid ? { own, all } : undefined;
+  }
   const [group, number, message] = value;
   if (![group, number].every(Number.isSafeInteger)) return undefined;
   if (value.length === 2) return { group, node: number };

@@ -78,6 +78,8 @@ export interface HostSeams {
   ): MachineRunner<C, R, Q, A>;
   /** True if the host stops when a group stops. */
   readonly stopsWithGroup?: boolean;
+  /** True if the host is one of the workers of a `WorkerHost`. */
+  readonly isWorker?: boolean;
   /** The group that `startNode` starts together with the host. */
   readonly first?: FirstOptions;
 }
@@ -255,12 +257,21 @@ export class RaftHost implements AsyncDisposable {
   }
 
   /**
-   * Returns the groups of which a member was destroyed on this host.
+   * The records about the host itself, for `WorkerHost`.
    *
    * @ignore
    */
-  destroyedGroups(): readonly GroupId[] {
-    return this.#tombstones.groups;
+  get records(): Pick<Tombstones, "groups" | "recordStorages" | "storages"> {
+    return this.#tombstones;
+  }
+
+  /**
+   * Id of the storage, for `WorkerHost`.
+   *
+   * @ignore
+   */
+  get incarnation(): string {
+    return this.#engine.incarnation ?? "";
   }
 
   /**
@@ -408,6 +419,7 @@ export class RaftHost implements AsyncDisposable {
     if (buried === undefined) return;
     this.#stored.delete(TOMBSTONE_GROUP);
     await this.#tombstones.load(storage, buried);
+    if (this.#seams.isWorker !== true) this.#tombstones.requireOnlyStorage();
     for (const { group, node } of this.#stored.values()) {
       if (!this.#tombstones.has(group, node)) continue;
       this.#stored.delete(group);

@@ -8,17 +8,25 @@
  * member could then vote twice in a term, or help to elect a leader that lacks
  * committed entries (H80).
  *
- * The same log contains the verdicts on members whose state was wrong, so every
- * storage keeps them without knowing about them.
+ * The same log contains the verdicts on members whose state was wrong, and the
+ * storages of the other workers, so every storage keeps them without knowing
+ * about them.
  *
  * @module
  */
-import { EMPTY_CONF, type GroupId, type NodeId } from "../core/types.ts";
+import {
+  EMPTY_CONF,
+  type Entry,
+  type GroupId,
+  type NodeId,
+} from "../core/types.ts";
 import { RaftError } from "../errors.ts";
 import type { GroupWrite, Storage, StoredGroup } from "../storage.ts";
 import {
   type HostRecord,
   parseHostRecord,
+  type StorageSet,
+  storageSetEntry,
   TOMBSTONE_GROUP,
   tombstoneEntry,
   type Verdict,
@@ -48,6 +56,7 @@ export class Tombstones {
   readonly #write: (write: GroupWrite) => Promise<void>;
   readonly #nodes = new Map<GroupId, readonly NodeId[]>();
   readonly #verdicts = new Map<GroupId, Verdict>();
+  #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
   #count = 0;
   /** Last index of the log, or `null` before the first tombstone. */
@@ -86,6 +95,30 @@ export class Tombstones {
   /** The groups of which a member was destroyed on this host. */
   get groups(): readonly GroupId[] {
     return [...this.#nodes.keys()];
+  }
+
+  /** The storages of all workers, if a `WorkerHost` has recorded them. */
+  get storages(): StorageSet | undefined {
+    return this.#storages;
+  }
+
+  /** Records the storages of all workers. Resolves when this is durable. */
+  async recordStorages(set: StorageSet): Promise<void> {
+    const known = this.#storages?.all ?? [set.own];
+    if (known.join() !== set.all.join()) await this.#append(set);
+  }
+
+  /**
+   * @throws {RaftError} `identityMismatch` if this storage has only a part of the
+   * host's groups.
+   */
+  requireOnlyStorage(): void {
+    const count = this.#storages?.all.length ?? 1;
+    if (count === 1) return;
+    throw new RaftError(
+      "identityMismatch",
+      `Cannot start a host: its storage belongs to a WorkerHost with ${count} workers, so the groups of the other workers would start without their data. Start it with WorkerHost`,
+    );
   }
 
   /** Returns true if this member was destroyed on this host. */
@@ -134,9 +167,7 @@ export class Tombstones {
     const kept = isVoid ? this.#all() : [];
     const from = isVoid ? 1 : last + 1;
     const entries = [...kept, record].map((one, position) =>
-      "node" in one
-        ? tombstoneEntry(from + position, one)
-        : verdictEntry(from + position, one.group, one.verdict)
+      entryOf(from + position, one)
     );
     this.#lastIndex = from + kept.length;
     this.#writing++;
@@ -151,10 +182,12 @@ export class Tombstones {
         nodes.map((node) => ({ group, node }))
       ),
       ...[...this.#verdicts].map(([group, verdict]) => ({ group, verdict })),
+      ...this.#storages === undefined ? [] : [this.#storages],
     ];
   }
 
   #take(record: HostRecord): void {
+    if ("own" in record) return void (this.#storages = record);
     const { group } = record;
     if ("node" in record) this.#note(group, record.node);
     else if (record.verdict.index === 0) this.#verdicts.delete(group);
@@ -171,6 +204,13 @@ export class Tombstones {
       this.#count++;
     }
   }
+}
+
+function entryOf(index: number, record: HostRecord): Entry {
+  if ("own" in record) return storageSetEntry(index, record);
+  return "node" in record
+    ? tombstoneEntry(index, record)
+    : verdictEntry(index, record.group, record.verdict);
 }
 
 function unreadable(index: number): RaftError {

@@ -15,6 +15,7 @@ import { describeFound } from "../option_checks.ts";
 import type { StateMachine } from "../state_machine.ts";
 import type { GroupEvent } from "../status.ts";
 import type { Storage } from "../storage.ts";
+import type { StorageSet } from "../storage_checks.ts";
 import type {
   SnapshotTransfer,
   Transport,
@@ -69,6 +70,7 @@ export interface WorkerStarted {
   readonly groups: readonly GroupId[];
   /** The groups of which a member was destroyed. */
   readonly destroyed: readonly GroupId[];
+  readonly storages: StorageSet;
 }
 
 /** Milliseconds between two reports. */
@@ -129,8 +131,19 @@ class GroupRunner<D> {
     this.#host = this.#start(worker, options);
     const host = await this.#host;
     const { address } = host;
-    const [groups, destroyed] = [host.groups(), host.destroyedGroups()];
-    return { address, groups, destroyed };
+    const destroyed = host.records.groups;
+    const storages = host.records.storages ??
+      { own: host.incarnation, all: [] };
+    return { address, groups: host.groups(), destroyed, storages };
+  }
+
+  /** Stores the ids of the storages of all workers. */
+  async recordStorages(
+    _context: CallContext,
+    set: StorageSet,
+  ): Promise<void> {
+    const host = await this.#running();
+    await host.records.recordStorages(set);
   }
 
   /**
@@ -249,6 +262,7 @@ class GroupRunner<D> {
         transport: this.#newTransport(worker, data),
       }, {
         ...SEAMS,
+        isWorker: true,
         newNode: (group, options) =>
           new ObservedNode(options, () => this.#note(this.#numbers.get(group))),
       });

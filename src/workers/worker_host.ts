@@ -13,6 +13,7 @@ import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
 import { systemClock } from "../host/engine/clock.ts";
 import { Outbox } from "../host/engine/connections.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
+import { startReloadable } from "../host/hot_reload.ts";
 import type { RaftHostOptions } from "../host/options.ts";
 import type { GroupOf } from "../host/raft_group.ts";
 import type { DestroyOptions } from "../host/raft_host.ts";
@@ -27,6 +28,7 @@ import {
 import type { GroupStatus, HostEvent, HostStatus } from "../status.ts";
 import type { Envelope } from "../transport.ts";
 import { GroupThread } from "./group_thread.ts";
+import { checkStorages } from "./storage_set.ts";
 import type { WorkerThread } from "./threads.ts";
 import type { Machines, WorkerGroupOptions, WorkerStarted } from "./worker.ts";
 
@@ -40,10 +42,18 @@ export interface WorkerHostOptions
   readonly address: string;
   /**
    * Number of worker threads, usually at most the number of cores. You can
-   * increase the number at a later start. Never decrease it, because each
-   * worker has its own data.
+   * increase the number at a later start. Each worker has its own data, so the
+   * host refuses to start with fewer workers than before.
    */
   readonly workers: number;
+  /**
+   * Ids of storages that are lost for good, copied from the error of a refused
+   * start. The host then starts without them and forgets their groups, so its
+   * members of these groups must be replaced. Other storages are still required.
+   *
+   * @default {[]}
+   */
+  readonly lostStorages?: readonly string[] | undefined;
   /**
    * Starts a thread that loads a file with a call of `runWorker`. For example
    * `() => new Worker(new URL("./worker.ts", import.meta.url))`, with `Worker`
@@ -67,6 +77,7 @@ const {
 const OPTIONS: OptionTable<WorkerHostOptions> = {
   ...SHARED_OPTIONS,
   workers: null,
+  lostStorages: null,
   newWorker: null,
   data: null,
 };
@@ -126,7 +137,8 @@ export class WorkerHost<M extends Machines = Machines>
    *
    * @throws {TypeError | RangeError} If an option is wrong.
    * @throws {RaftError} The same codes as `RaftHost.start`, and `machineFailed`
-   * if a worker ends before it has started.
+   * if a worker ends before it has started. `identityMismatch` also if no worker
+   * opens one of the storages of the last start.
    */
   static async start<M extends Machines = Machines>(
     options: WorkerHostOptions,
@@ -134,14 +146,16 @@ export class WorkerHost<M extends Machines = Machines>
     checkHost(options);
     // The caller may change its object later.
     const host = new WorkerHost<M>({ ...options });
-    try {
-      await host.#start();
-    } catch (error) {
-      // Ignore a second failure. The caller must get the first one.
-      await host.stop().catch(() => {});
-      throw error;
-    }
-    return host;
+    return await startReloadable(options, async () => {
+      try {
+        await host.#start();
+      } catch (error) {
+        // Ignore a second failure. The caller must get the first one.
+        await host.stop().catch(() => {});
+        throw error;
+      }
+      return host;
+    });
   }
 
   /**
@@ -238,14 +252,17 @@ export class WorkerHost<M extends Machines = Machines>
   }
 
   async #start(): Promise<void> {
-    const { newWorker, transport, workers, ...shared } = this.#options;
+    const { lostStorages, newWorker, transport, workers, ...shared } =
+      this.#options;
     for (let number = 0; number < workers; number++) {
       const emit = (event: HostEvent) => this.#events.emit(event);
       this.#threads.push(new GroupThread(number, newWorker(), emit));
     }
-    await Promise.all(this.#threads.map(async (thread) => {
-      this.#adopt(thread, await thread.start(shared));
-    }));
+    const found = await Promise.all(this.#threads.map(async (thread) => (
+      { thread, ...await thread.start(shared) }
+    )));
+    const all = checkStorages(found.map((it) => it.storages), lostStorages);
+    for (const started of found) this.#adopt(started.thread, started);
     const { address, clientAddress, deployment, features, moved } = shared;
     if (moved === true && this.#known.size === 0) {
       throw new RaftError(
@@ -264,6 +281,12 @@ export class WorkerHost<M extends Machines = Machines>
       peerState: () => {},
       refused: (...problem) => this.#threadOf(0).refused(...problem),
     });
+    // Write last, so that a start with a wrong option leaves no record behind.
+    await Promise.all(
+      found.map(({ storages: { own }, thread: { line } }) =>
+        line.call("recordStorages", [{ own, all }])
+      ),
+    );
   }
 
   async #stop(): Promise<void> {
@@ -376,6 +399,14 @@ function checkHost(options: WorkerHostOptions): void {
   checkPart("Cannot start a host", "transport", options.transport);
   options.transport.checkAddress?.(options.address);
   checkCount("Cannot start a host", "workers", options.workers);
+  const { lostStorages = [] } = options;
+  if (!Array.isArray(lostStorages)) {
+    throw new TypeError(
+      `Cannot start a host: lostStorages is ${
+        describeFound(lostStorages)
+      }, expected a list of ids`,
+    );
+  }
   if (typeof options.newWorker === "function") return;
   throw new TypeError(
     `Cannot start a host: newWorker is ${

@@ -9,6 +9,7 @@ import * as z from "zod";
 import { defineMachine } from "../../src/define_machine.ts";
 import { isRaftError, RaftError } from "../../src/errors.ts";
 import type { GroupEvent, HostEvent } from "../../src/status.ts";
+import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
 import { WorkerHost, type WorkerHostOptions } from "../../src/workers/mod.ts";
 import { ViewClock } from "../../src/workers/remote_group.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
@@ -229,9 +230,8 @@ describe("WorkerHost with interrupted workers", () => {
       await host.destroyGroup(id, { wholeGroup: true });
     }
     await host.stop();
-    const first = await new Rig([disks[0]]).start();
-    assertEquals(first.groups(), [2]);
-    await first.stop();
+    const { groups } = await disks[0].open({ deployment: "workers" });
+    assertEquals(groups.map((it) => it.group).sort(), [2, TOMBSTONE_GROUP]);
   });
 
   it("gives no new groups to a worker whose storage has failed", async () => {
