@@ -14,6 +14,7 @@ import { allMembers } from "../../src/core/tracker.ts";
 import {
   type AppliedConf,
   type ConfState,
+  EMPTY_CONF,
   type GroupId,
   type HardState,
   INITIAL_HARD_STATE,
@@ -191,6 +192,18 @@ export class GroupReplay {
     };
     state.conf = this.#conf;
     return state;
+  }
+
+  /** Returns each intact record of entries as a log of its own, in order. */
+  fragments(): GroupState[] {
+    const life = { group: this.group, node: 0, born: 0 };
+    return this.#intact.toSorted((a, b) => a.first - b.first).map((run) => {
+      const { first, last, place, term } = run;
+      const before = { index: first - 1, term: 0, conf: EMPTY_CONF };
+      const state = new GroupState(life, before, new LiveBytes());
+      appendRun(state, { term, first, count: last + 1 - first }, place);
+      return state;
+    });
   }
 
   /** Yields the spans that certainly belong to the same log as the snapshot. */

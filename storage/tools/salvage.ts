@@ -5,13 +5,20 @@
  *
  * @module
  */
-import type { LogIndex, NodeId } from "../../src/core/types.ts";
+import {
+  EMPTY_CONF,
+  type Entry,
+  INITIAL_HARD_STATE,
+  type LogIndex,
+  type NodeId,
+} from "../../src/core/types.ts";
 import { isRaftError, type RaftError } from "../../src/errors.ts";
 import type { Storage, StoredGroup } from "../../src/storage.ts";
+import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
 import { decodeHeader } from "../wal/format.ts";
 import type { GroupState } from "../wal/groups.ts";
 import { identityPath } from "../wal/identity.ts";
-import { readEntries } from "../wal/reader.ts";
+import { readEntries, type ReadSource } from "../wal/reader.ts";
 import { SnapshotStore } from "../wal/snapshots/store.ts";
 import type { GroupTrace, GroupTraces } from "./check_segment.ts";
 import type { GroupSource } from "./copy_group.ts";
@@ -75,7 +82,60 @@ export async function salvage(directory: string): Promise<Salvage> {
     return rebuild(directory, view, { error, replay, traces });
   });
   const dropped = [...readable.dropped, ...unreadable.values()];
-  return { ...readable, dropped, traces, verification };
+  const log = sourceOf(directory, view, readable.owner);
+  const groups = [
+    ...readable.groups.filter(({ stored }) => stored.group !== TOMBSTONE_GROUP),
+    ...await hostRecords(log, replay),
+  ];
+  return { ...readable, groups, dropped, traces, verification };
+}
+
+function sourceOf(
+  directory: string,
+  fileSystem: FrozenFileSystem,
+  identity: DirectoryOwner,
+): ReadSource {
+  const { recordSeed } = identity;
+  return { fileSystem, directory, identity, recordSeed, hold: () => () => {} };
+}
+
+/**
+ * Returns the host's own log, if any of it is intact. Its entries do not depend
+ * on each other, so all intact ones are kept and numbered again.
+ */
+async function hostRecords(
+  log: ReadSource,
+  replay: Replay,
+): Promise<GroupSource[]> {
+  const group = TOMBSTONE_GROUP;
+  const replayed = replay.groups.find((it) => it.group === group);
+  const entries: Entry[] = [];
+  let next = 1;
+  for (const state of replayed?.fragments() ?? []) {
+    const from = Math.max(next, state.firstIndex);
+    const range = { from, through: state.lastIndex, maxBytes: Infinity };
+    for (const entry of await readEntries(log, state, range)) {
+      entries.push({ ...entry, index: entries.length + 1 });
+      next = entry.index + 1;
+    }
+  }
+  if (entries.length === 0) return [];
+  const stored = {
+    group,
+    node: 1,
+    hardState: INITIAL_HARD_STATE,
+    snapshot: { index: 0, term: 0, conf: EMPTY_CONF },
+    firstIndex: 1,
+    lastIndex: entries.length,
+    prevTerm: 0,
+    termRuns: [{ term: 1, firstIndex: 1 }],
+    tail: [],
+  };
+  const storage: GroupSource["storage"] = {
+    read: ({ from }) => Promise.resolve(entries.slice(from - 1)),
+    snapshotReader: () => Promise.resolve(undefined),
+  };
+  return [{ storage, stored }];
 }
 
 /** Returns the id of this host's member. `undefined` if it is unknown. */
@@ -112,9 +172,8 @@ async function rebuild(
   },
 ): Promise<Readable> {
   const owner = await findOwner(fileSystem, directory);
-  const place = { fileSystem, directory, identity: owner };
-  const log = { ...place, recordSeed: owner.recordSeed, hold: () => () => {} };
-  const store = new SnapshotStore(place);
+  const log = sourceOf(directory, fileSystem, owner);
+  const store = new SnapshotStore(log);
   const snapshots = await store.open();
   const groups = replay.groups.flatMap((replayed): GroupSource[] => {
     const { group } = replayed;

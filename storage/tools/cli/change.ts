@@ -73,7 +73,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   for (const saved of plan.groups) {
     const { group, node, lastIndex, others, needsNewCluster } = saved;
     if (group === TOMBSTONE_GROUP) {
-      yield `would keep the records of destroyed members (group ${group}) up to record ${lastIndex}`;
+      yield `would keep the records of destroyed members (group ${group}) that are intact: ${lastIndex}`;
       yield FORGOTTEN_MEMBERS;
       continue;
     }

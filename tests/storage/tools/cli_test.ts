@@ -398,8 +398,8 @@ describe("balsa repair", () => {
         await storage.write([{ group: TOMBSTONE_GROUP, create, entries }]);
         await storage.close();
       };
-      // The id of the group, which first appears in the record that creates it.
-      const lost = Buffer.from("ffffffffffff1f00", "hex");
+      // The end of the record: its length, then the CBOR array [7, 3].
+      const lost = Buffer.from([3, 0, 0, 0, 0x82, 7, 3]);
       const early = site.path("early");
       await record(early);
       await (await makeLog(early)).close();
@@ -413,7 +413,7 @@ describe("balsa repair", () => {
       const cases = [
         [
           early,
-          /keep the records of destroyed members .* up to record 1\n.*refuse/,
+          /keep the records of destroyed members .* that are intact: 1\n.*refuse/,
         ],
         [late, /lose all records of destroyed members .*\n.*refuse/],
       ] as const;

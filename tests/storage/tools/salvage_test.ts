@@ -15,6 +15,10 @@ import { dump, inspect, planRepair, repair, verify } from "@balsa/raft/tools";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import {
+  TOMBSTONE_GROUP,
+  tombstoneEntry,
+} from "../../../src/storage_checks.ts";
+import {
   CONF,
   ENTRY_COUNT,
   entryAt,
@@ -253,6 +257,26 @@ describe("repair of a single member with two groups", () => {
       const after = await start();
       const found = [after.one, await after.startSeven()];
       assertEquals(await Promise.all(found.map((it) => contents(it))), wanted);
+    }));
+});
+
+describe("repair of the records of destroyed members", () => {
+  it("keeps the records after a damaged one", () =>
+    withSite(async (site) => {
+      const directory = site.path("log");
+      const storage = await openLog(directory);
+      for (const group of [1, TOMBSTONE_GROUP]) await create(storage, group);
+      await append(storage, 1, 1, 3);
+      for (const index of [1, 2, 3]) {
+        const entries = [tombstoneEntry(index, { group: 10 + index, node: 1 })];
+        await storage.write([{ group: TOMBSTONE_GROUP, entries }]);
+      }
+      await storage.close();
+      const [segment = ""] = files(directory, ".wal");
+      const second = new Uint8Array([3, 0, 0, 0, 0x82, 12, 1]);
+      flip(segment, fs.readFileSync(segment).indexOf(second));
+      await repair(directory);
+      for (const group of [11, 13]) await assertRefused(site, "log", group);
     }));
 });
 
