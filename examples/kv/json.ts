@@ -4,7 +4,7 @@
  * @module
  */
 
-/** Maximum number of fields, objects and lists. */
+/** Default maximum number of fields, objects and lists. */
 const MAX_PARTS = 10_000;
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
@@ -17,9 +17,12 @@ const decoder = new TextDecoder("utf-8", { fatal: true });
  * @throws {Error} If the bytes are not UTF-8, or if the JSON is invalid or
  * refused.
  */
-export function parseJson(bytes: Uint8Array): unknown {
+export function parseJson(
+  bytes: Uint8Array,
+  maxParts: number = MAX_PARTS,
+): unknown {
   const text = decoder.decode(bytes);
-  checkParts(text);
+  checkParts(text, maxParts);
   return JSON.parse(text);
 }
 
@@ -33,7 +36,7 @@ export function parseOrNull(text: string): unknown {
 }
 
 /** Throws if an object has a name twice, or if there are too many parts. */
-function checkParts(json: string): void {
+function checkParts(json: string, maxParts: number): void {
   const objects: Set<string>[] = [];
   let count = 0;
   let textAt = 0;
@@ -69,9 +72,9 @@ function checkParts(json: string): void {
       default:
         continue;
     }
-    if (++count > MAX_PARTS) {
+    if (++count > maxParts) {
       throw new Error(
-        `More than ${MAX_PARTS} fields, objects and lists`,
+        `More than ${maxParts} fields, objects and lists`,
       );
     }
   }

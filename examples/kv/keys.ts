@@ -1,5 +1,5 @@
 /**
- * The routes of keys, transactions and watches.
+ * The routes of keys and transactions.
  *
  * @module
  */
@@ -23,7 +23,6 @@ import * as z from "zod";
 import { GROUP_PREFIX } from "./group_list.ts";
 import { nextTask } from "./pause.ts";
 import {
-  compacted,
   conflict,
   itemBody,
   itemResponse,
@@ -38,7 +37,6 @@ import {
 } from "./replies.ts";
 import {
   conditionOf,
-  headerOf,
   integerOf,
   jsonOf,
   keyOf,
@@ -49,17 +47,14 @@ import {
 } from "./request.ts";
 import {
   type Call,
-  future,
   type KvStore,
   parametersOf,
   READ_QUERY,
   WRITE_QUERY,
 } from "./store.ts";
-import { WATCH_HEADERS } from "./watch.ts";
 
 const GET_QUERY = [...READ_QUERY, "revision"];
 const LIST_QUERY = [...GET_QUERY, "prefix", "after", "limit"];
-const WATCH_QUERY = ["prefix", "key", "from"];
 const MANAGED_PREFIXES = [LOCK_PREFIX, GROUP_PREFIX];
 const PUT_QUERY = [...WRITE_QUERY, "lease"];
 /**
@@ -209,74 +204,6 @@ export async function runTxn(store: KvStore, call: Call): Promise<Reply> {
     resultBody(each, operations[at]?.key)
   );
   return jsonResponse({ succeeded, revision, results });
-}
-
-/** `GET /watch` */
-export async function watch(store: KvStore, call: Call): Promise<Reply> {
-  const query = parametersOf(call, WATCH_QUERY);
-  const { machine, watches } = store;
-  const key = query.get("key");
-  const prefix = prefixOf(query, "prefix");
-  if (key !== undefined && prefix !== undefined) {
-    throw new Problem(
-      400,
-      "badRequest",
-      "Cannot watch: expected key or prefix, not both",
-    );
-  }
-  if (key !== undefined && !isKvKey(key)) {
-    throw new Problem(
-      400,
-      "badKey",
-      `Cannot watch the key: expected 1 to ${MAX_KEY_BYTES} bytes`,
-    );
-  }
-  const known = lastEventOf(call) ?? integerOf(query, "from");
-  const consistency = known === undefined ? "linearizable" : "stale";
-  let newest = await currentRevision(store, call, consistency);
-  const last = known ?? newest;
-  if (last > newest) {
-    // Either this member is behind, or the client has seen the event in another
-    // cluster, which was at the same address before.
-    newest = await currentRevision(store, call, "linearizable");
-    if (last > newest) throw future(newest);
-  }
-  if (last < machine.oldestRevision) throw compacted(machine.oldestRevision);
-  const isAllowed = () => store.isAllowed(call);
-  return call.request.method === "HEAD"
-    ? new Response(null, { headers: WATCH_HEADERS })
-    : watches.open(machine, { key, prefix, isAllowed }, last);
-}
-
-/** Returns the revision after which a client continues a watch. */
-function lastEventOf({ env, request }: Call): number | undefined {
-  const id = headerOf(request, env, "last-event-id") ?? "";
-  if (id === "") return undefined;
-  if (/^\d{1,15}$/.test(id)) return Number(id);
-  throw new Problem(
-    400,
-    "badRequest",
-    `Cannot watch: Last-Event-ID is "${id}", expected a revision`,
-  );
-}
-
-/**
- * Returns a revision of this member. With `linearizable`, it includes all
- * acknowledged writes.
- *
- * @throws {RaftError} If this member cannot answer reads, for example because it
- * is a witness.
- */
-async function currentRevision(
-  store: KvStore,
-  call: Call,
-  consistency: "linearizable" | "stale",
-): Promise<number> {
-  const query = new Map([["consistency", consistency]]);
-  // This read only checks that the member can answer reads, so ignore the
-  // answer.
-  await store.read(call, query, { type: "lock", name: "any" });
-  return store.machine.revision;
 }
 
 /** Returns the response to a write, or throws if nothing was written. */

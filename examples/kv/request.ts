@@ -170,16 +170,18 @@ export function integerOf(
  * Parses a JSON body.
  *
  * @param what What the request does, for the error message.
+ * @param maxParts See {@linkcode parseJson}.
  * @throws {Problem} 400, if the body does not match the schema.
  */
 export function jsonOf<T>(
   body: Uint8Array,
   schema: z.ZodType<T>,
   what: string,
+  maxParts?: number,
 ): T {
   let json: unknown;
   try {
-    json = parseJson(body);
+    json = parseJson(body, maxParts);
   } catch (error) {
     throw badRequest(
       `Cannot ${what}: the body is not valid JSON: ${messageOf(error)}`,

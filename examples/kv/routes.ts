@@ -11,7 +11,7 @@ import {
   takeSnapshot,
 } from "./admin.ts";
 import { runBatch } from "./batch.ts";
-import { deleteKey, getKey, listKeys, putKey, runTxn, watch } from "./keys.ts";
+import { deleteKey, getKey, listKeys, putKey, runTxn } from "./keys.ts";
 import {
   getLease,
   grantLease,
@@ -24,6 +24,7 @@ import { changeMembers } from "./members.ts";
 import { getRecording } from "./recordings.ts";
 import type { Reply } from "./replies.ts";
 import type { Call, KvStore } from "./store.ts";
+import { watch, watchMany } from "./watch_routes.ts";
 
 /** Answers a request to a group. */
 export type StoreHandler = (
@@ -51,6 +52,7 @@ export const ROUTES: readonly (readonly [string, Handlers<StoreHandler>])[] = [
   ["/txn", [["POST", runTxn]]],
   ["/batch", [["POST", runBatch]]],
   ["/watch", [["GET", watch]]],
+  ["/watches", [["POST", watchMany]]],
   ["/leases", [["GET", listLeases], ["POST", grantLease]]],
   ["/leases/:id/keepalive", [["POST", renewLease]]],
   ["/leases/*", [["GET", getLease], ["DELETE", revokeLease]]],

@@ -8,6 +8,7 @@ import { Buffer } from "node:buffer";
 import { nextTask, pause } from "./pause.ts";
 import { NOT_CACHED, Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
 import { EventEncoder, eventText } from "./watch_events.ts";
+import type { Selection } from "./watch_selection.ts";
 
 /** Settings of {@linkcode Watches}. */
 export interface WatchLimits {
@@ -39,9 +40,26 @@ export interface WatchRequest extends KvWatchFilter {
    * ends instead of its next comment line. Default: the token stays valid.
    */
   readonly isAllowed?: (() => boolean) | undefined;
+  /**
+   * For a stream with many watches: their keys, and the size of the request in
+   * bytes.
+   */
+  readonly many?:
+    | { readonly selection: Selection; readonly bytes: number }
+    | undefined;
 }
 
 const DEFAULT_MOST = 5_000;
+/**
+ * The member keeps the keys of a stream in memory. So for `maxWatches`, a stream
+ * counts once for each part of its request with this size.
+ */
+const BYTES_PER_PLACE = 16 << 10;
+/**
+ * Until the history is full, its length is unknown. A quiet stream then gets a
+ * new event id after this many revisions.
+ */
+const PROGRESS_REVISIONS = 1_000;
 const DEFAULT_MOST_BYTES = 128 << 20;
 /**
  * If a client leaves this many bytes unread, it gets no more events until it
@@ -108,6 +126,8 @@ interface Watcher {
   readonly filter: WatchRequest;
   /** `filter` as text. Equal filters have equal texts. */
   readonly filterText: string;
+  /** The revision of the machine when the stream began. */
+  readonly newest: number;
   /** The stream contains all changes up to this revision. */
   last: number;
   /** The last event id that was sent in the stream. */
@@ -151,6 +171,8 @@ export class Watches {
   /** Clients that must read more before they get further events. */
   readonly #full = new Set<Watcher>();
   #count = 0;
+  /** How much of `maxWatches` the streams use. */
+  #places = 0;
   /** Number of clients that wait for a lock. */
   lockCount = 0;
   #isClosed = false;
@@ -177,9 +199,15 @@ export class Watches {
   /**
    * Starts a stream of all changes after revision `last`.
    *
+   * @param ready Further fields of the first event.
    * @throws {Problem} 503, if there are too many watches or the server stops.
    */
-  open(machine: KvMachine, filter: WatchRequest, last: number): Response {
+  open(
+    machine: KvMachine,
+    filter: WatchRequest,
+    last: number,
+    ready: object = {},
+  ): Response {
     if (this.#isClosed) throw stopping();
     this.#checkRoom("watch");
     let watcher: Watcher;
@@ -188,8 +216,9 @@ export class Watches {
         watcher = {
           feed: this.#feeds.get(machine) ?? this.#begin(machine),
           controller,
-          filter,
+          filter: { ...filter, selects: filter.many?.selection.selects },
           filterText: JSON.stringify([filter.key, filter.prefix]),
+          newest: machine.revision,
           last,
           sent: last,
           hasCaughtUp: false,
@@ -203,7 +232,8 @@ export class Watches {
         // Add the client first. To make room for the event, `#send` may drop the
         // last other client. A feed without clients ends.
         this.#add(watcher);
-        this.#send(watcher, eventText("ready", { revision: last }, last));
+        const data = { revision: last, ...ready };
+        this.#send(watcher, eventText("ready", data, last));
         this.#fill(watcher);
       },
       pull: () => {
@@ -244,13 +274,14 @@ export class Watches {
   /** Ends all streams of a machine, because its group was deleted. */
   end(machine: KvMachine): void {
     for (const watcher of this.#feeds.get(machine)?.watchers ?? []) {
+      this.#fill(watcher);
       this.#finish(watcher);
     }
   }
 
   /** @throws {Problem} 503, if there are too many clients. */
   #checkRoom(action: string): void {
-    if (this.#count + this.lockCount < this.#most) return;
+    if (this.#places + this.lockCount < this.#most) return;
     throw new Problem(
       503,
       "overloaded",
@@ -260,6 +291,8 @@ export class Watches {
   }
 
   #finish(watcher: Watcher): void {
+    this.#sendProgress(watcher);
+    if (watcher.isOver) return;
     this.#forget(watcher);
     watcher.controller.close();
   }
@@ -317,6 +350,7 @@ export class Watches {
     watcher.feed.watchers.add(watcher);
     watcher.feed.machine.watchers.add(watcher);
     this.#count++;
+    this.#places += placesOf(watcher);
     this.#commentTimer ??= setInterval(
       () => this.#comment(),
       this.#commentMs,
@@ -328,6 +362,7 @@ export class Watches {
     if (!watchers.delete(watcher)) return;
     machine.watchers.delete(watcher);
     this.#count--;
+    this.#places -= placesOf(watcher);
     if (watchers.size === 0) {
       this.#feeds.delete(machine);
       ending.abort();
@@ -346,7 +381,8 @@ export class Watches {
     while (watcher.last < newest && !watcher.isOver) {
       const limit = watcher.hasCaughtUp ? MAX_UNREAD_BYTES : MAX_BACKLOG_BYTES;
       if (unreadBytes(watcher) >= limit) return this.#hold(watcher);
-      const events = encoder.after(watcher.last, filter, filterText);
+      const name = filter.many?.selection.nameAfter(watcher.last) ?? filterText;
+      const events = encoder.after(watcher.last, filter, name);
       if (events === null) return this.#cutOff(watcher);
       // Remove the watcher from `#full` first. Otherwise `send` could call
       // `pull`, which would add later events between the chunks of these
@@ -357,12 +393,31 @@ export class Watches {
       this.#send(watcher, events.bytes);
     }
     watcher.hasCaughtUp = true;
+    if (isProgressDue(watcher)) this.#sendProgress(watcher);
+  }
+
+  /**
+   * Tells a client how far the stream has come since its last event. The client
+   * can then continue even if the history no longer contains that event.
+   */
+  #sendProgress(watcher: Watcher): void {
+    const { filter, isOver, last, sent } = watcher;
+    if (isOver || last <= sent) return;
+    watcher.sent = last;
+    this.#send(
+      watcher,
+      filter.many === undefined
+        ? `:\nid: ${last}\n\n`
+        : eventText("progress", { revision: last }, last),
+    );
   }
 
   /** Ends the stream of a client that is too slow. */
   #cutOff(watcher: Watcher): void {
     this.#remove(watcher);
     this.#release(watcher);
+    this.#sendProgress(watcher);
+    if (watcher.isOver) return;
     this.#send(watcher, eventText("lagging", { revision: watcher.sent }));
     if (watcher.isOver) return;
     watcher.controller.close();
@@ -482,6 +537,25 @@ export class Watches {
     }
     this.#readers.delete(watcher);
   }
+}
+
+function placesOf({ filter: { many } }: Watcher): number {
+  return Math.ceil((many?.bytes ?? 1) / BYTES_PER_PLACE);
+}
+
+/**
+ * Returns true if a client needs a newer event id now. A connection can end
+ * without warning, and on a busy store, the history may have lost the last id
+ * long before the next comment.
+ */
+function isProgressDue({ feed, filter, last, newest, sent }: Watcher): boolean {
+  // A client with many watches waits for this before it replaces its stream.
+  if (filter.many !== undefined && sent < newest && last >= newest) return true;
+  const { oldestRevision, revision } = feed.machine;
+  const most = oldestRevision === 0
+    ? PROGRESS_REVISIONS
+    : (revision - oldestRevision) / 4;
+  return last - sent > most;
 }
 
 function unreadBytes({ controller }: Watcher): number {

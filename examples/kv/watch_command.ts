@@ -73,6 +73,12 @@ export async function runWatch(
     return EXIT.ok;
   } catch (error) {
     if (refusal !== undefined) return await showError(refusal, io, form);
+    if (error instanceof KvError && !(error.cause instanceof Error)) {
+      // The member has refused the watch in its first event.
+      const { cause, code, message } = error;
+      const body = { error: cause ?? { code, message } };
+      return await showError(Response.json(body), io, form);
+    }
     const isUnreachable = error instanceof KvError &&
       error.cause instanceof ExitError;
     throw isUnreachable ? error.cause : error;

@@ -37,11 +37,8 @@ import {
 } from "../machines/kv/with_lock.ts";
 import { Batches, type BatchesOptions } from "./batches.ts";
 import { type KvClientOptions, KvError, Members } from "./members.ts";
-import {
-  type KvClientWatchOptions,
-  type KvWatchEvent,
-  watchChanges,
-} from "./watch.ts";
+import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";
+import { WatchSet } from "./watch_set.ts";
 
 /** A value to write. Text is stored as UTF-8. */
 export type KvValue = string | Uint8Array;
@@ -173,7 +170,7 @@ const encoder = new TextEncoder();
 
 /**
  * A client of the key-value server. Use one client for the whole program: calls
- * at the same time share requests.
+ * at the same time share requests, and all watches share one connection.
  *
  * If a member fails, the client repeats its calls on another one. Each write
  * takes effect at most once.
@@ -183,7 +180,7 @@ const encoder = new TextEncoder();
  */
 export class KvClient {
   readonly #members: Members;
-  readonly #timeoutMs: number;
+  readonly #watches: WatchSet;
   /** Options of the requests for reads and writes. */
   readonly #requests: Omit<BatchesOptions, "path" | "type">;
   readonly #writes: Batches;
@@ -220,8 +217,8 @@ export class KvClient {
         }, expected a positive number`,
       );
     }
-    this.#timeoutMs = timeoutMs;
     this.#members = new Members(options);
+    this.#watches = new WatchSet(this.#members, timeoutMs);
     const { count } = this.#members;
     // Leave enough time to try every other member.
     const attemptMs = count === 1
@@ -372,6 +369,10 @@ export class KvClient {
    * fails, continues on another one. Rejects with `compacted` if the history no
    * longer contains the next change.
    *
+   * All watches of a client share one connection, so they do not delay other
+   * calls. A watch that the program reads slowly does not hold up the others. A
+   * client can have 10,000 watches; further ones reject with `overloaded`.
+   *
    * While no member is reachable, the watch waits and reports nothing. If you
    * fill a cache from a watch, the cache can become stale without an error. To
    * detect this, also read a key from time to time.
@@ -380,8 +381,7 @@ export class KvClient {
     options: KvClientWatchOptions = {},
   ): AsyncGenerator<KvWatchEvent, void, undefined> {
     return interruptible(
-      (signal) =>
-        watchChanges(this.#members, { ...options, signal }, this.#timeoutMs),
+      (signal) => this.#watches.watch({ ...options, signal }),
       options.signal,
     );
   }

@@ -1,6 +1,6 @@
 /**
  * The body of `POST /batch` and of its response, as CBOR. The client and the
- * server both use this module.
+ * server both use this module, also for the limits of `POST /watches`.
  *
  * A request with reads is `[null, 0, query, …]`. A request with writes is
  * `[client, sequence, command, …]`. Each query and each command is a separate
@@ -38,6 +38,12 @@ import { KvError } from "./members.ts";
  * values of the maximum length.
  */
 export const MAX_BATCH_BYTES: number = 5 << 20;
+
+/** Maximum number of watches in a request to `POST /watches`. */
+export const MAX_WATCH_COUNT: number = 10_000;
+
+/** Maximum length of all watches in a request to `POST /watches`, in bytes. */
+export const MAX_WATCHES_BYTES: number = 2 << 20;
 
 /** Media type of the request and the response. */
 export const BATCH_TYPE: string = "application/cbor";

@@ -3,14 +3,12 @@
  *
  * @module
  */
-import * as z from "zod";
 import {
   ignore,
   type JoinedSignal,
   joinSignals,
   unlessAborted,
 } from "../aborts.ts";
-import { checkOptions, type OptionTable } from "../option_checks.ts";
 import { KvError, type KvRequest, type Members } from "./members.ts";
 
 /** A change of one key. */
@@ -40,19 +38,12 @@ export interface KvClientWatchOptions {
   /**
    * Begins with the first change after this revision.
    *
-   * @default {the newest revision when the watch begins}
+   * @default {the newest revision when a member accepts the watch}
    */
   readonly from?: number | undefined;
   /** Ends the watch. The iteration then throws the reason of the signal. */
   readonly signal?: AbortSignal | undefined;
 }
-
-const OPTIONS: OptionTable<KvClientWatchOptions> = {
-  key: null,
-  prefix: null,
-  from: null,
-  signal: null,
-};
 
 /**
  * A connection without data for this long counts as broken. The servers send a
@@ -63,7 +54,7 @@ const SILENCE_MS = 40_000;
  * Time limits for the headers of a response. A server without a leader waits for
  * 5 s by default before it refuses the watch.
  */
-const MAX_ANSWER_MS = 7_000;
+export const MAX_ANSWER_MS = 7_000;
 const MIN_ANSWER_MS = 500;
 /**
  * If a member reports this many times in a row that it is not ready, the client
@@ -73,18 +64,6 @@ const MIN_ANSWER_MS = 500;
 const MAX_REFUSALS = 3;
 /** Pause before the client asks the same member again. */
 const REFUSAL_PAUSE_MS = 1_000;
-
-const eventSchema = z.object({
-  revision: z.int(),
-  changes: z.array(z.discriminatedUnion("type", [
-    z.object({
-      type: z.literal("put"),
-      key: z.string(),
-      value: z.string().transform(bytesOf),
-    }),
-    z.object({ type: z.literal("delete"), key: z.string() }),
-  ])),
-}) satisfies z.ZodType<KvWatchEvent>;
 
 /** An event or a comment of a stream. */
 export interface ServerEvent {
@@ -99,75 +78,8 @@ export interface ServerEvent {
   readonly data: string;
 }
 
-/**
- * Yields the changes in order, each once. After a broken connection, continues
- * with the next change on another member.
- *
- * @param timeoutMs Time limit for the first connection. The client tries each
- *   member at least once, even if this takes longer.
- * @throws {KvError} If a member refuses the watch, or if no member answers the
- *   first request in time.
- */
-export async function* watchChanges(
-  members: Members,
-  options: KvClientWatchOptions & { readonly signal: AbortSignal },
-  timeoutMs: number,
-): AsyncGenerator<KvWatchEvent, void, undefined> {
-  checkOptions("Cannot watch", options, OPTIONS);
-  const { from, key, prefix, signal } = options;
-  const query = new URLSearchParams();
-  if (key !== undefined) query.set("key", key);
-  if (prefix !== undefined) query.set("prefix", prefix);
-  const deadline = performance.now() + timeoutMs;
-  let last = from?.toString();
-  let hasBegun = false;
-  for (let attempts = 0;; attempts++) {
-    signal.throwIfAborted();
-    const connection = new Connection(members, signal, last);
-    // Keep enough time for the members that the client has not tried yet.
-    const untried = members.count - attempts;
-    const limitMs = hasBegun || untried <= 1
-      ? MAX_ANSWER_MS
-      : (deadline - performance.now()) / untried;
-    let isSlow = false;
-    try {
-      const response = await connection.open(`/watch?${query}`, limitMs);
-      for await (const { data, id, type } of eventsOf(response, signal)) {
-        hasBegun = true;
-        last = id ?? last;
-        // After a comment, check the member. A member that cannot reach the
-        // other members still sends comments, but no changes.
-        if (type === undefined && !await connection.isReady()) break;
-        // After this event, the member ends the stream, because this program
-        // reads too slowly. The member itself is healthy.
-        isSlow = type === "lagging";
-        if (type !== "change") continue;
-        // Only a change proves that this member makes progress. Other events do
-        // not.
-        attempts = 0;
-        yield eventSchema.parse(JSON.parse(data));
-        signal.throwIfAborted();
-      }
-      signal.throwIfAborted();
-      if (!isSlow) members.leave(connection.url);
-      if (!hasBegun) {
-        const reason = "the stream ended without an event";
-        throw badStream({ reason, retryable: true });
-      }
-    } catch (error) {
-      signal.throwIfAborted();
-      if (!(error instanceof KvError && error.retryable)) throw error;
-      const isOver = untried <= 1 && performance.now() > deadline;
-      if (isOver && !hasBegun) throw tooLate(timeoutMs, error);
-    } finally {
-      connection.end();
-    }
-    await unlessAborted(members.pause(attempts + 1), signal);
-  }
-}
-
-/** The requests of a watch to one member. */
-class Connection {
+/** One request for a stream of changes, and the checks of its member. */
+export class Connection {
   readonly url: string;
   readonly #members: Members;
   readonly #caller: AbortSignal;
@@ -175,32 +87,42 @@ class Connection {
   readonly #signal: JoinedSignal;
   readonly #request: KvRequest;
 
-  /** @param last The revision after which the watch continues. */
-  constructor(members: Members, caller: AbortSignal, last?: string) {
+  /** @param caller Aborts if the client no longer needs the stream. */
+  constructor(members: Members, caller: AbortSignal) {
     this.url = members.current;
     this.#members = members;
     this.#caller = caller;
     // If another call fails because the member hangs, also end this connection.
     this.#signal = joinSignals(this.#ending.signal, members.left, caller);
-    this.#request = {
-      method: "GET",
-      headers: last === undefined ? {} : { "last-event-id": last },
-      signal: this.#signal.signal,
-    };
+    this.#request = { method: "GET", headers: {}, signal: this.#signal.signal };
   }
 
-  /** Returns the stream of events. */
-  async open(path: string, limitMs: number): Promise<Response> {
-    return await this.#within(
-      Math.min(MAX_ANSWER_MS, Math.max(MIN_ANSWER_MS, limitMs)),
+  /** Sends the request, and returns the events of the response. */
+  async open(
+    body: Uint8Array<ArrayBuffer>,
+    limitMs: number,
+  ): Promise<AsyncIterable<ServerEvent>> {
+    const { signal } = this.#signal;
+    const headers = { "content-type": "application/json" };
+    const response = await this.#within(
+      Math.max(MIN_ANSWER_MS, limitMs),
       this.#members.request(
         this.url,
-        path,
-        this.#request,
+        "/watches",
+        { method: "POST", headers, body, signal },
         (response) => checkType(response, this.#members.count),
         this.#caller,
       ),
-    );
+    ).catch((error) => {
+      if (!(error instanceof KvError)) throw error;
+      // A watch is a read, although its method is POST.
+      const { cause, code, message, retryable } = error;
+      throw new KvError(
+        { code, message, outcome: undefined, retryable },
+        cause,
+      );
+    });
+    return eventsOf(response, signal);
   }
 
   /** Returns false if the member cannot serve clients. */
@@ -255,7 +177,7 @@ function checkType(response: Response, memberCount: number): Response {
 }
 
 /** Returns the error for a response that does not come from a member. */
-function badStream(
+export function badStream(
   { reason, retryable }: {
     readonly reason: string;
     readonly retryable: boolean;
@@ -269,7 +191,8 @@ function badStream(
   });
 }
 
-function tooLate(timeoutMs: number, error: KvError): KvError {
+/** Returns the error for a watch that has not begun in time. */
+export function tooLate(timeoutMs: number, error: KvError): KvError {
   return new KvError({
     code: "timeout",
     message:
@@ -334,8 +257,4 @@ async function* linesOf(
   } finally {
     reader.cancel().catch(() => {});
   }
-}
-
-function bytesOf(base64: string): Uint8Array<ArrayBuffer> {
-  return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
 }

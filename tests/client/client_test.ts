@@ -490,9 +490,12 @@ describe("KvClient.watch()", () => {
     const kv = connect(() => {
       if (++count === 100) ending.abort();
       return Promise.resolve(
-        new Response("event: ready\nid: 1\ndata: 1\n\n", {
-          headers: { "content-type": "text/event-stream" },
-        }),
+        new Response(
+          'event: ready\nid: 1\ndata: {"newest":1,"refused":[]}\n\n',
+          {
+            headers: { "content-type": "text/event-stream" },
+          },
+        ),
       );
     });
     const timer = setTimeout(() => ending.abort(), 200);

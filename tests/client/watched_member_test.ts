@@ -58,9 +58,13 @@ async function withEndlessPauses(
   }
 }
 
-/** Returns the response to a watch. */
+const READY = 'event: ready\nid: 0\ndata: {"newest":0,"refused":[]}\n\n';
+const CHANGE =
+  'event: change\nid: 7\ndata: {"revision":7,"changes":[{"type":"delete","key":"a"}]}\n\n';
+
+/** Returns the response to a watch. Without events, it also lacks `ready`. */
 function streamOf(events: string): Response {
-  return new Response(events, {
+  return new Response(events && READY + events, {
     headers: { "content-type": "text/event-stream" },
   });
 }
@@ -152,10 +156,10 @@ describe("KvClient.watch()", () => {
   });
 
   it("ends when its signal aborts, even if the client has received further changes", async () => {
-    const event = 'event: change\nid: 7\ndata: {"revision":7,"changes":[]}\n\n';
     const kv = new KvClient({
       endpoints: ["http://one"],
-      fetch: () => Promise.resolve(streamOf(event + event)),
+      fetch: () =>
+        Promise.resolve(streamOf(CHANGE + CHANGE.replaceAll("7", "8"))),
     });
     const ending = new AbortController();
     const changes = kv.watch({ signal: ending.signal });
@@ -215,14 +219,12 @@ describe("KvClient.watch()", () => {
   it("tries each member before it gives up", () =>
     withFastTimers(async () => {
       const names = ["one", "two", "three", "four", "five"];
-      const event =
-        'event: change\nid: 7\ndata: {"revision":7,"changes":[]}\n\n';
       const kv = new KvClient({
         endpoints: names.map((name) => `http://${name}`),
         timeoutMs: 1,
         fetch: (url, request) =>
           url.includes("five")
-            ? Promise.resolve(streamOf(event))
+            ? Promise.resolve(streamOf(CHANGE))
             : hang(request),
       });
       const { value } = await kv.watch().next();

@@ -44,7 +44,7 @@ export function* toRevisions(
   filter: KvWatchFilter,
   isShared: boolean,
 ): Generator<KvRevision, void, undefined> {
-  const { key, previous = false, range } = filter;
+  const { key, previous = false, range, selects } = filter;
   const prefix = toSortKey(filter.prefix ?? "");
   const one = range ?? (key === undefined ? undefined : { key });
   const only = one === undefined ? undefined : toSortRange(one);
@@ -53,12 +53,13 @@ export function* toRevisions(
     const { revision, sortKey } = change;
     if (!sortKey.startsWith(prefix)) continue;
     if (only !== undefined && !contains(only, sortKey)) continue;
+    const key = fromSortKey(sortKey);
+    if (selects?.(key, revision) === false) continue;
     if (found?.revision !== revision) {
       if (found !== undefined) yield found;
       found = { revision, changes: [] };
     }
     const { after, before } = change;
-    const key = fromSortKey(sortKey);
     const old = previous && before !== undefined
       ? { previous: toItem(key, before, isShared) }
       : {};

@@ -222,6 +222,8 @@ export interface KvWatchFilter {
   readonly prefix?: string | undefined;
   /** Only keys in this range. */
   readonly range?: KvRange | undefined;
+  /** Only the changes for which this function returns true. */
+  readonly selects?: ((key: string, revision: number) => boolean) | undefined;
   /** Whether changes contain the replaced or removed data. Default: false. */
   readonly previous?: boolean | undefined;
 }

@@ -280,6 +280,43 @@ describe("Watches", () => {
     watches.close();
   });
 
+  it("tell a quiet client how far its stream has come when they close", async () => {
+    const watches = new Watches();
+    const machine = new KvMachine({ history: 2 });
+    const reader = new EventReader(watches.open(machine, { key: "a" }, 0));
+    write(machine, ["a", ...Array(8).fill("b")]);
+    watches.close();
+    assertEquals(await reader.next(), readyAt(0));
+    assertEquals(await reader.next(), changeAt(1, put("a", "")));
+    assertEquals([await reader.next(), reader.lastId], [undefined, "9"]);
+  });
+
+  it("tell a client that lags how far its stream has come", async () => {
+    const watches = new Watches();
+    const machine = new KvMachine();
+    write(machine, ["b", "b"]);
+    const reader = new EventReader(watches.open(machine, { key: "a" }, 0));
+    const leader = new KvMachine({ history: 1 });
+    write(leader, Array(8).fill("b"));
+    await machine.restore(leader.snapshot().chunks());
+    assertEquals(await reader.next(), readyAt(0));
+    const lagging = { type: "lagging", data: { revision: 2 } };
+    assertEquals([await reader.next(), reader.lastId], [lagging, "2"]);
+    watches.close();
+  });
+
+  it("give a quiet client a newer id before the history loses its last one", async () => {
+    const watches = new Watches({ watchCommentMs: 2 ** 30 });
+    const machine = new KvMachine({ history: 100 });
+    write(machine, Array(1_000).fill("b"));
+    const reader = new EventReader(watches.open(machine, { key: "a" }, 1_000));
+    assertEquals(await reader.next(), readyAt(1_000));
+    write(machine, Array(60).fill("b"));
+    await reader.comment();
+    assertEquals(reader.lastId, "1060");
+    watches.close();
+  });
+
   it("forget a client that disconnects", async () => {
     const watches = new Watches({ maxWatches: 1 });
     const machine = new KvMachine();
