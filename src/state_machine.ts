@@ -67,9 +67,10 @@ export interface SnapshotSource {
  *    the command, the group refuses the repeated command. Later commands must
  *    not change a returned result, so return a copy of data in the state.
  *
- * **Order of calls.** A new machine first gets the newest snapshot through
- * `restore`, if there is one. Then it gets every later command through `apply`.
- * A member that is far behind may get another `restore` in between.
+ * **Order of calls.** After `open`, a new machine gets the newest snapshot
+ * through `restore`, if there is one. Then it gets every later command through
+ * `apply`. A member that is far behind may get another `restore` in between. The
+ * last call is `close`.
  *
  * **Concurrent calls.** While the promise of an `apply`, `skip` or `restore` is
  * pending, the host calls no other method, but it still validates commands. The
@@ -86,6 +87,8 @@ export interface SnapshotSource {
  * **Errors.** If a method throws or its promise rejects:
  *
  * - `command`: the proposal is refused with `invalidCommand`.
+ * - `open`: the start fails with `machineFailed`, and `close` is not called.
+ * - `close`: the stop is completed, and `stop()` rejects with `machineFailed`.
  * - `apply`, `skip`: the member stops permanently with `machineFailed`, because
  *   the state of the machine is unknown. A restart applies the same command
  *   again. If the error is a `RaftError` with the code `unsupportedFormat`, the
@@ -120,6 +123,24 @@ export interface StateMachine<Command, Result, Query, Answer> {
    */
   readonly copiesBytes?: boolean | undefined;
   /**
+   * Opens the machine's own files or connections. The host calls it once per
+   * start, when it has opened its storage and locked the data directory, and
+   * before it calls any other method or uses the value of `appliedIndex`. So a
+   * process that was started twice by mistake fails before it touches the files.
+   */
+  open?(): void | Promise<void>;
+  /**
+   * Closes what `open` has opened, while the data directory is still locked. The
+   * host calls it once when the member stops for any reason, or when its start
+   * fails after `open`. `stop()` and `closed` of the group wait for it, at most
+   * 10 seconds.
+   *
+   * The host first waits for a pending `apply`, `skip` or `restore`, but only for
+   * 5 seconds, because such a call may never return. It does not wait for the
+   * promises of queries.
+   */
+  close?(): void | Promise<void>;
+  /**
    * Applies committed commands in order and returns one result for each. An
    * error stops the member.
    */
@@ -148,7 +169,7 @@ export interface StateMachine<Command, Result, Query, Answer> {
   skip?(count: number, index: LogIndex): void | Promise<void>;
   /**
    * For a machine with its own disk: index of the last log entry whose effect
-   * is stored there. Other machines omit it.
+   * is stored there. `open` may set it. Other machines omit it.
    */
   readonly appliedIndex?: LogIndex | undefined;
   /**

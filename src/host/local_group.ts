@@ -378,15 +378,18 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       // Ignore errors here, because `stop` reports them to its callers.
       if (this.#options.afterStop !== undefined) {
         await this.stop().catch(() => {});
-      }
+      } else await this.#member.machineClosed().catch(() => {});
       return event.reason;
     }
     throw new Error("Cannot determine why the member stopped");
   }
 
   async #stop(): Promise<void> {
-    await this.#member.stop();
-    await this.#options.afterStop?.();
+    try {
+      await this.#member.stop();
+    } finally {
+      await this.#options.afterStop?.();
+    }
   }
 
   #newSessionContext(): SessionContext<C, R> {

@@ -30,7 +30,7 @@ import type { Transfers } from "./calls/transfers.ts";
 import { RecordedNode } from "./engine/recorder.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
-import { limited } from "./member/shutdown.ts";
+import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
 import { ReceivedTickets } from "./member/tickets.ts";
 import {
   DEFAULT_TICK_MS,
@@ -307,7 +307,9 @@ export class RaftHost implements AsyncDisposable {
     settings: GroupSettings,
     options: GroupOptions<C, R, Q, A>,
   ): Promise<RaftGroup<C, R, Q, A>> {
-    const release = await this.#reserve("start", settings.group);
+    const runner = this.#seams.newRunner(options.machine);
+    runner.knownFeatures = this.#options.features ?? [];
+    const release = await this.#reserve("start", settings.group, runner);
     try {
       const found = await this.#find(settings.group);
       const initial = found ?? this.#founding(settings, options);
@@ -317,11 +319,10 @@ export class RaftHost implements AsyncDisposable {
         moved: this.#options.moved,
       });
       const verdict = await this.#tombstones.verdictOn(settings, !found);
-      checkMachineIndex(options.machine, initial);
       const { storage } = this.#engine;
       const stored = await withUncommitted(storage, initial);
-      const runner = this.#seams.newRunner(options.machine);
-      runner.knownFeatures = this.#options.features ?? [];
+      await runner.open();
+      checkMachineIndex(options.machine, initial);
       const restored = await restoreGroup(runner, storage, stored);
       const parts = { stored, runner, restored, verdict };
       const member = this.#member(options, settings, parts);
@@ -334,6 +335,10 @@ export class RaftHost implements AsyncDisposable {
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
       return this.#run(settings, member);
+    } catch (error) {
+      // Ignore a second failure. The caller must get the first one.
+      await closeMachine(runner, this.#engine.clock).catch(() => {});
+      throw error;
     } finally {
       release();
     }
@@ -386,8 +391,11 @@ export class RaftHost implements AsyncDisposable {
 
   /**
    * Stops all groups, then the transport, then the storage. It waits at most 5
-   * seconds for state machines that are still busy. Further calls return the
-   * same promise.
+   * seconds for state machines that are still busy, and then closes them.
+   * Further calls return the same promise.
+   *
+   * @throws {RaftError} `machineFailed` if `close` of a state machine fails. The
+   * host has stopped nevertheless.
    */
   stop(): Promise<void> {
     this.#stopping ??= this.#stop();
@@ -400,7 +408,8 @@ export class RaftHost implements AsyncDisposable {
   }
 
   async #stop(): Promise<void> {
-    await Promise.all([...this.#groups.values()].map((one) => one.stop()));
+    const stops = [...this.#groups.values()].map((one) => one.stop());
+    await Promise.allSettled(stops);
     this.#engine.close();
     try {
       await this.#options.transport.close();
@@ -408,6 +417,7 @@ export class RaftHost implements AsyncDisposable {
       await this.#engine.tasks.idle();
       await this.#options.storage.close();
     }
+    await Promise.all(stops);
   }
 
   /** Registers the groups that were found in the storage. */
@@ -437,10 +447,14 @@ export class RaftHost implements AsyncDisposable {
    * member of the group is still finishing its work, waits for it first.
    * Otherwise, reserves the group synchronously. Returns a function that ends
    * the reservation. `stop` waits for this, but at most 5 seconds.
+   *
+   * @param starting The machine of a start. If the start takes longer, `stop`
+   * closes the machine, because the directory is unlocked afterwards.
    */
   async #reserve(
     action: "start" | "destroy",
     group: GroupId,
+    starting?: Closable,
   ): Promise<() => void> {
     for (;;) {
       const { storageFailure } = this.#engine;
@@ -469,7 +483,11 @@ export class RaftHost implements AsyncDisposable {
     }
     let end = () => {};
     const ended = new Promise<void>((resolve) => end = resolve);
-    const stop = () => limited(ended, this.#engine.clock);
+    const stop = async () => {
+      const { clock } = this.#engine;
+      await limited(ended, clock);
+      if (starting !== undefined) await closeMachine(starting, clock);
+    };
     const reservation = { isStopped: false, isBusy: false, ended, stop };
     this.#groups.set(group, reservation);
     return () => {

@@ -26,6 +26,7 @@ import {
   type ApplyOutcome,
   fatalError,
   MachineBatch,
+  machineFailed,
   outcomesOf,
   queryFailed,
   type StateObserver,
@@ -97,6 +98,10 @@ export class MachineRunner<C, R, Q, A> {
    * machine has not applied.
    */
   #failure: RaftError | undefined;
+  /** Resolves to true if the machine's `open` has succeeded. */
+  #opened: Promise<boolean> | undefined;
+  /** Set by the first call of {@linkcode close}. */
+  #closing: Promise<void> | undefined;
 
   /**
    * Takes over `machine`. A machine without its own disk must be in its initial
@@ -166,6 +171,44 @@ export class MachineRunner<C, R, Q, A> {
     return (this.#machine.appliedIndex ?? 0) > this.#appliedIndex;
   }
 
+  /** True if the machine has the method `close`. */
+  get mustClose(): boolean {
+    return this.#machine.close !== undefined;
+  }
+
+  /**
+   * Calls `open` of the machine.
+   *
+   * @throws {RaftError} `machineFailed` or `unsupportedFormat` if the machine
+   * throws. `stopped` if {@linkcode close} was called in the meantime.
+   */
+  async open(): Promise<void> {
+    this.#assertOpen();
+    const opening = (async () => await this.#machine.open?.())();
+    this.#opened = opening.then(() => true, () => false);
+    await opening.catch((cause) => {
+      throw fatalError("open the state machine", cause);
+    });
+    this.#assertOpen();
+  }
+
+  /**
+   * Calls `close` of the machine once, if it was opened. From now on, the runner
+   * calls no other method of the machine.
+   *
+   * @throws {RaftError} `machineFailed` if the machine throws.
+   */
+  close(): Promise<void> {
+    this.#closing ??= (async () => {
+      try {
+        if (await this.#opened) await this.#machine.close?.();
+      } catch (cause) {
+        throw machineFailed("close the state machine", cause);
+      }
+    })();
+    return this.#closing;
+  }
+
   /**
    * Validates `command` with the machine's schema and encodes it as an entry,
    * with a session if given.
@@ -222,7 +265,7 @@ export class MachineRunner<C, R, Q, A> {
     for (const entry of entries) steps.push(this.#plan(entry, batch));
     let results: R[] | Promise<R[]>;
     try {
-      results = batch.applyTo(this.#machine);
+      results = batch.applyTo(this.#machine, this.#assertOpen);
       if (Array.isArray(results)) {
         return this.#finish(entries, steps, results);
       }
@@ -476,6 +519,7 @@ export class MachineRunner<C, R, Q, A> {
     const reader = new FrameReader(chunks);
     try {
       const restored = await readSessions(reader);
+      this.#assertOpen();
       assertRestorable(restored, meta.index, this.knownFeatures);
       try {
         if (!this.#holds(restored.changedIndex)) {
@@ -554,7 +598,16 @@ export class MachineRunner<C, R, Q, A> {
     }
   }
 
+  readonly #assertOpen = (): void => {
+    if (this.#closing === undefined) return;
+    throw new RaftError(
+      "stopped",
+      "Cannot use the state machine: it is closed",
+    );
+  };
+
   #assertUsable(action: string): void {
+    this.#assertOpen();
     this.#assertIdle(action);
     if (this.#failure !== undefined) throw this.#failure;
   }

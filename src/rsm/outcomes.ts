@@ -87,13 +87,20 @@ export class MachineBatch<C, R> {
   /**
    * Applies the batch and returns one result per command. Uses a single call of
    * `apply` if possible.
+   *
+   * @param assertOpen Throws if the machine was closed during an earlier part.
    */
-  applyTo(machine: Target<C, R>): R[] | Promise<R[]> {
-    if (this.#breaks !== undefined) return this.#applyInParts(machine);
+  applyTo(machine: Target<C, R>, assertOpen: () => void): R[] | Promise<R[]> {
+    if (this.#breaks !== undefined) {
+      return this.#applyInParts(machine, assertOpen);
+    }
     return this.commands.length === 0 ? [] : machine.apply(this.commands);
   }
 
-  async #applyInParts(machine: Target<C, R>): Promise<R[]> {
+  async #applyInParts(
+    machine: Target<C, R>,
+    assertOpen: () => void,
+  ): Promise<R[]> {
     const results: R[] = [];
     let start = 0;
     const applyUntil = async (end: number) => {
@@ -103,7 +110,9 @@ export class MachineBatch<C, R> {
     };
     for (const { commandsBefore, work } of this.#breaks ?? []) {
       await applyUntil(commandsBefore);
+      assertOpen();
       await work();
+      assertOpen();
     }
     await applyUntil(this.commands.length);
     return results;

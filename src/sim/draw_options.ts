@@ -72,7 +72,12 @@ export function drawOptions(seed: number): SimOptions {
     clients: drawClients(random),
     sessions: drawSessions(new SimRandom(seed).fork("sessions")),
     limits: drawLimits(new SimRandom(seed).fork("limits")),
-    faults: drawFaults(random, members, electionTicks),
+    faults: drawFaults(
+      random,
+      members,
+      electionTicks,
+      new SimRandom(seed).fork("machines"),
+    ),
     protocol: drawProtocol(
       new SimRandom(seed).fork("protocol"),
       members,
@@ -236,8 +241,11 @@ function drawFaults(
   random: SimRandom,
   members: number,
   electionTicks: number,
+  machines: SimRandom,
 ): FaultOptions {
-  const kinds = FAULT_KINDS.filter(() => random.chance(500));
+  const kinds = FAULT_KINDS.filter((kind) =>
+    (kind === "hangMachine" ? machines : random).chance(500)
+  );
   const shapes = PARTITION_SHAPES.filter(() => random.chance(600));
   const electionMs = electionTicks * TICK_MS;
   const gapMs = random.pick([1, 3, 8, 20]) * electionMs;

@@ -212,6 +212,8 @@ export class SimGroup {
     );
     if (reason === "replacedDisk") member.loss.isRejected = true;
     member.isRetired = true;
+    // The host refuses to destroy a member whose machine is still busy.
+    member.machine?.spare();
     member.end();
     this.clients.connections.crashed(member.id);
   }
@@ -407,19 +409,14 @@ export class SimGroup {
       group: this.group,
       node: member.id,
     });
-    if (machine.appliedIndex !== undefined && this.sessions !== undefined) {
-      this.sessions.isDurable = true;
-    }
-    if ((machine.appliedIndex ?? 0) > member.disk.hardState.commit) {
-      this.marks.hit("restartedMachineAhead");
-    }
     member.config = { ...options.core, ...flags };
     const random = this.#random.fork("machine");
+    member.machine = new WatchedMachine(machine, this, member, random);
     return {
       group: this.group,
       node: member.id,
       ...(isFounder ? { members: founders } : { join: true }),
-      machine: new WatchedMachine(machine, this, member, random),
+      machine: member.machine,
       timeoutMs: options.clients.timeoutMs,
       stateCheckMs: STATE_CHECK_MS,
       ...options.core,

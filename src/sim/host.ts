@@ -6,6 +6,7 @@
 import { RawNode } from "../core/raw_node.ts";
 import type { GroupId, NodeId } from "../core/types.ts";
 import { isRaftError, messageOf } from "../errors.ts";
+import { MACHINE_LIMIT_MS } from "../host/member/shutdown.ts";
 import type { GroupOptions } from "../host/options.ts";
 import { RaftHost } from "../host/raft_host.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
@@ -184,6 +185,8 @@ export class SimHost {
     const raft = this.#raft;
     const { handle } = member;
     if (raft === undefined || handle === undefined || !this.isRunning) return;
+    // The host refuses to start a member whose old machine is still busy.
+    member.machine?.spare();
     await this.#stopInTime(() => handle.stop());
     if (member.isRetired || member.handle !== handle) return;
     member.end();
@@ -247,12 +250,15 @@ export class SimHost {
 
   /** Calls `stop`. The simulation fails if the stop does not end in time. */
   #stopInTime(stop: () => Promise<void>): Promise<void> {
-    const { electionMs, time } = this.#world;
+    const { electionMs, options, time } = this.#world;
+    const mayHang = options.faults.kinds.includes("hangMachine") ||
+      options.tail === "hungLeader";
     const settled = this.process.run(stop);
     expectSettled(time, this, {
       kind: "stop",
       settled,
-      timeoutMs: STOP_TIMEOUTS * electionMs + STOP_WORK_MS,
+      timeoutMs: STOP_TIMEOUTS * electionMs + STOP_WORK_MS +
+        (mayHang ? MACHINE_LIMIT_MS : 0),
       workedMs: () => Math.min(this.ranMs, this.disk.workedMs),
     });
     return settled;

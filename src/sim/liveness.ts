@@ -6,6 +6,7 @@
  */
 import { resolveConfig } from "../core/config.ts";
 import type { NodeId } from "../core/types.ts";
+import { MOST_FACTOR } from "../host/member/machine_watch.ts";
 import type { Probe } from "./clients.ts";
 import { isWritten, votesIn } from "./conf_model.ts";
 import type { SimGroup } from "./group.ts";
@@ -63,6 +64,7 @@ export async function runLiveness(
   await converge(world, "without a write");
   marks.hit("tailConverged");
   await awaitAnswers(world);
+  if (tailShape(options) === "hungLeader") await serveWithHungMachine(world);
   await converge(world, "after a write");
   await awaitPreferred(world);
   await sleepWithoutOne(world);
@@ -78,6 +80,7 @@ function restore(world: Simulation, host: SimHost): void {
   if (host.isDownForGood) return world.crash(host);
   host.disk.mend();
   host.disk.heal();
+  for (const { machine } of host.members.values()) machine?.heal();
   host.resume();
   host.start();
 }
@@ -187,6 +190,46 @@ async function serveWithHungLeader(world: Simulation): Promise<void> {
   for (const { disk } of hung) disk.hang();
   await serve(world, "while the disk of the leader hangs");
   for (const { disk } of hung) disk.heal();
+}
+
+/**
+ * Hangs the state machine of one leader. The leader must hand over and explain
+ * why, and the group must continue to serve (H20).
+ */
+async function serveWithHungMachine(world: Simulation): Promise<void> {
+  const { groups, marks, options: { clock } } = world;
+  const canSpare = ({ host }: SimMember) => areQuorate(world, [host]);
+  const member = groups.flatMap((group) => group.leader() ?? []).find(canSpare);
+  const machine = member?.machine;
+  if (member === undefined || machine === undefined) return;
+  const { stallTicks } = resolveConfig(member.config);
+  // Earlier hangs may have raised the limit to its maximum. Clocks can be slow,
+  // and late ticks are skipped.
+  const tickMs = 2 * (clock.tickMs + clock.jitterMs);
+  machine.hang();
+  await until(world, () => {
+    // The leader may also have changed for another reason.
+    if (member.core?.role !== "leader" || !canSpare(member)) return true;
+    return !machine.isHanging && !member.team.clients.probe(member).isSent;
+  }, {
+    limitMs: patienceMs(world) + MOST_FACTOR * stallTicks * tickMs,
+    describe: () =>
+      `member ${member.id} still leads although its state machine hangs: ${
+        describe(member.team)
+      }`,
+  });
+  if (member.core?.status().machineStalled === true && canSpare(member)) {
+    marks.hit("tailWithHungMachine");
+    const reasons = member.handle?.explain().reasons ?? [];
+    if (!reasons.some((reason) => reason.includes("returned from apply"))) {
+      fail(
+        "progress",
+        `Member ${member.id} does not explain that its state machine hangs`,
+      );
+    }
+    await serve(world, "while the state machine of the old leader hangs");
+  }
+  machine.heal();
 }
 
 /**

@@ -63,6 +63,7 @@ export class WatchedMachine
   readonly command: Schema<unknown> = PARSED;
   readonly copiesBytes: boolean | undefined;
   readonly skip?: (count: number, index: LogIndex) => void | Promise<void>;
+  readonly close?: () => void | Promise<void>;
   readonly checksum?: () => number;
   readonly items?: () => Iterable<readonly [key: string, value: unknown]>;
   readonly due?: (
@@ -88,6 +89,12 @@ export class WatchedMachine
   #reporter: Reporter;
   /** The latest batch of entries that the runner has started to apply. */
   #batch: readonly Entry[] = [];
+  #isOpen = false;
+  /** While set, `apply` does not return. */
+  #hang: { readonly over: Promise<void>; readonly end: () => void } | undefined;
+  #isSpared = false;
+  /** True while a call of `apply` waits for {@linkcode heal}. */
+  isHanging = false;
 
   constructor(
     machine: AnyMachine,
@@ -103,6 +110,14 @@ export class WatchedMachine
     this.#random = random;
     this.#isSplit = random.chance(500);
     this.#reporter = group.machines.started(member.id);
+    // The host stops differently with and without `close`, so test both ways.
+    if (machine.close !== undefined || machine.appliedIndex !== undefined) {
+      this.close = () => {
+        this.#expectOpen("close");
+        this.#isOpen = false;
+        return this.#work(machine.close?.());
+      };
+    }
     if (machine.skip !== undefined) {
       this.skip = (count, index) => machine.skip?.(count, index);
     }
@@ -130,16 +145,55 @@ export class WatchedMachine
     return this.#machine.appliedIndex;
   }
 
+  async open(): Promise<void> {
+    const { marks, sessions } = this.#group;
+    await this.#work(this.#machine.open?.());
+    this.#isOpen = true;
+    const { appliedIndex } = this.#machine;
+    if (appliedIndex === undefined) return;
+    if (sessions !== undefined) sessions.isDurable = true;
+    if (appliedIndex > this.#member.disk.hardState.commit) {
+      marks.hit("restartedMachineAhead");
+    }
+  }
+
+  /** No later `apply` returns until {@linkcode heal} is called (H20). */
+  hang(): void {
+    if (this.#isSpared || this.#hang !== undefined) return;
+    let end = () => {};
+    const over = new Promise<void>((resolve) => end = resolve);
+    this.#hang = { over, end };
+  }
+
+  heal(): void {
+    this.#hang?.end();
+    this.#hang = undefined;
+    this.isHanging = false;
+  }
+
+  /** Heals the machine, and keeps it from hanging again. */
+  spare(): void {
+    this.#isSpared = true;
+    this.heal();
+  }
+
   apply(entries: readonly Applied<unknown>[]): unknown[] | Promise<unknown[]> {
+    this.#expectOpen("apply");
     for (const { index } of entries) this.#ran.add(index);
-    return this.#later(
+    const results = this.#later(
       this.#isSplit && entries.length > 1
         ? this.#applySingly(entries)
         : this.#applyAll(entries),
     );
+    if (this.#hang === undefined) return results;
+    this.isHanging = true;
+    this.#group.marks.hit("machineHung");
+    return Promise.all([results, this.#process.outside(this.#hang.over)])
+      .then(([known]) => known);
   }
 
   query(tracked: TrackedQuery): unknown {
+    this.#expectOpen("query");
     const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
       {};
     tracked.readAt = readAt;
@@ -162,6 +216,7 @@ export class WatchedMachine
   }
 
   snapshot(): SnapshotSource {
+    this.#expectOpen("snapshot");
     const source = this.#machine.snapshot();
     return {
       chunks: () => this.#made(source.chunks()),
@@ -170,6 +225,7 @@ export class WatchedMachine
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    this.#expectOpen("restore");
     const { time } = this.#group;
     let endWork = time.beginWork();
     let isOver = false;
@@ -215,6 +271,15 @@ export class WatchedMachine
       this.#look(() => this.#restored(meta.index));
       this.#compare(this.#machine.appliedIndex ?? meta.index);
     };
+  }
+
+  #expectOpen(method: string): void {
+    if (this.#isOpen) return;
+    this.#look(() => {
+      throw new Error(
+        `Member ${this.#member.id} calls ${method} of a machine that is not open`,
+      );
+    });
   }
 
   /** Delays the next simulated event until the promise has settled. */

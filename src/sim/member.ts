@@ -16,7 +16,7 @@ import { GroupDisk } from "./disk.ts";
 import type { SimGroup } from "./group.ts";
 import type { SimHost } from "./host.ts";
 import { checkCounted, DiskLoss, type LossKind } from "./lost_disks.ts";
-import type { TrackedQuery } from "./machine.ts";
+import type { TrackedQuery, WatchedMachine } from "./machine.ts";
 import { ReadChecks } from "./member_checks.ts";
 import { checkHeard } from "./message_checks.ts";
 import type { MemberView } from "./oracle.ts";
@@ -80,6 +80,8 @@ export class SimMember implements MemberView {
   readonly loss: DiskLoss;
   /** Data that the state machine stores on its own disk, if it has one. */
   machineDisk: MachineDisk = new Map();
+  /** The state machine of the latest start. */
+  machine: WatchedMachine | undefined;
   /** Options that the core was started with. */
   config: Partial<CoreConfig> = {};
   /** `undefined` while the process is down. */

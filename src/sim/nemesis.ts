@@ -24,6 +24,8 @@ const LULL_FACTOR = 10;
 const AMBUSH_MS = 60;
 /** Longest time until a host restarts after a `bounce` or `stopHost` fault. */
 const BOUNCE_MS = 150;
+/** A machine can hang this many times as long as other faults last. */
+const HANG_FACTOR = 3;
 /** Share of pauses in which the whole machine is suspended (H117). */
 const SUSPEND_PERMILLE = 300;
 
@@ -79,6 +81,16 @@ export class Nemesis {
       this.#world.marks.hit("diskHung");
       disk.hang();
       this.#later("healDisk", () => disk.heal());
+    },
+    hangMachine: () => {
+      const group = this.#random.pick(this.#world.groups);
+      const leader = this.#random.chance(700) ? group.leader() : undefined;
+      const { machine } = leader ?? this.#random.pick(group.members);
+      machine?.hang();
+      // A machine counts as stalled much later than a disk.
+      const mostMs = HANG_FACTOR * this.#world.options.faults.lastMs;
+      const delayMs = this.#random.below(mostMs + 1);
+      this.#after(delayMs, "healMachine", () => machine?.heal());
     },
     failDisk: () => {
       this.#anyHost().disk.willFail = true;

@@ -23,6 +23,7 @@ import type { CoreConfig } from "../core/config.ts";
  * - `lossBurst`: loses many packets for a while.
  * - `slowDisk`: makes a disk slow.
  * - `hangDisk`: no disk operation completes until the disk is healed.
+ * - `hangMachine`: `apply` of a state machine does not return for a while.
  * - `failDisk`: the next flush fails, so that the process stops.
  * - `rot`: damages a stored entry or snapshot.
  * - `emptyDisk`, `olderDisk`: replaces a disk by an empty one or by an older
@@ -50,6 +51,7 @@ export const FAULT_KINDS = [
   "clog",
   "slowDisk",
   "hangDisk",
+  "hangMachine",
   "failDisk",
   "rot",
   "stepClock",
@@ -220,7 +222,8 @@ export interface FaultOptions {
 /**
  * How the phase without faults begins: with all hosts, with a bare quorum, with
  * a fully connected quorum and random links to the other hosts, or with a
- * leader whose disk hangs.
+ * leader whose disk hangs. With `hungLeader`, the state machine of the leader
+ * hangs later, too.
  */
 export type TailShape = (typeof TAIL_SHAPES)[number];
 

@@ -16,7 +16,11 @@ import { isSame } from "../is_same.ts";
 
 /** The state machine under test and its commands and queries. */
 export interface MachineSuiteOptions<Command, Result, Query, Answer> {
-  /** Returns a new machine in its initial state. */
+  /**
+   * Returns a new machine in its initial state. A case uses several machines at
+   * the same time, so each one needs its own files. The case calls `open` and
+   * `close` of the machines.
+   */
   create(): StateMachine<Command, Result, Query, Answer>;
   /**
    * At least four commands, which are applied in this order. The first one has
@@ -72,31 +76,44 @@ const SKIP_COUNT = 1_000_000;
 export function machineCases<Command, Result, Query, Answer>(
   options: MachineSuiteOptions<Command, Result, Query, Answer>,
 ): MachineCase[] {
-  const suite = new MachineSuite(options);
-  const cases: Readonly<Record<string, () => Promise<void>>> = {
-    "queries show the effects of commands (otherwise no case could fail)": () =>
-      suite.queriesSeeCommands(),
-    "a command stays equal after its schema and the log": () =>
+  const { commands, queries } = options;
+  if (commands.length < 4 || queries.length === 0) {
+    throw new RangeError(
+      `Cannot test the machine: expected at least 4 commands and 1 query, ` +
+        `found ${commands.length} and ${queries.length}`,
+    );
+  }
+  type Suite = MachineSuite<Command, Result, Query, Answer>;
+  const cases: Readonly<Record<string, (suite: Suite) => Promise<void>>> = {
+    "queries show the effects of commands (otherwise no case could fail)": (
+      suite,
+    ) => suite.queriesSeeCommands(),
+    "a command stays equal after its schema and the log": (suite) =>
       suite.commandsSurviveTheLog(),
-    "a result stays equal after the session table": () =>
+    "a result stays equal after the session table": (suite) =>
       suite.resultsSurviveTheSessionTable(),
-    "results depend neither on the batch nor on later commands": () =>
+    "results depend neither on the batch nor on later commands": (suite) =>
       suite.batchesDoNotMatter(),
-    "a query does not change the state": () => suite.queriesChangeNothing(),
-    "a snapshot does not contain commands that are applied after it": () =>
+    "a query does not change the state": (suite) =>
+      suite.queriesChangeNothing(),
+    "a snapshot does not contain commands that are applied after it": (suite) =>
       suite.snapshotStaysAsItWas(),
-    "restore replaces the whole state": () => suite.restoreReplaces(),
-    "a restored machine gives the same results as the original": () =>
+    "restore replaces the whole state": (suite) => suite.restoreReplaces(),
+    "a restored machine gives the same results as the original": (suite) =>
       suite.restoredGoesOn(),
     "a snapshot contains the effect of `skip`, if the machine has this method":
-      () => suite.skipIsRestored(),
-    "equal states give snapshots with equal bytes": () =>
+      (suite) => suite.skipIsRestored(),
+    "equal states give snapshots with equal bytes": (suite) =>
       suite.snapshotsAreEqual(),
-    "restore accepts chunks of any size": () => suite.chunkBordersMeanNothing(),
-    "the chunks of a snapshot have a limited size": () =>
+    "restore accepts chunks of any size": (suite) =>
+      suite.chunkBordersMeanNothing(),
+    "the chunks of a snapshot have a limited size": (suite) =>
       suite.chunksAreBounded(),
   };
-  return Object.entries(cases).map(([name, run]) => ({ name, run }));
+  return Object.entries(cases).map(([name, test]) => ({
+    name,
+    run: () => new MachineSuite(options).run(test),
+  }));
 }
 
 class MachineSuite<C, R, Q, A> {
@@ -110,16 +127,26 @@ class MachineSuite<C, R, Q, A> {
   #parsed: readonly C[] | undefined;
   /** The next byte to overwrite a command with. */
   #filler = 0;
+  readonly #opened: StateMachine<C, R, Q, A>[] = [];
 
   constructor(options: MachineSuiteOptions<C, R, Q, A>) {
     this.#options = options;
     this.#half = Math.floor(options.commands.length / 2);
-    if (this.#half < 2 || options.queries.length === 0) {
-      throw new RangeError(
-        `Cannot test the machine: expected at least 4 commands and 1 query, ` +
-          `found ${options.commands.length} and ${options.queries.length}`,
-      );
-    }
+  }
+
+  /** Runs one case, and then closes all machines that it has opened. */
+  async run(test: (suite: this) => Promise<void>): Promise<void> {
+    const errors: unknown[] = [];
+    const attempt = async (work: () => void | Promise<void>) => {
+      try {
+        await work();
+      } catch (error) {
+        errors.push(error);
+      }
+    };
+    await attempt(() => test(this));
+    for (const machine of this.#opened) await attempt(() => machine.close?.());
+    if (errors.length > 0) throw errors[0];
   }
 
   async queriesSeeCommands(): Promise<void> {
@@ -146,7 +173,7 @@ class MachineSuite<C, R, Q, A> {
   }
 
   async resultsSurviveTheSessionTable(): Promise<void> {
-    const machine = this.#options.create();
+    const machine = await this.#open();
     for (const result of await this.#applyRange(machine, 0)) {
       assertSame(
         throughCbor(result),
@@ -161,7 +188,7 @@ class MachineSuite<C, R, Q, A> {
     let wanted: { results: R[]; state: unknown } | undefined;
     // In a batch of one command, no later command can change the result.
     for (const size of [1, 3, count]) {
-      const machine = this.#options.create();
+      const machine = await this.#open();
       const results: R[] = [];
       for (let from = 0; from < count; from += size) {
         const some = await this.#applyRange(machine, from, from + size);
@@ -256,7 +283,7 @@ class MachineSuite<C, R, Q, A> {
   async snapshotsAreEqual(): Promise<void> {
     const count = this.#options.commands.length;
     const half = await this.#machineAfter(this.#half);
-    const restored = this.#options.create();
+    const restored = await this.#open();
     await restored.restore(stream(await drain(half.snapshot())));
     await this.#applyRange(restored, this.#half);
     const wanted = await bytesOf(await this.#machineAfter(count));
@@ -302,7 +329,7 @@ class MachineSuite<C, R, Q, A> {
     original: StateMachine<C, R, Q, A>,
     from: number,
   ): Promise<void> {
-    const restored = this.#options.create();
+    const restored = await this.#open();
     await restored.restore(stream(await drain(original.snapshot())));
     for (let at = from; at < this.#options.commands.length; at++) {
       assertSame(
@@ -322,7 +349,7 @@ class MachineSuite<C, R, Q, A> {
     chunks: readonly Uint8Array[],
     count: number,
   ): Promise<void> {
-    const machine = this.#options.create();
+    const machine = await this.#open();
     await machine.restore(stream(chunks));
     assertSame(
       await this.#state(machine),
@@ -331,8 +358,15 @@ class MachineSuite<C, R, Q, A> {
     );
   }
 
-  async #machineAfter(count: number): Promise<StateMachine<C, R, Q, A>> {
+  async #open(): Promise<StateMachine<C, R, Q, A>> {
     const machine = this.#options.create();
+    await machine.open?.();
+    this.#opened.push(machine);
+    return machine;
+  }
+
+  async #machineAfter(count: number): Promise<StateMachine<C, R, Q, A>> {
+    const machine = await this.#open();
     await this.#applyRange(machine, 0, count);
     return machine;
   }

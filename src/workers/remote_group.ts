@@ -5,7 +5,7 @@
  */
 import { unlessAborted } from "../aborts.ts";
 import type { EntryId, GroupId, LogIndex, NodeId } from "../core/types.ts";
-import { type ProposalOutcome, RaftError } from "../errors.ts";
+import { isRaftError, type ProposalOutcome, RaftError } from "../errors.ts";
 import type { Admission, Newcomer } from "../host/calls/admission.ts";
 import type {
   MembershipChange,
@@ -117,7 +117,9 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   /** Called with each new state of the member. */
   update(view: GroupView): void {
     this.#view = view;
-    if (view.status.stopped !== null) this.#onClosed(view.status.stopped);
+    const { lastEvents, status: { stopped } } = view;
+    // The worker sends the last events when the machine is closed.
+    if (stopped !== null && lastEvents.length > 0) this.#onClosed(stopped);
   }
 
   /**
@@ -365,11 +367,15 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   }
 
   async #stop(): Promise<void> {
+    const wasRunning = this.#view.status.stopped === null;
     try {
       await this.call("stop", []);
     } catch (error) {
-      // The call fails if the member has already stopped.
-      if (this.#view.status.stopped === null) throw error;
+      const isFromClose = wasRunning && isRaftError(error, "machineFailed") &&
+        this.#options.line.closedBy === null;
+      // The call also fails if the member has already stopped.
+      if (isFromClose || this.#view.status.stopped === null) throw error;
+      await this.closed;
     }
   }
 }

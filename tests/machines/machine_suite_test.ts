@@ -422,6 +422,37 @@ describe("machineCases()", () => {
   });
 });
 
+describe("machineCases() with a machine that has open() and close()", () => {
+  it("opens each machine before it is used, and closes it even if the case fails", async () => {
+    const newSum = defineMachine({
+      command: { parse: Number },
+      initial: { sum: 0 },
+      apply: (state, add) => state.sum += add,
+      query: ({ sum }) => sum,
+    });
+    const opened = new Set<object>();
+    const create = () => {
+      const machine = newSum();
+      const apply = machine.apply.bind(machine);
+      return Object.assign(machine, {
+        open: () => Promise.resolve().then(() => void opened.add(machine)),
+        close: () => void opened.delete(machine),
+        apply: (entries: readonly Applied<number>[]) => {
+          assertEquals(opened.has(machine), true);
+          return apply(entries);
+        },
+      });
+    };
+    const casesOf = (commands: number[]) =>
+      machineCases({ create, commands, queries: [undefined] });
+    for (const { run } of casesOf([1, 2, 3, 4])) await run();
+    // These commands change nothing, which the first case reports.
+    const [first] = casesOf([0, 0, 0, 0]);
+    await assertRejects(async () => await first?.run(), Error, "queries");
+    assertEquals(opened.size, 0);
+  });
+});
+
 describe("isSame()", () => {
   it("compares values by content and type", () => {
     const same: [unknown, unknown][] = [

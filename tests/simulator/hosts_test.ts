@@ -160,7 +160,7 @@ describe("Liveness phase", () => {
     assert(elapsedMs <= 50 * 50 + patienceMs + 10 * 50, `${elapsedMs} ms`);
   });
 
-  it("passes if the group replaces a leader whose disk hangs (H20)", async () => {
+  it("passes if the group replaces a leader whose disk or machine hangs (H20)", async () => {
     const overrides = {
       ...withFaults("clog"),
       flags: [[{ stallTicks: 20 }], [{ stallTicks: 20 }], [{ stallTicks: 20 }]],
@@ -169,6 +169,14 @@ describe("Liveness phase", () => {
     const { failure, marks } = await run(4, overrides);
     assertEquals(failure, undefined);
     assertGreater(marks.tailWithHungLeader, 0);
+    assertGreater(marks.tailWithHungMachine, 0);
+  });
+
+  it("passes if state machines hang while hosts and groups stop (H20)", async () => {
+    const overrides = withFaults("hangMachine", "stopHost", "stopGroup");
+    const { failure, marks } = await run(4, overrides);
+    assertEquals(failure, undefined);
+    assertGreater(marks.machineHung, 0);
   });
 
   it("reports queues that exceed the configured limits (H36)", async () => {

@@ -167,6 +167,36 @@ describe("simulate() with a user's state machine", () => {
     }
   });
 
+  it("opens a machine before its first command, and closes it at an orderly stop", async () => {
+    let closeCount = 0;
+    class Opened extends Adder {
+      #isOpen = false;
+      async open(): Promise<void> {
+        await slowly([2])(undefined);
+        this.#isOpen = true;
+      }
+      close(): void {
+        this.#isOpen = false;
+        closeCount++;
+      }
+      override apply(entries: readonly Applied<number>[]): Promise<number[]> {
+        assert(this.#isOpen);
+        return super.apply(entries);
+      }
+    }
+    const { failure } = await simulate({
+      machine: () => new Opened(),
+      next: () => ({ type: "command", command: 1 }),
+      seed: 1,
+      overrides: {
+        ...BUSY,
+        faults: { kinds: ["stopGroup", "stopHost"], gapMs: 1_000 },
+      },
+    });
+    assertEquals(failure, undefined);
+    assert(closeCount > 0);
+  });
+
   it("gives the same run if the methods of the machine take longer", async () => {
     const runWith = async (turns: readonly number[]) => {
       const later = slowly(turns);

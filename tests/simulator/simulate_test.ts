@@ -18,9 +18,9 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "8977ffcb03cd8215"],
+  [2, "6303bce02b336c89"],
   [4, "2393b46ee20c8568"],
-  [5, "a70ee9d150c29cc1"],
+  [5, "25ef8a1164b2fd57"],
 ];
 
 async function run(
@@ -61,7 +61,7 @@ describe("simulate()", () => {
     }
     assertEquals([...sizes].sort(), [1, 2, 3, 4, 5, 6, 7]);
     assertEquals([...tails].sort(), ["all", "clique", "hungLeader", "quorum"]);
-    assertEquals(kinds.size, 22);
+    assertEquals(kinds.size, 23);
   });
 
   it("passes for clusters of 1, 2, 4 and 7 members (H19)", async () => {

@@ -13,7 +13,7 @@ import type { GroupSettings } from "../options.ts";
  */
 const LEAST_FACTOR = 5;
 /** However slow earlier calls were, a call hangs after this many `stallTicks`. */
-const MOST_FACTOR = 60;
+export const MOST_FACTOR = 60;
 /** A call may take this many times as long as earlier calls suggest. */
 const MARGIN = 3;
 /** At each tick with progress, earlier calls count less by this factor. */

@@ -85,8 +85,9 @@ export class Member<C, R, Q, A> implements Participant {
   readonly checks: StateChecks<R>;
   readonly machineWatch: MachineWatch;
   /**
-   * Resolves when the member has stopped, its background work is done and all
-   * its writes are durable. Only the machine may still be busy.
+   * Resolves when the member has stopped, its background work is done, all
+   * its writes are durable and its machine is closed. A call of the machine that
+   * hangs may still be pending.
    */
   readonly ended: Promise<void>;
   marked = false;
@@ -111,6 +112,8 @@ export class Member<C, R, Q, A> implements Participant {
   /** Set by the first call of `stop`. After that, new calls are rejected. */
   #stopping: Promise<void> | null = null;
   #orderlyStop: OrderlyStop | null = null;
+  /** The work after the stop. Rejects if the machine cannot be closed. */
+  #windingUp: Promise<void> | undefined;
   /** Resolves `ended`. */
   #end: () => void = () => {};
 
@@ -293,6 +296,16 @@ export class Member<C, R, Q, A> implements Participant {
   stop(): Promise<void> {
     this.#stopping ??= this.#stopOrderly();
     return this.#stopping;
+  }
+
+  /**
+   * Waits until the machine of this stopped member is closed. Resolves at once if
+   * the machine has no method `close`.
+   *
+   * @throws {RaftError} `machineFailed` if `close` has failed.
+   */
+  async machineClosed(): Promise<void> {
+    if (this.runner.mustClose) await this.#windingUp;
   }
 
   // Methods that `HostEngine` calls. `Participant` explains them.
@@ -546,6 +559,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.#finish({ code: "stopped", message: "The member was stopped" });
     }
     await this.#engine.pipeline.barrier();
+    await this.machineClosed();
   }
 
   #rejectCalls(): void {
@@ -567,8 +581,9 @@ export class Member<C, R, Q, A> implements Participant {
     this.#orderlyStop?.end();
     const { clock, pipeline, tasks } = this.#engine;
     const own = { runner: this.runner, tasks: this.#tasks };
-    const ended = windUp({ clock, pipeline, ...own }).then(this.#end);
-    tasks.start(ended, () => {});
+    this.#windingUp = windUp({ clock, pipeline, ...own });
+    // `stop` reports a failure.
+    tasks.start(this.#windingUp.then(this.#end), this.#end);
     this.#engine.stopped(this, reason);
   }
 

@@ -21,7 +21,9 @@ import type { Tasks, WritePipeline } from "../engine/io.ts";
  * Milliseconds to wait for the running `apply` or `restore` of a machine. Its
  * promise may never settle.
  */
-const MACHINE_LIMIT_MS = 5_000;
+export const MACHINE_LIMIT_MS = 5_000;
+/** Milliseconds to wait for `close` of a machine, which may hang as well. */
+const CLOSE_LIMIT_MS = 10_000;
 
 /** Dependencies of {@linkcode OrderlyStop}. */
 export interface OrderlyStopOptions {
@@ -89,18 +91,50 @@ export class OrderlyStop {
 /**
  * Waits until a stopped member no longer uses the storage. The storage must not
  * be closed earlier. Then waits for the member's machine, at most
- * `MACHINE_LIMIT_MS`.
+ * `MACHINE_LIMIT_MS`, and closes it.
+ *
+ * @throws {RaftError} See {@linkcode closeMachine}.
  */
 export async function windUp({ clock, pipeline, runner, tasks }: {
   readonly clock: Clock;
   readonly pipeline: WritePipeline;
-  readonly runner: { readonly pending: Promise<void> | undefined };
+  readonly runner: Closable & { readonly pending: Promise<void> | undefined };
   readonly tasks: Tasks;
 }): Promise<void> {
   await tasks.idle();
   pipeline.flush();
   await pipeline.barrier();
   if (runner.pending !== undefined) await limited(runner.pending, clock);
+  await closeMachine(runner, clock);
+}
+
+/** The part of a machine's runner that closes the machine. */
+export interface Closable {
+  readonly mustClose: boolean;
+  close(): Promise<void>;
+}
+
+/**
+ * Closes a machine. The caller must still hold the lock of the data directory.
+ *
+ * @throws {RaftError} `machineFailed` if `close` fails, or does not return within
+ * `CLOSE_LIMIT_MS`.
+ */
+export async function closeMachine(
+  runner: Closable,
+  clock: Clock,
+): Promise<void> {
+  if (!runner.mustClose) return;
+  await new Promise<void>((resolve, reject) => {
+    const timer = clock.setTimer(() => {
+      const message =
+        `Cannot close the state machine: it has not returned after ${
+          CLOSE_LIMIT_MS / 1_000
+        } seconds`;
+      reject(new RaftError("machineFailed", message));
+    }, CLOSE_LIMIT_MS);
+    runner.close().finally(() => clock.clearTimer(timer)).then(resolve, reject);
+  });
 }
 
 /** Waits for work of a machine, at most `MACHINE_LIMIT_MS`. */

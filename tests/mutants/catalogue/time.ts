@@ -286,6 +286,17 @@ const REST: readonly Mutant[] = [
     }],
   },
   {
+    id: "hung-machine-leads",
+    hazard: "H20",
+    what: "a leader whose apply() never returns continues to lead",
+    tests: ["tests/host/hanging_machines_test.ts"],
+    patches: [{
+      file: "src/host/member/member.ts",
+      find: `this.core.tick(now, this.machineWatch.isStalled);`,
+      replace: `this.core.tick(now);`,
+    }],
+  },
+  {
     id: "tick-delay-with-fraction",
     hazard: "H119",
     what:
