@@ -43,6 +43,12 @@ export interface MemberStatus {
    * data directory back, or replace the member. Otherwise `false`.
    */
   readonly lostLog: boolean;
+  /**
+   * On a leader, `true` if the member has been behind for two election timeouts.
+   * If it still answers, its disk hangs or is too slow, or it is catching up.
+   * Otherwise `false`.
+   */
+  readonly lagging: boolean;
 }
 
 /** The state of a member at one instant. */

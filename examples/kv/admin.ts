@@ -7,6 +7,7 @@ import { type GroupStatus, isRaftError } from "@balsa/raft";
 import * as z from "zod";
 import { messageOf } from "./exit.ts";
 import { pause } from "./pause.ts";
+import { MISDIRECTED } from "./receiver.ts";
 import {
   jsonResponse,
   Problem,
@@ -31,8 +32,6 @@ const RETRY_MS = 50;
  * the disk, which can take long.
  */
 const SNAPSHOT_MS = 60_000;
-/** Status of a forwarded request if the receiver does not lead any more. */
-const MISDIRECTED = 421;
 /** Marks a request that another member has forwarded to the leader. */
 const FORWARDED = "balsa-forwarded";
 
@@ -75,10 +74,9 @@ export async function listMembers(
   call: Call,
 ): Promise<Reply> {
   parametersOf(call, []);
-  const status = store.group.status();
   // Only the leader knows how much of the log the other members have.
   const response = await askLeader(store, call);
-  return response?.status === 200 ? response : membersResponse(status);
+  return response?.status === 200 ? response : membersResponse(store);
 }
 
 const membersSchema = z.object({
@@ -106,8 +104,10 @@ export async function addressOf(
   return answer.members.find((one) => one.id === id)?.clientAddress ?? null;
 }
 
-function membersResponse({ conf, leader, members }: GroupStatus): Reply {
+function membersResponse({ cluster, group }: KvStore): Reply {
+  const { conf, leader, members } = group.status();
   return jsonResponse({
+    cluster,
     version: conf.version,
     members: members.map((member) => ({
       id: member.id,

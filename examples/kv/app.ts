@@ -31,6 +31,7 @@ import { GroupStores } from "./group_stores.ts";
 import { postJoin } from "./join.ts";
 import type { RequestEnv } from "./listen.ts";
 import { Metrics } from "./metrics.ts";
+import { receiverOf, SENDER } from "./receiver.ts";
 import {
   codeOf,
   failureResponse,
@@ -41,6 +42,7 @@ import {
   responseOf,
   SAFE_METHODS,
   textResponse,
+  withHeader,
 } from "./replies.ts";
 import { choiceOf, headerOf, pathOf, targetOf } from "./request.ts";
 import {
@@ -254,8 +256,14 @@ export class KvApp {
     const target = targetOf(request, env);
     const { group, path } = splitPath(target);
     const handler = frequentHandler(method, path);
+    const receiver = receiverOf(target);
+    let first: KvStore | undefined;
     let reply: Reply;
     try {
+      if (receiver !== undefined) {
+        first = await this.#started();
+        first.checkReceiver(receiver);
+      }
       this.#checkClient(request, env);
       if (handler === undefined) reply = await this.#router.fetch(request, env);
       else {
@@ -275,7 +283,7 @@ export class KvApp {
       this.metrics.count(request, status, ms);
     }
     this.#dashboard.count(method, target, status, ms, now);
-    return reply;
+    return first === undefined ? reply : withHeader(reply, SENDER, first.name);
   };
 
   /** Answers a request with a standard `Response`; never throws. */

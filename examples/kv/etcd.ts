@@ -14,6 +14,7 @@ import { EXIT, ExitError, messageOf } from "./exit.ts";
 import { GROUP_PREFIX } from "./group_list.ts";
 import type { RunningGroup } from "./groups.ts";
 import { parseOrNull } from "./json.ts";
+import { askMember, clusterOf } from "./receiver.ts";
 
 /** The route with which members ask each other for {@linkcode etcdUrl}. */
 export const ETCD_PATH = "/etcd";
@@ -42,15 +43,15 @@ export interface EtcdParts extends RunningGroup {
  * @throws {ExitError} Code 4, if the server cannot listen on the address.
  */
 export async function startEtcd(
-  { etcd, etcdAdvertise, timeoutMs }: Pick<
+  { deployment, etcd, etcdAdvertise, timeoutMs }: Pick<
     ServeConfig,
-    "etcd" | "etcdAdvertise" | "timeoutMs"
+    "deployment" | "etcd" | "etcdAdvertise" | "timeoutMs"
   >,
   { app, clientAddress, credentials, ...parts }: EtcdParts,
 ): Promise<EtcdServer | undefined> {
   if (etcd === null) return undefined;
   const { tokens } = credentials;
-  const urls = new MemberUrls(parts, credentials);
+  const urls = new MemberUrls(parts, credentials, deployment);
   const allows = (need: "client" | "admin") => (password: string) => {
     try {
       checkAccess(tokens, `Bearer ${password}`, need);
@@ -96,6 +97,7 @@ class MemberUrls {
   own = "";
   readonly #group: RunningGroup["group"];
   readonly #credentials: Credentials;
+  readonly #deployment: string;
   readonly #known = new Map<number, {
     /** The last known URLs. */
     urls: string[];
@@ -107,7 +109,9 @@ class MemberUrls {
   constructor(
     { group }: Pick<RunningGroup, "group">,
     credentials: Credentials,
+    deployment: string,
   ) {
+    this.#deployment = deployment;
     this.#group = group;
     this.#credentials = credentials;
   }
@@ -129,16 +133,25 @@ class MemberUrls {
   }
 
   async #ask(member: number): Promise<string[]> {
-    const { members } = this.#group.status();
+    const { conf, members } = this.#group.status();
     const address = members.find(({ id }) => id === member)?.clientAddress;
     if (address === undefined || address === null) return [];
     const { ca, tokens } = this.#credentials;
     const [token] = tokens.client?.() ?? [];
-    const response = await fetchWithCa(`${urlOf(address)}${ETCD_PATH}`, {
-      ca: ca?.(),
-      headers: token === undefined ? {} : { authorization: `Bearer ${token}` },
-      signal: AbortSignal.timeout(ANSWER_MS),
-    });
+    const cluster = clusterOf(conf.origin, this.#deployment);
+    const url = `${urlOf(address)}${ETCD_PATH}`;
+    const response = await askMember(
+      { id: member, cluster },
+      url,
+      (url) =>
+        fetchWithCa(url, {
+          ca: ca?.(),
+          headers: token === undefined
+            ? {}
+            : { authorization: `Bearer ${token}` },
+          signal: AbortSignal.timeout(ANSWER_MS),
+        }),
+    );
     const { data } = answerSchema.safeParse(
       parseOrNull((await response.text()).slice(0, MAX_ANSWER_BYTES)),
     );

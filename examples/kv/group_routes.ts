@@ -17,6 +17,7 @@ import {
 import { retireRevisions, startRevisions } from "./group_revisions.ts";
 import { requireQuorum } from "./members.ts";
 import { pause } from "./pause.ts";
+import { WrongSender } from "./receiver.ts";
 import {
   jsonResponse,
   Problem,
@@ -212,11 +213,13 @@ async function untilRunning(
   /** The last answer of each member, or `undefined` if it was silent. */
   const last = new Map<number, HostAnswer | undefined>();
   const end = new AbortController();
+  let cause = "";
+  const onWrongSender = (reason: string) => cause = `: ${reason}`;
   // Ask each member on its own, because a machine without power delays its
   // answer until the end of `ANSWER_MS`.
   const poll = async (id: number) => {
     while (!end.signal.aborted) {
-      const answer = await ask(store, call, { group, id });
+      const answer = await ask(store, call, { group, id, onWrongSender });
       // The member may still delete an earlier group with the same number.
       const isNew = answer?.raftGroup === raftGroupOf(created);
       last.set(
@@ -249,7 +252,10 @@ async function untilRunning(
     if (isDone && leader !== undefined) return leader;
     if (isLate) {
       const count = `${leaders.length} of ${members.length}`;
-      throw late(`create group ${group}`, `only ${count} members run it`);
+      throw late(
+        `create group ${group}`,
+        `only ${count} members run it${cause}`,
+      );
     }
     await pause(POLL_MS);
   }
@@ -299,7 +305,11 @@ function late(what: string, reason: string): Problem {
 async function ask(
   store: KvStore,
   call: Call,
-  { group, id }: { readonly group: number; readonly id: number },
+  { group, id, onWrongSender }: {
+    readonly group: number;
+    readonly id: number;
+    readonly onWrongSender?: (reason: string) => void;
+  },
 ): Promise<HostAnswer | undefined> {
   try {
     const address = await addressOf(store, call, id);
@@ -310,7 +320,8 @@ async function ask(
     const body = statusSchema.parse(await response.json());
     const { group: raftGroup, leader = null } = body;
     return { status: response.status, raftGroup, leader };
-  } catch {
+  } catch (error) {
+    if (error instanceof WrongSender) onWrongSender?.(error.message);
     return undefined;
   }
 }

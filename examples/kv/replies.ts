@@ -111,6 +111,15 @@ export function responseOf(reply: Reply): Response {
   return isContent(reply) ? new Response(reply.body, reply) : reply;
 }
 
+/** Adds a header to a reply. */
+export function withHeader(reply: Reply, name: string, value: string): Reply {
+  if (isContent(reply)) {
+    return { ...reply, headers: { ...reply.headers, [name]: value } };
+  }
+  reply.headers.set(name, value);
+  return reply;
+}
+
 /** Reads the whole content of a response. */
 export async function contentOf(response: Response): Promise<Content> {
   const body = new Uint8Array(await response.arrayBuffer());

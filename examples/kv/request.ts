@@ -12,6 +12,7 @@ import {
 import * as z from "zod";
 import { messageOf } from "./exit.ts";
 import { parseJson } from "./json.ts";
+import { RECEIVER } from "./receiver.ts";
 import { Problem } from "./replies.ts";
 import type { RequestEnv } from "./listen.ts";
 
@@ -92,6 +93,8 @@ export function queryOf(
     const rawName = equals < 0 ? pair : pair.slice(0, equals);
     const rawValue = equals < 0 ? "" : pair.slice(equals + 1);
     const name = textOf(withSpaces(rawName), "query");
+    // `KvApp` has checked the receiver.
+    if (rawName === RECEIVER) continue;
     if (!known.includes(name) || query.has(name)) {
       throw badRequest(
         `Cannot read the query: parameter "${name}" is ${

@@ -10,6 +10,7 @@ import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
 import { tableOf } from "./output.ts";
 import { pause } from "./pause.ts";
 import type { ProcessIo } from "./process_io.ts";
+import { askMember, WrongSender } from "./receiver.ts";
 import {
   describeError,
   errorJson,
@@ -37,6 +38,8 @@ export interface MemberState {
   readonly leader: boolean;
   /** True if the member has caught up in all of its groups. */
   readonly ready: boolean;
+  /** Set if another server answers at its address. It is then not `ready`. */
+  readonly problem?: string | undefined;
 }
 
 /** The state of a group, as reported by a ready member. */
@@ -71,6 +74,7 @@ const groupsSchema = z.object({
   })),
 });
 const membersSchema = z.object({
+  cluster: z.string(),
   members: z.array(z.object({
     id: z.number(),
     clientAddress: z.string().nullable(),
@@ -78,6 +82,12 @@ const membersSchema = z.object({
     leader: z.boolean(),
   })),
 });
+
+/** A member in the response to `GET /members`, and the id of its cluster. */
+interface ListedMember extends Omit<MemberState, "ready"> {
+  readonly clientAddress: string | null;
+  readonly cluster: string;
+}
 
 /**
  * Prints all members in the order in which to restart them. With an id, first
@@ -136,8 +146,9 @@ export function planRestart(
   const hasLeader = members.some(({ leader }) => leader);
   const change = describeChange(dataVoters, groups);
   const planned = members.map((member) => {
-    const missing = voters.filter(({ id, ready }) => id !== member.id && !ready)
-      .map(({ id }) => id);
+    const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);
+    const missing = absent.map(({ id }) => id);
+    const [problem] = absent.flatMap(({ problem }) => problem ?? []);
     const reason = !voters.includes(member)
       ? change
       : voters.length < LEAST_VOTERS
@@ -147,6 +158,8 @@ export function planRestart(
       ? `the other groups have no witness and need all ${dataVoters.length} voters; ${ADVICE}`
       : !hasLeader
       ? "the cluster has no leader"
+      : problem !== undefined
+      ? problem
       : missing.length > 1
       ? `members ${missing.join(" and ")} are not ready`
       : missing.length > 0
@@ -222,14 +235,14 @@ async function readPlan(
     const json = errorJson(status, text);
     throw new ExitError(EXIT.failed, message, undefined, json);
   }
-  const members = membersOf(text);
+  const { cluster, members: listed } = membersOf(text);
+  const members = listed.map((member) => ({ ...member, cluster }));
   if (members.length === 0) return "the asked member has not joined a cluster";
   const states = await Promise.all(
-    members.map(async ({ clientAddress, ...member }) => ({
-      ...member,
-      ready: clientAddress !== null &&
-        await isReady(clientAddress, servers.ca),
-    })),
+    members.map(async (member) => {
+      const { id, leader, role } = member;
+      return { id, role, leader, ...await readReadiness(member, servers.ca) };
+    }),
   );
   const ready = members.filter((_, at) => states[at]?.ready);
   const groups = await readGroups(ready, servers);
@@ -245,14 +258,13 @@ async function readPlan(
  * anyway.
  */
 async function readGroups(
-  ready: ReturnType<typeof membersOf>,
+  ready: readonly ListedMember[],
   { ca, headers }: Servers,
 ): Promise<readonly GroupState[] | undefined> {
   const asked = ready.filter(({ role }) => role !== "witness");
-  for (const { clientAddress } of asked) {
+  for (const member of asked) {
     try {
-      const url = `${originOf(clientAddress ?? "")}/groups`;
-      const response = await sendRequest(url, ANSWER_MS, { ca, headers });
+      const response = await ask(member, "/groups", { ca, headers });
       return groupsSchema.parse(await response.json()).groups;
     } catch {
       // Ask the next member.
@@ -261,14 +273,22 @@ async function readGroups(
   return asked.length === 0 ? [] : undefined;
 }
 
-function originOf(clientAddress: string): string {
-  return SCHEME.test(clientAddress) ? clientAddress : `http://${clientAddress}`;
+/** Sends a request that only this member may answer. */
+function ask(
+  member: ListedMember,
+  path: string,
+  options: Parameters<typeof sendRequest>[2],
+): Promise<Response> {
+  const address = member.clientAddress ?? "";
+  const origin = SCHEME.test(address) ? address : `http://${address}`;
+  const send = (url: string) => sendRequest(url, ANSWER_MS, options);
+  return askMember(member, `${origin}${path}`, send);
 }
 
 /** Parses the response to `GET /members`. */
 function membersOf(text: string) {
   try {
-    return membersSchema.parse(JSON.parse(text)).members;
+    return membersSchema.parse(JSON.parse(text));
   } catch (error) {
     const message =
       `Cannot read the list of members. Check --endpoint. The response is ${
@@ -283,32 +303,28 @@ function membersOf(text: string) {
  * reports that it is not ready, because it has no data. If this is the only
  * reason, the witness can vote and counts as ready here.
  */
-async function isReady(
-  address: string,
+async function readReadiness(
+  member: ListedMember,
   ca: string | undefined,
-): Promise<boolean> {
-  const ask = async (path: string) => {
-    const url = `${originOf(address)}${path}`;
-    const response = await sendRequest(url, ANSWER_MS, { ca });
-    const isWitness = (await response.text()).includes('"code":"witness"');
-    return isWitness ? 200 : response.status;
-  };
+): Promise<Pick<MemberState, "problem" | "ready">> {
+  if (member.clientAddress === null) return { ready: false };
   try {
-    const status = await ask("/readyz?groups=all");
-    // Earlier releases do not know the parameter.
-    return (status === 400 ? await ask("/readyz") : status) === 200;
-  } catch {
-    return false;
+    const response = await ask(member, "/readyz?groups=all", { ca });
+    const isWitness = (await response.text()).includes('"code":"witness"');
+    return { ready: isWitness || response.status === 200 };
+  } catch (error) {
+    const problem = error instanceof WrongSender ? error.message : undefined;
+    return { ready: false, problem };
   }
 }
 
 function describePlan(members: readonly PlannedMember[]): string {
   return tableOf([
     ["MEMBER", "ROLE", "READY", "MAY STOP"],
-    ...members.map(({ id, leader, ready, reason, role }) => [
+    ...members.map(({ id, leader, problem, ready, reason, role }) => [
       `${id}`,
       leader ? "leader" : role,
-      ready ? "yes" : "no",
+      ready ? "yes" : problem === undefined ? "no" : "unknown",
       reason === null ? "yes" : `no: ${reason}`,
     ]),
   ]);

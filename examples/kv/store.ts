@@ -24,7 +24,16 @@ import { fetchWithCa, type FetchWithCaOptions } from "@balsa/raft/tools";
 import type { ReadConsistency } from "@balsa/raft/types";
 import type { BodyReader } from "./body.ts";
 import { SCHEME } from "./config.ts";
+import { FIRST_GROUP } from "./group_list.ts";
 import type { RequestEnv } from "./listen.ts";
+import {
+  addressTo,
+  askMember,
+  clusterOf,
+  findMismatch,
+  MISDIRECTED,
+  nameOf,
+} from "./receiver.ts";
 import { compacted, Problem, sizeOf, storeFull } from "./replies.ts";
 import {
   choiceOf,
@@ -138,6 +147,30 @@ export class KvStore {
     this.#status = { status: group.status(), takenAt: -Infinity };
   }
 
+  /** The id of the cluster. */
+  get cluster(): string {
+    const { group } = this.groups.get(FIRST_GROUP) ?? this;
+    return clusterOf(group.status().conf.origin, this.deployment);
+  }
+
+  /** The name of this member in the parameter `receiver`. */
+  get name(): string {
+    return nameOf({ id: this.group.node, cluster: this.cluster });
+  }
+
+  /** @throws {Problem} 421, if a request is for another member. */
+  checkReceiver(receiver: string): void {
+    const who = findMismatch(receiver, this.name);
+    if (who === undefined) return;
+    throw new Problem(
+      MISDIRECTED,
+      "wrongMember",
+      `Cannot serve a request for member ${
+        Number.parseInt(receiver, 10)
+      }: it has reached ${who}; give each member its own address with --advertise`,
+    );
+  }
+
   /**
    * Proposes a command. With `forward=no`, a follower redirects the client to
    * the leader instead.
@@ -155,7 +188,7 @@ export class KvStore {
     const result =
       await (forward
         ? this.#submit(command, { forward, once })
-        : orRedirect(this.group, call.target, () =>
+        : orRedirect(this, call.target, () =>
           this.#submit(command, { forward, once })));
     if (result.type === "full") throw storeFull();
     reserve(call, sizeOf(result), "unknown");
@@ -237,7 +270,7 @@ export class KvStore {
     const { group } = this;
     return options.forward === true || options.consistency === "stale"
       ? group.read(query, options)
-      : orRedirect(group, call.target, () => group.read(query, options));
+      : orRedirect(this, call.target, () => group.read(query, options));
   }
 
   #recentStatus(): TimedStatus {
@@ -259,7 +292,7 @@ export class KvStore {
     query: ReadonlyMap<string, string>,
     mostBytes?: number,
   ): Promise<Uint8Array> {
-    if (!isForwarded(query)) refuseFollower(this.group.status(), target);
+    if (!isForwarded(query)) refuseFollower(this, target);
     return this.#bodies.read(request, env, mostBytes);
   }
 
@@ -267,6 +300,8 @@ export class KvStore {
    * Sends a request to a member, with the token of the client that `call` comes
    * from. A request to this member does not use the network, because a member
    * behind NAT may not reach its own address.
+   *
+   * @throws {WrongSender} If another server answers at the member's address.
    */
   async ask(
     { env, request }: Call,
@@ -281,7 +316,11 @@ export class KvStore {
     };
     return id === this.group.node
       ? await this.#fetch(new Request(url, { headers }))
-      : await fetchWithCa(url, { ...options, headers, ca: this.#ca?.() });
+      : await askMember(
+        { id, cluster: this.cluster },
+        url,
+        (url) => fetchWithCa(url, { ...options, headers, ca: this.#ca?.() }),
+      );
   }
 }
 
@@ -346,18 +385,18 @@ function isForwarded(query: ReadonlyMap<string, string>): boolean {
 
 /** Runs `work` if this member leads, and redirects to the leader otherwise. */
 async function orRedirect<T>(
-  group: KvGroup,
+  store: KvStore,
   target: string,
   work: () => Promise<T>,
 ): Promise<T> {
-  refuseFollower(group.status(), target);
+  refuseFollower(store, target);
   try {
     return await work();
   } catch (error) {
     // A redirect means that the write was not appended. Send one only if that
     // is certain.
     if (isRaftError(error, "notLeader") && error.outcome !== "unknown") {
-      refuseFollower(group.status(), target);
+      refuseFollower(store, target);
     }
     throw error;
   }
@@ -377,16 +416,18 @@ function urlOf(address: string, target: string): string {
  * Redirects the client to the leader. Does nothing if this member leads or the
  * leader's address for clients is unknown.
  */
-function refuseFollower(status: GroupStatus, target: string): void {
+function refuseFollower(store: KvStore, target: string): void {
+  const status = store.group.status();
   if (status.role === "leader") return;
   const leader = status.members.find(({ id }) => id === status.leader);
   const address = leader?.clientAddress ?? null;
   if (leader === undefined || address === null) return;
+  const receiver = { id: leader.id, cluster: store.cluster };
   throw new Problem(
     307,
     "notLeader",
     `Cannot serve the request here: member ${leader.id} is the leader`,
-    { headers: { location: urlOf(address, target) } },
+    { headers: { location: urlOf(address, addressTo(target, receiver)) } },
   );
 }
 

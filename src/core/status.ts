@@ -35,6 +35,11 @@ export interface ProgressStatus {
    * disk back, or replace the member.
    */
   readonly lostLog: boolean;
+  /**
+   * Whether the member has lacked entries for two election timeouts, without
+   * storing them as fast as they arrive.
+   */
+  readonly lagging: boolean;
   /** Priority that the member reported to this leader; 0 before that. */
   readonly priority: number;
 }
@@ -144,6 +149,9 @@ function progressOf(raft: Raft): ProgressStatus[] {
       paused: progress.paused,
       learner: progress.learner,
       lostLog: progress.lostLog,
+      lagging: progress.matchIndex < raft.log.lastIndex &&
+        !progress.pace.isForeign &&
+        progress.pace.lagTicks >= 2 * raft.config.electionTicks,
       priority: progress.priority,
     });
   }

@@ -173,6 +173,28 @@ describe("explain()", () => {
       assertEquals(comer.explain().reasons.length, 1);
     }));
 
+  it("names a follower whose disk hangs, on the leader", () =>
+    withGroup(3, async ({ world, leader }) => {
+      await world.advance(1_000);
+      const id = leader.node % 3 + 1;
+      const { disk } = world.place(id);
+      const before = leader.status().lastIndex;
+      disk.hold = true;
+      await world.value(leader.propose("a"));
+      await world.advance(5_000);
+      assertEquals(leader.explain(), {
+        serving: true,
+        reasons: [
+          `member ${id} answers, but has stored only ${before} of ${
+            before + 1
+          } log entries: if it does not catch up, check its disk`,
+        ],
+      });
+      disk.release();
+      await world.advance(1_000);
+      assertEquals(leader.explain().reasons, []);
+    }));
+
   it("says that the disk completes no writes", () =>
     withGroup(1, async ({ world, leader: member }) => {
       const { disk } = world.place(1);

@@ -92,6 +92,7 @@ function follower(id: number): MemberStatus {
     role: "voter",
     lastContactMs: 0,
     lostLog: false,
+    lagging: false,
   };
 }
 

@@ -41,6 +41,7 @@ function inStep(id: NodeId, matchIndex: number): ProgressStatus {
     paused: false,
     learner: false,
     lostLog: false,
+    lagging: false,
     priority: 0,
   };
 }

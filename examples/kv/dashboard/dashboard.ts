@@ -6,7 +6,9 @@
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { gzipSync } from "node:zlib";
+import { findUnready } from "../group_routes.ts";
 import { pause } from "../pause.ts";
+import { WrongSender } from "../receiver.ts";
 import {
   jsonResponse,
   NOT_CACHED,
@@ -26,7 +28,7 @@ import { eventText } from "../watch_events.ts";
 import style from "./page.css" with { type: "text" };
 import template from "./page.html" with { type: "text" };
 import script from "./page.js" with { type: "text" };
-import { type Report, Reporter } from "./report.ts";
+import { type Report, Reporter, withoutFolders } from "./report.ts";
 import {
   clientAddressOf,
   describeCluster,
@@ -112,6 +114,8 @@ export class Dashboard {
   readonly #pages = new Set<Page>();
   /** The last report of each member. */
   readonly #reports = new Map<number, ReceivedReport>();
+  /** Members at whose HTTP address another server answers. */
+  readonly #misaddressed = new Set<number>();
   #isRunning = false;
   /** The latest events, encoded for the stream. */
   #events = "";
@@ -167,7 +171,15 @@ export class Dashboard {
 
   #report(group: KvGroup): Report {
     const groups = [...this.#stores.values()].map((store) => store.group);
-    return this.#reporter.report(group, groups);
+    const number = findUnready(this.#stores);
+    const reasons = this.#stores.get(number ?? 0)?.group.explain().reasons ??
+      [];
+    return {
+      ...this.#reporter.report(group, groups),
+      unready: number === undefined
+        ? null
+        : { group: number, reasons: reasons.map(withoutFolders) },
+    };
   }
 
   /** `GET /dashboard/stream` */
@@ -249,6 +261,7 @@ export class Dashboard {
   async #refresh(store: KvStore): Promise<void> {
     const own = this.#report(store.group);
     const seen = [own, ...[...this.#reports.values()].map((it) => it.report)];
+    this.#misaddressed.clear();
     const answers = await Promise.all(own.members.map(async ({ id }) => {
       const address = clientAddressOf(id, seen);
       if (id === own.node || address === null) return undefined;
@@ -264,7 +277,7 @@ export class Dashboard {
       node: own.node,
       at: Date.now(),
       version: store.group.status().conf.version,
-      ...describeCluster(reports, own, groups),
+      ...describeCluster(reports, own, groups, this.#misaddressed),
       writes: sumTraffic(reports, "writes"),
       reads: sumTraffic(reports, "reads"),
       // Groups without a leader come first.
@@ -316,8 +329,9 @@ export class Dashboard {
     try {
       const answer = await store.ask(page.call, member);
       const report: Report = await answer.json();
-      return report.format === 2 && report.node === id ? report : undefined;
-    } catch {
+      return report.format === 3 ? report : undefined;
+    } catch (error) {
+      if (error instanceof WrongSender) this.#misaddressed.add(id);
       return undefined;
     }
   }

@@ -130,7 +130,8 @@ function size(bytes) {
 }
 
 /** Returns the URL of another member's dashboard, or "" if it has none. */
-function pageOf({ clientAddress, id, state }) {
+function pageOf({ clientAddress, id, isMisaddressed, state }) {
+  if (isMisaddressed) return "";
   if (clientAddress === null || id === cluster.node || state === "Down") {
     return "";
   }

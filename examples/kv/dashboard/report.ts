@@ -103,7 +103,7 @@ export interface Report extends
   >,
   Explanation {
   /** Version of this interface. Members ignore reports of other versions. */
-  readonly format: 2;
+  readonly format: 3;
   /** Time by the clock of the member, in milliseconds since 1970. */
   readonly at: number;
   /** Why the member has stopped, or `null` while it runs. */
@@ -113,6 +113,10 @@ export interface Report extends
    * report it.
    */
   readonly snapshotProblem?: string | null;
+  /** The first group in which the member is not ready, and the reasons. */
+  readonly unready:
+    | { readonly group: number; readonly reasons: readonly string[] }
+    | null;
   readonly reads: readonly (Slot | null)[];
   readonly writes: readonly (Slot | null)[];
   readonly transfers: readonly Transfer[];
@@ -131,7 +135,7 @@ export class Reporter {
   readonly #connected = new Set<number>();
 
   /** Describes the current state of the member, and problems of all `groups`. */
-  report(group: KvGroup, groups: readonly KvGroup[]): Report {
+  report(group: KvGroup, groups: readonly KvGroup[]): Omit<Report, "unready"> {
     const { commitIndex, lastIndex, leader, members, stopped, ...status } =
       group.status();
     const { node, role, snapshotBytes, term } = status;
@@ -141,7 +145,7 @@ export class Reporter {
     );
     const now = performance.now();
     return {
-      format: 2,
+      format: 3,
       ...{ node, role, term, leader, commitIndex, lastIndex, snapshotBytes },
       ...{ members, serving },
       reasons: reasons.map(withoutFolders),
@@ -224,6 +228,6 @@ export class Reporter {
  * Removes the folders from the names of files in a message. Clients may see the
  * dashboard, but not where the server stores its data.
  */
-function withoutFolders(message: string): string {
+export function withoutFolders(message: string): string {
   return message.replace(/[^\s"']*\/(?=[^\s"'/])/g, "");
 }

@@ -46,6 +46,7 @@ export interface GroupView {
 type MemberState =
   | "Running"
   | "Catching up"
+  | "Not ready"
   | "Unknown"
   | "Cut off"
   | "Lost data"
@@ -96,11 +97,14 @@ const PROBLEMS: readonly (readonly [MemberState, string, string])[] = [
 /**
  * Describes the cluster according to one report, the `judge`. This is the
  * report of the leader, or `own` if there is no leader.
+ *
+ * @param misaddressed Members at whose HTTP address another server answers.
  */
 export function describeCluster(
   reports: Reports,
   own: Report,
   groups: readonly GroupView[] = [],
+  misaddressed: ReadonlySet<number> = new Set(),
 ): { readonly verdict: Verdict; readonly members: readonly unknown[] } {
   const [judge = own] = [...reports.values()]
     .filter(({ ageMs, role, stopped }) =>
@@ -108,11 +112,11 @@ export function describeCluster(
     )
     .sort((a, b) => b.term - a.term);
   const members = judge.members.map((member) =>
-    describeMember(member, judge, reports)
+    describeMember(member, judge, { groups, misaddressed, reports })
   );
   // Without a leader in the first group, `own` is cut off from all groups.
   const known = own.leader === null ? [] : groups;
-  const areWritesFailing = failsToWrite(reports, judge);
+  const areWritesFailing = failsToWrite(reports, judge) || lacksDisks(judge);
   const verdict = judgeCluster(members, judge, known, areWritesFailing);
   return { verdict, members };
 }
@@ -126,6 +130,13 @@ function failsToWrite(reports: Reports, { leader }: Report): boolean {
   const latest = sumSlots(together, "writes").slice(-FAILING_SLOTS)
     .findLast(({ count, failed }) => count + failed > 0);
   return latest?.count === 0;
+}
+
+/** Returns true if writes wait because too few voters store them. */
+function lacksDisks({ commitIndex, lastIndex, members }: Report): boolean {
+  const voters = members.filter(({ role }) => isVoter(role));
+  const storing = voters.filter(({ lagging }) => !lagging);
+  return commitIndex < lastIndex && storing.length * 2 <= voters.length;
 }
 
 /**
@@ -148,7 +159,11 @@ export function clientAddressOf(
 function describeMember(
   member: Report["members"][number],
   judge: Report,
-  reports: Reports,
+  { groups, misaddressed, reports }: {
+    readonly groups: readonly GroupView[];
+    readonly misaddressed: ReadonlySet<number>;
+    readonly reports: Reports;
+  },
 ) {
   const { address, id, lastContactMs, role: kind } = member;
   const clientAddress = clientAddressOf(id, [judge, ...reports.values()]);
@@ -160,12 +175,22 @@ function describeMember(
     ? Math.max(0, judge.commitIndex - position)
     : null;
   const stopped = last?.stopped ?? null;
+  // No member is ready in a group without a leader, so this is not its fault.
+  const isLeaderless = (number: number) =>
+    judge.leader === null ||
+    groups.some(({ group, leader }) => group === number && leader === null);
+  const unready = report?.unready && !isLeaderless(report.unready.group)
+    ? report.unready
+    : null;
+  const answers = report !== undefined;
   const state = stopped === null
-    ? stateOf(member, judge, { behind, answers: report !== undefined })
+    ? stateOf(member, judge, { behind, answers, isUnready: unready !== null })
     : "Down";
   const isSilent = state === "Down" || state === "Unreachable";
   return {
     ...{ id, address, clientAddress, kind, state, stopped, position, behind },
+    unready,
+    isMisaddressed: misaddressed.has(id),
     isLeader: id === judge.leader && !isSilent,
     silentMs: isSilent ? lastContactMs : null,
     /** The leader that this member follows, if it answers. */
@@ -178,11 +203,13 @@ function describeMember(
 }
 
 function stateOf(
-  { id, lastContactMs, lostLog, role, state }: Report["members"][number],
+  { id, lagging, lastContactMs, lostLog, role, state }:
+    Report["members"][number],
   judge: Report,
-  { answers, behind }: {
+  { answers, behind, isUnready }: {
     readonly answers: boolean;
     readonly behind: number | null;
+    readonly isUnready: boolean;
   },
 ): MemberState {
   // Say this also after the member has stopped. A restart would not help.
@@ -205,6 +232,8 @@ function stateOf(
   return role === "staging" || state === "snapshot" ||
       (behind ?? 0) > MOST_BEHIND
     ? "Catching up"
+    : lagging || isUnready
+    ? "Not ready"
     : "Running";
 }
 
@@ -248,10 +277,8 @@ function judgeCluster(
   if (lost.length > 0 && spare === 0) {
     advice.push("Until then, writes stop if one more member fails.");
   }
-  const late = idsIn(members, "Catching up");
-  if (late.length > 0) {
-    advice.push(`Do not stop any member until ${nameOf(late)} has caught up.`);
-  }
+  judgeReadiness(members, { found, advice });
+  judgeAddresses(members, { found, advice });
   judgeSnapshots(members, { found, advice });
   judgeGroups(groups, { found, advice });
   const unknown = idsIn(members, "Unknown");
@@ -340,6 +367,48 @@ function judgeElection(
     "Wait a few seconds. If this does not end, check the network between the members.";
   const all = [wait, ...advice];
   return { health: "bad", title, advice: all, pages: [], reasons };
+}
+
+/** Adds the members that run, but cannot replace another member yet. */
+function judgeReadiness(
+  members: readonly MemberView[],
+  { advice, found }: Findings,
+): void {
+  for (const state of ["Catching up", "Not ready"] as const) {
+    const ids = idsIn(members, state);
+    if (ids.length === 0) continue;
+    const [are, have] = ids.length === 1 ? ["is", "has"] : ["are", "have"];
+    found.push(`${nameOf(ids)} ${are} ${state.toLowerCase()}`);
+    advice.push(
+      `Do not stop any other member until ${nameOf(ids)} ${have} caught up.`,
+    );
+    if (state === "Not ready") {
+      advice.push(
+        `If this lasts, check the disk and the load of ${nameOf(ids)}.`,
+      );
+    }
+    for (const { id, unready } of members) {
+      if (!ids.includes(id) || !unready?.reasons.length) continue;
+      const { group, reasons } = unready;
+      advice.push(
+        `Member ${id} says about group ${group}: ${reasons.join("; ")}.`,
+      );
+    }
+  }
+}
+
+/** Adds the members at whose HTTP address another server answers. */
+function judgeAddresses(
+  members: readonly MemberView[],
+  { advice, found }: Findings,
+): void {
+  const ids = members.filter(({ isMisaddressed }) => isMisaddressed)
+    .map(({ id }) => id);
+  if (ids.length === 0) return;
+  found.push(`another server answers at the HTTP address of ${nameOf(ids)}`);
+  advice.push(
+    "Restart each member with --advertise and an address at which the other machines reach it.",
+  );
 }
 
 /** Adds the members whose last snapshot has failed. */

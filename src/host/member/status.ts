@@ -133,6 +133,7 @@ function describeMembers(
       lastContactMs,
       lostLog: known !== undefined &&
         (known.lostLog || replacedMs < (lastContactMs ?? Infinity)),
+      lagging: known?.lagging ?? false,
     };
   });
 }
@@ -393,6 +394,7 @@ export function explain(
       } log entries wait until a quorum has stored them`,
     );
   }
+  reasons.push(...describeLagging(status, observations));
   reasons.push(...describeOwnWork(status, observations));
   const isWitness = members.some(({ id, role }) =>
     id === node && role === "witness"
@@ -406,6 +408,20 @@ export function explain(
     );
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
+}
+
+/** Describes the members that answer the leader, but do not store its entries. */
+function describeLagging(
+  { lastIndex, members }: GroupStatus,
+  { isAlive }: Observations,
+): string[] {
+  return members
+    .filter(({ id, lagging, lostLog, state }) =>
+      lagging && !lostLog && state !== "snapshot" && isAlive(id)
+    )
+    .map(({ id, matchIndex }) =>
+      `member ${id} answers, but has stored only ${matchIndex} of ${lastIndex} log entries: if it does not catch up, check its disk`
+    );
 }
 
 /** Describes unfinished and failed work of this member. */

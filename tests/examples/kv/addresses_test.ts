@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { freePorts, sleep } from "../../chaos/cluster.ts";
 import { type Ended, occupy, ServerProcess } from "./server_process.ts";
+import { locationOf } from "./trio.ts";
 
 const IDS = [1, 2, 3];
 
@@ -133,7 +134,7 @@ describe("a cluster behind port forwarding", () => {
             redirect: "manual",
           });
           await response.arrayBuffer();
-          places.push(response.headers.get("location"));
+          places.push(locationOf(response));
         }
       }
       // One of the two members leads. The other one redirects to it.

@@ -25,10 +25,10 @@ import { assertError, Trio } from "./trio.ts";
 /** Returns the report of member 1 in a cluster of three, which it leads. */
 function leading(changes: Partial<Report> = {}): Report {
   return {
-    format: 2,
+    format: 3,
     ...{ node: 1, role: "leader", term: 4, leader: 1, serving: true },
     ...{ commitIndex: 20, lastIndex: 20, snapshotBytes: 0, at: 0 },
-    ...{ reasons: [], transfers: [], events: [], stopped: null },
+    ...{ reasons: [], transfers: [], events: [], stopped: null, unready: null },
     ...{ reads: [], writes: [] },
     members: [member(1), member(2), member(3)],
     ...changes,
@@ -48,6 +48,7 @@ function member(
     state: "replicate",
     lastContactMs: 50,
     lostLog: false,
+    lagging: false,
     ...changes,
   };
 }
@@ -64,6 +65,7 @@ function fresh(...reports: readonly Report[]): Reports {
   return new Map(reports.map((one) => [one.node, { ...one, ageMs: 0 }]));
 }
 
+const lagging = { lagging: true };
 const silent = { lastContactMs: 9_000 };
 
 describe("the verdict of the dashboard", () => {
@@ -235,8 +237,8 @@ describe("the verdict of the dashboard", () => {
           member(4, { role: "staging", matchIndex: 0, state: "snapshot" }),
         ],
       })],
-      "Writes work. All 4 members are running.",
-      /^Do not stop any member until member 4 has caught up\.$/,
+      "Writes work, but member 4 is catching up.",
+      /^Do not stop any other member until member 4 has caught up\.$/,
     ],
     [
       "a follower whose HTTP requests to the others fail",
@@ -246,9 +248,30 @@ describe("the verdict of the dashboard", () => {
     ],
     [
       "a follower that is not ready, without the report of the leader",
-      [following(2, { serving: false })],
-      "Writes work. All 3 members are running.",
-      /^Nothing to do\.$/,
+      [following(2, { serving: false, unready: { group: 1, reasons: [] } })],
+      "Writes work, but member 2 is not ready.",
+      /^Do not stop any other member until member 2 has caught up\. If this/,
+    ],
+    [
+      "a follower that is not ready in another group",
+      [leading(), following(2, { unready: { group: 7, reasons: ["why"] } })],
+      "Writes work, but member 2 is not ready.",
+      /Member 2 says about group 7: why\.$/,
+    ],
+    [
+      "a follower that stores nothing, without its own report",
+      [leading({ members: [member(1), member(2), member(3, lagging)] })],
+      "Writes work, but member 3 is not ready.",
+      /check the disk and the load of member 3\.$/,
+    ],
+    [
+      "two followers that store nothing",
+      [leading({
+        lastIndex: 21,
+        members: [member(1), member(2, lagging), member(3, lagging)],
+      })],
+      "Writes fail and members 2 and 3 are not ready.",
+      /Check the disks of the members/,
     ],
     [
       "a leader of an earlier term that answers too",

@@ -21,7 +21,9 @@ describe("The list of members for etcd clients", () => {
       const at = { host: "127.0.0.1", port: 0 };
       const other = await listen(at, async () => {
         await answered;
-        return Response.json({ url });
+        return Response.json({ url }, {
+          headers: { "balsa-sender": "2.0.kv" },
+        });
       });
       const clientAddress = `127.0.0.1:${other.address.port}`;
       const two = new Proxy(group, {
@@ -39,6 +41,7 @@ describe("The list of members for etcd clients", () => {
         },
       });
       const server = await startEtcd({
+        deployment: "kv",
         etcd: at,
         etcdAdvertise: null,
         timeoutMs: 10_000,
@@ -51,8 +54,8 @@ describe("The list of members for etcd clients", () => {
           ca: undefined,
           tls: undefined,
           secret: undefined,
-          readChanged: () => {},
-          certificateEnd: () => 0,
+          readChanged: () => Promise.resolve(),
+          httpExpiresAt: () => undefined,
         },
         group: two,
         machine,

@@ -10,7 +10,7 @@ import type { MemberAddress } from "@balsa/raft/core";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
-import { KvApp } from "../../../examples/kv/app.ts";
+import { KvApp, type KvGroup } from "../../../examples/kv/app.ts";
 import {
   Groups,
   type GroupsOptions,
@@ -31,6 +31,8 @@ export interface StartOptions {
   readonly ids?: readonly number[];
   /** Time limit of a request. */
   readonly timeoutMs?: number;
+  /** Returns the HTTP address that a server announces. Default: its own. */
+  readonly advertise?: (own: string) => string;
   /** Creates the machine of group 1. */
   readonly newFirst?: () => KvMachine;
 }
@@ -41,6 +43,11 @@ interface Server {
   readonly host: RaftHost;
   /** The last group that has started with each number. */
   readonly groups: ReadonlyMap<number, RunningGroup>;
+  /** The member of group 1. */
+  readonly group: KvGroup;
+  readonly storage: MemoryStorage;
+  /** The address of the HTTP server. */
+  readonly address: string;
   stop(): Promise<void>;
 }
 
@@ -111,10 +118,11 @@ export class GroupServers {
     const http = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
     const storage = this.#disks.get(node)?.attach() ?? new MemoryStorage();
     this.#disks.set(node, storage);
+    const address = `127.0.0.1:${http.address.port}`;
     const host = await RaftHost.start({
       deployment: "groups",
       address: `host-${node}:1`,
-      clientAddress: `127.0.0.1:${http.address.port}`,
+      clientAddress: options.advertise?.(address) ?? address,
       storage,
       transport: this.#network.transport(),
       tickMs: 10,
@@ -146,6 +154,14 @@ export class GroupServers {
       app.close();
       await Promise.all([ended, http.close(0), host.stop()]);
     };
-    return { app, groups: started, host, stop };
+    return {
+      address,
+      app,
+      group: first.group,
+      groups: started,
+      host,
+      stop,
+      storage,
+    };
   }
 }

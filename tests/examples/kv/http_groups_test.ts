@@ -26,6 +26,7 @@ describe("groups that clients create", () => {
       [2, { group: raftGroup, leader: 1 }],
       [3, { group: raftGroup - 1, leader: 1 }],
     ]);
+    const senders = new Map([[2, 2], [3, 3]]);
     let requests = 0;
     const servers = new Map<number, HttpServer>();
     for (const id of reports.keys()) {
@@ -35,7 +36,8 @@ describe("groups that clients create", () => {
         if (id === 3 && ++requests === 4) {
           reports.set(3, { group: raftGroup, leader: 1 });
         }
-        return Response.json(reports.get(id));
+        const headers = { "balsa-sender": `${senders.get(id)}.0.` };
+        return Response.json(reports.get(id), { headers });
       };
       servers.set(id, await listen(at, () => Promise.resolve(answer())));
     }
@@ -77,6 +79,8 @@ describe("groups that clients create", () => {
     assertStringIncludes(await create(3_000), '"leader":');
     await servers.get(3)?.close(0);
     assertStringIncludes(await create(3_000), '"leader":');
+    senders.set(2, 1);
+    assertStringIncludes(await create(3_000), "run it: member 1 answers at");
     await servers.get(2)?.close(0);
     assertStringIncludes(await create(1_000), "only 1 of 3 members run it");
     await trio.stop();

@@ -9,6 +9,7 @@ import {
   type Answer,
   assertError,
   clientAddress,
+  locationOf,
   revisionOf,
   Trio,
 } from "./trio.ts";
@@ -82,7 +83,7 @@ describe("GET /kv/{key}?revision=", () => {
     const redirect = await trio.call(path, { member: follower });
     assertError(redirect, 307, "notLeader");
     const location = `http://${clientAddress(leader)}${path}`;
-    assertEquals(redirect.headers.get("location"), location);
+    assertEquals(locationOf(redirect), location);
   });
 
   it("shows all writes of a transaction or none", async () => {

@@ -6,7 +6,13 @@ import {
 } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import { KvApp } from "../../../examples/kv/app.ts";
-import { assertError, type Call, clientAddress, Trio } from "./trio.ts";
+import {
+  assertError,
+  type Call,
+  clientAddress,
+  locationOf,
+  Trio,
+} from "./trio.ts";
 
 /** Returns the number of error responses by code. */
 function errorsIn(metrics: string): Map<string, number> {
@@ -161,7 +167,7 @@ describe("the HTTP API of a member", () => {
         const answer = await trio.call(path, { ...call, member: follower });
         assertError(answer, 307, "notLeader");
         assertEquals(
-          answer.headers.get("location"),
+          locationOf(answer),
           `http://${clientAddress(leader)}${path}`,
         );
       });

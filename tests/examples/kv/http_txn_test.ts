@@ -5,6 +5,7 @@ import {
   assertError,
   type Call,
   clientAddress,
+  locationOf,
   revisionOf,
   Trio,
 } from "./trio.ts";
@@ -555,7 +556,7 @@ describe("the route /txn", () => {
     const redirect = await trio.call(path, { ...call, member: follower });
     assertError(redirect, 307, "notLeader");
     assertEquals(
-      redirect.headers.get("location"),
+      locationOf(redirect),
       `http://${clientAddress(leader)}${path}`,
     );
     const answer = await trio.call(path, { ...call, member: leader });

@@ -1,4 +1,4 @@
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { createServer, type Server } from "node:http";
 import { after, before, beforeEach, describe, it, mock } from "node:test";
 import { EXIT, ExitError } from "../../../examples/kv/exit.ts";
@@ -93,6 +93,8 @@ describe("kv restart-plan", () => {
   let list = "";
   /** The voters of group 7. */
   let voters: readonly number[] | undefined;
+  /** The name with which member 3 answers. */
+  let sender: string | null = null;
   let healthy = "";
   let out: string[] = [];
   let err: string[] = [];
@@ -107,9 +109,16 @@ describe("kv restart-plan", () => {
       role: "voter",
       leader: at === 0,
     }));
-    healthy = JSON.stringify({ members });
+    healthy = JSON.stringify({ cluster: "7.kv", members });
     servers = members.map(({ id }) =>
-      createServer(({ url }, response) => {
+      createServer((request, response) => {
+        const [url] = (request.url ?? "").split("?");
+        if (id !== 3 || sender !== null) {
+          response.setHeader(
+            "balsa-sender",
+            id === 3 ? `${sender}` : `${id}.7.kv`,
+          );
+        }
         if (url === "/members") return response.end(list);
         if (url === "/groups") {
           // A member that is behind does not know the newest voters.
@@ -117,9 +126,7 @@ describe("kv restart-plan", () => {
           const groups = [{ group: 1 }, { group: 7, voters: known }];
           return response.end(JSON.stringify({ groups }));
         }
-        // Member 3 belongs to an earlier release.
-        const isKnown = id !== 3 || url === "/readyz";
-        response.statusCode = !isKnown ? 400 : id === behind ? 503 : 200;
+        response.statusCode = id === behind ? 503 : 200;
         response.end();
       })
     );
@@ -133,6 +140,7 @@ describe("kv restart-plan", () => {
   });
   beforeEach(() => {
     behind = 0;
+    sender = "3.7.kv";
     voters = undefined;
     list = healthy;
     out = [];
@@ -157,7 +165,7 @@ describe("kv restart-plan", () => {
     });
   }
 
-  it("prints a table, also if a member belongs to an earlier release", async () => {
+  it("prints a table", async () => {
     assertEquals(await run(), EXIT.ok);
     assertEquals(out, [[
       "MEMBER  ROLE    READY  MAY STOP",
@@ -166,6 +174,21 @@ describe("kv restart-plan", () => {
       "1       leader  yes    yes",
     ].join("\n")]);
   });
+
+  for (
+    const [name, who] of [
+      ["1.7.kv", "member 1"],
+      ["3.8.kv", "a member of another cluster"],
+      ["3.7.other", "a member of another cluster"],
+      [null, "another program"],
+    ] as const
+  ) {
+    it(`does not trust a ready server with the name ${name} at the address of a member`, async () => {
+      sender = name;
+      assertEquals(await run(2, 0), EXIT.failed);
+      assertStringIncludes(err.join(), `must not stop now: ${who} answers at`);
+    });
+  }
 
   it("waits until the other members are ready", async () => {
     behind = 3;
@@ -222,7 +245,7 @@ describe("kv restart-plan", () => {
   });
 
   it("waits for a member that has not joined the cluster yet", async () => {
-    list = `{"members":[]}`;
+    list = `{"cluster":"0.kv","members":[]}`;
     onError = () => list = healthy;
     assertEquals(await run(2), EXIT.ok);
     assertEquals(err, ["waiting: the asked member has not joined a cluster"]);

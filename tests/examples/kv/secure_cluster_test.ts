@@ -15,6 +15,7 @@ import { runTool } from "@balsa/raft/tools";
 import { freePorts, sleep } from "../../chaos/cluster.ts";
 import { CA, HOSTS, OTHER_CA } from "../../transports/certificates.ts";
 import { ServerProcess } from "./server_process.ts";
+import { locationOf } from "./trio.ts";
 
 const CLIENT = "token-of-clients";
 const ADMIN = "token-of-operators";
@@ -152,7 +153,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
         const path = "/kv/a?forward=no";
         const options = { at, method: "PUT", body: "2" };
         const answer = await ask(path, CLIENT, options);
-        places.add(answer.headers.get("location"));
+        places.add(locationOf(answer));
         await answer.text();
       }
       places.delete(null);

@@ -59,6 +59,13 @@ export function clientAddress(id: number): string {
   return `127.0.0.1:800${id}`;
 }
 
+/** Returns the target of a redirect without the name of its receiver. */
+export function locationOf(
+  { headers }: Pick<Answer, "headers">,
+): string | null {
+  return headers.get("location")?.replace(/&receiver=[^&]*$/, "") ?? null;
+}
+
 /** A cluster in memory. */
 export class Trio {
   readonly members: readonly TrioMember[];

@@ -1,0 +1,108 @@
+/**
+ * Makes sure that a request for one member is answered by that member. An
+ * address alone does not prove this: it may be a loopback address, lead to a
+ * load balancer, or belong to another cluster by now.
+ *
+ * The request names its receiver in a query parameter, because a redirect cannot
+ * set headers. Every other member refuses the request before it has any effect.
+ * The receiver repeats its name in a header, which other programs do not send.
+ *
+ * @module
+ */
+
+/** The query parameter that names the receiver. All routes accept it. */
+export const RECEIVER = "receiver";
+/** The header with which the receiver confirms its name. */
+export const SENDER = "balsa-sender";
+/** Status of the response if a request reaches another member. */
+export const MISDIRECTED = 421;
+
+const PARAMETER = /[?&]receiver=([^&]*)/;
+
+/** Identifies a member among those of all clusters. */
+export interface MemberName {
+  readonly id: number;
+  /** See {@linkcode clusterOf}. */
+  readonly cluster: string;
+}
+
+/** Another server than the expected member has answered. */
+export class WrongSender extends Error {
+  override readonly name = "WrongSender";
+}
+
+/**
+ * Returns the id of a cluster. Several clusters may have the default name of the
+ * deployment, so the id includes the `origin` of the first group.
+ */
+export function clusterOf(origin: number, deployment = ""): string {
+  // URL parsers would encode an apostrophe on the way.
+  return `${origin}.${encodeURIComponent(deployment).replaceAll("'", "%27")}`;
+}
+
+/** Returns the text for a member in the parameter and in the header. */
+export function nameOf({ cluster, id }: MemberName): string {
+  return `${id}.${cluster}`;
+}
+
+/** Returns a path and query that only this member accepts. */
+export function addressTo(target: string, member: MemberName): string {
+  const start = target.includes("?") ? target.indexOf("?") : target.length;
+  const others = target.slice(start + 1).split("&")
+    .filter((pair) => pair !== "" && !pair.startsWith(`${RECEIVER}=`));
+  const query = [...others, `${RECEIVER}=${nameOf(member)}`].join("&");
+  return `${target.slice(0, start)}?${query}`;
+}
+
+/** Returns the receiver that a path and query name, if any. */
+export function receiverOf(target: string): string | undefined {
+  return target.includes("?") ? PARAMETER.exec(target)?.[1] : undefined;
+}
+
+/**
+ * Compares two results of {@linkcode nameOf}. Describes the `actual` member if it
+ * is not the expected one, and returns `undefined` otherwise.
+ */
+export function findMismatch(
+  expected: string,
+  actual: string,
+): string | undefined {
+  const [wantedId, wantedOrigin, ...wanted] = expected.split(".");
+  const [id = "", origin, ...deployment] = actual.split(".");
+  // A member knows no origin until it has received its first data.
+  const hasOrigin = origin === wantedOrigin || origin === "0" ||
+    wantedOrigin === "0";
+  if (!hasOrigin || deployment.join(".") !== wanted.join(".")) {
+    return "a member of another cluster";
+  }
+  return id === wantedId ? undefined : `member ${Number(id)}`;
+}
+
+/**
+ * Sends a request that only one member may answer.
+ *
+ * @param send Sends the request to the given URL.
+ * @throws {WrongSender} If another member or another program answers.
+ * @throws {Error} If nobody answers, or a server that is not available yet.
+ */
+export async function askMember(
+  member: MemberName,
+  url: string,
+  send: (url: string) => Promise<Response>,
+): Promise<Response> {
+  const response = await send(addressTo(url, member));
+  const sender = response.headers.get(SENDER);
+  const who = sender === null
+    ? "another program"
+    : findMismatch(nameOf(member), sender);
+  if (who === undefined) return response;
+  await response.body?.cancel();
+  const { host } = new URL(url);
+  // A member that is starting does not know its id. Proxies answer like this too.
+  if (sender === null && response.status >= 500) {
+    throw new Error(`${host} answers with status ${response.status}`);
+  }
+  throw new WrongSender(
+    `${who} answers at ${host}, the HTTP address of member ${member.id}; give each member its own address with --advertise`,
+  );
+}
