@@ -261,7 +261,7 @@ export class KvApp {
     let reply: Reply;
     try {
       if (receiver !== undefined) {
-        first = await this.#started();
+        first = await this.#groups.first();
         first.checkReceiver(receiver);
       }
       this.#checkClient(request, env);
