@@ -8,7 +8,7 @@ import { Refusal, refusal } from "./errors.ts";
 import { kvMethods } from "./kv.ts";
 import { leaseMethods } from "./leases.ts";
 import { lockServices } from "./locks.ts";
-import type { Method } from "./service.ts";
+import type { Method, Receiver } from "./service.ts";
 import { EtcdStore, type StoreOptions } from "./store.ts";
 import { watchMethods } from "./watch.ts";
 
@@ -127,12 +127,17 @@ export class Api {
   opened(
     end: (error?: unknown) => void,
     { needsLeader, token }: OpenStream,
+    receiver: Pick<Receiver<unknown>, "interrupt">,
   ): () => void {
     // If the server checks no passwords, do not store the token. A client could
     // send a very long one.
     const known = this.#authenticate === undefined ? undefined : token;
-    this.#streams.set(end, { needsLeader, token: known });
-    return () => this.#streams.delete(end);
+    const interrupt = (error?: unknown) => {
+      receiver.interrupt?.();
+      end(error);
+    };
+    this.#streams.set(interrupt, { needsLeader, token: known });
+    return () => this.#streams.delete(interrupt);
   }
 
   /** Ends all streams. */

@@ -265,7 +265,7 @@ async function openStream(
   const forget = api.opened(end, {
     needsLeader: false,
     token: request.headers.authorization,
-  });
+  }, receiver);
   onEnd(request, () => end());
   try {
     let text = "";

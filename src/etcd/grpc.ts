@@ -172,7 +172,7 @@ function openStream(
     send: (answer) => isOver ? Promise.resolve() : call.sendData(answer),
     end,
   });
-  const forget = api.opened(end, needs);
+  const forget = api.opened(end, needs, receiver);
   let received: Promise<void> = Promise.resolve();
   return {
     data(chunk) {

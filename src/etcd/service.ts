@@ -55,6 +55,11 @@ export interface Receiver<Q> {
    * answers.
    */
   requestsEnded(): void;
+  /**
+   * Called before the server ends a stream that the client may continue
+   * elsewhere. Answers that are sent during the call still reach the client.
+   */
+  interrupt?(): void;
   /** Called when the client has disconnected. */
   close(): void;
 }
@@ -130,6 +135,7 @@ export function stream<Q extends MessageName, A extends MessageName>(
           await receiver.receive(format.decode(request, data));
         },
         requestsEnded: () => receiver.requestsEnded(),
+        interrupt: () => receiver.interrupt?.(),
         close: () => receiver.close(),
       };
     },

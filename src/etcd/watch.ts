@@ -66,6 +66,8 @@ interface Watch {
   readonly progressNotify: boolean;
   /** True if the watch has sent no events since the last `#notify`. */
   isSilent: boolean;
+  /** The client would continue the watch after this revision. */
+  sent: number;
   /** Events that were not sent yet, and their approximate size. */
   events: Event[];
   bytes: number;
@@ -103,6 +105,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   #nextId = 0;
   /** The stream has read all changes up to this revision. */
   last: number;
+  /** All watches have sent their events up to this revision. */
+  #flushed = 0;
   /** The work in progress. Requests and events are handled one after another. */
   #turn: Promise<void> = Promise.resolve();
   #hasMoreRequests = true;
@@ -149,6 +153,17 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     // The watches continue. The JSON gateway depends on this.
     this.#hasMoreRequests = false;
     void this.#next(() => Promise.resolve());
+  }
+
+  /**
+   * Sends a progress notification to each watch that is behind its stream.
+   * Otherwise the client would continue a quiet watch after its last event, which
+   * the history may have lost.
+   */
+  interrupt(): void {
+    for (const { id: watchId, sent } of this.#watches.values()) {
+      if (sent < this.#flushed) void this.#send({ watchId }, this.#flushed);
+    }
   }
 
   close(): void {
@@ -224,6 +239,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       prevKv,
       progressNotify,
       isSilent: true,
+      sent: from - 1,
       events: [],
       bytes: 0,
     };
@@ -276,6 +292,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
         }
       }
       for (const watch of watches) await this.#flush(watch);
+      this.#flushed = batch.through;
     }
   }
 
@@ -342,6 +359,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     watch.bytes = 0;
     this.#pendingBytes -= bytes;
     watch.isSilent = false;
+    watch.sent = events.at(-1)?.kv?.modRevision ?? watch.sent;
     // All pieces have the same number of events. So a piece can exceed the
     // limit if its events are larger than the average.
     const pieces = fragment ? Math.ceil(bytes / BATCH_BYTES) : 1;

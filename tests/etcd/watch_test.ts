@@ -18,6 +18,31 @@ const removal = {
 
 describe("watches of EtcdServer", () => {
   it(
+    "tell quiet watches how far they have come before the server stops",
+    onOneMember(async ({ client, group, server }) => {
+      const stream = client.stream(watch);
+      const [quiet, busy] = ["quiet", "busy"].map((key) =>
+        new TextEncoder().encode(key)
+      );
+      stream.send({ createRequest: { key: quiet } });
+      stream.send({ createRequest: { key: busy } });
+      stream.send({ createRequest: { key: quiet, startRevision: 100 } });
+      await stream.until((answers) => answers.length === 3);
+      await group.propose(put("busy"));
+      await stream.until((answers) => answers.length === 4);
+      void server.close();
+      assertEquals((await stream.ended)?.code, 14);
+      const [event, ...rest] = stream.answers.slice(3);
+      assertEquals(
+        rest.map((
+          { events, header, watchId },
+        ) => [watchId, header?.revision, events]),
+        [[0, event?.header?.revision, []]],
+      );
+    }),
+  );
+
+  it(
     "end their stream when no watch is left and the client sends no more requests",
     onOneMember(async ({ client, group }) => {
       const createRequest = { key: new TextEncoder().encode("a") };
