@@ -19,6 +19,13 @@ const GRACE_MS = 500;
 /** Shortest time between two searches for expired leases, in milliseconds. */
 const SEARCH_MS = 100;
 
+/**
+ * Maximum number of leases and keys that expire in one step, unless a single lease
+ * has more. The next step begins when this one is applied, so writes and renewals
+ * never wait for more than one step.
+ */
+const STEP_SIZE = 10_000;
+
 /** A lease. */
 export interface Lease {
   readonly id: number;
@@ -88,6 +95,12 @@ export class Leases {
   /** Earliest time at which a lease can expire. */
   #earliest = Infinity;
   #searchedAt = -Infinity;
+  /** The time of the search before the last one. */
+  #cutoff = -Infinity;
+  /** The leases of the current step that have neither ended nor been renewed. */
+  readonly #ending = new Set<Lease>();
+  /** True if more leases have expired than the current step contains. */
+  #hasBacklog = false;
   /** The value of `stalledMs` in the last call of {@linkcode expired}. */
   #stalledMs = 0;
 
@@ -176,6 +189,7 @@ export class Leases {
     this.#digest = (this.#digest - hashOf(lease)) | 0;
     lease.renewals += 1;
     lease.expiresAt = undefined;
+    this.#ending.delete(lease);
     this.#renewed.add(lease);
     this.#digest = (this.#digest + hashOf(lease)) | 0;
   }
@@ -184,6 +198,7 @@ export class Leases {
   remove(lease: Lease): void {
     this.#leases.delete(lease.id);
     this.#renewed.delete(lease);
+    this.#ending.delete(lease);
     this.#digest = (this.#digest - hashOf(lease)) | 0;
   }
 
@@ -231,7 +246,9 @@ export class Leases {
   // replicated state.
 
   /**
-   * Returns the expired leases, and the time at which to call this method again.
+   * Returns the next step of expired leases, and the time at which to call this
+   * method again.
+   *
    * In a new term, every lease gets its full time again, because this member
    * does not know how much of it the former leader had measured.
    *
@@ -262,18 +279,33 @@ export class Leases {
       this.#earliest = Math.min(this.#earliest, lease.expiresAt);
     }
     this.#renewed.clear();
-    const expired: Lease[] = [];
-    const searchedAt = this.#searchedAt;
-    const searchAt = Math.max(this.#earliest, searchedAt + SEARCH_MS);
-    if (now < searchAt) return { expired, nextAt: searchAt };
-    this.#searchedAt = now;
-    this.#earliest = Infinity;
-    for (const lease of this.#leases.values()) {
-      const { expiresAt = Infinity } = lease;
-      this.#earliest = Math.min(this.#earliest, expiresAt);
-      if (expiresAt <= searchedAt) expired.push(lease);
+    const searchAt = Math.max(this.#earliest, this.#searchedAt + SEARCH_MS);
+    if (now >= searchAt) {
+      this.#cutoff = this.#searchedAt;
+      this.#searchedAt = now;
+    } else if (!this.#hasBacklog || this.#ending.size > 0) {
+      return { expired: [], nextAt: searchAt };
     }
-    return { expired, nextAt: Math.max(this.#earliest, now + SEARCH_MS) };
+    this.#search();
+    const nextAt = Math.max(this.#earliest, this.#searchedAt + SEARCH_MS);
+    return { expired: [...this.#ending], nextAt };
+  }
+
+  /** Chooses the leases of the next step. */
+  #search(): void {
+    this.#ending.clear();
+    this.#hasBacklog = false;
+    this.#earliest = Infinity;
+    let size = 0;
+    for (const lease of this.#leases.values()) {
+      const { expiresAt = Infinity, keys } = lease;
+      this.#earliest = Math.min(this.#earliest, expiresAt);
+      if (expiresAt > this.#cutoff) continue;
+      size += 1 + keys.size;
+      this.#hasBacklog = size > STEP_SIZE && this.#ending.size > 0;
+      if (this.#hasBacklog) return;
+      this.#ending.add(lease);
+    }
   }
 
   /** Returns how long a lease lasts if nobody renews it, in milliseconds. */

@@ -3,6 +3,7 @@ import { hashInteger } from "../../checksum.ts";
 import { toItem, toLeaseItem, toRevisions, watchMachine } from "./answers.ts";
 import { holds, mostResultBytes, unknownType } from "./conditions.ts";
 import { Content } from "./content.ts";
+import { expiryCommands } from "./expiry.ts";
 import {
   fromSortKey,
   type KvRange,
@@ -330,9 +331,7 @@ export class KvMachine
       return commands.length === 0 ? undefined : { commands };
     }
     const { expired, nextAt } = this.#leases.expired(now, term, stalledMs);
-    for (const { id, renewals } of expired) {
-      commands.push({ type: "revoke", lease: id, renewals });
-    }
+    commands.push(...expiryCommands(expired, this.#content));
     return { commands, nextAt };
   }
 

@@ -8,6 +8,7 @@ import {
   KvMachine,
   type KvQuery,
   type KvResult,
+  MAX_LEASE_KEYS,
   WAITING_TTL_MS,
 } from "../../../src/machines/kv/mod.ts";
 import { withWorld, type World } from "../../host/support/world.ts";
@@ -15,6 +16,7 @@ import { utf8 } from "../../rsm/support.ts";
 
 /** How late a lease may end while the group has a leader. */
 const MOST_LATE_MS = 2_000;
+const EMPTY = new Uint8Array();
 
 /** A member with its machine. */
 class Store {
@@ -304,6 +306,76 @@ describe("A lease", () => {
       await leader.ended(lease);
       assertEquals(leader.machine.remainingMs(lease, now()), undefined);
     }));
+});
+
+describe("Many leases that expire together", () => {
+  /** Returns a machine with leases of one second, each with the same keys. */
+  function machineWith(leases: number, keys: number, key = ""): KvMachine {
+    const machine = new KvMachine();
+    for (let lease = 1; lease <= leases; lease++) {
+      apply(machine, [
+        { type: "grant", ttlMs: 1_000 },
+        ...Array.from({ length: keys }, (_, at) => (
+          {
+            type: "put",
+            key: `${key}${lease}/${at}`,
+            value: EMPTY,
+            lease,
+          } as const
+        )),
+      ]);
+    }
+    for (const now of [0, 1_500]) machine.due(now, 1);
+    return machine;
+  }
+
+  function apply(machine: KvMachine, commands: readonly KvCommand[]): void {
+    machine.apply(commands.map((command) => ({ index: 1, term: 1, command })));
+  }
+
+  for (
+    const [leases, keys, key] of [
+      [30_000, 1, ""],
+      [8, 4_000, ""],
+      // The names of these keys do not fit into the results of a batch.
+      [3, 1_100, "k".repeat(1_000)],
+    ] as const
+  ) {
+    it(`end in small steps without pauses: ${leases} leases with ${keys} keys`, () => {
+      const machine = machineWith(leases, keys, key);
+      while (machine.size > 0) {
+        const { size } = machine;
+        const { commands = [] } = machine.due(1_600, 1) ?? {};
+        assert(commands.length <= 10, `${commands.length} log entries`);
+        // The next step waits for this one, so other commands come in between.
+        assertEquals(machine.due(1_600, 1)?.commands, []);
+        apply(machine, commands);
+        const removed = size - machine.size;
+        assert(removed > 0 && removed <= MAX_LEASE_KEYS, `${removed} keys`);
+      }
+    });
+  }
+
+  it("spare a lease that is renewed before its step is applied", () => {
+    const machine = machineWith(12_000, 1);
+    const renew = (lease: number) => ({ type: "renew", lease } as const);
+    const { commands = [] } = machine.due(1_600, 1) ?? {};
+    apply(machine, [renew(2), renew(11_000), ...commands]);
+    for (let step = 0; step < 3; step++) {
+      apply(machine, machine.due(1_600, 1)?.commands ?? []);
+    }
+    const answer = machine.query({ type: "leaseIds" });
+    assertEquals(answer, { type: "leaseIds", leases: [2, 11_000] });
+  });
+
+  it("get their full time again if the leader changes between two steps", () => {
+    const machine = machineWith(12_000, 1);
+    apply(machine, machine.due(1_600, 1)?.commands ?? []);
+    assert(machine.size > 0);
+    for (const now of [1_600, 2_000, 2_600]) {
+      assertEquals(machine.due(now, 2)?.commands, []);
+    }
+  });
 });
 
 describe("A client that waits for a lock", () => {

@@ -188,7 +188,16 @@ class SimulatedStore {
       const result = results[at];
       if (entry.index <= this.#lastIndex || result === undefined) continue;
       this.#lastIndex = entry.index;
-      this.#applied.push({ ...entry, result });
+      const { command } = entry;
+      // Expired leases can end in a batch. The checks need its single commands.
+      const commands = command.type === "batch" ? command.commands : [command];
+      const own = result.type === "batch" ? result.results : [result];
+      for (const [part, command] of commands.entries()) {
+        const result = own[part];
+        if (result !== undefined) {
+          this.#applied.push({ ...entry, command, result });
+        }
+      }
     }
   }
 
@@ -242,7 +251,8 @@ class ObservedMachine extends KvMachine {
   ): DueCommands<KvCommand> | undefined {
     const due = super.due(now, term, stalledMs);
     for (const command of due?.commands ?? []) {
-      this.#observer.decided(command, term);
+      const parts = command.type === "batch" ? command.commands : [command];
+      for (const part of parts) this.#observer.decided(part, term);
     }
     return due;
   }

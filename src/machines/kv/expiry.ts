@@ -1,0 +1,41 @@
+/**
+ * Creates the commands that end expired leases.
+ *
+ * @module
+ */
+import { mostResultBytes } from "./conditions.ts";
+import type { Content } from "./content.ts";
+import type { Lease } from "./leases.ts";
+import {
+  type KvCommand,
+  type KvRevoke,
+  MAX_BATCH_COUNT,
+  MAX_BATCH_RESULT_BYTES,
+} from "./types.ts";
+
+/**
+ * Returns the commands for these leases. They share log entries, because an
+ * entry costs many times as much as the end of a small lease.
+ */
+export function expiryCommands(
+  expired: readonly Lease[],
+  content: Content,
+): KvCommand[] {
+  const batches: KvRevoke[][] = [];
+  let batch: KvRevoke[] = [];
+  let bytes = Infinity;
+  for (const { id, renewals } of expired) {
+    const command = { type: "revoke", lease: id, renewals } as const;
+    const own = mostResultBytes(command, content);
+    bytes += own;
+    // A batch skips the commands whose results do not fit.
+    if (bytes > MAX_BATCH_RESULT_BYTES || batch.length === MAX_BATCH_COUNT) {
+      batches.push(batch = []);
+      bytes = own;
+    }
+    batch.push(command);
+  }
+  return batches.flatMap<KvCommand>((commands) =>
+    commands.length === 1 ? commands : { type: "batch", commands }
+  );
+}
