@@ -255,8 +255,13 @@ export function confStateToArray(
     conf.version,
     conf.staging,
     conf.incarnations.map(({ id, incarnation }) => [id, incarnation]),
-    ...(hasOrigin && conf.origin !== 0 ? [conf.origin] : []),
+    ...(hasOrigin ? originToArray(conf) : []),
   ];
+}
+
+function originToArray({ origin, restoredThrough }: ConfState): number[] {
+  if (origin === 0) return [];
+  return restoredThrough === undefined ? [origin] : [origin, restoredThrough];
 }
 
 /** The inverse of {@linkcode confStateToArray}. Validates everything. */

@@ -60,10 +60,17 @@ const confState = z.union([
     z.array(z.tuple([id, incarnation])).max(2 * MAX_MEMBERS),
     // Missing if the origin is unknown.
     origin.optional(),
+    // Only after a restore from a backup.
+    z.int().min(1).optional(),
   ]),
   // The format before versions, staging and incarnations were added.
   z.tuple(confParts),
 ]);
+
+/** Validates the id of a data directory. */
+export function parseIncarnation(input: unknown): string {
+  return incarnation.parse(input);
+}
 
 /** Validates a decoded membership change. */
 export function parseConfChange(input: unknown): ConfChange {
@@ -104,6 +111,7 @@ export function parseConfState(input: unknown): ConfState {
     staging = [],
     incarnations = [],
     origin = 0,
+    restoredThrough,
   ] = confState.parse(input);
   return {
     version,
@@ -121,6 +129,7 @@ export function parseConfState(input: unknown): ConfState {
       incarnation: text,
     })),
     origin,
+    ...(restoredThrough === undefined ? {} : { restoredThrough }),
   };
 }
 

@@ -370,6 +370,8 @@ export type IgnoredReason =
   | "wrongAddress"
   /** The sender belongs to another group with the same number. */
   | "otherGroup"
+  /** The sender has no data yet, and was started with different `members`. */
+  | "otherMembers"
   /**
    * The sender leads a group that this member never joined. This member is the
    * only member of its own group.

@@ -33,6 +33,7 @@ import {
   parseFlag,
   parseGroup,
   parseId,
+  parseIncarnation,
   parseNatural,
   parseProposedChange,
   relayToArray,
@@ -92,6 +93,14 @@ const rareFlag: Field<true | undefined> = {
   isRare: true,
   write: (writer) => writer.bool(true),
   read: (items, at) => at < items.length && parseFlag(items[at]) || undefined,
+};
+
+const rareIncarnation: Field<string | undefined> = {
+  width: 1,
+  isRare: true,
+  write: (writer, value) => writer.value(value),
+  read: (items, at) =>
+    at < items.length ? parseIncarnation(items[at]) : undefined,
 };
 
 /** A number that can be missing. It is then sent as 0. */
@@ -290,8 +299,9 @@ const LAYOUTS: {
   readIndex: [14, { context: natural }],
   readIndexResponse: [15, { context: natural, index: natural }],
   removed: [16, {
-    reason: choice(["removed", "replacedDisk", "otherGroup"]),
+    reason: choice(["removed", "replacedDisk", "otherGroup", "otherMembers"]),
     version: natural,
+    incarnation: rareIncarnation,
   }],
   quiesce: [17, { commitIndex: natural }],
 };

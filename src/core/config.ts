@@ -122,13 +122,22 @@ export interface CoreConfig {
    * protects the group if the member's disk was replaced, because the member
    * then lacks entries that it has acknowledged.
    *
-   * Turn this off if your program detects replaced disks in another way, as
-   * `RaftHost` does. The guard has a disadvantage: if the leader dies before a
-   * founding member has started, this member cannot vote for a new leader.
+   * Without `unanimousBootstrap`, the guard has a disadvantage: if the leader
+   * dies before a founding member has started, this member cannot vote for a new
+   * leader.
    *
    * @default {true}
    */
   readonly guardEmptyLog: boolean;
+  /**
+   * Whether the first election of a group needs the votes of all initial
+   * members. A member that has entries never votes for a candidate without any,
+   * so members that restart with empty disks cannot bootstrap the group a second
+   * time, even if they are a majority (H80). `RaftHost` always turns this on.
+   *
+   * @default {false}
+   */
+  readonly unanimousBootstrap: boolean;
   /**
    * Which membership changes a leader refuses.
    *
@@ -243,6 +252,7 @@ export const DEFAULT_CONFIG: CoreConfig = {
   forwardProposals: true,
   stepDownOnRemoval: "handOver",
   guardEmptyLog: true,
+  unanimousBootstrap: false,
   validateConfChanges: true,
   leaseMs: 0,
   priority: 0,
@@ -288,6 +298,7 @@ const CHOICES: {
   forwardProposals: SWITCH,
   stepDownOnRemoval: [...SWITCH, "handOver"],
   guardEmptyLog: SWITCH,
+  unanimousBootstrap: SWITCH,
   validateConfChanges: [...SWITCH, "pending"],
   adaptiveFlow: SWITCH,
   fastFailover: SWITCH,

@@ -214,6 +214,7 @@ export function handleRemoved(raft: Raft, message: Removed): void {
   const { from, reason, version } = message;
   const { conf, progress } = raft.tracker;
   if (raft.config.validateConfChanges !== true) return;
+  if (reason === "otherMembers") return;
   if (reason === "otherGroup") {
     const sender = progress.get(from);
     if (sender !== undefined) sender.pace.isForeign = true;

@@ -12,7 +12,7 @@ import type {
 import type { Raft } from "./raft.ts";
 import { broadcastAppend } from "./replication.ts";
 import { allVoters } from "./tracker.ts";
-import type { EntryId, NodeId, Term } from "./types.ts";
+import type { ConfState, EntryId, LogIndex, NodeId, Term } from "./types.ts";
 
 /** Which kind of campaign a member starts. */
 export type CampaignKind = "preVote" | "election" | "transfer";
@@ -40,10 +40,26 @@ export function maybeCampaign(raft: Raft, kind: CampaignKind): boolean {
 
 /**
  * Campaigns after a timeout or on request. Starts with a pre-vote if the option
- * `preVote` is true.
+ * `preVote` is true. A bootstrap always does, so that a member stays in term 0
+ * for as long as it waits for the others.
  */
 export function timeoutCampaign(raft: Raft): boolean {
-  return maybeCampaign(raft, raft.config.preVote ? "preVote" : "election");
+  const isPre = raft.config.preVote || needsAllVotes(raft);
+  return maybeCampaign(raft, isPre ? "preVote" : "election");
+}
+
+/**
+ * Returns true if the group has several voters and no leader has appended to
+ * this member's log. The member cannot tell whether the group is new or its own
+ * disk was replaced.
+ */
+export function isBootstrapping(conf: ConfState, lastIndex: LogIndex): boolean {
+  return conf.voters.length > 1 && lastIndex <= (conf.restoredThrough ?? 0);
+}
+
+function needsAllVotes({ config, log, tracker }: Raft): boolean {
+  return config.unanimousBootstrap &&
+    isBootstrapping(tracker.conf, log.lastIndex);
 }
 
 function campaign(raft: Raft, kind: CampaignKind): void {
@@ -181,8 +197,12 @@ export function handleVoteResponse(
   const pre = message.type === "requestPreVoteResponse";
   if (raft.role !== (pre ? "preCandidate" : "candidate")) return;
   if (pre && !message.reject && message.term !== raft.term + 1) return;
-  raft.tracker.recordVote(message.from, !message.reject);
-  switch (raft.tracker.voteResult()) {
+  const { tracker } = raft;
+  tracker.recordVote(message.from, !message.reject);
+  const result = needsAllVotes(raft)
+    ? tracker.unanimousResult()
+    : tracker.voteResult();
+  switch (result) {
     case "won":
       if (pre) campaign(raft, "election");
       else {

@@ -301,10 +301,17 @@ export interface Removed extends MessageHeader {
    *   acknowledged.
    * - `otherGroup`: the sender belongs to a different group with the same group
    *   id.
+   * - `otherMembers`: the sender has no entries yet, and its initial members
+   *   differ from the receiver's.
    */
-  readonly reason: RemovalReason | "otherGroup";
+  readonly reason: RemovalReason | "otherGroup" | "otherMembers";
   /** Version of the sender's configuration. */
   readonly version: number;
+  /**
+   * With `replacedDisk` and term 0: the data directory that the sender rejects.
+   * The notice may reach another process at the same address.
+   */
+  readonly incarnation?: string | undefined;
 }
 
 /** Why a member was removed. */

@@ -161,6 +161,13 @@ export class Tracker {
     return jointVote(voters, votersOutgoing, (id) => this.votes.get(id));
   }
 
+  /** Like {@linkcode voteResult}, but every voter must grant its vote. */
+  unanimousResult(): VoteResult {
+    const votes = this.conf.voters.map((id) => this.votes.get(id));
+    if (votes.includes(false)) return "lost";
+    return votes.includes(undefined) ? "pending" : "won";
+  }
+
   /**
    * Returns true if the leader has heard from a quorum. The leader itself
    * always counts. A member that lost its log never counts, because the leader

@@ -193,6 +193,11 @@ export interface ConfState {
    * unknown.
    */
   readonly origin: number;
+  /**
+   * The last index of the log that all initial members start with. Only set in
+   * the first configuration of a group that was restored from a backup.
+   */
+  readonly restoredThrough?: LogIndex;
 }
 
 /**

@@ -10,18 +10,22 @@ import {
   EMPTY_CONF,
   type Entry,
   type GroupId,
+  INITIAL_HARD_STATE,
   type MemberAddress,
   type NodeId,
 } from "../core/types.ts";
 import { originOf } from "../checksum.ts";
 import { isRaftError, RaftError } from "../errors.ts";
+import { isSame } from "../is_same.ts";
 import { checkCount, checkOptions, checkText } from "../option_checks.ts";
 import type { StateMachine } from "../state_machine.ts";
+import type { GroupStatus } from "../status.ts";
 import type { Storage, StoredGroup } from "../storage.ts";
 import { newestConf } from "../storage_checks.ts";
 import type { Transport } from "../transport.ts";
 import { addressOf, MEMBER_ADDRESS } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";
+import type { Peers } from "./member/peers.ts";
 import { removalReason } from "./member/shutdown.ts";
 import type { GroupOptions, RaftHostOptions } from "./options.ts";
 
@@ -41,6 +45,30 @@ export type FirstOptions = Pick<
 export function copyOptions<O extends FirstOptions>(options: O): O {
   const members = options.members?.map((member) => ({ ...member }));
   return { ...options, members };
+}
+
+/**
+ * Returns true if a stored member has neither voted nor heard from a leader.
+ * Nobody relies on it yet, so its options can still be corrected.
+ */
+function isBlank({ damage, hardState, lastIndex }: StoredGroup): boolean {
+  return damage === undefined && hardState.term === 0 && lastIndex === 0;
+}
+
+/**
+ * Returns true if the options replace a stored member, because the member is
+ * blank and was created with another id or other initial members.
+ */
+export function isSuperseded(
+  stored: StoredGroup,
+  { node, members = [], join = false }: FirstOptions,
+): boolean {
+  const isComplete = join
+    ? members.length === 0
+    : members.some(({ id }) => id === node);
+  if (!isBlank(stored) || !isComplete) return false;
+  const given = sortedById(members);
+  return stored.node !== node || !isSame(given, stored.snapshot.conf.addresses);
 }
 
 /**
@@ -65,7 +93,8 @@ export function hostAddress(
       "Cannot start a host with the option `moved`: its storage has no groups",
     );
   }
-  const known = groups.flatMap((group) =>
+  const binding = groups.filter((it) => address === undefined || !isBlank(it));
+  const known = binding.flatMap((group) =>
     addressOf(newestConf(group).conf, group.node) ?? []
   );
   // The groups can have different addresses for this host. This happens if the
@@ -251,13 +280,30 @@ export interface GroupName {
 }
 
 /**
- * Returns the initial configuration of a group without data. A joining member
- * starts with an empty configuration and receives the rest from the leader.
+ * Returns the state of a group without data. A joining member starts with an
+ * empty configuration and receives the rest from the leader.
  *
  * @throws {RangeError} If `members` lacks this member, or if a joining member
  * has the option `members`.
  */
-export function firstConf(
+export function firstState(
+  options: FirstOptions,
+  name: GroupName,
+): StoredGroup {
+  return {
+    group: name.group,
+    node: options.node,
+    hardState: INITIAL_HARD_STATE,
+    snapshot: { index: 0, term: 0, conf: firstConf(options, name) },
+    firstIndex: 1,
+    lastIndex: 0,
+    prevTerm: 0,
+    termRuns: [],
+    tail: [],
+  };
+}
+
+function firstConf(
   { node, members = [], join = false }: FirstOptions,
   name: GroupName,
 ): ConfState {
@@ -279,18 +325,60 @@ function foundingConf(
       `Cannot start a group: it has no data yet, and node ${node} is missing from members: ${ids}`,
     );
   }
-  const addresses = [...members].sort((a, b) => a.id - b.id)
-    .map(({ id, address }) => ({ id, address }));
+  const addresses = sortedById(members);
   return {
     ...EMPTY_CONF,
     voters: addresses.map(({ id }) => id),
     addresses,
-    // All founding members must compute the same origin. So compute it only
-    // from values that are the same on all of them.
     origin: members.length === 1
       ? originOf(name.serial)
-      : originOf([name.deployment, name.group, addresses]),
+      : sharedOrigin(name, members),
   };
+}
+
+/**
+ * All initial members compute the same origin, unless their lists differ. The
+ * first election relies on this to compare the lists.
+ */
+function sharedOrigin(
+  { deployment, group }: Omit<GroupName, "serial">,
+  members: readonly MemberAddress[],
+): number {
+  return originOf([deployment, group, sortedById(members)]);
+}
+
+function sortedById(members: readonly MemberAddress[]): MemberAddress[] {
+  return members.map(({ id, address }) => ({ id, address }))
+    .sort((left, right) => left.id - right.id);
+}
+
+/**
+ * Describes the entries of the option `members` that the group never had. An
+ * operator who has edited the list probably expects them to be members.
+ */
+export function describeIgnoredMembers(
+  { conf, group, node }: GroupStatus,
+  peers: Pick<Peers, "addressOf">,
+  { deployment, members = [] }: {
+    readonly deployment: string;
+    readonly members: readonly MemberAddress[] | undefined;
+  },
+): string[] {
+  const ignored = members.filter(({ id, address }) =>
+    id !== node && !conf.removed.includes(id) &&
+    address !== addressOf(conf, id) &&
+    (addressOf(conf, id) === undefined || address !== peers.addressOf(id))
+  );
+  if (ignored.length === 0) return [];
+  // The initial list remains valid after its members have moved.
+  if (sharedOrigin({ deployment, group }, members) === conf.origin) return [];
+  return ignored.map(({ id, address }) => {
+    const actual = addressOf(conf, id);
+    const fact = actual === undefined
+      ? "the group never had this member"
+      : `the group has this member at "${actual}"`;
+    return `\`members\` lists member ${id} at "${address}", but ${fact}: the list only bootstraps a group, and changeMembership() changes it afterwards`;
+  });
 }
 
 /**

@@ -3,7 +3,12 @@
  *
  * @module
  */
-import type { GroupId, LogIndex, NodeId } from "../core/types.ts";
+import type {
+  GroupId,
+  LogIndex,
+  MemberAddress,
+  NodeId,
+} from "../core/types.ts";
 import { isRaftError, RaftError } from "../errors.ts";
 import { checkOptions, describeFound } from "../option_checks.ts";
 import { assertClientId, encodeNote } from "../rsm/command_codec.ts";
@@ -52,6 +57,7 @@ import { type LeaderWork, whileLeading } from "./calls/while_leading.ts";
 import { RecordedNode } from "./engine/recorder.ts";
 import type { HostEngine } from "./engine/turns.ts";
 import { explain } from "./member/status.ts";
+import { describeIgnoredMembers } from "./first_start.ts";
 import type { Member } from "./member/member.ts";
 import type {
   BackupOptions,
@@ -70,6 +76,8 @@ export interface LocalGroupOptions<C, R, Q, A> {
   readonly engine: HostEngine;
   readonly settings: GroupSettings;
   readonly deployment: string;
+  /** The option `members` of this start. */
+  readonly members: readonly MemberAddress[] | undefined;
   /** Called after the member has stopped. */
   readonly afterStop: (() => Promise<void>) | undefined;
 }
@@ -194,10 +202,11 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   explain(): Explanation {
     const member = this.#member;
     const { clock, connections, refusals } = this.#options.engine;
-    return explain(member.status(), {
+    const status = member.status();
+    const { reasons, serving } = explain(status, {
+      conflicts: member.peers.conflicts.current(clock.now()),
       connections,
       credentialProblem: this.#options.engine.credentialProblem,
-      foreigner: member.peers.foreigner(clock.now()),
       isDiskStalled: member.core.status().stalled,
       isAlive: (id) => member.isAlive(id),
       machineWait: member.machineWatch.describe(),
@@ -205,6 +214,11 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       refusal: refusals.latest(clock.now()),
       snapshots: member.snapshots,
     });
+    // The configuration of a member that is not ready may be outdated.
+    const ignored = status.ready
+      ? describeIgnoredMembers(status, member.peers, this.#options)
+      : [];
+    return { serving, reasons: [...reasons, ...ignored] };
   }
 
   events(

@@ -123,6 +123,7 @@ export type CoreOptions = {
       | "mixedSettings"
       | "stepDownOnRemoval"
       | "tellCommit"
+      | "unanimousBootstrap"
       | "validateConfChanges"
     >
   ]?: CoreConfig[Name] | undefined;
@@ -143,10 +144,13 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
   /** Id of this member, 1 or more. It never changes. */
   readonly node: NodeId;
   /**
-   * The voters of a new group, including this member. The list must be the same
-   * on every host. Omit it if the member joins a running group.
+   * The voters of a new group, including this member. Omit it if the member
+   * joins a running group. The group elects its first leader only after every
+   * member in the list has confirmed that it has no data and the same list.
+   * Until then, `explain()` names the members that are missing or disagree.
    *
-   * Only the first start uses `members` and `join`. Later starts use the stored
+   * `members` and `join` apply until this member has taken part in an election
+   * or heard from a leader. Later starts use the stored
    * configuration, so a program can always start with the same options, even
    * after members were added, removed or moved. With `moved` of
    * {@linkcode RaftHostOptions} the addresses listed here replace the stored

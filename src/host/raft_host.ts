@@ -5,7 +5,7 @@
  * @module
  */
 import type { RawNode, RawNodeOptions } from "../core/raw_node.ts";
-import { type GroupId, INITIAL_HARD_STATE } from "../core/types.ts";
+import type { GroupId } from "../core/types.ts";
 import { RaftError } from "../errors.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
 import type { StateMachine } from "../state_machine.ts";
@@ -19,9 +19,10 @@ import {
   checkOwner,
   copyOptions,
   explainAddress,
-  firstConf,
   type FirstOptions,
+  firstState,
   hostAddress,
+  isSuperseded,
   memberLocationsOf,
   withUncommitted,
 } from "./first_start.ts";
@@ -311,7 +312,8 @@ export class RaftHost implements AsyncDisposable {
     runner.knownFeatures = this.#options.features ?? [];
     const release = await this.#reserve("start", settings.group, runner);
     try {
-      const found = await this.#find(settings.group);
+      const old = await this.#find(settings.group);
+      const found = old && isSuperseded(old, options) ? undefined : old;
       const initial = found ?? this.#founding(settings, options);
       checkOwner(settings, initial, {
         address: this.address,
@@ -329,12 +331,13 @@ export class RaftHost implements AsyncDisposable {
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
         const { group, node, snapshot } = stored;
-        // Complete an earlier call of `destroyGroup` that failed.
+        // Delete a superseded member, or what a failed `destroyGroup` has left.
+        if (this.#stored.delete(group)) this.#stopped.add(group);
         if (this.#stopped.has(group)) await storage.destroyGroup(group);
         await this.#write({ group, create: { node, snapshot }, entries: [] });
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
-      return this.#run(settings, member);
+      return this.#run(settings, member, options);
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
       await closeMachine(runner, this.#engine.clock).catch(() => {});
@@ -519,24 +522,14 @@ export class RaftHost implements AsyncDisposable {
   ): StoredGroup {
     const { deployment } = this.#options;
     const serial = uniqueInteger(() => this.#engine.clock.random());
-    const conf = firstConf(options, { deployment, group, serial });
+    const state = firstState(options, { deployment, group, serial });
     if (this.#tombstones.has(group, node)) {
       throw new RaftError(
         "removedMember",
         `Cannot start group ${group} as member ${node}: this member was destroyed on this host. Use a new member number`,
       );
     }
-    return {
-      group,
-      node,
-      hardState: INITIAL_HARD_STATE,
-      snapshot: { index: 0, term: 0, conf },
-      firstIndex: 1,
-      lastIndex: 0,
-      prevTerm: 0,
-      termRuns: [],
-      tail: [],
-    };
+    return state;
   }
 
   #member<C, R, Q, A>(
@@ -577,6 +570,7 @@ export class RaftHost implements AsyncDisposable {
   #run<C, R, Q, A>(
     settings: GroupSettings,
     member: Member<C, R, Q, A>,
+    { members }: FirstOptions,
   ): RaftGroup<C, R, Q, A> {
     if (this.#stopping !== null) {
       throw new RaftError("stopped", "Cannot start a group: the host stopped");
@@ -597,6 +591,7 @@ export class RaftHost implements AsyncDisposable {
       engine: this.#engine,
       settings,
       deployment: this.#options.deployment,
+      members,
       afterStop: this.#seams.stopsWithGroup === true
         ? () => this.stop()
         : undefined,

@@ -149,6 +149,7 @@ const FIXED: ReadonlySet<string> = new Set<keyof CoreConfig>([
   "mixedSettings",
   "stepDownOnRemoval",
   "tellCommit",
+  "unanimousBootstrap",
   "validateConfChanges",
 ]);
 
@@ -347,9 +348,7 @@ function coreOverrides<C, R, Q, A>(
   return {
     ...overrides,
     asyncStorageWrites: true,
-    // `guardEmptyLog` detects replaced disks. It is not needed here: the host
-    // recognises a disk by the id of its data directory.
-    guardEmptyLog: false,
+    unanimousBootstrap: true,
     leaseMs: leaseMs(given, tickMs),
   };
 }

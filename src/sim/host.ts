@@ -109,6 +109,7 @@ export class SimHost {
 
   start(): void {
     if (this.isUp || this.isDownForGood) return;
+    this.#world.emptyHosts.end(this.id);
     this.#world.followAddresses();
     this.life++;
     const process = this.#newProcess();

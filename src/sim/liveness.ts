@@ -53,6 +53,7 @@ export async function runLiveness(
   for (const { clients } of groups) clients.stop();
   network.calm(CALM_NETWORK);
   for (const host of hosts) restore(world, host);
+  await awaitBootstrap(world);
   await awaitWrites(world);
   await TAILS[tailShape(options)](world, random);
   // If a disk was replaced by an older copy, the leader notices the missing
@@ -83,6 +84,16 @@ function restore(world: Simulation, host: SimHost): void {
   for (const { machine } of host.members.values()) machine?.heal();
   host.resume();
   host.start();
+}
+
+/** Waits for the first commit of each group, which needs all its members. */
+function awaitBootstrap(world: Simulation): Promise<void> {
+  const waiting = () =>
+    world.groups.filter(({ oracle }) => oracle.committed.lastIndex === 0);
+  return until(world, () => waiting().length === 0, {
+    describe: () =>
+      `some groups did not bootstrap: ${waiting().map(describe).join("; ")}`,
+  });
 }
 
 /**

@@ -22,6 +22,8 @@ export type LossKind = "emptied" | "older";
 
 export class DiskLoss {
   hasHappened = false;
+  /** Whether a process has run in the member's place with an empty disk. */
+  wasUnmounted = false;
   /**
    * Last index that the member held before it lost its disk or an operator
    * deleted its data. The leader may assume that the member still holds these

@@ -252,6 +252,8 @@ const OTHER_MARKS = [
   "replacedInRoundAsked",
   "foundingLearned",
   "diskEmptied",
+  "volumesUnmounted",
+  "membersExtended",
   "diskTakenBack",
   "replacedDiskRefused",
   "replacedDiskRefilled",

@@ -213,7 +213,10 @@ export class MessageChecks {
    */
   #checkRemoved(member: MemberView, { to, reason, version }: Removed): void {
     this.#marks.hit("removedTold");
-    if (reason === "replacedDisk") return this.#checkLost(member, to);
+    // The receiver runs on an empty disk and has other initial members.
+    const isOutsider = !this.#members.some(({ id }) => id === to);
+    if (reason === "otherGroup" && isOutsider) return;
+    if (reason !== "removed") return this.#checkLost(member, to);
     const { conf } = this.#oracle.committed.lastConf;
     if (conf.removed.includes(to) && version <= conf.version) return;
     fail(
@@ -225,7 +228,7 @@ export class MessageChecks {
   /** Checks that the disk of member `to` was really replaced (H80). */
   #checkLost(member: MemberView, to: NodeId): void {
     const lost = this.#members.find(({ id }) => id === to)?.loss;
-    if (lost?.hasHappened === true) return;
+    if (lost?.hasHappened === true || lost?.wasUnmounted === true) return;
     fail(
       "lostDisk",
       `Member ${member.id} tells member ${to} that the disk of ${to} was replaced, which is not true`,

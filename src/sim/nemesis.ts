@@ -98,6 +98,16 @@ export class Nemesis {
     rot: () => this.#disks.rot(this.#anyHost()),
     emptyDisk: () => this.#disks.replace(this.#anyHost()),
     olderDisk: () => this.#disks.copy(this.#anyHost()),
+    unmountDisks: () => {
+      for (const id of this.#world.emptyHosts.unmount()) {
+        this.#later("mount", () => this.#world.hostOf(id).start());
+      }
+    },
+    extendMembers: () => {
+      const { emptyHosts } = this.#world;
+      emptyHosts.extendList();
+      this.#later("endAdded", () => emptyHosts.endAdded());
+    },
     stepClock: () => {
       const { clock } = this.#anyHost();
       this.#world.marks.hit("wallClockStepped");

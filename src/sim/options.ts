@@ -28,6 +28,10 @@ import type { CoreConfig } from "../core/config.ts";
  * - `rot`: damages a stored entry or snapshot.
  * - `emptyDisk`, `olderDisk`: replaces a disk by an empty one or by an older
  *   copy.
+ * - `unmountDisks`: for a while, all initial members except one run with empty
+ *   disks.
+ * - `extendMembers`: for a while, two empty hosts run that list themselves and a
+ *   member of the group as initial members.
  * - `stepClock`: moves a wall clock forward or back.
  * - `stopHost`, `stopGroup`: stops a host or one of its members gracefully and
  *   starts it again.
@@ -61,8 +65,13 @@ export const FAULT_KINDS = [
   "stopGroup",
 ] as const;
 
-/** Faults that replace a disk. */
-export const LOSS_KINDS = ["emptyDisk", "olderDisk"] as const;
+/** Faults that start a member without its data. */
+export const LOSS_KINDS = [
+  "emptyDisk",
+  "olderDisk",
+  "unmountDisks",
+  "extendMembers",
+] as const;
 
 /**
  * The links that a partition cuts.

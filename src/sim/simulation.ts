@@ -4,6 +4,7 @@
  * @module
  */
 import type { GroupId, NodeId } from "../core/types.ts";
+import { EmptyHosts } from "./empty_hosts.ts";
 import { SimGroup } from "./group.ts";
 import { SimHost } from "./host.ts";
 import { runLiveness } from "./liveness.ts";
@@ -105,6 +106,7 @@ export class Simulation {
   readonly groups: SimGroup[] = [];
   readonly network: SimNetwork;
   readonly wiring: HostNetwork;
+  readonly emptyHosts: EmptyHosts;
   isCalm = false;
   readonly #nemesis: Nemesis;
   readonly #operators: readonly Operators[];
@@ -145,6 +147,7 @@ export class Simulation {
       pieceMs: () =>
         this.isCalm ? CALM_PIECE_MS : options.protocol.snapshots.sendMs,
       onSend: (from, envelope) => {
+        if (this.emptyHosts.sends(envelope.message)) return;
         this.#nemesis.sees(envelope.message);
         this.groups[envelope.group - 1]?.sends(from, envelope);
       },
@@ -158,6 +161,7 @@ export class Simulation {
         new SimGroup(group, this, random.fork(`group ${group}`)),
       );
     }
+    this.emptyHosts = new EmptyHosts(this, random.fork("empty hosts"));
     this.#nemesis = new Nemesis(this, random.fork("faults"));
     this.#operators = this.groups.map((group) =>
       new Operators(group, random.fork(`operators ${group.group}`))
@@ -192,6 +196,7 @@ export class Simulation {
     await this.time.runUntil(ticks * clock.tickMs);
     for (const actor of [this.#nemesis, ...actors]) actor.stop();
     for (const { autopilots } of this.groups) autopilots.stop();
+    this.emptyHosts.endAdded();
     this.isCalm = true;
     await runLiveness(this, this.#random.fork("liveness"));
     for (const { clients } of this.groups) {

@@ -44,6 +44,7 @@ export type CheckName =
   | "exactlyOnce"
   | "sessionAgreement"
   | "lostDisk"
+  | "bootstrap"
   | "convergence"
   | "progress";
 

@@ -267,6 +267,8 @@ function confFor(
     // Members that were restored from different backups have different origins,
     // so they ignore each other.
     origin: originOf([deployment, group, addresses, digest]),
+    // The entry that skips revisions follows the snapshot.
+    restoredThrough: manifest.index + 1,
   };
 }
 

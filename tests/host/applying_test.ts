@@ -295,6 +295,7 @@ function participant(group: number, parts: Partial<Participant>): Participant {
     peers: {
       addresses: [],
       addressOf: () => undefined,
+      isBootstrapping: false,
       takeTicket: () => true,
     },
     marked: false,

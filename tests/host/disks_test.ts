@@ -112,19 +112,20 @@ describe("the data directory of a member", () => {
       await write(world, await world.leader(joined), ["b"]);
     }));
 
-  it("is missed when a member with the old data returns to a group that was founded again (H80)", () =>
+  it("is not blamed for a notice to an earlier process with an empty directory", () =>
     withWorld(3, async (world) => {
-      const { leader } = await bound(world);
-      await write(world, leader, lines("a", 10));
-      for (const id of [1, 2, 3]) await world.crash(id);
-      const founders = [await world.replaceDisk(1), await world.replaceDisk(2)];
-      await write(world, await world.leader(founders), ["b"]);
+      const { follower, leader } = await bound(world);
+      const { conf: { version } } = leader.status();
+      const message: Message = {
+        ...{ type: "removed", from: leader.node, to: follower.node, term: 0 },
+        // A member that replays its log still has an older configuration.
+        ...{ reason: "replacedDisk", version: version + 1 },
+        incarnation: "0".repeat(32),
+      };
+      const link = [addressOf(leader.node), addressOf(follower.node)] as const;
+      world.network.inject(...link, [{ group: 1, message }]);
       await world.advance(1_000);
-      await world.restart(3);
-      await world.until(
-        "a founder has stopped",
-        () => founders.some((member) => member.status().stopped !== null),
-      );
+      assertEquals(follower.status().stopped, null);
     }));
 
   it("distinguishes the member from a second process with its id and address", () =>
@@ -174,18 +175,12 @@ describe("the data directory of a member", () => {
       );
     }));
 
-  it("is not considered lost if the member starts for the first time (H80)", () =>
+  it("is not considered lost if the member has only voted so far (H80)", () =>
     withWorld(3, async (world) => {
       world.network.tellsIncarnations = true;
-      const first = await world.member(1);
-      const second = await world.member(2);
-      await world.until(
-        "the group has a leader",
-        () => first.status().leader !== null && second.status().leader !== null,
-      );
-      const leader = first.status().role === "leader" ? first : second;
+      const { leader } = await world.ledGroup({ count: 2 });
       await write(world, leader, lines("a", 10));
-      // Member 3 starts for the first time after the leader has crashed. Its
+      // Member 3 returns without entries after the leader has crashed. Its
       // vote is needed to elect a new leader.
       await world.crash(leader.node);
       const late = await world.member(3);

@@ -162,18 +162,22 @@ describe("RaftGroup.events()", () => {
 
   it("reports every campaign with its term", () =>
     withWorld(3, async (world) => {
-      const member = await world.member(1, undefined, { preVote: false });
-      const collected = collectEvents(member);
+      const { follower, members } = await world.ledGroup({ preVote: false });
+      const { term } = follower.status();
+      const collected = collectEvents(follower);
+      for (const other of members) {
+        if (other !== follower) await world.crash(other.node);
+      }
       await world.until(
         "the member campaigned three times",
-        () => member.status().term === 3,
+        () => follower.status().term === term + 3,
       );
       const roles = collected.events.filter(({ type }) => type === "role");
       assertEquals(roles, [
-        { type: "role", role: "follower", term: 0 },
-        { type: "role", role: "candidate", term: 1 },
-        { type: "role", role: "candidate", term: 2 },
-        { type: "role", role: "candidate", term: 3 },
+        { type: "role", role: "follower", term },
+        { type: "role", role: "candidate", term: term + 1 },
+        { type: "role", role: "candidate", term: term + 2 },
+        { type: "role", role: "candidate", term: term + 3 },
       ]);
       collected.stop();
     }));

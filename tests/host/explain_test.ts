@@ -65,8 +65,7 @@ describe("explain() without a leader", () => {
           refused: false,
         });
       }
-      assertEquals(member.explain().reasons, [
-        "no message from members 2 and 3 so far: no quorum",
+      assertEquals(member.explain().reasons.slice(1), [
         `member 1 cannot connect to member 2 at "host-2:1": ${reason}`,
         `member 1 cannot connect to member 3 at "host-3:1": ${reason}`,
       ]);

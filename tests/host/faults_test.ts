@@ -83,7 +83,7 @@ describe("explain()", () => {
       assertEquals(member.explain(), {
         serving: false,
         reasons: [
-          "no message from members 2 and 3 so far: no quorum",
+          "the group cannot bootstrap without members 2 and 3: every initial member must confirm that it has no data and the same `members`",
           `the connection to member 2 at "host-2:1" is refused (${why}): both hosts need the same deployment and secret, valid certificates and compatible versions`,
         ],
       });
@@ -215,9 +215,12 @@ describe("explain()", () => {
       const members = [memberAt(1)];
       const old = await world.member(1, new Journal(), { members });
       await world.leader([old]);
-      const late = [await world.member(2), await world.member(3)];
-      const leader = await world.leader(late);
-      await world.advance(1_000);
+      const others = { members: [memberAt(2), memberAt(3)] };
+      const leader = await world.leader([
+        await world.member(2, new Journal(), others),
+        await world.member(3, new Journal(), others),
+      ]);
+      await world.error(leader.changeMembership({ add: members }));
       for (const [member, other] of [[old, leader], [leader, old]] as const) {
         const { reasons, serving } = member.explain();
         assertEquals([serving, reasons.length], [true, 1]);

@@ -108,6 +108,7 @@ async function withMembers(
   await withWorld(4, async (world) => {
     const upgrade = new Upgrade(world);
     for (const id of [1, 2, 3]) await upgrade.start(id, features);
+    await world.leader(upgrade.members);
     await test(upgrade);
   });
 }

@@ -7,6 +7,7 @@ import { assertEquals } from "@std/assert";
 import { Journal } from "./support/machines.ts";
 import {
   addressOf,
+  FOUNDERS,
   lines,
   NOTHING_TRAILS,
   type TestGroup,
@@ -17,24 +18,16 @@ import {
 
 const at = (id: number, address = addressOf(id)) => ({ id, address });
 
-async function start(
-  world: World,
-  ids: readonly number[],
-): Promise<TestGroup[]> {
-  const members = [1, 2, 3].map((id) => at(id));
-  const started: TestGroup[] = [];
-  for (const id of ids) {
-    const options = { members, ...NOTHING_TRAILS };
-    started.push(await world.member(id, new Journal(), options));
-  }
-  return started;
+/** Bootstraps a group of three members, of which `count` keep running. */
+function start(world: World, count = 3): Promise<TestGroup[]> {
+  return world.group({ members: FOUNDERS, count, ...NOTHING_TRAILS });
 }
 
 describe("a founding member that starts late", () => {
   it("restarts at its new address even if its log lacks the address change", () =>
     withWorld(4, async (world) => {
       world.network.tellsIncarnations = true;
-      const leader = await world.leader(await start(world, [1, 2]));
+      const leader = await world.leader(await start(world, 2));
       for (let count = 0; count < 30; count++) {
         await write(world, leader, lines(`${count}`, 20, 20_000));
       }
@@ -69,9 +62,9 @@ describe("a founding member with a wrong address of another member", () => {
   it("takes the address from the leader", () =>
     withWorld(3, async (world) => {
       world.network.tellsIncarnations = true;
-      const leader = await world.leader(await start(world, [2, 3]));
+      const leader = await world.leader(await start(world, 2));
       await write(world, leader, ["a"]);
-      const late = await world.member(1, new Journal(), {
+      const late = await world.replaceDisk(3, {
         members: [at(1), at(2, "wrong:2"), at(3)],
       });
       await world.until("the late member is ready", () => late.status().ready);
@@ -85,7 +78,7 @@ describe("a founding member with a wrong address of another member", () => {
 describe("a new member that was started with `members` instead of `join`", () => {
   it("catches up with a snapshot", () =>
     withWorld(4, async (world) => {
-      const members = await start(world, [1, 2, 3]);
+      const members = await start(world);
       const leader = await world.leader(members);
       await write(world, leader, lines("a", 20));
       for (const member of members) await world.value(member.snapshot());
@@ -105,7 +98,7 @@ describe("a member that was added with the address of another group's member", (
       const options = { node: 4, members: [wrong] };
       const foreign = await world.member(5, new Journal(), options);
       await write(world, await world.leader([foreign]), ["f"]);
-      const leader = await world.leader(await start(world, [1, 2, 3]));
+      const leader = await world.leader(await start(world));
       await world.member(4, new Journal(), { join: true, members: [] });
       await world.error(leader.changeMembership({ add: [wrong] }));
       await world.advance(1_000);

@@ -256,6 +256,7 @@ describe("Connections", () => {
       peersOf: () => ({
         addresses,
         addressOf: () => undefined,
+        isBootstrapping: false,
         takeTicket: () => true,
       }),
       onDropped: (address) => dropped.push(address),

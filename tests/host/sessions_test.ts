@@ -340,11 +340,7 @@ describe("a session without a name on a member that is behind", () => {
     withWorld(3, async (world) => {
       const sessions = { maxClients: 1, maxRetiredClients: 0 };
       const options = { sessions };
-      const first = await world.member(1, new Journal(), options);
-      await world.leader([
-        first,
-        await world.member(2, new Journal(), options),
-      ]);
+      const { leader: first } = await world.ledGroup({ ...options, count: 2 });
       const early = first.session();
       for (const line of ["a", "b", "c"]) {
         await world.value(first.session().propose(line));

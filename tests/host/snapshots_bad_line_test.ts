@@ -13,7 +13,11 @@ import { WalStorage } from "../../storage/wal/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { freeAddress } from "../transports/ports.ts";
 import { lines } from "./support/world.ts";
-import { startReal, until } from "./support/real_members.ts";
+import {
+  startReal,
+  stopAfterBootstrap,
+  until,
+} from "./support/real_members.ts";
 
 const LINE_BYTES = 1 << 20;
 const LINES = 24;
@@ -121,6 +125,7 @@ describe("a large snapshot over a connection that breaks", () => {
     try {
       const [one, two] = members;
       assert(one !== undefined && two !== undefined);
+      await stopAfterBootstrap(await start(3, behind));
       const written = lines("a", LINES, LINE_BYTES);
       let last = 0;
       for (const each of written) {

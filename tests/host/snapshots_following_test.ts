@@ -70,7 +70,7 @@ describe("a follower that is behind the leader's log", () => {
       await write(world, leader, lines("a", 20));
       await world.value(leader.snapshot());
       const known = [...leader.status().conf.addresses, FOURTH];
-      const follower = await world.member(3, new Journal(), {
+      const follower = await world.replaceDisk(3, {
         ...NOTHING_TRAILS,
         members: known,
       });
@@ -99,7 +99,7 @@ describe("a follower that is behind the leader's log", () => {
       const known = leader.status().conf.addresses.map((member) =>
         member.id === other.node ? { ...member, address: "moved:1" } : member
       );
-      const comer = await world.member(3, new Journal(), {
+      const comer = await world.replaceDisk(3, {
         ...NOTHING_TRAILS,
         members: known,
       });

@@ -6,31 +6,34 @@ import { HttpTransport } from "../../transports/http/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { freeAddress } from "../transports/ports.ts";
 import { lines } from "./support/world.ts";
-import { startReal, until } from "./support/real_members.ts";
+import {
+  startReal,
+  stopAfterBootstrap,
+  until,
+} from "./support/real_members.ts";
 
 const transports: Readonly<Record<string, () => Transport>> = {
   TCP: () => new TcpTransport(),
   HTTP: () => new HttpTransport(),
 };
 
-describe("a new member", () => {
+describe("a member that was away", () => {
   for (const [name, transport] of Object.entries(transports)) {
     it(`gets a snapshot over ${name} and continues from there`, async () => {
       const addresses: string[] = [];
       for (let id = 1; id <= 3; id++) addresses.push(await freeAddress());
-      const start = (node: number) =>
-        startReal(node, addresses, {
-          storage: new MemoryStorage(),
-          transport: transport(),
-        });
+      const start = (node: number, storage = new MemoryStorage()) =>
+        startReal(node, addresses, { storage, transport: transport() });
+      const disk = new MemoryStorage();
       const first = await start(1);
       const second = await start(2);
       const hosts = [first.host, second.host];
       try {
+        await stopAfterBootstrap(await start(3, disk));
         const written = lines("a", 40, 50_000);
         for (const line of written) await first.group.propose(line);
         await Promise.all([first.group.snapshot(), second.group.snapshot()]);
-        const third = await start(3);
+        const third = await start(3, disk);
         hosts.push(third.host);
         const state = third.group;
         await until(

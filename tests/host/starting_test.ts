@@ -199,7 +199,7 @@ describe("RaftHost.startGroup()", () => {
 
   it("keeps the stored configuration, even if the `members` option of a later start differs", () =>
     withWorld(3, async (world) => {
-      const { conf } = (await world.member(1)).status();
+      const { conf } = (await world.ledGroup()).leader.status();
       const after = await world.restart(1, new Journal(), {
         members: [memberAt(1)],
       });
@@ -237,7 +237,7 @@ describe("RaftHost.startGroup()", () => {
 
   it("uses the stored address if `address` is wrong or missing", () =>
     withWorld(1, async (world) => {
-      await world.member(1);
+      await world.ledGroup();
       const place = world.place(1);
       for (const address of ["former:1", undefined]) {
         await world.value(place.host.stop());

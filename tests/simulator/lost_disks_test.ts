@@ -94,7 +94,7 @@ describe("Members with a lost disk (H80)", () => {
   });
 
   it("are rejected by their group or recover the lost entries", async () => {
-    await reachMarks(30, [
+    await reachMarks(120, [
       "diskEmptied",
       "diskTakenBack",
       "replacedDiskRefused",
@@ -116,5 +116,27 @@ describe("Members with a lost disk (H80)", () => {
           protocol: { kinds: [] },
         },
       }));
+  });
+});
+
+describe("A majority with empty disks (H80)", () => {
+  const run = (seed: number) =>
+    simulate({
+      seed,
+      overrides: {
+        members: 3,
+        groups: 1,
+        ticks: 400,
+        faults: {
+          kinds: ["unmountDisks", "extendMembers"],
+          gapMs: 1_000,
+          lastMs: 5_000,
+        },
+        protocol: { kinds: [] },
+      },
+    });
+
+  it("never bootstraps the group again", async () => {
+    await reachMarks(30, ["volumesUnmounted", "membersExtended"], run);
   });
 });

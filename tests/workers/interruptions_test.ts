@@ -340,7 +340,7 @@ describe("WorkerHost with interrupted workers", () => {
     const refused = await errorOf(rig.start({ moved: true }));
     assert(isRaftError(refused, "identityMismatch"));
     const host = await rig.again().start();
-    await host.startGroup(group);
+    await (await host.startGroup(group)).ready;
     await host.stop();
     const moved = { address: "127.0.0.1:2" };
     await assertRejects(

@@ -140,6 +140,8 @@ export interface Sender {
 export interface RelayPeers {
   /** Addresses of the other members. */
   readonly addresses: readonly string[];
+  /** True until the initial members have elected their first leader. */
+  readonly isBootstrapping: boolean;
   /** Returns the address of a member, or `undefined` if it is unknown. */
   addressOf(id: NodeId): string | undefined;
   /**
@@ -225,12 +227,16 @@ export class Connections {
    * error message. Connections to former members do not matter.
    */
   describeLost(group: GroupId): string {
-    const addresses = this.#options.peersOf(group)?.addresses ?? [];
+    const { addresses = [], isBootstrapping = false } =
+      this.#options.peersOf(group) ?? {};
     const lost = addresses.flatMap((address) => {
       const state = this.#states.get(address);
       const isLost = state !== undefined && state.type !== "connected";
       return isLost ? [`${address}: ${state.reason}`] : [];
     });
+    if (isBootstrapping) {
+      lost.unshift("a new group needs all its initial members, see explain()");
+    }
     return lost.length === 0 ? "" : ` (${lost.slice(0, 4).join("; ")})`;
   }
 

@@ -17,6 +17,7 @@ import type { Proposals } from "../calls/proposals.ts";
 import type { Clock } from "../engine/clock.ts";
 import type { Sender } from "../engine/connections.ts";
 import type { HostEngine } from "../engine/turns.ts";
+import { isVoteRequest } from "./conflicts.ts";
 import type { Peers } from "./peers.ts";
 
 /** Dependencies of {@linkcode DiskBinder}. */
@@ -69,7 +70,7 @@ export class DiskBinder {
   denied(id: NodeId): void {
     const { progress, term } = this.#options.core.status();
     if (progress.find((one) => one.id === id)?.lostLog === true) {
-      this.#turnAway(id, undefined, { term });
+      this.#turnAway(id, this.#options.peers.addressOf(id), { term });
     }
   }
 
@@ -93,21 +94,13 @@ export class DiskBinder {
   }
 
   /**
-   * Returns true if a message is meant for a second process with the id and the
-   * address of this member. The sender has noticed the data directory of the
-   * second process, but the sender's answer arrives at this member.
-   *
-   * Returns false if the configuration does not contain the sender's data
-   * directory. This member may then have lost its data and founded the group
-   * again, while the sender still has the old data.
+   * Returns true if a notice rejects the data directory of another process. That
+   * process has, or had until recently, the id and the address of this member.
    */
   #isForSecondProcess(message: Message): boolean {
-    const { core: { conf, id }, engine } = this.#options;
     return message.type === "removed" && message.reason === "replacedDisk" &&
-      message.term === 0 && this.#isBound(message.from) &&
-      conf.incarnations.some((own) =>
-        own.id === id && own.incarnation === engine.incarnation
-      );
+      message.term === 0 &&
+      message.incarnation !== this.#options.engine.incarnation;
   }
 
   /** Returns false if this leader must not append the commands of a message. */
@@ -145,9 +138,19 @@ export class DiskBinder {
     if (
       reason === "replacedDisk" &&
       (notice === undefined || notice === "otherGroup")
-    ) this.#turnAway(from, sender.address);
-    if (reason === "otherGroup" && notice === undefined) {
-      this.#turnAway(from, sender.address, { reason, origin });
+    ) {
+      const incarnation = sender.incarnation ?? undefined;
+      this.#turnAway(from, sender.address, { incarnation });
+    }
+    // A member that tries to bootstrap gets no other messages, so it needs a
+    // response to know what is wrong.
+    const isMismatch = reason === "otherGroup" ||
+      isVoteRequest(message) && message.lastLogIndex === 0 &&
+        (reason === "otherMembers" || reason === "wrongReceiver");
+    if (isMismatch && notice === undefined) {
+      const hasData = this.#options.core.lastIndex > 0;
+      const own = hasData ? "otherGroup" : "otherMembers";
+      this.#turnAway(from, sender.address, { reason: own, origin });
     }
     const isMissed = reason === "foreignLeader" ||
       reason === "otherGroup" && notice === "replacedDisk";
@@ -231,19 +234,22 @@ export class DiskBinder {
    */
   #turnAway(
     to: NodeId,
-    address: string | undefined = this.#options.peers.addressOf(to),
+    address: string | undefined,
     {
+      incarnation,
       origin = this.#options.peers.origin,
       reason = "replacedDisk",
       term = 0,
-    }: Partial<Pick<Envelope, "origin"> & Pick<Removed, "reason" | "term">> =
-      {},
+    }: Partial<
+      & Pick<Envelope, "origin">
+      & Pick<Removed, "incarnation" | "reason" | "term">
+    >,
   ): void {
     if (address === undefined) return;
     const { core: { conf: { version }, id }, engine, group, wake } =
       this.#options;
     const head = { type: "removed", from: id, to, term } as const;
-    const message = { ...head, reason, version };
+    const message = { ...head, reason, version, incarnation };
     engine.outbox.add(address, { group, origin, message });
     wake();
   }

@@ -494,9 +494,9 @@ export class Member<C, R, Q, A> implements Participant {
       this.snapshots.send(message);
       return;
     }
-    const envelope = { group: this.group, origin: this.peers.origin, message };
+    const origin = this.peers.originFor(message);
     for (const address of this.peers.addressesFor(message)) {
-      this.#engine.outbox.add(address, envelope);
+      this.#engine.outbox.add(address, { group: this.group, origin, message });
     }
   }
 

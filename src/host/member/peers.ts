@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { isBootstrapping } from "../../core/election.ts";
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type {
@@ -16,6 +17,7 @@ import type {
 import type { IgnoredReason } from "../../status.ts";
 import type { Envelope } from "../../transport.ts";
 import type { Sender } from "../engine/connections.ts";
+import { conflictOf, Conflicts, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
 import type { ReceivedTickets } from "./tickets.ts";
 
@@ -80,13 +82,12 @@ type PeersCore = Pick<
   | "vote"
 >;
 
-/** Milliseconds for which a member of another group is remembered. */
-const FOREIGN_MS = 10_000;
 /** Largest number of remembered senders that are not in the configuration. */
 const MAX_STRANGERS = 64;
 
 /** The members of a group according to the configuration in force. */
 export class Peers {
+  readonly conflicts: Conflicts = new Conflicts();
   readonly #core: PeersCore;
   readonly #tickets: ReceivedTickets;
   /** Current addresses that replace those in the configuration in force. */
@@ -106,11 +107,6 @@ export class Peers {
    * be a new member (thesis §4.1).
    */
   readonly #strangers = new Map<NodeId, string>();
-  /**
-   * The last sender that belongs to another group with the same number, and the
-   * time of its message.
-   */
-  #foreigner: (MemberAddress & { readonly at: number }) | null = null;
 
   constructor(
     core: PeersCore,
@@ -168,6 +164,19 @@ export class Peers {
   get origin(): number {
     const { conf, lastIndex } = this.#core;
     return lastIndex === 0 ? 0 : conf.origin;
+  }
+
+  /** True while the first election needs other members and has not happened. */
+  get isBootstrapping(): boolean {
+    return isBootstrapping(this.#core.conf, this.#core.lastIndex);
+  }
+
+  /**
+   * Returns the origin for an outgoing message. A vote request always has one,
+   * so that the voters of a first election can compare the initial members.
+   */
+  originFor(message: Message): number {
+    return isVoteRequest(message) ? this.#core.conf.origin : this.origin;
   }
 
   /**
@@ -284,35 +293,29 @@ export class Peers {
   }
 
   /**
-   * Returns a recent sender that belongs to another group with the same number,
-   * or `null` if there is none.
-   */
-  foreigner(now: number): MemberAddress | null {
-    const last = this.#foreigner;
-    return last !== null && now - last.at < FOREIGN_MS ? last : null;
-  }
-
-  /**
    * Checks that a message really comes from its stated sender (H80, H131), and
    * records the contact. Returns `null` if the message is accepted, or else the
    * reason to ignore it.
    */
   admit(
     sender: Sender,
-    { message, origin = 0 }: Pick<Envelope, "message" | "origin">,
+    envelope: Pick<Envelope, "message" | "origin">,
     now: number,
   ): IgnoredReason | null {
-    if (message.to !== this.#core.id) return "wrongReceiver";
-    const isForeign = this.#isOther(origin) ||
-      message.type === "removed" && message.reason === "otherGroup";
-    if (isForeign) {
-      this.#foreigner = { id: message.from, address: sender.address, at: now };
-    }
+    const { message, origin = 0 } = envelope;
+    const { address, incarnation } = sender;
+    const isForOther = message.to !== this.#core.id;
+    const kind = conflictOf(this.#core, envelope);
+    // A new member can have the address of a removed one, and get its messages.
+    if (isForOther && kind !== "sameId") return "wrongReceiver";
+    if (kind === null) this.conflicts.resolve(address);
+    else this.conflicts.add({ kind, id: message.from, address }, now);
+    if (isForOther) return "wrongReceiver";
     if (this.#isOther(origin)) return "otherGroup";
-    if (message.from === this.#core.id) return "unknownSender";
+    if (kind === "sameId") return "unknownSender";
+    if (kind === "otherMembers") return kind;
     const peer = this.#peers.get(message.from);
     if (peer === undefined) return this.#admitStranger(sender, message);
-    const { address, incarnation } = sender;
     if (this.#isSecondProcess(peer, sender, message)) return "wrongAddress";
     if (peer.address !== address) {
       if (
@@ -453,9 +456,7 @@ export class Peers {
     { incarnation }: Sender,
     message: Message,
   ): boolean {
-    const { type } = message;
-    if (type !== "requestPreVote" && type !== "requestVote") return false;
-    if (!isProved(peer, incarnation)) return false;
+    if (!isVoteRequest(message) || !isProved(peer, incarnation)) return false;
     const { lastIndex } = this.#core;
     const lastTerm = this.#core.termAt(lastIndex) ?? 0;
     const { lastLogIndex, lastLogTerm } = message;

@@ -8,13 +8,7 @@ import type { Message } from "../../core/message.ts";
 import { Milestones } from "../../core/milestones.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
-import type {
-  GroupId,
-  LogIndex,
-  MemberAddress,
-  NodeId,
-  Term,
-} from "../../core/types.ts";
+import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.ts";
 import type {
   Explanation,
   GroupStatus,
@@ -25,6 +19,7 @@ import type { Connections } from "../engine/connections.ts";
 import type { Refusal } from "../engine/refusals.ts";
 import type { HostEngine } from "../engine/turns.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
+import { type Conflict, describeConflict } from "./conflicts.ts";
 import type { Peers } from "./peers.ts";
 
 /** The parts of a member that its status describes. */
@@ -319,20 +314,21 @@ export class Freshness {
  */
 const SILENT_MS = 3_000;
 
+const ELECTING = "no member is leader: an election is in progress";
+
 /** What a member knows in addition to its status. */
 export interface Observations {
   readonly connections: Pick<Connections, "isConnected" | "states">;
+  readonly conflicts: readonly Conflict[];
   /** Why peers would refuse the credentials of this host, or `null`. */
   readonly credentialProblem: string | null;
-  /** A member of another group with the same number, or `null` for none. */
-  readonly foreigner: MemberAddress | null;
   /** True if the disk hangs. See `stalled` of the core. */
   readonly isDiskStalled: boolean;
   /** Describes a long call of the state machine, or is `null` for none. */
   readonly machineWait: string | null;
   /** Returns true if the given member is probably running and reachable. */
   readonly isAlive: (id: NodeId) => boolean;
-  readonly peers: Pick<Peers, "addressOf">;
+  readonly peers: Pick<Peers, "addressOf" | "isBootstrapping">;
   /** The latest connection that this host has refused, or `null` for none. */
   readonly refusal: Refusal | null;
   readonly snapshots: Pick<Snapshots, "isReceiving" | "progress">;
@@ -352,6 +348,9 @@ export function explain(
       ? explainWaiting(node, observations)
       : failing(snapshot);
   }
+  if (leader === null && observations.peers.isBootstrapping) {
+    return explainBootstrap(status, observations);
+  }
   const leads = leader === node;
   const silent = members.filter(({ id }) =>
     id !== node && !observations.isAlive(id)
@@ -368,12 +367,10 @@ export function explain(
   if (!hasQuorum && !isElecting) {
     reasons.push(`${describeSilent(silent)}: no quorum`);
   } else if (leader === null) {
-    reasons.push("no member is leader: an election is in progress");
+    reasons.push(ELECTING);
   } else if (leads && silent.length > 0) reasons.push(describeSilent(silent));
   reasons.push(...describeConnections(status, observations));
-  if (observations.foreigner !== null) {
-    reasons.push(describeForeigner(status, observations.foreigner));
-  }
+  reasons.push(...describeConflicts(status, observations));
   reasons.push(...snapshots);
   const { commitIndex, lastIndex, transferTarget } = status;
   if (transferTarget !== null) {
@@ -480,6 +477,33 @@ function explainWaiting(
   return { serving: false, reasons };
 }
 
+/** Names the initial members that have not confirmed the bootstrap. */
+function explainBootstrap(
+  status: GroupStatus,
+  observations: Observations,
+): Explanation {
+  const { conflicts, isAlive } = observations;
+  const disagrees = ({ address }: MemberStatus) =>
+    conflicts.some((conflict) => conflict.address === address);
+  const isSilent = ({ id, lastContactMs }: MemberStatus) =>
+    !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
+  const missing = status.members.filter((one) =>
+    disagrees(one) || isSilent(one)
+  );
+  const members = status.members.filter((one) => !disagrees(one));
+  const reasons = [
+    missing.length === 0
+      ? ELECTING
+      : `the group cannot bootstrap without ${
+        nameAll(missing)
+      }: every initial member must confirm that it has no data and the same \`members\``,
+    ...describeConflicts(status, observations),
+    ...describeConnections({ ...status, members }, observations),
+    ...describeOwnWork(status, observations),
+  ];
+  return { serving: false, reasons };
+}
+
 function hasMajority(
   voters: readonly NodeId[],
   silent: readonly MemberStatus[],
@@ -561,20 +585,26 @@ function describeSnapshots(
   });
 }
 
-function describeForeigner(
-  { group }: GroupStatus,
-  { address, id }: MemberAddress,
-): string {
-  return `member ${id} at "${address}" belongs to another group with the number ${group}. To unite them, keep the group that has your data. Start the members of the other one again with \`join: true\` and an empty storage, and add them with admit() or changeMembership()`;
+function describeConflicts(
+  { group, lastIndex }: GroupStatus,
+  { conflicts }: Observations,
+): string[] {
+  const own = { group, hasData: lastIndex > 0 };
+  return conflicts.map((conflict) => describeConflict(conflict, own));
+}
+
+/** Returns, for example, `members 2 and 3`. */
+function nameAll(members: readonly MemberStatus[]): string {
+  const ids = members.map(({ id }) => id);
+  const last = ids.pop();
+  return ids.length === 0
+    ? `member ${last}`
+    : `members ${ids.join(", ")} and ${last}`;
 }
 
 /** Describes how long the given members have been silent. */
 function describeSilent(silent: readonly MemberStatus[]): string {
-  const ids = silent.map(({ id }) => id);
-  const last = ids.pop();
-  const names = ids.length === 0
-    ? `member ${last}`
-    : `members ${ids.join(", ")} and ${last}`;
+  const names = nameAll(silent);
   const ms = silenceMs(silent);
   return ms === Infinity
     ? `no message from ${names} so far`

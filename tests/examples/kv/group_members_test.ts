@@ -137,7 +137,7 @@ async function hasMembers(
 async function startServers(
   network: MemoryNetwork,
   entry: object = {},
-  prepare: (servers: readonly Server[]) => void = () => {},
+  prepare?: (servers: readonly Server[]) => void,
 ) {
   const servers = await Promise.all(
     MEMBERS.map(({ id }) => Server.start(id, network, { members: MEMBERS })),
@@ -145,7 +145,7 @@ async function startServers(
   const [one] = servers;
   if (one === undefined) throw new Error("no server");
   const { group } = one.first;
-  prepare(servers);
+  prepare?.(servers);
   await group.propose({
     type: "put",
     key: "/groups/7",
@@ -153,7 +153,11 @@ async function startServers(
       JSON.stringify({ members: MEMBERS, ...entry }),
     ),
   });
-  return { servers, group, seventh: await one.seventh };
+  const seventh = await one.seventh;
+  // A test may stop a server next, and the bootstrap needs all three.
+  const isInitial = seventh.group.status().conf.voters.length > 0;
+  if (isInitial && prepare === undefined) await seventh.group.ready;
+  return { servers, group, seventh };
 }
 
 describe("the groups of a KV server", () => {

@@ -42,6 +42,14 @@ export async function startReal(
   return { host, group };
 }
 
+/** Stops a member as soon as the group no longer needs it to bootstrap. */
+export async function stopAfterBootstrap(
+  { group, host }: RealMember,
+): Promise<void> {
+  await group.ready;
+  await host.stop();
+}
+
 /** Waits until a condition is met. */
 export async function until(what: string, holds: () => boolean): Promise<void> {
   const clock = systemClock();

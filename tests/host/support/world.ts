@@ -37,7 +37,10 @@ export interface Place {
 
 /** The options of a group, and the members to start. */
 export interface GroupSetup extends TestOptions {
-  /** Number of members to start. @default {all} */
+  /**
+   * Number of members that keep running. The others stop right after they have
+   * voted in the first election, before they get any entry. @default {all}
+   */
   readonly count?: number;
   /** The machines of the members. @default {a journal for each member} */
   readonly machines?: readonly TestMachine[];
@@ -149,10 +152,30 @@ export class World {
   ): Promise<TestGroup[]> {
     const ids = (options.members ?? this.places).map((_, at) => at + 1);
     const members: TestGroup[] = [];
-    for (const id of ids.slice(0, count)) {
+    for (const id of ids) {
       members.push(await this.member(id, machines[id - 1], options));
     }
+    const absent = count === undefined ? [] : members.splice(count);
+    if (absent.length > 0) await this.#stopAfterVote(absent, members);
     return members;
+  }
+
+  async #stopAfterVote(
+    absent: readonly TestGroup[],
+    others: readonly TestGroup[],
+  ): Promise<void> {
+    const isAbsent = (id: number) => absent.some(({ node }) => node === id);
+    this.network.drop = ({ envelopes }) =>
+      envelopes.some(({ message: { from, to, type } }) =>
+        isAbsent(from) && !type.endsWith("VoteResponse") ||
+        isAbsent(to) && !type.endsWith("Vote")
+      );
+    await this.until(
+      "the group has a leader",
+      () => others.some((member) => member.status().role === "leader"),
+    );
+    for (const member of absent) await this.value(member.stop());
+    this.network.drop = () => false;
   }
 
   /** Starts a group like {@linkcode group}, and waits for a leader. */

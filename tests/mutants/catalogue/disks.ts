@@ -16,6 +16,16 @@ const REPLICATION = "src/core/replication.ts";
  */
 const EMPTIED: readonly Mutant[] = [
   {
+    id: "majority-bootstraps",
+    hazard: "H80",
+    what: "a majority of empty founders elects a first leader",
+    patches: [{
+      file: ELECTION,
+      find: `? tracker.unanimousResult()`,
+      replace: `? tracker.voteResult()`,
+    }],
+  },
+  {
     id: "wiped-member-elects",
     hazard: "H80",
     what: "a founder with an empty disk votes for a candidate that has entries",

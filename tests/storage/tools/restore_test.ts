@@ -116,7 +116,7 @@ describe("restore", () => {
       }
     }));
 
-  it("keeps a member out of the cluster if it was restored from another backup", () =>
+  it("does not bootstrap while a member was restored from another backup, and names it", () =>
     withSite(async (site) => {
       const { group: old } = await site.start("old", "orders", {
         node: 1,
@@ -142,14 +142,17 @@ describe("restore", () => {
         const member = { node, members };
         groups.push((await site.start(`${node}`, "orders-2", member)).group);
       }
-      const [first, , odd] = groups;
-      assert(first !== undefined && odd !== undefined);
-      await fill(first, "new", 3);
-      assertEquals((await contents(first)).size, 13);
-      const error = await assertRejects(() =>
-        odd.read({ type: "get", key: "new0" }, { timeoutMs: 1_000 })
-      );
-      assert(isRaftError(error, "noLeader"), String(error));
+      const [first] = groups;
+      assert(first !== undefined);
+      const isNamed = () =>
+        first.explain().reasons.some((it) => it.startsWith("member 6 at"));
+      while (!isNamed()) {
+        const error = await assertRejects(() =>
+          first.read({ type: "get", key: "old0" }, { timeoutMs: 300 })
+        );
+        assert(isRaftError(error, "noLeader"), String(error));
+      }
+      for (const group of groups) assertEquals(group.status().leader, null);
     }));
 
   it("gives members the same revisions even if skipRevisions differs", () =>
@@ -179,7 +182,7 @@ describe("restore", () => {
       assertEquals(answers, [answer, answer, answer]);
     }));
 
-  it("keeps acknowledged writes if a member with another skipRevisions starts later", () =>
+  it("keeps acknowledged writes if the members were restored with different skipRevisions", () =>
     withSite(async (site) => {
       await makeBackup(site);
       const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
@@ -189,14 +192,14 @@ describe("restore", () => {
         await restore(options(site, more));
         return await site.start(`${node}`, "orders-2", { node, members });
       };
-      const [first, second] = await Promise.all([
+      const [first, second, third] = await Promise.all([
         start(4, 10 ** 12),
         start(5, 10 ** 12),
+        start(6, 3 * 10 ** 12),
       ]);
       await fill(first.group, "new", 3);
       await site.stop(second);
-      const late = await start(6, 3 * 10 ** 12);
-      for (const { group } of [first, late]) {
+      for (const { group } of [first, third]) {
         assertEquals((await contents(group)).size, 14);
       }
     }));

@@ -163,6 +163,32 @@ describe("startMember() with restore", () => {
       }
     }));
 
+  it("does not let two members that restore the backup again form a second group", () =>
+    withSite(async (site) => {
+      const options = await makeBackup(site);
+      const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
+      const startOne = (id: number) => {
+        const directory = site.path(`data-${id}`);
+        return start(site, { ...options, id, members, directory });
+      };
+      const groups = await Promise.all([4, 5, 6].map(startOne));
+      await Promise.all(groups.map((group) => group.ready));
+      await Promise.all(groups.map((group) => group.stop()));
+      for (const id of [4, 5]) site.destroy(`data-${id}`);
+      const again = await Promise.all([4, 5].map(startOne));
+      try {
+        for (const group of again) {
+          const query = { type: "get", key: "any" } as const;
+          await assertRejects(() => group.read(query, { timeoutMs: 500 }));
+          assertEquals(group.status().leader, null);
+          const [reason = ""] = group.explain().reasons;
+          assertStringIncludes(reason, "cannot bootstrap without");
+        }
+      } finally {
+        await Promise.all(again.map((group) => group.stop()));
+      }
+    }));
+
   it("removes the unused directories of killed processes", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
