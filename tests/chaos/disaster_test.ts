@@ -1,5 +1,4 @@
 /** Recovery from disasters, with real processes. */
-import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import {
@@ -21,9 +20,8 @@ const WRITES = 60;
  */
 async function commandsIn(directory: string): Promise<string> {
   const texts: string[] = [];
-  for await (const { type, payload } of dump(directory, { group: 1 })) {
-    if (type !== "command") continue;
-    texts.push(Buffer.from(payload, "base64").toString("latin1"));
+  for await (const { command } of dump(directory, { group: 1 })) {
+    if (command !== undefined) texts.push(JSON.stringify(command));
   }
   return texts.join("\n");
 }
