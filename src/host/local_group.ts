@@ -362,7 +362,14 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       });
       this.#assertRunning("notAppended");
     }
-    return await change({ ...wait, forward });
+    return await change({
+      ...wait,
+      forward: forward && this.#forwardsProposals,
+    });
+  }
+
+  get #forwardsProposals(): boolean {
+    return this.#options.settings.core.forwardProposals;
   }
 
   forgetLeader(): void {
@@ -458,6 +465,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     const measured = metrics?.startWrite(this.group) ?? null;
     const committed = add({
       ...wait,
+      forward: wait.forward && this.#forwardsProposals,
       onAppended: options.onAppended,
       measured,
     });

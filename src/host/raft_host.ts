@@ -543,7 +543,9 @@ export class RaftHost implements AsyncDisposable {
     const members = moved === true ? options.members : undefined;
     const coreOptions = {
       id: settings.node,
-      config: settings.core,
+      // `LocalGroup` applies `forwardProposals` to the calls of the program. The
+      // comparison of the states needs forwarding in any case.
+      config: { ...settings.core, forwardProposals: true },
       restored: { ...stored, appliedIndex: runner.appliedIndex },
       random: () => this.#engine.clock.random(),
     };

@@ -540,11 +540,12 @@ export class MachineRunner<C, R, Q, A> {
 
   /**
    * Returns true if the state on the machine's own disk includes entry `index`.
+   * An unconfirmed copy is not kept, because the snapshot names another origin.
    */
   #holds(index: LogIndex): boolean {
     const { appliedIndex } = this.#machine;
     return this.#failure === undefined && appliedIndex !== undefined &&
-      appliedIndex >= index;
+      appliedIndex >= index && this.computedBy.length <= 1;
   }
 
   /** Sets `#pending` until `work` settles. */

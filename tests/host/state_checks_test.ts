@@ -74,6 +74,18 @@ describe("members that compare their states", () => {
       assertEquals(codes(again), [undefined, "diverged", undefined]);
     }));
 
+  it("compare their states although they forward no proposals", () =>
+    withWorld(3, async (world) => {
+      const { leader, members } = await world.ledGroup({
+        machines: [0, 5, 0].map((fault) => new Checked(fault)),
+        stateCheckMs: INTERVAL_MS,
+        forwardProposals: false,
+      });
+      await world.value(leader.propose("a"));
+      await world.advance(2 * INTERVAL_MS);
+      assertEquals(codes(members), [undefined, "diverged", undefined]);
+    }));
+
   for (const wrong of [1, 2, 3]) {
     it(`stop member ${wrong} if only its state differs`, () =>
       withWorld(3, async (world) => {
@@ -184,6 +196,7 @@ describe("StateChecks", () => {
         id: 1,
         role: "leader",
         lastIndex: 1,
+        liveLeader: 1,
         term: 1,
         conf: { ...EMPTY_CONF, voters: [1] },
       },

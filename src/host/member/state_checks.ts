@@ -55,7 +55,10 @@ interface Check {
 /** Dependencies of {@linkcode StateChecks}. */
 export interface StateChecksOptions<R> {
   readonly clock: Clock;
-  readonly core: Pick<RawNode, "id" | "role" | "conf" | "lastIndex" | "term">;
+  readonly core: Pick<
+    RawNode,
+    "conf" | "id" | "lastIndex" | "liveLeader" | "role" | "term"
+  >;
   readonly runner: Pick<
     MachineRunner<unknown, R, unknown, unknown>,
     "checkableIndex" | "computedBy"
@@ -169,6 +172,7 @@ export class StateChecks<R> {
 
   /** Called after entries were applied, and when the leader has changed. */
   look(): void {
+    if (this.#options.core.liveLeader === null) return;
     if (this.#standing === "rechecking" && this.#timer === undefined) {
       this.#propose({ type: "check" });
     }
@@ -236,6 +240,8 @@ export class StateChecks<R> {
     if (delayMs === 0 || runner.checkableIndex === undefined) return;
     if (!this.#hasUnchecked && !this.#needsDecision) return;
     this.#later(delayMs, () => {
+      // The next leader causes a call of `look`.
+      if (core.liveLeader === null) return;
       const leads = core.role === "leader";
       if (!this.#needsDecision && !(leads && this.#hasUnchecked)) return;
       this.#wantsCheck = false;
