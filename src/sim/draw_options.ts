@@ -24,6 +24,7 @@ import {
   RIVAL_KINDS,
   type SessionOptions,
   type SimOptions,
+  STATE_KINDS,
   TAIL_SHAPES,
 } from "./options.ts";
 import { SimRandom } from "./prng.ts";
@@ -85,7 +86,25 @@ export function drawOptions(seed: number): SimOptions {
     ),
     tail: random.pick(TAIL_SHAPES),
   };
-  return withLeases(random, options);
+  return withWrongStates(
+    new SimRandom(seed).fork("states"),
+    withLeases(random, options),
+  );
+}
+
+/**
+ * Adds wrong states to some runs in which no member is lost for good. Without
+ * the lost member, a comparison of the states could stay undecided.
+ */
+function withWrongStates(random: SimRandom, options: SimOptions): SimOptions {
+  const { faults } = options;
+  const losesMembers = faults.kinds.includes("rot") && faults.rotIsFinal ||
+    LOSS_KINDS.some((kind) => faults.kinds.includes(kind));
+  if (losesMembers || !random.chance(700)) return options;
+  const added = STATE_KINDS.filter(() => random.chance(600));
+  // Twice, because a run has few faults, and many kinds.
+  const kinds = [...faults.kinds, ...added, ...added];
+  return { ...options, faults: { ...faults, kinds } };
 }
 
 /**

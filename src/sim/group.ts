@@ -43,17 +43,18 @@ import { LEAVE_JOINT, ProtocolNemesis } from "./nemesis_protocol.ts";
 import type { Packet, SimNetwork } from "./network.ts";
 import type { SimOptions } from "./options.ts";
 import { Oracle } from "./oracle.ts";
-import type { SimRandom } from "./prng.ts";
+import { SimRandom } from "./prng.ts";
 import { type SessionChecks, sessionChecksOf } from "./session_checks.ts";
 import type { Simulation } from "./simulation.ts";
 import type { VirtualTime } from "./virtual_time.ts";
 import { addressOf } from "./wiring.ts";
+import { WrongStates } from "./wrong_states.ts";
 
 /** Time after which a requested membership change is certainly over. */
 const CHANGE_MS = 20_000;
 
 /** Milliseconds from a write to the next comparison of the states. */
-const STATE_CHECK_MS = 3_000;
+export const STATE_CHECK_MS = 3_000;
 
 /**
  * Number of election timeouts for which a leader may continue to lead after it
@@ -78,6 +79,7 @@ export class SimGroup {
   readonly checks: MemberChecks;
   readonly clients: SimClients;
   readonly autopilots: Autopilots;
+  readonly states: WrongStates;
   /** In the order in which the members were added. */
   readonly members: SimMember[] = [];
   /**
@@ -121,6 +123,8 @@ export class SimGroup {
     this.checks = new MemberChecks(this);
     for (const id of this.conf.voters) this.#add(id);
     this.clients = new SimClients(this, random.fork("clients"));
+    const own = new SimRandom(options.seed).fork(`states ${group}`);
+    this.states = new WrongStates(this, own);
     this.autopilots = new Autopilots(this);
     this.nemesis = new ProtocolNemesis(this, random.fork("protocol"));
   }
@@ -362,6 +366,7 @@ export class SimGroup {
 
   confUsed({ conf }: RawNode): void {
     if (conf.version >= this.#newestConf.version) this.#newestConf = conf;
+    this.states.confUsed(conf);
   }
 
   /**
@@ -419,6 +424,7 @@ export class SimGroup {
       machine: member.machine,
       timeoutMs: options.clients.timeoutMs,
       stateCheckMs: STATE_CHECK_MS,
+      recheck: this.states.recheckOf(member.id),
       ...options.core,
       ...flags,
       leaseReads: leaseReads && flags?.checkQuorum !== false,

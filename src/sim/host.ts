@@ -373,8 +373,17 @@ export class SimHost {
     if (process.isOver || isDone) return;
     this.#started.add(member);
     const options = member.team.optionsOf(member);
-    const handle: GroupHandle = await raft.startGroup(options);
+    const { states } = member.team;
+    let handle: GroupHandle;
+    try {
+      handle = await raft.startGroup(options);
+    } catch (error) {
+      if (!isRaftError(error, "diverged") || !states.hasHappened) throw error;
+      if (!process.isOver) states.refused(member, error.index ?? 0);
+      return;
+    }
     if (process.isOver) return;
+    states.started(member, options.recheck);
     member.handle = handle;
     member.team.autopilots.run(member, handle);
     this.#watch(member, handle, process);
@@ -413,6 +422,10 @@ export class SimHost {
             `Member ${handle.node} stopped with ${handle.pendingCount} unsettled calls`,
           ),
         );
+      }
+      const { states } = member.team;
+      if (code === "diverged" && states.hasHappened) {
+        return states.stopped(member, event.reason);
       }
       switch (code) {
         case "stopped":

@@ -9,7 +9,7 @@ import type { NodeId } from "../core/types.ts";
 import { MOST_FACTOR } from "../host/member/machine_watch.ts";
 import type { Probe } from "./clients.ts";
 import { isWritten, votesIn } from "./conf_model.ts";
-import type { SimGroup } from "./group.ts";
+import { type SimGroup, STATE_CHECK_MS } from "./group.ts";
 import type { SimHost } from "./host.ts";
 import { MAX_WAIT_FACTOR } from "./leader_checks.ts";
 import type { SimMember } from "./member.ts";
@@ -54,6 +54,7 @@ export async function runLiveness(
   network.calm(CALM_NETWORK);
   for (const host of hosts) restore(world, host);
   await awaitBootstrap(world);
+  await awaitAgreement(world);
   await awaitWrites(world);
   await TAILS[tailShape(options)](world, random);
   // If a disk was replaced by an older copy, the leader notices the missing
@@ -94,6 +95,22 @@ function awaitBootstrap(world: Simulation): Promise<void> {
     describe: () =>
       `some groups did not bootstrap: ${waiting().map(describe).join("; ")}`,
   });
+}
+
+/**
+ * If states were wrong, corrects the machines and waits until every member
+ * serves again. The later phases take members away, and a member with the option
+ * `recheck` may need all voters to confirm its state.
+ */
+async function awaitAgreement(world: Simulation): Promise<void> {
+  const { groups, time } = world;
+  if (!groups.some(({ states }) => states.hasHappened)) return;
+  for (const { states } of groups) states.correct();
+  await serve(world, "after the machines were corrected");
+  // The write causes a comparison, which ends all earlier ones.
+  await time.runUntil(time.now + 2 * STATE_CHECK_MS);
+  await converge(world, "after the machines were corrected");
+  await awaitAnswers(world);
 }
 
 /**
@@ -483,7 +500,9 @@ async function askAll(
       asked.pauseMs = Math.min(2 * asked.pauseMs, 8 * world.electionMs);
     }
     await time.runUntil(time.now + LOOK_MS);
-    const left = waiting.filter(({ attempts }) =>
+    // A membership change from the phase with faults may still remove a member.
+    const left = waiting.filter(({ attempts, member }) =>
+      member.team.settledMembers().includes(member) &&
       !attempts.some((probes) => probes.every(isOk))
     );
     if (left.length < waiting.length) deadline = time.now + limitMs;

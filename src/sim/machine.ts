@@ -27,6 +27,7 @@ import type { SimMember } from "./member.ts";
 import type { SimRandom } from "./prng.ts";
 import type { SimProcess } from "./process.ts";
 import { finish32, mix32 } from "./trace_hash.ts";
+import type { Flaw } from "./wrong_states.ts";
 
 export type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
 
@@ -79,6 +80,8 @@ export class WatchedMachine
   readonly #random: SimRandom;
   /** Whether the machine receives one command at a time. */
   readonly #isSplit: boolean;
+  /** `undefined` in runs without wrong states. */
+  readonly #flaw: Flaw | undefined;
   /** Indexes of the commands that the machine has applied since its start. */
   readonly #ran = new Set<LogIndex>();
   /** The runner of the production host. `undefined` until `watch`. */
@@ -118,13 +121,18 @@ export class WatchedMachine
         return this.#work(machine.close?.());
       };
     }
+    this.#flaw = group.states.flawOf(
+      member,
+      machine.appliedIndex !== undefined,
+    );
     if (machine.skip !== undefined) {
       this.skip = (count, index) => machine.skip?.(count, index);
     }
     if (machine.checksum !== undefined) {
       this.checksum = () => {
         group.marks.hit("stateChecked");
-        return machine.checksum?.() ?? 0;
+        const right = machine.checksum?.() ?? 0;
+        return this.#flaw?.checksum(right) ?? right;
       };
     }
     if (machine.items !== undefined) this.items = () => machine.items?.() ?? [];
@@ -218,8 +226,9 @@ export class WatchedMachine
   snapshot(): SnapshotSource {
     this.#expectOpen("snapshot");
     const source = this.#machine.snapshot();
+    const withFlaw = this.#flaw?.capture() ?? ((chunks) => chunks);
     return {
-      chunks: () => this.#made(source.chunks()),
+      chunks: () => withFlaw(this.#made(source.chunks())),
       release: () => source.release?.(),
     };
   }
@@ -229,9 +238,10 @@ export class WatchedMachine
     const { time } = this.#group;
     let endWork = time.beginWork();
     let isOver = false;
+    const own = this.#flaw?.restore(chunks) ?? chunks;
     /** The machine is not busy while it waits for a chunk. */
     async function* given(): AsyncIterable<Uint8Array> {
-      const iterator = chunks[Symbol.asyncIterator]();
+      const iterator = own[Symbol.asyncIterator]();
       for (;;) {
         await endWork();
         const next = await iterator.next().finally(() => {

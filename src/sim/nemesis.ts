@@ -108,6 +108,15 @@ export class Nemesis {
       emptyHosts.extendList();
       this.#later("endAdded", () => emptyHosts.endAdded());
     },
+    wrongState: () => {
+      const { members, states } = this.#random.pick(this.#world.groups);
+      states.spoil([this.#random.pick(members)]);
+    },
+    wrongStates: () => {
+      const { members, states } = this.#random.pick(this.#world.groups);
+      states.spoil(members);
+    },
+    wrongCopy: () => this.#random.pick(this.#world.groups).states.spoilCopy(),
     stepClock: () => {
       const { clock } = this.#anyHost();
       this.#world.marks.hit("wallClockStepped");

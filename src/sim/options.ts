@@ -32,15 +32,20 @@ import type { CoreConfig } from "../core/config.ts";
  *   disks.
  * - `extendMembers`: for a while, two empty hosts run that list themselves and a
  *   member of the group as initial members.
+ * - `wrongState`, `wrongStates`: makes the state of one member wrong, or the
+ *   states of all members different, as random numbers in a machine do.
+ * - `wrongCopy`: makes the leader's state wrong while a follower is away, which
+ *   may then receive the leader's snapshot.
  * - `stepClock`: moves a wall clock forward or back.
  * - `stopHost`, `stopGroup`: stops a host or one of its members gracefully and
  *   starts it again.
  */
 export type FaultKind =
   | (typeof FAULT_KINDS)[number]
+  | (typeof STATE_KINDS)[number]
   | (typeof LOSS_KINDS)[number];
 
-/** All kinds of faults except {@linkcode LOSS_KINDS}. */
+/** All kinds of faults except {@linkcode LOSS_KINDS} and {@linkcode STATE_KINDS}. */
 export const FAULT_KINDS = [
   "crash",
   "crashLeader",
@@ -72,6 +77,9 @@ export const LOSS_KINDS = [
   "unmountDisks",
   "extendMembers",
 ] as const;
+
+/** Faults that make states wrong. */
+export const STATE_KINDS = ["wrongState", "wrongStates", "wrongCopy"] as const;
 
 /**
  * The links that a partition cuts.

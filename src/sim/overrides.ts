@@ -18,6 +18,7 @@ import {
   RIVAL_KINDS,
   type SimOptions,
   type SimOverrides,
+  STATE_KINDS,
   TAIL_SHAPES,
 } from "./options.ts";
 
@@ -85,7 +86,11 @@ const RULES: Readonly<Record<string, Rule>> = {
       value.every((rate) => integer(1)(rate) === undefined)
       ? undefined
       : "a list of whole numbers of at least 1",
-  "overrides.faults.kinds": listOf([...FAULT_KINDS, ...LOSS_KINDS]),
+  "overrides.faults.kinds": listOf([
+    ...FAULT_KINDS,
+    ...LOSS_KINDS,
+    ...STATE_KINDS,
+  ]),
   "overrides.faults.shapes": (value) =>
     Array.isArray(value) && value.length === 0
       ? "at least one shape"

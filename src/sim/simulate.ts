@@ -14,7 +14,7 @@ import {
 } from "../option_checks.ts";
 import type { MarkCounts } from "./marks.ts";
 import { drawOptions } from "./draw_options.ts";
-import type { SimOptions, SimOverrides } from "./options.ts";
+import { type SimOptions, type SimOverrides, STATE_KINDS } from "./options.ts";
 import { overridden } from "./overrides.ts";
 import { SimRandom } from "./prng.ts";
 import type { SimHooks } from "./member.ts";
@@ -170,7 +170,7 @@ export function optionsOf<Command, Result, Query, Answer>(
   >,
 ): SimOptions {
   const drawn = drawOptions(seed);
-  const { core, host, limits } = drawn;
+  const { core, faults, host, limits } = drawn;
   return overridden({
     ...drawn,
     host: { ...host, realParts: host.realParts && parts !== undefined },
@@ -179,6 +179,13 @@ export function optionsOf<Command, Result, Query, Answer>(
     ...(machine === undefined ? {} : {
       core: { ...core, maxEntryBytes: 8 << 20 },
       limits: { ...limits, maxPendingBytes: 32 << 20 },
+      // Injected differences would hide those that the machine itself causes.
+      faults: {
+        ...faults,
+        kinds: faults.kinds.filter((kind) =>
+          !STATE_KINDS.some((one) => one === kind)
+        ),
+      },
     }),
   }, overrides);
 }

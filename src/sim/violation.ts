@@ -45,6 +45,7 @@ export type CheckName =
   | "sessionAgreement"
   | "lostDisk"
   | "bootstrap"
+  | "stateVerdict"
   | "convergence"
   | "progress";
 

@@ -413,6 +413,34 @@ const START_MUTANTS: readonly Mutant[] = [
   },
 ];
 
+/** Comparisons of the members' states. */
+const VERDICT_MUTANTS: readonly Mutant[] = [
+  {
+    id: "copy-is-a-second-opinion",
+    hazard: "H127",
+    what:
+      "a state from another member's snapshot votes like an independent one",
+    tests: ["tests/host/diverged_test.ts"],
+    patches: [{
+      file: "src/rsm/machine_runner.ts",
+      find: `this.computedBy = restored.computedBy;`,
+      replace: `this.computedBy = [];`,
+    }],
+  },
+  {
+    id: "verdict-forgotten-at-restart",
+    hazard: "H127",
+    what: "a new process starts a member that has stopped with a wrong state",
+    tests: ["tests/host/diverged_test.ts"],
+    patches: [{
+      file: TOMBSTONES,
+      find: `if (record === undefined) throw unreadable(entry.index);`,
+      replace: `if (record === undefined) throw unreadable(entry.index);
+        if ("verdict" in record) continue;`,
+    }],
+  },
+];
+
 /** All mutants of this file. */
 export const HOSTS: readonly Mutant[] = [
   ...ENGINE_MUTANTS,
@@ -420,4 +448,5 @@ export const HOSTS: readonly Mutant[] = [
   ...APPLY_MUTANTS,
   ...TRANSFER_OF_STATE_MUTANTS,
   ...START_MUTANTS,
+  ...VERDICT_MUTANTS,
 ];
