@@ -22,6 +22,10 @@ const GATE = 'read -r _ <&3 || exit 1; exec "$@" 3<&-';
  * seconds until SIGTERM. A new line replaces the previous one. At the end of
  * standard input, the script ends the group at once.
  *
+ * A replaced timer is only marked, and ends when its `sleep` does. If it were
+ * killed, the `sleep` would become a child of process 1. In a container, that is
+ * this process, which cannot collect such children.
+ *
  * The script has its own process group. `kill 0` ends it with all its timers.
  */
 const GUARD = `
@@ -32,8 +36,8 @@ end() {
   kill -s KILL 0
 }
 while read -r seconds; do
-  if [ -n "$timer" ]; then kill -s KILL "$timer"; fi
-  (sleep "$seconds"; end "$1" "$2") &
+  if [ -n "$timer" ]; then kill -s USR1 "$timer"; fi
+  (trap exit USR1; sleep "$seconds"; end "$1" "$2") &
   timer=$!
 done
 end "$1" "$2"

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { constants, hostname } from "node:os";
+import { hostname } from "node:os";
 import process from "node:process";
 import * as z from "zod";
 import { EXIT, ExitError, messageOf } from "./exit.ts";
@@ -17,6 +17,7 @@ import {
   jsonPost,
   type Servers,
 } from "./servers.ts";
+import { exitCodeFor, onSignal } from "./signals.ts";
 
 /** Options of {@linkcode runLocked}. */
 export interface LockOptions {
@@ -104,9 +105,9 @@ export async function runLocked(
   let interruptCode = 0;
   let running: GuardedProcess | undefined;
   for (const signal of SIGNALS) {
-    process.on(signal, () => {
+    onSignal(signal, () => {
       if (running !== undefined) return running.signal(signal);
-      interruptCode = 128 + constants.signals[signal];
+      interruptCode = exitCodeFor(signal);
       waiting.abort();
     });
   }

@@ -9,6 +9,7 @@ import { runCommand } from "./command_line.ts";
 import { EXIT, ExitError, messageOf } from "./exit.ts";
 import { processIo } from "./process_io.ts";
 import { ownArguments } from "./self.ts";
+import { prepareSignals } from "./signals.ts";
 
 /**
  * How long the process waits before it exits, so that its last lines are read.
@@ -43,6 +44,7 @@ process.env.no_proxy = [
   ...["localhost", "127.0.0.1", "::1"],
 ].join();
 
+prepareSignals();
 const code = await run();
 await processIo.written(LAST_LINES_MS);
 process.exit(code);

@@ -11,6 +11,7 @@ import process from "node:process";
 import { isatty } from "node:tty";
 import { EXIT, ExitError } from "./exit.ts";
 import { Log } from "./log.ts";
+import { exitCodeFor, onSignal } from "./signals.ts";
 
 /**
  * Number of files and sockets for the runtime, the log, snapshots and backups.
@@ -306,9 +307,9 @@ export function stopRequested(options: {
 }): Promise<string> {
   return new Promise((resolve) => {
     let isStopping = false;
-    for (const [signal, number] of [["SIGINT", 2], ["SIGTERM", 15]] as const) {
-      process.on(signal, () => {
-        if (isStopping) process.exit(128 + number);
+    for (const signal of ["SIGINT", "SIGTERM"] as const) {
+      onSignal(signal, () => {
+        if (isStopping) process.exit(exitCodeFor(signal));
         isStopping = true;
         resolve(signal);
       });

@@ -19,6 +19,16 @@ process.stdout.on("error", () => {
   if (splitCommand(args)[0] === "dump") process.exit(0);
 });
 
+// The first process of a container gets no signal without a listener. Commands
+// that clean up add their own.
+if (process.pid === 1) {
+  for (const [signal, code] of [["SIGINT", 130], ["SIGTERM", 143]] as const) {
+    process.on(signal, () => {
+      if (process.listenerCount(signal) === 1) process.exit(code);
+    });
+  }
+}
+
 // Without this setting, Deno and Bun send requests to localhost through the
 // proxy in `http_proxy`.
 process.env.no_proxy = [

@@ -16,7 +16,7 @@ import process from "node:process";
 import { after, afterEach, before, beforeEach, describe, it } from "node:test";
 import { freePorts, ProcessCluster, sleep } from "../../chaos/cluster.ts";
 import { ownProgram } from "../../chaos/program.ts";
-import { ServerProcess } from "./server_process.ts";
+import { containerScript, ServerProcess } from "./server_process.ts";
 
 const POLL_MS = 25;
 
@@ -214,6 +214,37 @@ describe("kv lock", () => {
       assertEquals([code, out], [7, "running\ncaught"]);
     });
   }
+
+  it("returns the exit code of the command if its own parent ignores SIGCHLD", async () => {
+    // Unlike dash, bash passes this setting on.
+    const shell = `exec bash -c 'trap "" CHLD; exec "$@"' bash "$@"`;
+    const { code, err } = await lock("exit 7", { shell }).end();
+    assertEquals([code, err], [7, ""]);
+  });
+
+  it("passes SIGHUP on after nohup only if the runtime does not ignore it", async () => {
+    const traps = `trap "exit 1" HUP; trap "exit 15" TERM`;
+    const holder = lock(`${traps}; echo running; while :; do sleep 0.1; done`, {
+      shell: `trap "" HUP; exec "$@"`,
+    });
+    await holder.line(/^running$/);
+    holder.send("SIGHUP");
+    // Node discards the setting when it starts. Other systems do not report it.
+    const ignores = process.platform === "linux" &&
+      ("Deno" in globalThis || "Bun" in globalThis);
+    const ended = ignores ? holder.signal("SIGTERM") : holder.end();
+    assertEquals((await ended).code, ignores ? 15 : 1);
+  });
+
+  it("leaves no zombies as the first process of a container", async () => {
+    // Each renewal replaces a timer, whose `sleep` ends within the 2 s.
+    const zombies = "grep -sl '(sleep) Z 1 ' /proc/[0-9]*/stat";
+    const holder = lock(`sleep 4; [ $PPID != 1 ] || ${zombies}; true`, {
+      flags: ["--ttl", "2s"],
+      shell: containerScript(),
+    });
+    assertEquals((await holder.end()).out, "");
+  });
 
   it("ends the processes that the command leaves behind", async () => {
     const tracker = new Tracker();

@@ -136,8 +136,10 @@ describe("a stopping member", () => {
         await client.send("half").answer,
         /^HTTP\/1\.1 200 [^]*^connection: close\r$/im,
       );
-      await server.signal("SIGTERM");
-      assertEquals((await ended).code, 143);
+      // A signal that follows the first one at once is the same request.
+      const repeat = setInterval(() => server.send("SIGTERM"), 200);
+      const { code } = await ended.finally(() => clearInterval(repeat));
+      assertEquals(code, 143);
     });
   });
 });

@@ -1,0 +1,70 @@
+/**
+ * Makes signals work as users expect, however the process was started.
+ *
+ * @module
+ */
+import { readFileSync } from "node:fs";
+import { constants } from "node:os";
+import process from "node:process";
+
+/** A signal to stop that repeats within this time is the same request. */
+const REPEAT_MS = 1_000;
+
+/**
+ * True after `nohup`. This is known only on Linux, and not on Node, which
+ * discards the setting when it starts.
+ */
+const IGNORES_HANG_UP = isIgnored("SIGHUP");
+
+/** Returns the exit code with which a shell reports a signal. */
+export function exitCodeFor(signal: NodeJS.Signals): number {
+  return 128 + constants.signals[signal];
+}
+
+/** Call this once, before the program listens for signals or starts a child. */
+export function prepareSignals(): void {
+  // Deno discards this setting when the first listener of any signal is added.
+  if (IGNORES_HANG_UP) process.on("SIGHUP", () => {});
+  // If the parent has ignored SIGCHLD, the system discards the exit codes of
+  // children, and Deno and Bun fail. A listener ends this setting.
+  if (process.platform !== "win32") process.on("SIGCHLD", () => {});
+  if (process.pid !== 1) return;
+  // The first process of a container gets no signal without a listener.
+  for (const signal of ["SIGINT", "SIGTERM"] as const) {
+    process.on(signal, () => {
+      if (process.listenerCount(signal) === 1) {
+        process.exit(exitCodeFor(signal));
+      }
+    });
+  }
+}
+
+/**
+ * Calls `listener` for each time that somebody sends a signal.
+ *
+ * - A SIGINT or SIGTERM for a whole process group, as systemd and `timeout` send
+ *   it, can arrive twice, because wrappers such as `deno task` pass their copy
+ *   on. It counts once.
+ * - After `nohup`, SIGHUP stays ignored.
+ */
+export function onSignal(signal: NodeJS.Signals, listener: () => void): void {
+  if (signal === "SIGHUP" && IGNORES_HANG_UP) return;
+  const asksToStop = signal === "SIGINT" || signal === "SIGTERM";
+  let lastAt = -Infinity;
+  process.on(signal, () => {
+    const now = performance.now();
+    if (asksToStop && now - lastAt < REPEAT_MS) return;
+    lastAt = now;
+    listener();
+  });
+}
+
+function isIgnored(signal: NodeJS.Signals): boolean {
+  try {
+    const status = readFileSync("/proc/self/status", "utf8");
+    const mask = BigInt(`0x${/^SigIgn:\s*(\w+)/m.exec(status)?.[1]}`);
+    return (mask >> BigInt(constants.signals[signal] - 1) & 1n) === 1n;
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,56 @@
+/** Tests signals that behave differently in containers and under wrappers. */
+import { assertEquals } from "@std/assert";
+import { spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { createServer } from "node:net";
+import process from "node:process";
+import { describe, it, mock } from "node:test";
+import { onSignal } from "../../../examples/kv/signals.ts";
+import { freePorts } from "../../chaos/cluster.ts";
+import { containerScript, ServerProcess } from "./server_process.ts";
+
+describe("a client command as the first process of a container", () => {
+  for (const [signal, code] of [["INT", 130], ["TERM", 143]] as const) {
+    it(`ends at SIG${signal}`, async () => {
+      const [port = 0] = await freePorts(1);
+      const silent = createServer((socket) =>
+        socket.on("error", () => {}).resume()
+      );
+      silent.listen(port, "127.0.0.1");
+      const client = new ServerProcess(
+        ["watch", "--endpoint", `127.0.0.1:${port}`],
+        {},
+        `echo $$; ${containerScript()}`,
+      );
+      await once(silent, "connection");
+      const [pid] = await client.line(/^\d+$/);
+      // `unshare` does not pass signals on to its child.
+      const kill =
+        `kill -s ${signal} $(cat /proc/${pid}/task/*/children | grep . || echo ${pid})`;
+      spawnSync("sh", ["-c", kill]);
+      try {
+        const ended = await client.end();
+        // Outside of a container, the signal itself ends the process.
+        if (ended.signal !== `SIG${signal}`) assertEquals(ended.code, code);
+      } finally {
+        client.send("SIGKILL");
+        silent.close();
+      }
+    });
+  }
+});
+
+describe("onSignal()", () => {
+  it("counts a signal once if a wrapper such as `deno task` repeats it", () => {
+    let now = 0;
+    const on = mock.method(process, "on", () => process);
+    const calls: number[] = [];
+    onSignal("SIGTERM", () => calls.push(now));
+    const [, deliver] = on.mock.calls[0]?.arguments ?? [];
+    on.mock.restore();
+    const clock = mock.method(performance, "now", () => now);
+    for (now of [0, 3, 1_500]) deliver?.();
+    clock.mock.restore();
+    assertEquals(calls, [0, 1_500]);
+  });
+});
