@@ -196,6 +196,17 @@ describe("MachineRunner.apply()", () => {
     assertEquals(restarted.appliedIndex, 6);
   });
 
+  it("does not continue a batch whose apply() returns after the machine was closed", async () => {
+    const journal = new Journal({ async: true });
+    const runner = start(journal);
+    const skip = commandEntry(2, encodeNote({ type: "skip", count: 5 }));
+    const applied = runner.apply([...entriesFor(runner, [["a"]]), skip]);
+    await runner.close();
+    journal.release();
+    await assertRejects(() => Promise.resolve(applied), RaftError, "closed");
+    assertEquals(journal.calls, [["a"]]);
+  });
+
   it("reports the entry if the machine's skip() throws", async () => {
     const journal = new Journal();
     journal.skip = () => {
