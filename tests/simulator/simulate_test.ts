@@ -18,9 +18,9 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "6303bce02b336c89"],
-  [4, "2393b46ee20c8568"],
-  [5, "25ef8a1164b2fd57"],
+  [2, "a082e749c98bf27d"],
+  [4, "bec49c2d8075a80d"],
+  [5, "63147980c5c32eb2"],
 ];
 
 async function run(
@@ -61,7 +61,7 @@ describe("simulate()", () => {
     }
     assertEquals([...sizes].sort(), [1, 2, 3, 4, 5, 6, 7]);
     assertEquals([...tails].sort(), ["all", "clique", "hungLeader", "quorum"]);
-    assertEquals(kinds.size, 23);
+    assertEquals(kinds.size, 28);
   });
 
   it("passes for clusters of 1, 2, 4 and 7 members (H19)", async () => {
