@@ -308,6 +308,7 @@ export class KvApp {
       bodies: this.#bodies,
       watches: this.#watches,
       closing: this.#closing.signal,
+      first: () => this.#stores.get(FIRST_GROUP)?.group ?? group,
       fetch: this.fetch,
       isAllowed: (call) => this.#isAllowed(call),
       ca: this.#options.ca,

@@ -24,7 +24,6 @@ import { fetchWithCa, type FetchWithCaOptions } from "@balsa/raft/tools";
 import type { ReadConsistency } from "@balsa/raft/types";
 import type { BodyReader } from "./body.ts";
 import { SCHEME } from "./config.ts";
-import { FIRST_GROUP } from "./group_list.ts";
 import type { RequestEnv } from "./listen.ts";
 import {
   addressTo,
@@ -98,6 +97,8 @@ export interface KvStoreOptions {
   readonly isAllowed: (call: Call) => boolean;
   /** Returns the authorities of the other members, in PEM. */
   readonly ca?: (() => string) | undefined;
+  /** Returns the first group, whose origin identifies the cluster. */
+  readonly first: () => KvGroup;
   /** Name of the deployment, if known. */
   readonly deployment?: string | undefined;
 }
@@ -124,6 +125,7 @@ export class KvStore {
   readonly isAllowed: (call: Call) => boolean;
   readonly #batcher: KvBatcher;
   readonly #bodies: BodyReader;
+  readonly #first: () => KvGroup;
   readonly #fetch: KvStoreOptions["fetch"];
   readonly #ca: (() => string) | undefined;
   /** The status for stale reads. */
@@ -142,6 +144,7 @@ export class KvStore {
     const { group, timeoutMs } = options;
     this.#batcher = new KvBatcher(group, { timeoutMs });
     this.#bodies = options.bodies;
+    this.#first = options.first;
     this.#fetch = options.fetch;
     this.#ca = options.ca;
     this.#status = { status: group.status(), takenAt: -Infinity };
@@ -149,8 +152,7 @@ export class KvStore {
 
   /** The id of the cluster. */
   get cluster(): string {
-    const { group } = this.groups.get(FIRST_GROUP) ?? this;
-    return clusterOf(group.status().conf.origin, this.deployment);
+    return clusterOf(this.#first().status().conf.origin, this.deployment);
   }
 
   /** The name of this member in the parameter `receiver`. */

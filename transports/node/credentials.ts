@@ -43,6 +43,7 @@ export interface TlsCredentials {
 
 /** The peers of a host would refuse its TLS credentials. */
 export class TlsCredentialsError extends RangeError {
+  /** The name of the class. */
   override readonly name = "TlsCredentialsError";
 
   /** Creates an error that gives `reason`. */
