@@ -378,12 +378,7 @@ export function explain(
       `writes wait while the leadership moves to member ${transferTarget}`,
     );
   }
-  for (const { id, lostLog } of members) {
-    if (!lostLog) continue;
-    reasons.push(
-      `member ${id} has lost log entries and does not count for a quorum: replace it`,
-    );
-  }
+  reasons.push(...describeLostLogs(members));
   if (leads && hasQuorum && lastIndex > commitIndex) {
     reasons.push(
       `${
@@ -405,6 +400,12 @@ export function explain(
     );
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
+}
+
+function describeLostLogs(members: readonly MemberStatus[]): string[] {
+  return members.filter(({ lostLog }) => lostLog).map(({ id }) =>
+    `member ${id} has lost log entries and does not count for a quorum: replace it`
+  );
 }
 
 /** Describes the members that answer the leader, but do not store its entries. */
