@@ -407,8 +407,8 @@ const START_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/founding_test.ts", "tests/host/starting_test.ts"],
     patches: [{
       file: FIRST_START,
-      find: `const addresses = [...members].sort((a, b) => a.id - b.id)`,
-      replace: `const addresses = [...members]`,
+      find: `.sort((left, right) => left.id - right.id);`,
+      replace: `;`,
     }],
   },
 ];
