@@ -8,7 +8,7 @@
  *     null | [latest start, digest, [names in filter…]],   forgotten clients
  *     [active feature…],                                   from version 4 on
  *     index of the machine's last change,                  from version 5 on
- *     [member that has computed the state…]]               from version 6 on
+ *     [member that has computed the state…]]               from version 5 on
  * [4, part of the filters' bits]
  * [1, [[client, floor, [sequence…], [result | null…],
  *     [digest | null…], [origin…], [stored at index…]]…]]  active, in order
@@ -21,12 +21,11 @@
  * their last use, so a restored table retires them in the same order as the
  * original. "Stored at" gives the order in which results are removed.
  *
- * Members write version 6. Without a member, for example in tools, the lowest
- * version from 3 on is written that can hold the content. Versions 1 and 2
- * can be read but are no longer written. Version 2 has no
- * `maxResultBytes` and no "stored at". Its results are removed in the order of
- * the snapshot. Version 1 also has no forgotten clients, no
- * `maxForgottenClients`, no digests and no origins.
+ * Members write version 5. A runner without a member writes the lowest version
+ * from 3 on that can hold the content. Versions 1 and 2 can be read but are no
+ * longer written. Version 2 has no `maxResultBytes` and no "stored at". Its
+ * results are removed in the order of the snapshot. Version 1 also has no
+ * forgotten clients, no `maxForgottenClients`, no digests and no origins.
  *
  * @module
  */
@@ -52,10 +51,8 @@ const NAME = "balsa.sessions";
 const VERSION = 3;
 /** The version of a table with active features. */
 const FEATURES_VERSION = 4;
-/** The version of a table that precedes a machine with its own disk. */
-const OWN_DISK_VERSION = 5;
-/** The version that names the members that have computed the state. */
-const MEMBERS_VERSION = 6;
+/** The version that says when and by whom the machine's state was computed. */
+const MACHINE_VERSION = 5;
 const KIND = { clients: 1, retired: 2, end: 3, filters: 4 } as const;
 
 /** Estimated encoding overhead of a client or a result, in bytes. */
@@ -75,22 +72,13 @@ const limitCounts = z.tuple([count, count, count, count, count, count]);
 const header = z.union([
   z.tuple([
     z.literal(NAME),
-    z.literal(MEMBERS_VERSION),
+    z.literal(MACHINE_VERSION),
     count,
     limitCounts,
     forgottenClients,
     z.array(z.string()),
     count,
     z.array(count),
-  ]).refine(([, , index, , , , changedIndex]) => changedIndex <= index),
-  z.tuple([
-    z.literal(NAME),
-    z.literal(OWN_DISK_VERSION),
-    count,
-    limitCounts,
-    forgottenClients,
-    z.array(z.string()),
-    count,
   ]).refine(([, , index, , , , changedIndex]) => changedIndex <= index),
   z.tuple([
     z.literal(NAME),
@@ -214,10 +202,9 @@ export function* sessionFrames(
   },
 ): Generator<Uint8Array, void, undefined> {
   const { limits, clients, retired, features, forgotten } = capture;
-  const [version, ...optional] = computedBy.length > 0
-    ? [MEMBERS_VERSION, features, changedIndex ?? index, computedBy]
-    : changedIndex !== undefined
-    ? [OWN_DISK_VERSION, features, changedIndex]
+  const describesMachine = changedIndex !== undefined || computedBy.length > 0;
+  const [version, ...optional] = describesMachine
+    ? [MACHINE_VERSION, features, changedIndex ?? index, computedBy]
     : features.length > 0
     ? [FEATURES_VERSION, features]
     : [VERSION];
@@ -345,12 +332,12 @@ class SectionReader implements RestoredSessions {
     }
     const version = Number(content[1]);
     if (
-      !Number.isInteger(version) || version < 1 || version > MEMBERS_VERSION
+      !Number.isInteger(version) || version < 1 || version > MACHINE_VERSION
     ) {
       throw new RaftError(
         "unsupportedFormat",
         `Cannot restore sessions: their format version is ${version}, ` +
-          `expected 1 to ${MEMBERS_VERSION}`,
+          `expected 1 to ${MACHINE_VERSION}`,
       );
     }
     const [, , index, limits, forgotten = null, features = [], ...machine] =

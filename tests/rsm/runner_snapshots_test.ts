@@ -352,7 +352,7 @@ describe("MachineRunner snapshots", () => {
   });
 
   it("are refused if they have a later format version", async () => {
-    const frame = new FrameWriter().frame(["balsa.sessions", 7, "whatever"]);
+    const frame = new FrameWriter().frame(["balsa.sessions", 6, "whatever"]);
     assertCode(
       await assertRejects(
         () => start().restore(metaAt(0), inPieces(frame)),
