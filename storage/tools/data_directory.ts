@@ -240,7 +240,7 @@ export async function openFrozen(
  *
  * @throws {RaftError} `storageFailed` if the file cannot be read.
  */
-export async function headerOf(
+async function headerOf(
   fileSystem: WalFileSystem,
   path: string,
 ): Promise<HeaderReading | undefined> {

@@ -1,8 +1,8 @@
 /**
  * Tools for the data directories of `storage/wal` and for backups. They
  * inspect, verify and recover data. Each tool is a function with a typed
- * result. The command line `@balsa/raft/balsa` runs the same
- * tools; see `docs/operations.md`.
+ * result. The command line `@balsa/raft/balsa` runs the same tools; see
+ * `docs/operations.md`.
  * ```ts
  * import { assertEquals } from "@std/assert";
  * import { mkdtempSync, rmSync } from "node:fs";

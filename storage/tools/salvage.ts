@@ -70,9 +70,10 @@ export interface Salvage extends Readable {
  *   for another reason than damage.
  */
 export async function salvage(directory: string): Promise<Salvage> {
+  const traces: GroupTraces = new Map();
+  const replay = new Replay();
   // Do not pass `heldBy`, because no other process uses the directory. If the
   // directory is locked, this process holds the lock.
-  const [traces, replay] = [new Map(), new Replay()];
   const verification = await verifyOnce(directory, { traces, replay });
   const view = new FrozenFileSystem();
   const unreadable = view.unreadable = new Map();

@@ -70,7 +70,7 @@ interface Stretch {
 }
 
 /** Where the frames of the log end. */
-export interface LogEnd {
+interface LogEnd {
   readonly groups: GroupTable;
   readonly indexes: IndexCollection;
   readonly sealed: readonly SealedSegment[];
@@ -117,7 +117,7 @@ export async function recoverLog(
  * @throws {RaftError} Like `recoverLog`, except that missing entries of deleted
  * segments cause no error.
  */
-export async function findEnd(
+async function findEnd(
   place: LogPlace,
   files: ScanTarget[],
 ): Promise<LogEnd> {

@@ -47,7 +47,7 @@ export function chooseSnapshot(
 }
 
 /** True if the log of the group needs no stored snapshot. */
-export function isComplete(state: GroupState): boolean {
+function isComplete(state: GroupState): boolean {
   return state.firstIndex === 1 ||
     !state.isInstalled && state.snapshot.index === state.firstIndex - 1;
 }
