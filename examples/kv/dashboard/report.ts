@@ -108,11 +108,8 @@ export interface Report extends
   readonly at: number;
   /** Why the member has stopped, or `null` while it runs. */
   readonly stopped: string | null;
-  /**
-   * Why the last snapshot of a group failed, or `null`. Earlier versions do not
-   * report it.
-   */
-  readonly snapshotProblem?: string | null;
+  /** Why the last snapshot of a group failed, or `null`. */
+  readonly snapshotProblem: string | null;
   /** The first group in which the member is not ready, and the reasons. */
   readonly unready:
     | { readonly group: number; readonly reasons: readonly string[] }

@@ -29,7 +29,7 @@ function leading(changes: Partial<Report> = {}): Report {
     ...{ node: 1, role: "leader", term: 4, leader: 1, serving: true },
     ...{ commitIndex: 20, lastIndex: 20, snapshotBytes: 0, at: 0 },
     ...{ reasons: [], transfers: [], events: [], stopped: null, unready: null },
-    ...{ reads: [], writes: [] },
+    ...{ reads: [], writes: [], snapshotProblem: null },
     members: [member(1), member(2), member(3)],
     ...changes,
   };
