@@ -50,7 +50,7 @@ export function tombstoneEntry(
 
 /** What the comparisons of the states have found about a host's member. */
 export interface Verdict {
-  /** Index of a comparison. This one and all earlier ones are closed. */
+  /** Index of a comparison. A start disregards it and all earlier ones. */
   readonly index: LogIndex;
   /** Why the member must not serve, or `null` if it may. */
   readonly message: string | null;

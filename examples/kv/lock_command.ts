@@ -215,8 +215,8 @@ class Lock {
       const isOver = signal.aborted ||
         performance.now() >= until && !isForgotten;
       if (isOver || isRefused) throw failureOf(answer);
-      // A request also ends without an answer after `REPEAT_MS` of waiting at a
-      // member that is ready. That is not worth a message.
+      // Report only outages. A request to a healthy member also ends without
+      // an answer, after `REPEAT_MS`.
       if (outageMs >= QUIET_MS && message !== reported) {
         this.#io.err(`${message}. Trying again`);
         reported = message;

@@ -20,7 +20,7 @@ export interface ReloadedFilesOptions<T> {
   readonly parse: (...texts: readonly string[]) => T;
   /** Writes a line to the log. */
   readonly log: (line: string, level: "info" | "warn") => void;
-  /** What the log says that the program does with new content. @default {"uses"} */
+  /** The verb of the log line about new content. @default {"uses"} */
   readonly verb?: string | undefined;
   /** Returns the time in milliseconds. @default {performance.now} */
   readonly now?: (() => number) | undefined;

@@ -40,7 +40,7 @@ export function prepareSignals(): void {
 }
 
 /**
- * Calls `listener` for each time that somebody sends a signal.
+ * Calls `listener` each time the process receives a signal.
  *
  * - A SIGINT or SIGTERM for a whole process group, as systemd and `timeout` send
  *   it, can arrive twice, because wrappers such as `deno task` pass their copy

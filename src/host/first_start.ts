@@ -32,7 +32,7 @@ import type { GroupOptions, RaftHostOptions } from "./options.ts";
 /** Maximum size of the entries that one call reads from the storage. */
 const READ_BYTES = 1 << 20;
 
-/** The options that only the first start uses. */
+/** The options that apply only to a member without data. */
 export type FirstOptions = Pick<
   GroupOptions<unknown, unknown, unknown, unknown>,
   "node" | "members" | "join"

@@ -150,17 +150,16 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
    * Until then, `explain()` names the members that are missing or disagree.
    *
    * `members` and `join` apply until this member has taken part in an election
-   * or heard from a leader. Later starts use the stored
-   * configuration, so a program can always start with the same options, even
-   * after members were added, removed or moved. With `moved` of
-   * {@linkcode RaftHostOptions} the addresses listed here replace the stored
-   * ones.
+   * or heard from a leader. Later starts use the stored configuration, so a
+   * program can always start with the same options, even after members were
+   * added, removed or moved. With `moved` of {@linkcode RaftHostOptions} the
+   * addresses listed here replace the stored ones.
    */
   readonly members?: readonly MemberAddress[] | undefined;
   /**
    * Set this if the member joins a running group. It starts with an empty
-   * configuration and waits until `changeMembership` or `admit` adds it. Only
-   * the first start uses this option, see `members`.
+   * configuration and waits until `changeMembership` or `admit` adds it. Like
+   * `members`, this option is ignored once the member has data.
    *
    * @default {false}
    */

@@ -53,8 +53,11 @@ export class OwnershipGate {
     const host = this.#host;
     if (confirmOwnership === undefined) return host;
     this.#confirm = confirmOwnership;
-    const [{ clock }, onTick] = [host, () => this.#check()];
-    this.#ticker = new Ticker({ clock, tickMs: IDLE_CHECK_MS, onTick });
+    this.#ticker = new Ticker({
+      clock: host.clock,
+      tickMs: IDLE_CHECK_MS,
+      onTick: () => this.#check(),
+    });
     this.#ticker.start();
     return {
       receive: (address, envelopes, incarnation) => {

@@ -223,7 +223,7 @@ export class StateChecks<R> {
     }, delayMs);
   }
 
-  /** Continues the computation of a state that may be from a snapshot. */
+  /** Adds this member to those that have computed the current state. */
   #adopt(): void {
     const { core, runner } = this.#options;
     runner.computedBy = [...this.#copiedFrom, core.id];

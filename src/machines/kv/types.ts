@@ -246,8 +246,8 @@ export interface KvCompact {
 }
 
 /**
- * Lets the revisions and lease ids of a new store continue after a number, for
- * example after those of a store that it replaces. Has no effect unless the
+ * Sets the number after which the revisions and lease ids of a new store begin,
+ * for example to continue those of a deleted store. Has no effect unless the
  * revision of the store is 0, so it is safe to retry.
  */
 export interface KvStartAt {
