@@ -160,8 +160,8 @@ export type RaftErrorCode =
    */
   | "locked"
   /**
-   * The data belongs to another deployment, member or address. Correct the path
-   * or the options.
+   * The data belongs to another deployment, member or address, or the storage of
+   * a worker is missing. Correct the path or the options.
    */
   | "identityMismatch"
   /**
