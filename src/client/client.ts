@@ -170,7 +170,8 @@ const encoder = new TextEncoder();
 
 /**
  * A client of the key-value server. Use one client for the whole program: calls
- * at the same time share requests, and all watches share one connection.
+ * at the same time share requests, and all watches share at most two
+ * connections.
  *
  * If a member fails, the client repeats its calls on another one. Each write
  * takes effect at most once.
@@ -369,9 +370,10 @@ export class KvClient {
    * fails, continues on another one. Rejects with `compacted` if the history no
    * longer contains the next change.
    *
-   * All watches of a client share one connection, so they do not delay other
-   * calls. A watch that the program reads slowly does not hold up the others. A
-   * client can have 10,000 watches; further ones reject with `overloaded`.
+   * All watches of a client share at most two connections, so they do not delay
+   * other calls. A watch that replays a long history, or that the program reads
+   * slowly, does not hold up the live ones. A client can have 10,000 watches;
+   * further ones reject with `overloaded`.
    *
    * While no member is reachable, the watch waits and reports nothing. If you
    * fill a cache from a watch, the cache can become stale without an error. To

@@ -1,66 +1,58 @@
 /**
- * Serves all watches of a client from one stream.
+ * Serves all watches of a client from at most two streams.
  *
  * Runtimes limit the number of concurrent requests: Bun to 256, and browsers to
  * six for each server. With a request for each watch, the watches would leave no
  * room for other calls.
  *
- * The servers keep no state between requests. To add a watch, the client replaces
- * the stream with one in which every watch continues after its own revision,
- * exactly as it does after a broken connection.
+ * A stream is in the order of the revisions, so one watch's backlog would delay
+ * all others. Like etcd, the client therefore separates synced from unsynced
+ * watches. Only the size of a backlog matters, which a revision does not reveal.
+ * So every watch begins in the live lane, moves to the catch-up lane if its
+ * backlog turns out to be large, and returns when it has caught up.
  *
  * @module
  */
-import { addOnAbort, ignore, removeOnAbort, unlessAborted } from "../aborts.ts";
+import { addOnAbort, removeOnAbort, unlessAborted } from "../aborts.ts";
 import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "./format.ts";
 import { KvError, type Members } from "./members.ts";
-import {
-  badStream,
-  Connection,
-  type KvClientWatchOptions,
-  type KvWatchEvent,
-  MAX_ANSWER_MS,
-  type ServerEvent,
-  tooLate,
-} from "./watch.ts";
-import { Watch, WatchStream } from "./watch_stream.ts";
+import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";
+import { WatchLane } from "./watch_lane.ts";
+import { Watch, type WatchStream } from "./watch_stream.ts";
 
+/** A stream of the live lane ends after this many bytes of backlog. */
+const MAX_BACKLOG_BYTES = 256 << 10;
 /**
- * Shortest time between two requests that replace a stream, so that watches that
- * begin one after another share a request.
+ * After this many such streams, an unsynced watch leaves the live lane even if it
+ * has received nothing. Otherwise, thousands of backlogs would be found one by
+ * one while the synced watches wait.
  */
-const MIN_STREAM_MS = 25;
-/**
- * The client checks its member after each comment. If it replaces its streams
- * before they contain one, it checks the member after this time.
- */
-const CHECK_MS = 20_000;
+const MAX_DELAYS = 4;
 
 /** The watches of a client. */
 export class WatchSet {
-  readonly #members: Members;
   readonly #timeoutMs: number;
   readonly #watches = new Set<Watch>();
   /** Maximum size of the watches in a request. */
   #bytes = 0;
-  #isRunning = false;
-  /** Ends the current stream or pause. The member is not to blame for this. */
-  #ending = new AbortController();
-  /** True if a watch waits for the next stream. */
-  #isStale = false;
-  /** True while the stream has caught up and waits for its next event. */
-  #isIdle = false;
-  /** Number of failed streams since the last change. */
-  #failures = 0;
-  #checkedAt = 0;
+  readonly #live: WatchLane;
+  readonly #catchUp: WatchLane;
 
   /**
    * @param timeoutMs Time limit for the beginning of a watch. The client tries
    *   each member at least once, even if this takes longer.
    */
   constructor(members: Members, timeoutMs: number) {
-    this.#members = members;
     this.#timeoutMs = timeoutMs;
+    this.#live = new WatchLane(members, timeoutMs, {
+      isDue: ({ backlogBytes, hasCaughtUp }) =>
+        !hasCaughtUp && backlogBytes > MAX_BACKLOG_BYTES,
+      move: (stream) => this.#demote(stream),
+    });
+    this.#catchUp = new WatchLane(members, timeoutMs, {
+      isDue: ({ hasCaughtUp }) => hasCaughtUp,
+      move: (stream) => this.#promote(stream),
+    });
   }
 
   /**
@@ -81,7 +73,10 @@ export class WatchSet {
     addOnAbort(signal, remove);
     try {
       for (;;) {
-        if (watch.resume()) this.#refresh();
+        if (watch.resume()) {
+          this.#live.resume(watch);
+          this.#catchUp.resume(watch);
+        }
         yield await unlessAborted(watch.next(), signal);
         signal.throwIfAborted();
       }
@@ -95,7 +90,8 @@ export class WatchSet {
     if (!this.#watches.delete(watch)) return;
     watch.end();
     this.#bytes -= watch.bytes;
-    if (!this.#hasActive()) this.#ending.abort();
+    this.#live.remove(watch);
+    this.#catchUp.remove(watch);
   }
 
   #add(watch: Watch): void {
@@ -113,120 +109,24 @@ export class WatchSet {
     }
     this.#watches.add(watch);
     this.#bytes = bytes;
-    this.#refresh();
+    this.#live.add(watch);
   }
 
-  #hasActive(): boolean {
-    for (const { isActive } of this.#watches) if (isActive) return true;
-    return false;
-  }
-
-  /** Asks for a stream that contains all active watches. */
-  #refresh(): void {
-    this.#isStale = true;
-    if (this.#isIdle) this.#ending.abort();
-    if (this.#isRunning) return;
-    this.#isRunning = true;
-    // Watches that begin in the same turn share the first request.
-    queueMicrotask(() => void this.#run());
-  }
-
-  /** Opens one stream after another, as long as a watch needs one. */
-  async #run(): Promise<void> {
-    this.#failures = 0;
-    this.#checkedAt = performance.now();
-    while (this.#hasActive()) {
-      const openedAt = performance.now();
-      const hasFailed = await this.#connect();
-      if (!this.#hasActive()) break;
-      const { signal } = this.#ending = new AbortController();
-      const pause = hasFailed
-        ? this.#members.pause(++this.#failures)
-        : sleep(openedAt + MIN_STREAM_MS - performance.now());
-      await unlessAborted(pause, signal).catch(ignore);
+  /** Moves the watches that delay the live lane to the catch-up lane. */
+  #demote(stream: WatchStream): void {
+    for (const watch of stream.watches) {
+      if (watch.isSynced) continue;
+      if (!stream.hasServed(watch) && ++watch.delays < MAX_DELAYS) continue;
+      this.#live.remove(watch);
+      this.#catchUp.add(watch);
     }
-    this.#isRunning = false;
   }
 
-  /** Opens and reads a stream. Returns false if the client itself has ended it. */
-  async #connect(): Promise<boolean> {
-    const watches = [...this.#watches].filter(({ isActive }) => isActive);
-    const stream = new WatchStream(watches);
-    const { signal } = this.#ending = new AbortController();
-    const connection = new Connection(this.#members, signal);
-    this.#isStale = false;
-    try {
-      const limitMs = this.#limitOf(watches);
-      const events = await connection.open(stream.request, limitMs);
-      const isHealthy = await this.#read(events, stream, connection);
-      if (signal.aborted) return false;
-      if (!isHealthy) this.#members.leave(connection.url);
-      if (!stream.hasBegun) {
-        const reason = "the stream ended without an event";
-        throw badStream({ reason, retryable: true });
-      }
-    } catch (error) {
-      if (signal.aborted) return false;
-      for (const watch of watches) this.#fail(watch, error);
-    } finally {
-      this.#isIdle = false;
-      stream.end();
-      connection.end();
+  /** Returns the watches of a stream that has caught up to the live lane. */
+  #promote(stream: WatchStream): void {
+    for (const watch of stream.watches) {
+      this.#catchUp.remove(watch);
+      this.#live.add(watch);
     }
-    return true;
   }
-
-  /** Passes the events on. Returns true if the member is healthy. */
-  async #read(
-    events: AsyncIterable<ServerEvent>,
-    stream: WatchStream,
-    connection: Connection,
-  ): Promise<boolean> {
-    for await (const event of events) {
-      this.#isIdle = false;
-      const { type } = event;
-      // The member ends the stream because this program reads too slowly.
-      if (type === "lagging") return true;
-      stream.receive(event);
-      // Only a change proves that this member makes progress.
-      if (type === "change") this.#failures = 0;
-      // A member that cannot reach the others still sends comments.
-      if (
-        type === undefined || performance.now() - this.#checkedAt > CHECK_MS
-      ) {
-        const isReady = await connection.isReady();
-        this.#checkedAt = performance.now();
-        if (!isReady) return false;
-      }
-      if (stream.isReplaceable && (this.#isStale || stream.isWasteful)) {
-        this.#ending.abort();
-        return true;
-      }
-      this.#isIdle = stream.isReplaceable;
-    }
-    return false;
-  }
-
-  /** Keeps enough time for the members that new watches have not tried yet. */
-  #limitOf(watches: readonly Watch[]): number {
-    const now = performance.now();
-    return watches.reduce((limitMs, { deadline, failures, hasBegun }) => {
-      const untried = this.#members.count - failures;
-      return hasBegun || untried <= 1
-        ? limitMs
-        : Math.min(limitMs, (deadline - now) / untried);
-    }, MAX_ANSWER_MS);
-  }
-
-  /** Ends a watch after a failed request, unless it may try again. */
-  #fail(watch: Watch, error: unknown): void {
-    if (!(error instanceof KvError && error.retryable)) return watch.end(error);
-    const isOver = ++watch.failures >= this.#members.count &&
-      performance.now() > watch.deadline;
-    if (isOver && !watch.hasBegun) watch.end(tooLate(this.#timeoutMs, error));
-  }
-}
-
-async function sleep(ms: number): Promise<void> {
-  if (ms > 0) await new Promise((resolve) => setTimeout(resolve, ms));
 }

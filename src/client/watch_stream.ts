@@ -77,6 +77,9 @@ export class Watch {
   hasBegun = false;
   /** Number of failed requests. */
   failures = 0;
+  /** Number of streams in which this unsynced watch has waited for a backlog. */
+  delays = 0;
+  #isSynced = false;
   #state: "active" | "paused" | "ended" = "active";
   #error: unknown;
   readonly #unread: Encoded[] = [];
@@ -102,6 +105,16 @@ export class Watch {
   /** True if the watch wants further changes now. */
   get isActive(): boolean {
     return this.#state === "active";
+  }
+
+  /** True if the watch is known to have no backlog. */
+  get isSynced(): boolean {
+    return this.#isSynced;
+  }
+
+  setSynced(isSynced: boolean): void {
+    this.#isSynced = isSynced;
+    this.delays = 0;
   }
 
   /** Adds the next changes. Pauses the watch if too many are unread. */
@@ -148,12 +161,16 @@ export class WatchStream {
   readonly request: Uint8Array<ArrayBuffer>;
   /** True if the stream contains changes that no watch needs any more. */
   isWasteful = false;
+  /** Size of the changes so far that no synced watch has needed. */
+  backlogBytes = 0;
   readonly #requested: readonly Watch[];
   /**
    * The watches that have received every event so far. A watch that has missed
    * one can only continue in another stream.
    */
   readonly #watches = new Set<Watch>();
+  /** The watches that have received a change. */
+  readonly #served = new Set<Watch>();
   readonly #byKey = new Map<string, Watch[]>();
   readonly #byPrefix = new Map<string, Watch[]>();
   readonly #prefixLengths = new Set<number>();
@@ -178,12 +195,27 @@ export class WatchStream {
     return this.#newest !== undefined;
   }
 
+  /** True once the stream has delivered all changes from before its start. */
+  get hasCaughtUp(): boolean {
+    return this.#position >= (this.#newest ?? Infinity);
+  }
+
+  /** The active watches that have received every event so far. */
+  get watches(): Watch[] {
+    return [...this.#watches].filter(({ isActive }) => isActive);
+  }
+
   /**
    * True once the stream has done enough work. If the client replaced streams
    * earlier, a program that keeps adding watches would never get a change.
    */
   get isReplaceable(): boolean {
-    return this.#hasProgressed || this.#position >= (this.#newest ?? Infinity);
+    return this.#hasProgressed || this.hasCaughtUp;
+  }
+
+  /** Returns true if this stream has delivered a change to the watch. */
+  hasServed(watch: Watch): boolean {
+    return this.#served.has(watch);
   }
 
   /** @throws {KvError} `badResponse` if the event is malformed. */
@@ -200,6 +232,7 @@ export class WatchStream {
   end(): void {
     for (const watch of this.#watches) {
       watch.last = Math.max(watch.last ?? 0, this.#position);
+      if (this.hasCaughtUp) watch.setSynced(true);
     }
   }
 
@@ -213,6 +246,7 @@ export class WatchStream {
       if (!watch.isActive) continue;
       watch.hasBegun = true;
       watch.last ??= newest;
+      if (watch.last >= newest) watch.setSynced(true);
       this.#watches.add(watch);
       const { key, prefix = "" } = watch;
       if (key === undefined) this.#prefixLengths.add(prefix.length);
@@ -229,12 +263,14 @@ export class WatchStream {
     for (const change of changes) {
       const watches = this.#watchesOf(change.key);
       if (watches.length === 0) this.isWasteful = true;
-      for (const watch of watches) {
-        if (revision > (watch.last ?? 0)) addTo(found, watch, change);
-      }
+      const waiting = watches.filter(({ last = 0 }) => revision > last);
+      for (const watch of waiting) addTo(found, watch, change);
+      if (waiting.some(({ isSynced }) => isSynced)) continue;
+      this.backlogBytes += sizeOfChange(change);
     }
     for (const [watch, own] of found) {
       watch.push({ revision, changes: own });
+      this.#served.add(watch);
       if (watch.isActive) continue;
       this.#watches.delete(watch);
       // The other watches must not wait for the rest of this one's backlog.
@@ -276,12 +312,12 @@ function parse<T>(schema: z.ZodType<T>, json: string): T {
 }
 
 function sizeOf({ changes }: Encoded): number {
-  return changes.reduce(
-    (sum, change) =>
-      sum + CHANGE_BYTES + change.key.length +
-      (change.type === "put" ? change.value.length : 0),
-    0,
-  );
+  return changes.reduce((sum, change) => sum + sizeOfChange(change), 0);
+}
+
+function sizeOfChange(change: Encoded["changes"][number]): number {
+  return CHANGE_BYTES + change.key.length +
+    (change.type === "put" ? change.value.length : 0);
 }
 
 function decode({ changes, revision }: Encoded): KvWatchEvent {
@@ -296,5 +332,9 @@ function decode({ changes, revision }: Encoded): KvWatchEvent {
 }
 
 function bytesOf(base64: string): Uint8Array<ArrayBuffer> {
-  return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
+  const text = atob(base64);
+  // `Uint8Array.from` is many times slower, and would block the other watches.
+  const bytes = new Uint8Array(text.length);
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
+  return bytes;
 }

@@ -84,6 +84,32 @@ async function listen(): Promise<{ url: string; close: () => void }> {
   };
 }
 
+/**
+ * Stalls each stream after it has carried `mostBytes`, until `release` is called.
+ * A watch behind such a backlog gets nothing, however fast the machine is.
+ */
+function stalling(mostBytes: number) {
+  const { promise, resolve: release } = Promise.withResolvers<void>();
+  const fetch = async (url: string, request: KvRequest) => {
+    const response = await deliver(url, request);
+    const reader = url.endsWith("/watches") && response.body?.getReader();
+    if (!reader) return response;
+    let bytes = 0;
+    const body = new ReadableStream<Uint8Array>({
+      async pull(controller) {
+        if (bytes > mostBytes) await promise;
+        const { done, value } = await reader.read();
+        if (done) return controller.close();
+        bytes += value.length;
+        controller.enqueue(value);
+      },
+      cancel: () => reader.cancel(),
+    });
+    return new Response(body, response);
+  };
+  return { fetch, release };
+}
+
 describe("The watches of a KvClient", () => {
   it("use one stream, which ends with the last watch", async () => {
     const kv = connect();
@@ -187,6 +213,50 @@ describe("The watches of a KvClient", () => {
     for (const key of keys) assertEquals(await nextKeys(slow), [key]);
     await Promise.all([slow.return(), fast.return()]);
   });
+
+  for (const count of [1, 30]) {
+    it(`do not wait for the backlog of ${count} other watches, which get each change once and then share the stream again`, async () => {
+      const { fetch, release } = stalling(600_000);
+      const kv = connect(fetch);
+      const ending = new AbortController();
+      const watch = (prefix: string, from: number) =>
+        kv.watch({ prefix, from, signal: ending.signal });
+      const [key, old] = [`live${count}`, `old${count}/`];
+      const from = await kv.put(key, "");
+      const live = watch(key, from - 1);
+      await live.next();
+      const backlogs = new Map<string, number[]>();
+      const write = async (at: number, bytes: number) => {
+        const prefix = `${old}${at % count}/`;
+        const revision = await kv.put(prefix, new Uint8Array(bytes));
+        backlogs.set(prefix, [...backlogs.get(prefix) ?? [], revision]);
+      };
+      for (let at = 0; at < 30; at++) await write(at, 100_000);
+      const replays = [...backlogs.keys()].map((prefix) => {
+        const changes = watch(prefix, from);
+        return { changes, prefix, first: changes.next() };
+      });
+      await replays[0]?.first;
+      const revision = await kv.put(key, "");
+      assertEquals((await live.next()).value?.revision, revision);
+      // A watch that begins slightly in the past is live too.
+      const recent = watch(key, revision - 1);
+      assertEquals((await recent.next()).value?.revision, revision);
+      for (let at = 0; at < count; at++) await write(at, 1);
+      release();
+      while (await streamCount() > 1) await kv.get(key);
+      for (let at = 0; at < count; at++) await write(at, 1);
+      for (const { changes, first, prefix } of replays) {
+        const expected = backlogs.get(prefix) ?? [];
+        const seen = [(await first).value?.revision];
+        while (seen.length < expected.length) {
+          seen.push((await changes.next()).value?.revision);
+        }
+        assertEquals(seen, expected);
+      }
+      ending.abort();
+    });
+  }
 
   it("are limited in number", async () => {
     const kv = connect();
