@@ -213,8 +213,8 @@ export interface SnapshotReader {
   /**
    * Yields the data from an offset on, in chunks. Can be called several times.
    *
-   * @throws {RaftError} `corrupt` when the reader reaches damaged data. It
-   * never yields such data. `compacted` if the storage has deleted the
+   * @throws {RaftError} `corrupt` when the reader reaches damaged or missing
+   * data. It never yields such data. `compacted` if the storage has deleted the
    * snapshot. This can happen only after `release`, when a newer snapshot
    * exists.
    */

@@ -17,6 +17,7 @@ import { BulkLane, paced } from "../../src/host/engine/bulk.ts";
 import { SnapshotReceiver } from "../../src/host/snapshots/receiver.ts";
 import { SnapshotSender } from "../../src/host/snapshots/sender.ts";
 import { Tasks } from "../../src/host/engine/io.ts";
+import type { SnapshotReader } from "../../src/storage.ts";
 import type { SnapshotTransfer } from "../../src/transport.ts";
 import { ManualClock } from "./support/manual_clock.ts";
 import { microtasks, watch } from "./support/world.ts";
@@ -112,6 +113,8 @@ class Bench {
   compactable = 0;
   /** Length that the storage declares. The snapshot actually has no data. */
   bytes = 0;
+  /** Replaces the storage's `snapshotReader`. */
+  open: (() => Promise<SnapshotReader | undefined>) | undefined;
   readonly sender: SnapshotSender;
 
   constructor() {
@@ -120,7 +123,7 @@ class Bench {
       core: this.core,
       storage: {
         snapshotReader: () =>
-          Promise.resolve({
+          this.open?.() ?? Promise.resolve({
             meta: metaAt(this.stored),
             bytes: this.bytes,
             chunks: () => noChunks(),
@@ -276,6 +279,34 @@ describe("SnapshotSender", () => {
 });
 
 describe("a stored snapshot", () => {
+  const chunks = () => {
+    throw new Error("EIO");
+  };
+  const faults: readonly [string, Bench["open"], string][] = [
+    ["is missing", () => Promise.resolve(undefined), "corrupt"],
+    [
+      "cannot be opened",
+      () => Promise.reject(new Error("EIO")),
+      "storageFailed",
+    ],
+    [
+      "cannot be read",
+      () => Promise.resolve({ meta: metaAt(10), bytes: 1, chunks }),
+      "storageFailed",
+    ],
+  ];
+  for (const [fault, open, code] of faults) {
+    it(`is reported as unreadable if it ${fault}`, async () => {
+      const bench = new Bench();
+      bench.line.isDrawing = true;
+      bench.open = open;
+      await bench.send(2);
+      for (let round = 0; round < 5; round++) await microtasks();
+      assertEquals(bench.reports, [[2, false]]);
+      assertEquals(bench.unreadable, [[metaAt(10), code]]);
+    });
+  }
+
   for (const [bytes, reports] of [[0, [[2, true]]], [1, [[2, false]]]]) {
     it(`is reported as sent only if no bytes are missing: ${bytes} missing (H65)`, async () => {
       const bench = new Bench();

@@ -151,7 +151,7 @@ describe("SnapshotStore.prune", () => {
     const store = storeOn(disk, { retain: 1 });
     const data = dataOf(5, BIG_BYTES);
     const old = await storeSnapshot(store, 1, richMeta(5), [data]);
-    const readers = [store.reader(old), store.reader(old)];
+    const readers = [store.reader(old), store.reader(old)] as const;
     await storeSnapshot(store, 1, richMeta(8), [dataOf(8, 10)]);
     store.prune(1);
     assertEquals(
@@ -167,7 +167,7 @@ describe("SnapshotStore.prune", () => {
     }
     assertEquals(disk.paths().includes(old.path), false);
     const late = assertRejects(
-      () => contentsOf(store, old),
+      () => readAll(readers[0]),
       RaftError,
       "another snapshot has replaced it",
     );

@@ -57,4 +57,20 @@ describe("WalStorage with a damaged snapshot", () => {
     assertEquals(await read(again), data);
     await again.close();
   });
+
+  it("reports a deleted file as damage, not as a replaced snapshot", async () => {
+    const disk = new FakeFileSystem();
+    const storage = await openOn(disk);
+    await storage.write([createGroup(1), append(1, commands(1, 1, 10))]);
+    const data = dataOf(6, 1000);
+    await store(storage, 6, data);
+    const path = disk.paths().find((name) => name.endsWith(".snap"));
+    assert(path !== undefined);
+    disk.remove(path);
+    const error = await assertRejects(() => read(storage), RaftError);
+    assertEquals([error.code, error.file], ["corrupt", path]);
+    await store(storage, 6, data);
+    assertEquals(await read(storage), data);
+    await storage.close();
+  });
 });

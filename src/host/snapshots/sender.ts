@@ -16,7 +16,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
+import { isRaftError, messageOf, RaftError } from "../../errors.ts";
 import type { SnapshotReader, Storage } from "../../storage.ts";
 import {
   type BulkLane,
@@ -292,7 +292,10 @@ export class SnapshotSender {
     const { snapshot, to } = transfer.message;
     const begun = this.#begun.get(to);
     if (begun !== undefined) return begun.reader;
-    const reader = await storage.snapshotReader(group);
+    const reader = await storage.snapshotReader(group).catch((error) => {
+      transfer.problem = problemOf(snapshot, error);
+      throw error;
+    });
     const isEnough = reader !== undefined &&
       reader.meta.index >= snapshot.index;
     if (isEnough && this.#transfers.get(to) === transfer) {
@@ -300,12 +303,13 @@ export class SnapshotSender {
       return reader;
     }
     reader?.release?.();
-    throw new RaftError(
-      "unsupported",
+    transfer.problem = new RaftError(
+      "corrupt",
       `Cannot send the snapshot at index ${snapshot.index} to member ${to}: expected a stored snapshot of at least this index, found ${
         reader?.meta.index ?? "none"
       }`,
     );
+    throw transfer.problem;
   }
 
   async *#read(
@@ -327,7 +331,7 @@ export class SnapshotSender {
       // whole snapshot (H65).
       if (end < reader.bytes) throw tooShort(reader, end);
     } catch (error) {
-      if (isRaftError(error) && !signal.aborted) transfer.problem = error;
+      if (!signal.aborted) transfer.problem = problemOf(reader.meta, error);
       throw error;
     }
   }
@@ -355,7 +359,7 @@ export class SnapshotSender {
     if (this.#transfers.get(to) !== transfer) return;
     this.#transfers.delete(to);
     if (transfer.problem === undefined) this.#forgetOld(to);
-    else this.#unreadable(to, transfer.problem);
+    else this.#unreadable(transfer.message, transfer.problem);
     const earlier = this.#failures.get(to);
     const count = earlier?.count ?? 0;
     const delay = Math.min(FIRST_DELAY * 2 ** count, MAX_DELAY);
@@ -387,11 +391,11 @@ export class SnapshotSender {
    * Called if a snapshot cannot be read. The next transfer to the member uses
    * the newest snapshot.
    */
-  #unreadable(peer: NodeId, error: RaftError): void {
-    const meta = this.#begun.get(peer)?.reader.meta;
-    this.#forget(peer);
-    const isGone = error.code === "compacted";
-    if (meta !== undefined && !isGone) this.#options.onUnreadable(meta, error);
+  #unreadable({ snapshot, to }: InstallSnapshot, error: RaftError): void {
+    const meta = this.#begun.get(to)?.reader.meta ?? snapshot;
+    this.#forget(to);
+    // `compacted` means that a newer snapshot already exists.
+    if (error.code !== "compacted") this.#options.onUnreadable(meta, error);
   }
 
   #isSending(peer: NodeId): boolean {
@@ -425,6 +429,15 @@ export class SnapshotSender {
       ),
     );
   }
+}
+
+/** A storage of the application can throw any error. */
+function problemOf({ index }: SnapshotMeta, cause: unknown): RaftError {
+  return isRaftError(cause) ? cause : new RaftError(
+    "storageFailed",
+    `Cannot read the snapshot at index ${index}: ${messageOf(cause)}`,
+    { cause },
+  );
 }
 
 function tooShort({ bytes, meta }: SnapshotReader, end: number): RaftError {

@@ -81,8 +81,11 @@ export class SnapshotFileReader implements SnapshotReader {
     try {
       return this.#fileSystem.open(path, "read");
     } catch (error) {
-      if (errorCode(error) === "ENOENT") throw gone(path);
-      throw failed(`read "${path}"`, error);
+      if (errorCode(error) !== "ENOENT") throw failed(`read "${path}"`, error);
+      // The store keeps the file until `release`, so something else deleted it.
+      throw this.#onRelease === undefined
+        ? gone(path)
+        : corruption({ file: path, offset: 0 }, "the file is missing");
     }
   }
 
