@@ -6,6 +6,7 @@
 import { type GroupStatus, isRaftError } from "@balsa/raft";
 import * as z from "zod";
 import { messageOf } from "./exit.ts";
+import { FIRST_GROUP } from "./group_list.ts";
 import { pause } from "./pause.ts";
 import { MISDIRECTED } from "./receiver.ts";
 import {
@@ -284,17 +285,27 @@ async function askForSnapshot(
 
 /** `GET /explain` */
 export function getExplanation(
-  { group, machine }: KvStore,
+  { group, groups, machine }: KvStore,
   call: Call,
 ): Reply {
   parametersOf(call, []);
   const { reasons, serving } = group.explain();
+  const unready = [...groups]
+    .filter(([, other]) => other.group !== group && !other.group.status().ready)
+    .map(([number]) => number);
+  const others = serving && call.group === FIRST_GROUP && unready.length > 0
+    ? [
+      `this member is not ready in other groups (${
+        unready.slice(0, 10).join(", ")
+      }): GET /groups/${unready[0]}/explain says why`,
+    ]
+    : [];
   const full = machine.isFull
     ? [
       `the store refuses new data: it has ${machine.bytes} bytes, and --max-store-bytes is ${machine.maxBytes}`,
     ]
     : [];
-  return jsonResponse({ serving, reasons: [...reasons, ...full] });
+  return jsonResponse({ serving, reasons: [...reasons, ...full, ...others] });
 }
 
 /**

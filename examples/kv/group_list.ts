@@ -16,6 +16,8 @@ import type { KvStore } from "./store.ts";
 export const GROUP_PREFIX = "/groups/";
 /** Prefix of the keys of `group_revisions.ts`. They follow the list. */
 export const FLOOR_PREFIX = "/groups/revisions/";
+/** Prefix of the keys that name deleted Raft groups. They follow the floors. */
+export const TOMBSTONE_PREFIX = "/groups/tombstones/";
 /** The first group of a server, which lists the others. */
 export const FIRST_GROUP = 1;
 /** The number of a group. Paths contain at most 15 digits. */
@@ -39,7 +41,9 @@ export interface Listed {
    * same number is created, so the data of a deleted group is never used again.
    */
   readonly raftGroup: number;
-  /** The members with which the group was created. */
+  /** The revision at which the entry was last changed. */
+  readonly revision: number;
+  /** The initial members; see `group_bootstrap.ts`. */
   readonly members: readonly MemberAddress[];
   /**
    * The `origin` that the first group had when this group was created. A
@@ -71,12 +75,20 @@ export function listGroups(machine: KvMachine): Listed[] {
  * Returns the group that an entry describes. Returns nothing for other entries:
  * an earlier version let clients write these keys.
  */
-function toListed({ created, key, value }: KvItem): Listed[] {
-  if (key.startsWith(FLOOR_PREFIX)) return [];
+function toListed({ created, key, revision, value }: KvItem): Listed[] {
+  if (key >= FLOOR_PREFIX) return [];
   const { data } = entrySchema.safeParse(parseOrNull(`${Buffer.from(value)}`));
   const number = groupSchema.safeParse(Number(key.slice(GROUP_PREFIX.length)));
   if (data === undefined || !number.success) return [];
-  return [{ number: number.data, raftGroup: raftGroupOf(created), ...data }];
+  const raftGroup = raftGroupOf(created);
+  return [{ number: number.data, raftGroup, revision, ...data }];
+}
+
+/** Returns true if a client has asked to delete this Raft group. */
+export function hasTombstone(machine: KvMachine, raftGroup: number): boolean {
+  const key = `${TOMBSTONE_PREFIX}${raftGroup}`;
+  const answer = machine.query({ type: "get", key });
+  return answer.type === "get" && answer.item !== null;
 }
 
 /**

@@ -12,7 +12,7 @@
  */
 import { isRaftError } from "@balsa/raft";
 import { Buffer } from "node:buffer";
-import { FLOOR_PREFIX, readRaftGroup } from "./group_list.ts";
+import { FLOOR_PREFIX } from "./group_list.ts";
 import { Problem, unexpected } from "./replies.ts";
 import type { KvStore } from "./store.ts";
 
@@ -54,13 +54,16 @@ export function startRevisions(
   return started;
 }
 
-/** Raises the floor above the revisions of a group. Call it before a deletion. */
+/**
+ * Raises the floor above the revisions of a group. Call it before a deletion.
+ *
+ * @param listed The Raft group that has this number.
+ */
 export async function retireRevisions(
   first: KvStore,
   number: number,
+  listed: number,
 ): Promise<void> {
-  const listed = await readRaftGroup(first, number);
-  if (listed === undefined) return;
   const store = first.groups.get(number);
   // A group without a quorum must be deletable, too.
   const isKnown = store?.group.group === listed &&

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import type { MemberAddress } from "@balsa/raft/core";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
 import { addressOf } from "./admin.ts";
@@ -14,6 +13,8 @@ import {
   groupSchema,
   listGroups,
   raftGroupOf,
+  readRaftGroup,
+  TOMBSTONE_PREFIX,
 } from "./group_list.ts";
 import { retireRevisions, startRevisions } from "./group_revisions.ts";
 import { requireQuorum } from "./members.ts";
@@ -103,8 +104,9 @@ export async function postGroup(
 }
 
 /**
- * Creates a group on the voters that respond, and waits until they run it. The
- * other members join the group when they return.
+ * Creates a group, and waits until all members that answer run the group. At
+ * least a majority of the members must answer. The other members join the group
+ * when they return.
  *
  * @throws {Problem} 409, if the group exists, or if it was deleted after this
  *   request had created it.
@@ -118,11 +120,13 @@ export async function createGroup(
   // The founders must be the newest members. Otherwise, the group may never get
   // a leader.
   await requireQuorum(store, `create group ${group}`);
-  const { origin } = store.group.status().conf;
-  // A retry with the same idempotency key must propose the same command.
-  const listed = listGroups(store.machine).find((it) => it.number === group);
-  const members = listed?.members.map(({ address, id }) => ({ address, id })) ??
-    await initialMembers(store, call, group);
+  // A witness does not know the list of groups, so only group 1 can use its
+  // vote.
+  const status = store.group.status();
+  const { origin } = status.conf;
+  const members = status.members
+    .filter(({ role }) => role === "voter")
+    .map(({ address, id }) => ({ address, id }));
   const result = group === FIRST_GROUP ? undefined : await store.propose({
     type: "put",
     key: `${GROUP_PREFIX}${group}`,
@@ -148,38 +152,6 @@ export async function createGroup(
   return jsonResponse({ group, leader, members: ids }, { status: 201 });
 }
 
-/**
- * Returns the voters of the first group that are running. A group bootstraps
- * only with all its initial members, so it must not wait for one that is down.
- *
- * @throws {Problem} 503, if they are not a majority.
- */
-async function initialMembers(
-  store: KvStore,
-  call: Call,
-  group: number,
-): Promise<readonly MemberAddress[]> {
-  // A witness does not know the list of groups, so only group 1 can use its
-  // vote.
-  const voters = store.group.status().members
-    .filter(({ role }) => role === "voter")
-    .map(({ address, id }) => ({ address, id }));
-  const answers = await Promise.all(
-    voters.map(({ id }) => ask(store, call, { group: FIRST_GROUP, id })),
-  );
-  const running = voters.filter((_, at) => answers[at]?.status === 200);
-  if (running.length > voters.length / 2) return running;
-  throw new Problem(
-    503,
-    "unreachable",
-    `Cannot create group ${group}: only ${running.length} of ${voters.length} voters respond, expected a majority`,
-    {
-      details: { outcome: "notAppended" },
-      headers: { "retry-after": RETRY_AFTER_SECONDS },
-    },
-  );
-}
-
 /** `DELETE /groups/{group}` */
 export async function deleteGroup(
   store: KvStore,
@@ -198,7 +170,13 @@ export async function deleteGroup(
   const key = `${GROUP_PREFIX}${group}`;
   refuseTags(call.request, call.env);
   const once = keyOfCall(call);
-  await retireRevisions(store, group);
+  const listed = await readRaftGroup(store, group);
+  if (listed !== undefined) {
+    await retireRevisions(store, group, listed);
+    // Members that are down now delete their data only if they find this key.
+    const tombstone = `${TOMBSTONE_PREFIX}${listed}`;
+    await store.propose({ type: "put", key: tombstone, value: Buffer.of() });
+  }
   const result = await store.propose({ type: "delete", key }, { once });
   if (result.type !== "delete" || !result.deleted) throw noSuchGroup(text);
   await untilDeleted(store, call, group);

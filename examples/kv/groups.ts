@@ -15,13 +15,15 @@
 import { isRaftError, type RaftHost, type StopReason } from "@balsa/raft";
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import type { MemberAddress } from "@balsa/raft/core";
+import { Buffer } from "node:buffer";
 import { messageOf } from "./exit.ts";
+import { hasOldList, shortenList } from "./group_bootstrap.ts";
 import {
   FIRST_GROUP,
   GROUP_PREFIX,
+  hasTombstone,
   type Listed,
   listGroups,
-  raftGroupOf,
 } from "./group_list.ts";
 import { GroupMembers } from "./group_members.ts";
 import { pause, withLimit } from "./pause.ts";
@@ -61,7 +63,7 @@ export interface GroupsOptions {
   /** Called when a group runs. */
   readonly onStart: (running: RunningGroup, number: number) => void;
   /**
-   * Called when a group was deleted. A new group with the same number may run
+   * Called when a group was deleted or restarts. A new group with the same number may run
    * already.
    */
   readonly onDelete: (deleted: RunningGroup) => void;
@@ -206,19 +208,14 @@ export class Groups {
    */
   async #reconcile(): Promise<boolean> {
     if (this.#list === "replaying") return await this.#resume();
-    const { first: { group, machine }, onCurrent } = this.#options;
+    const { first: { group }, onCurrent } = this.#options;
+    await this.#restartOutdated();
     // A member that lags must not bootstrap a group that is deleted already. A
     // removed host cannot catch up, but a new group may need its vote.
     const mayStart = this.#unstarted().length === 0 || await this.#catchUp() ||
       group.status().stopped?.code === "removed";
     const unstarted = mayStart ? this.#unstarted() : [];
-    const listed = new Set(listGroups(machine).map((one) => one.raftGroup));
-    // After a repair of the first group, this member can have the data of a
-    // group whose entry it has not applied again yet.
-    const highest = raftGroupOf(machine.revision);
-    const deleted = this.#options.host.groups().filter((group) =>
-      group !== FIRST_GROUP && group <= highest && !listed.has(group)
-    );
+    const deleted = this.#deleted();
     // Delete first. When a new group has a quorum, an earlier group with the
     // same number has then lost its own.
     const areDeleted = await this.#each(deleted, (one) => this.#delete(one));
@@ -226,7 +223,64 @@ export class Groups {
     if (this.#list === "current") onCurrent();
     this.#list = "followed";
     const areStarted = await this.#each(unstarted, (one) => this.#start(one));
-    return await this.#correctMembers() && areDeleted && areStarted && mayStart;
+    const areBootstrapped = await this.#shortenLists();
+    const isDone = areBootstrapped && areDeleted && areStarted && mayStart;
+    return await this.#correctMembers() && isDone;
+  }
+
+  /**
+   * Returns the groups whose data this host must delete. Absence from the list
+   * is not enough, because a repair of the first group can lose an entry.
+   */
+  #deleted(): number[] {
+    const { first: { machine }, host } = this.#options;
+    const listed = new Set(listGroups(machine).map((one) => one.raftGroup));
+    return host.groups().filter((group) => {
+      if (group === FIRST_GROUP || listed.has(group)) return false;
+      // A group runs only after this host has seen its entry.
+      const wasListed = this.#running.has(group) || this.#undeleted.has(group);
+      if (wasListed || hasTombstone(machine, group)) return true;
+      this.#log(
+        `keeping the data of the group with the internal number ${group}, although the list of groups lacks it; a repair of group 1 may have lost its entry`,
+      );
+      return false;
+    });
+  }
+
+  /** Stops the members whose initial members have changed, to start them anew. */
+  async #restartOutdated(): Promise<void> {
+    const { first: { machine }, onDelete } = this.#options;
+    await this.#each(listGroups(machine), async (listed) => {
+      const running = this.#running.get(listed.raftGroup);
+      if (running && hasOldList(listed, running.group.status())) {
+        await running.group.stop();
+        this.#running.delete(listed.raftGroup);
+        onDelete(running);
+      }
+      return true;
+    });
+  }
+
+  /** See `group_bootstrap.ts`. Returns true if all groups have bootstrapped. */
+  #shortenLists(): Promise<boolean> {
+    const { first } = this.#options;
+    return this.#each(listGroups(first.machine), async (listed) => {
+      const { number, origin, raftGroup, revision } = listed;
+      const own = this.#running.get(raftGroup)?.group.status();
+      if (own?.lastIndex !== 0) return true;
+      const status = first.group.status();
+      const members = shortenList(listed, own, status);
+      if (status.role !== "leader" || members === undefined) return false;
+      await this.#attempt(`bootstrap group ${number}`, async () => {
+        await first.group.propose({
+          type: "put",
+          key: `${GROUP_PREFIX}${number}`,
+          value: Buffer.from(JSON.stringify({ members, origin })),
+          expect: { type: "oneOf", revisions: [revision] },
+        });
+      });
+      return false;
+    });
   }
 
   /**

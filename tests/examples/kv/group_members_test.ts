@@ -12,7 +12,7 @@ import {
   type GroupsOptions,
   type RunningGroup,
 } from "../../../examples/kv/groups.ts";
-import { nextTask } from "../../../examples/kv/pause.ts";
+import { nextTask, pause } from "../../../examples/kv/pause.ts";
 
 const MEMBERS = [1, 2, 3].map((id) => ({ id, address: `host-${id}:1` }));
 const PATIENCE_MS = 20_000;
@@ -93,6 +93,10 @@ class Server {
     return new Server(host, await start(1, founders), start);
   }
 
+  storedGroups(): readonly number[] {
+    return this.#host.groups();
+  }
+
   /** Waits until all groups have removed this server. */
   removed(): Promise<readonly number[]> {
     return this.#groups.removed();
@@ -136,7 +140,7 @@ async function hasMembers(
  */
 async function startServers(
   network: MemoryNetwork,
-  entry: object = {},
+  entry?: object,
   prepare?: (servers: readonly Server[]) => void,
 ) {
   const servers = await Promise.all(
@@ -224,6 +228,8 @@ describe("the groups of a KV server", () => {
       address,
       storage,
     );
+    const tombstone = { key: "/groups/tombstones/2", value: new Uint8Array() };
+    await server.first.group.propose({ type: "put", ...tombstone });
     for (let change = 1; change <= 3; change++) {
       const key = `/groups/change-${change}`;
       const value = new Uint8Array();
@@ -494,6 +500,67 @@ describe("the groups of a KV server", () => {
     assertEquals(await removed, []);
     assert(hasStarted);
     await Promise.all(servers.map((server) => server.stop()));
+  });
+
+  it("bootstrap without a server that fails during the creation, and add it later", async () => {
+    const network = new MemoryNetwork();
+    let release = () => {};
+    const { servers, seventh } = await startServers(
+      network,
+      {},
+      ([, , third]) => {
+        if (third === undefined) throw new Error("no third server");
+        third.mayStart = new Promise((resolve) => release = resolve);
+      },
+    );
+    const [first, , third] = servers;
+    assert(first !== undefined && third !== undefined);
+    const restarted = new Promise<RunningGroup>((resolve) =>
+      first.onStart = resolve
+    );
+    network.partition(["host-1:1", "host-2:1"], ["host-3:1"]);
+    const shortened = await restarted;
+    await shortened.group.ready;
+    assertEquals(seventh.group.status().stopped?.code, "stopped");
+    assertEquals(shortened.group.status().conf.voters, [1, 2]);
+    network.heal();
+    release();
+    await hasMembers(shortened, [1, 2, 3], []);
+    await Promise.all(servers.map((server) => server.stop()));
+  });
+
+  it("keep their data if the list has lost their entry without a deletion", async () => {
+    const storage = new MemoryStorage();
+    const members = MEMBERS.slice(0, 1);
+    const options = { deployment: "groups", address: "host-1:1", storage };
+    const transport = new MemoryNetwork().transport();
+    const host = await RaftHost.start({ ...options, transport });
+    for (const group of [2, 3]) {
+      await host.startGroup({
+        group,
+        node: 1,
+        members,
+        machine: new KvMachine(),
+      });
+    }
+    await host.stop();
+    const network = new MemoryNetwork();
+    const server = await Server.start(
+      1,
+      network,
+      { members },
+      undefined,
+      storage,
+    );
+    // A repair skips revisions, so the revision proves nothing about a group.
+    for (const key of ["a", "b", "c", "/groups/tombstones/3"]) {
+      const value = new Uint8Array();
+      await server.first.group.propose({ type: "put", key, value });
+    }
+    while (server.storedGroups().includes(3)) await pause(10);
+    assertEquals(server.storedGroups(), [1, 2]);
+    assert(LOG.some((line) => line.includes("internal number 2")));
+    await server.stop();
   });
 
   it("report a member that fails", async () => {
