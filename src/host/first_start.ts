@@ -63,10 +63,10 @@ export function isSuperseded(
   stored: StoredGroup,
   { node, members = [], join = false }: FirstOptions,
 ): boolean {
-  const isComplete = join
-    ? members.length === 0
-    : members.some(({ id }) => id === node);
+  const isComplete = join || members.some(({ id }) => id === node);
   if (!isBlank(stored) || !isComplete) return false;
+  // `firstState` refuses this contradiction, as it does at a first start.
+  if (join && members.length > 0) return true;
   const given = sortedById(members);
   return stored.node !== node || !isSame(given, stored.snapshot.conf.addresses);
 }
@@ -151,10 +151,7 @@ export function checkOwner(
     // have (H80).
     const { version } = conf;
     const reason = removalReason(group, { reason: "replacedDisk", version });
-    throw new RaftError(
-      reason.code,
-      `${what}: ${reason.message}. If no quorum is left, create a new cluster from this directory`,
-    );
+    throw new RaftError(reason.code, `${what}: ${reason.message}`);
   }
   const own = addressOf(conf, node);
   if (own === undefined || own === host.address || host.moved === true) return;

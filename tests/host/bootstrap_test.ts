@@ -1,6 +1,11 @@
 /** Tests that a group bootstraps once, and only with all initial members (H80). */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
 import { messageOf } from "../../src/errors.ts";
 import { Journal } from "./support/machines.ts";
 import {
@@ -113,6 +118,13 @@ describe("a group whose `members` were extended", () => {
         assertExplains(member, "member 1 at", "already has the data");
         assertExplains(old, `lists member ${member.node} at`, "never had");
       }
+    }));
+
+  it("refuses `join` together with the list instead of ignoring it", () =>
+    withWorld(3, async (world) => {
+      await extendedList(world);
+      const restart = () => world.restart(2, new Journal(), { join: true });
+      await assertRejects(restart, RangeError, "a member that joins");
     }));
 
   it("can still add these members", () =>

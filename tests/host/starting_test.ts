@@ -216,7 +216,7 @@ describe("RaftHost.startGroup()", () => {
   ) {
     it(`restarts a founding member with ${what}`, () =>
       withWorld(2, async (world) => {
-        const [first] = await world.group({ members: PLACES });
+        const { leader: first } = await world.ledGroup({ members: PLACES });
         await restartsWith(world, 1, options);
         assertEquals(first?.status().conf.voters, [1, 2]);
       }));

@@ -94,10 +94,10 @@ export function describeConflict(
   }
   if (kind === "otherMembers") {
     return hasData
-      ? `${member} tries to bootstrap another group with the number ${group}. To add it to this group, start it with \`join: true\` and call admit() or changeMembership()`
+      ? `${member} tries to bootstrap another group with the number ${group}. If it belongs to this group, add it with changeMembership()`
       : `${member} was started with different \`members\`: all initial members need the same list`;
   }
   return hasData
     ? `${member} belongs to another group with the number ${group}. To unite them, keep the group that has your data. Start the members of the other one again with \`join: true\` and an empty storage, and add them with admit() or changeMembership()`
-    : `${member} already has the data of a group with other initial members. To join that group, start this member with \`join: true\` and add it with admit() or changeMembership()`;
+    : `${member} already has the data of a group with other initial members. If this member belongs to that group, add it there with changeMembership()`;
 }
