@@ -12,6 +12,8 @@ const CLIENTS = 60;
 const SERVER = `
   import { createServer } from "node:net";
   import { keepAccepting } from "${MODULE}";
+  // Deno sets up its signal handling lazily, and panics if it then lacks files.
+  Deno.addSignalListener("SIGUSR2", () => {});
   const server = createServer((socket) => socket.end("hello"));
   server.listen(0, "127.0.0.1", () => {
     keepAccepting(server);

@@ -11,6 +11,7 @@ import {
   simulate,
   type TraceLine,
 } from "../../src/sim/mod.ts";
+import { reachMarks } from "./bench.ts";
 
 async function run(
   seed: number,
@@ -174,9 +175,7 @@ describe("Liveness phase", () => {
 
   it("passes if state machines hang while hosts and groups stop (H20)", async () => {
     const overrides = withFaults("hangMachine", "stopHost", "stopGroup");
-    const { failure, marks } = await run(4, overrides);
-    assertEquals(failure, undefined);
-    assertGreater(marks.machineHung, 0);
+    await reachMarks(20, ["machineHung"], (seed) => run(seed, overrides));
   });
 
   it("reports queues that exceed the configured limits (H36)", async () => {

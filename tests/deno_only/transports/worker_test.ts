@@ -47,7 +47,7 @@ function startMember(node: number, addresses: string[], secret: string) {
     tickMs: 100,
     group: 1,
     node,
-    members: addresses.map((address, at) => ({ id: at + 1, address })),
+    members: [1, 3].map((id) => ({ id, address: addresses[id - 1] ?? "" })),
     machine: new KvMachine(),
     snapshotTrailing: 1,
   });
@@ -75,8 +75,17 @@ async function serveWithWorker(secret: string): Promise<void> {
     await Promise.all([first.snapshot(), third.snapshot()]);
     worker = startWorker(addresses, secret);
     await worker.ready;
+    const added = {
+      id: 2,
+      address: addresses[1] ?? "",
+      role: "staging",
+    } as const;
+    await first.changeMembership({ add: [added] });
     const { snapshotIndex } = await send(worker, "from the worker");
     assert(snapshotIndex > 0, "the worker did not receive a snapshot");
+    for await (const _ of first.events()) {
+      if (first.status().conf.voters.includes(2)) break;
+    }
     // Without member 3, the worker is part of every majority.
     await third.stop();
     await first.propose({ ...put, value: text.encode("from outside") });
