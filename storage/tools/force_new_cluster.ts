@@ -27,6 +27,7 @@ import type { Storage, StoredGroup } from "../../src/storage.ts";
 import {
   newestConf,
   parseHostRecord,
+  storageSetEntry,
   TOMBSTONE_GROUP,
   verdictEntry,
 } from "../../src/storage_checks.ts";
@@ -255,12 +256,15 @@ function forcing(
       const target = { storage, group: id, node, hardState, more };
       await copyGroup(source, target, progress);
     }
-    await copyVerdicts(log, plan, storage);
+    await copyHostRecords(log, plan, storage);
   };
 }
 
-/** A wrong state stays wrong in the new cluster, so its verdict stays too. */
-async function copyVerdicts(
+/**
+ * Copies the records that still hold in the new cluster: a wrong state stays
+ * wrong, and the storage of a worker still has only a part of its host's groups.
+ */
+async function copyHostRecords(
   log: ReadOnlyLog,
   { asGroup, groups }: ForcePlan,
   storage: Pick<Storage, "write">,
@@ -271,7 +275,11 @@ async function copyVerdicts(
   const entries: Entry[] = [];
   for await (const entry of entriesOf(log.storage, stored, {})) {
     const record = parseHostRecord(entry);
-    if (record === undefined || !("verdict" in record)) continue;
+    if (record === undefined || "node" in record) continue;
+    if ("own" in record) {
+      entries.push(storageSetEntry(entries.length + 1, record));
+      continue;
+    }
     if (!groups.some((it) => it.group === record.group)) continue;
     const id = asGroup ?? record.group;
     entries.push(verdictEntry(entries.length + 1, id, record.verdict));

@@ -22,7 +22,7 @@ import { startBar } from "./progress.ts";
 const NOTHING_DONE =
   "Nothing was changed. Run the command with --yes to apply the plan.";
 const FORGOTTEN_MEMBERS =
-  "  this host cannot refuse a destroyed member whose record is lost: do not start such a member again, because it would start without data";
+  "  this host cannot refuse a destroyed member whose record is lost: do not start such a member again, because it would start without data. If this is the directory of a worker, the host may also no longer notice that other workers are missing";
 
 /** `repair DIR [--yes]` */
 export async function runRepair(

@@ -53,6 +53,31 @@ async function madeLog(site: Site): Promise<string> {
   return directory;
 }
 
+/** Opens the records that a host keeps about itself. */
+async function withRecords(
+  directory: string,
+  use: (log: Tombstones) => Promise<unknown>,
+): Promise<void> {
+  const storage = new WalStorage({ directory });
+  const { deployment } = await inspect(directory);
+  const { groups } = await storage.open({ deployment });
+  const log = new Tombstones((write) => storage.write([write]));
+  const stored = groups.find(({ group }) => group === TOMBSTONE_GROUP);
+  if (stored !== undefined) await log.load(storage, stored);
+  await use(log).finally(() => storage.close());
+}
+
+/** Returns a repair after some damage, and a forced new cluster. */
+function toolsFor(directory: string): readonly (() => Promise<unknown>)[] {
+  return [
+    () => {
+      flip(join(directory, "0000000000000002.wal"), 3);
+      return repair(directory);
+    },
+    () => forceNewCluster(optionsFor(directory)),
+  ];
+}
+
 /** Returns the names of all files that a tool has created next to the log. */
 function besides(site: Site): string[] {
   return readdirSync(site.directory).filter((it) => it.startsWith("log."));
@@ -298,35 +323,31 @@ describe("Replacing a directory", () => {
     withSite(async (site) => {
       const directory = await madeLog(site);
       const settings = { group: 1, recheck: 0 };
-      const withVerdict = async (
-        use: (log: Tombstones) => Promise<unknown>,
-      ) => {
-        const storage = new WalStorage({ directory });
-        const { deployment } = await inspect(directory);
-        const { groups } = await storage.open({ deployment });
-        const log = new Tombstones((write) => storage.write([write]));
-        const stored = groups.find(({ group }) => group === TOMBSTONE_GROUP);
-        if (stored !== undefined) await log.load(storage, stored);
-        await use(log).finally(() => storage.close());
-      };
-      await withVerdict(async (log) => {
+      await withRecords(directory, async (log) => {
         const { save } = await log.verdictOn(settings, false);
         await save({ index: 2, message: "the state was wrong" });
       });
-      const tools: readonly (() => Promise<unknown>)[] = [
-        () => {
-          flip(join(directory, "0000000000000002.wal"), 3);
-          return repair(directory);
-        },
-        () => forceNewCluster(optionsFor(directory)),
-      ];
-      for (const replace of tools) {
+      for (const replace of toolsFor(directory)) {
         await replace();
         await assertRejects(
-          () => withVerdict((log) => log.verdictOn(settings, false)),
+          () => withRecords(directory, (log) => log.verdictOn(settings, false)),
           RaftError,
           "the state was wrong",
         );
+      }
+    }));
+
+  it("keeps the record of the storages of a WorkerHost", () =>
+    withSite(async (site) => {
+      const directory = await madeLog(site);
+      const set = { own: "first", all: ["first", "second"] };
+      await withRecords(directory, (log) => log.recordStorages(set));
+      for (const replace of toolsFor(directory)) {
+        await replace();
+        await withRecords(directory, (log) => {
+          assertEquals(log.storages, set);
+          return Promise.resolve();
+        });
       }
     }));
 
