@@ -209,6 +209,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       credentialProblem: this.#options.engine.credentialProblem,
       isDiskStalled: member.core.status().stalled,
       isAlive: (id) => member.isAlive(id),
+      isMachineStalled: member.machineWatch.isStalled,
       machineWait: member.machineWatch.describe(),
       peers: member.peers,
       refusal: refusals.latest(clock.now()),

@@ -188,6 +188,31 @@ describe("a leader whose apply() never returns (H20)", () => {
     }));
 });
 
+describe("a group whose apply() hangs on all members", () => {
+  it("names the machine first in explain(), and in the errors of calls", () =>
+    withMachines(3, async ({ leader, machines, members, world }) => {
+      const hang = /state machine of member \d has not returned from apply/;
+      for (const machine of machines) machine.hanging = "apply";
+      watch(leader.propose("a"));
+      await world.advance(20_000);
+      for (const member of members) {
+        const { reasons, serving } = member.explain();
+        assertEquals(serving, false);
+        assertMatch(reasons[0] ?? "", hang);
+        assert(!/quorum|connect/.test(reasons.join()), reasons.join());
+        const wait = { timeoutMs: 500 };
+        const write = await world.error(member.propose("b", wait));
+        assertMatch(String(write), hang);
+        for (const consistency of ["linearizable", "stale"] as const) {
+          const read = member.read(null, { ...wait, consistency });
+          const error = await world.error(read);
+          assertEquals(tell(error)[0], "timeout");
+          assertMatch(String(error), hang);
+        }
+      }
+    }));
+});
+
 describe("a leader whose apply() is slow", () => {
   const PATIENT = { timeoutMs: 600_000 };
 

@@ -277,6 +277,8 @@ export interface ProposalsOptions extends ProposalLimits {
   readonly pipeline: Pick<WritePipeline, "maxCommands" | "writeCount">;
   /** Describes the failed connections to other members, for an error message. */
   readonly describeLost?: () => string;
+  /** Describes a long call of the state machine, or returns `null` for none. */
+  readonly describeMachineWait?: () => string | null;
   readonly metrics?: HostMetrics | undefined;
 }
 
@@ -492,26 +494,29 @@ export function resultGone(entry: EntryId): RaftError {
  * Returns the error for a proposal whose deadline has passed.
  *
  * @param lostPeers Describes the connections that fail.
+ * @param machineWait Describes a long call of the state machine, if any.
  */
 export function expired(
   { isNotAppended }: Proposal<never>,
   leader: NodeId | null,
   lostPeers: string,
+  machineWait: string | null,
 ): RaftError {
+  const wait = machineWait === null ? "" : ` (${machineWait})`;
   if (!isNotAppended) {
     return new RaftError(
       "timeout",
-      "Cannot determine the outcome of the proposal: its deadline passed before it was applied",
+      `Cannot determine the outcome of the proposal: its deadline passed before it was applied${wait}`,
       { outcome: "unknown", leader },
     );
   }
   return leader === null
     ? notAppended(
       "noLeader",
-      `no leader was elected before the deadline${lostPeers}`,
+      `no leader was elected before the deadline${wait}${lostPeers}`,
     )
     : notAppended(
       "timeout",
-      "the leader did not accept the command before the deadline",
+      `the leader did not accept the command before the deadline${wait}`,
     );
 }

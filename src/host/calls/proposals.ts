@@ -275,7 +275,8 @@ export class Proposals<R> {
 
   /** Rejects the proposals whose deadline has passed. */
   expire(now: number): void {
-    const { core: { leader }, describeLost } = this.#options;
+    const { core: { leader }, describeLost, describeMachineWait } =
+      this.#options;
     const overdue = this.#forwarded.takeOverdue(now, this.#appliedTerm);
     for (const proposal of overdue) {
       if (proposal.stage !== "forwarded") continue;
@@ -284,7 +285,13 @@ export class Proposals<R> {
     }
     const hasExpired = this.#calls.expire(
       now,
-      (proposal) => expired(proposal, leader, describeLost?.() ?? ""),
+      (proposal) =>
+        expired(
+          proposal,
+          leader,
+          describeLost?.() ?? "",
+          describeMachineWait?.() ?? null,
+        ),
     );
     if (hasExpired) {
       this.#forwarded.forgetSettled();

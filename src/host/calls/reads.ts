@@ -58,6 +58,8 @@ export interface ReadsOptions {
   readonly wake: () => void;
   /** Describes the failed connections to other members, for an error message. */
   readonly describeLost?: () => string;
+  /** Describes a long call of the state machine, or returns `null` for none. */
+  readonly describeMachineWait?: () => string | null;
   readonly metrics?: HostMetrics | undefined;
 }
 
@@ -414,11 +416,16 @@ export class Reads<Q, A> {
   }
 
   #expired(): RaftError {
-    const { core: { leader }, describeLost } = this.#options;
-    if (leader !== null) {
+    const { core: { leader }, describeLost, describeMachineWait } =
+      this.#options;
+    // A busy machine answers no read, with or without a leader.
+    const wait = describeMachineWait?.() ?? null;
+    if (leader !== null || wait !== null) {
       return new RaftError(
         "timeout",
-        "Cannot read: the deadline passed before this member could answer",
+        `Cannot read: the deadline passed before this member could answer${
+          wait === null ? "" : ` (${wait})`
+        }`,
         { leader },
       );
     }

@@ -595,6 +595,7 @@ export class Member<C, R, Q, A> implements Participant {
     return new Proposals<R>({
       ...limits,
       describeLost: () => connections.describeLost(this.group),
+      describeMachineWait: () => this.machineWatch.describe(),
       core: this.core,
       firstTicket: requestNumberBase(this.#engine.clock),
       maxEntryBytes: core.maxEntryBytes,
@@ -608,6 +609,7 @@ export class Member<C, R, Q, A> implements Participant {
     return new Reads<Q, A>({
       clock,
       describeLost: () => connections.describeLost(this.group),
+      describeMachineWait: () => this.machineWatch.describe(),
       core: this.core,
       firstContext: requestNumberBase(clock),
       holdsLease: () =>

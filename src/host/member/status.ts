@@ -324,6 +324,8 @@ export interface Observations {
   readonly credentialProblem: string | null;
   /** True if the disk hangs. See `stalled` of the core. */
   readonly isDiskStalled: boolean;
+  /** True if `apply` hangs. The member then does not campaign. */
+  readonly isMachineStalled: boolean;
   /** Describes a long call of the state machine, or is `null` for none. */
   readonly machineWait: string | null;
   /** Returns true if the given member is probably running and reachable. */
@@ -355,7 +357,9 @@ export function explain(
   const silent = members.filter(({ id }) =>
     id !== node && !observations.isAlive(id)
   );
-  const reasons = status.stateProblem === null ? [] : [status.stateProblem];
+  const { isMachineStalled, machineWait } = observations;
+  const reasons = [isMachineStalled ? machineWait : null, status.stateProblem]
+    .filter((reason) => reason !== null);
   // A follower hears only from the leader, so it cannot judge the others.
   const knowsOthers = leads || leader === null;
   const hasQuorum = !knowsOthers ||
@@ -364,7 +368,12 @@ export function explain(
   // A follower hears only from the leader. After the loss of the leader, the
   // other members need time to answer. Do not report a lost quorum before.
   const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
-  if (!hasQuorum && !isElecting) {
+  if (leader === null && isMachineStalled) {
+    // This member asks nobody for a vote, so their silence means nothing.
+    reasons.push(
+      `no leader is known, and member ${node} does not campaign while its state machine hangs: check the other members too`,
+    );
+  } else if (!hasQuorum && !isElecting) {
     reasons.push(`${describeSilent(silent)}: no quorum`);
   } else if (leader === null) {
     reasons.push(ELECTING);
@@ -372,13 +381,9 @@ export function explain(
   reasons.push(...describeConnections(status, observations));
   reasons.push(...describeConflicts(status, observations));
   reasons.push(...snapshots);
-  const { commitIndex, lastIndex, transferTarget } = status;
-  if (transferTarget !== null) {
-    reasons.push(
-      `writes wait while the leadership moves to member ${transferTarget}`,
-    );
-  }
+  reasons.push(...describeTransfer(status));
   reasons.push(...describeLostLogs(members));
+  const { commitIndex, lastIndex } = status;
   if (leads && hasQuorum && lastIndex > commitIndex) {
     reasons.push(
       `${
@@ -400,6 +405,12 @@ export function explain(
     );
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
+}
+
+function describeTransfer({ transferTarget }: GroupStatus): string[] {
+  return transferTarget === null
+    ? []
+    : [`writes wait while the leadership moves to member ${transferTarget}`];
 }
 
 function describeLostLogs(members: readonly MemberStatus[]): string[] {
@@ -425,15 +436,18 @@ function describeLagging(
 /** Describes unfinished and failed work of this member. */
 function describeOwnWork(
   { appliedIndex, commitIndex, node, snapshotProblem }: GroupStatus,
-  { credentialProblem, isDiskStalled, machineWait }: Observations,
+  observations: Observations,
 ): string[] {
+  const { credentialProblem, isDiskStalled, isMachineStalled, machineWait } =
+    observations;
   const reasons = credentialProblem === null ? [] : [credentialProblem];
   if (isDiskStalled) {
     reasons.push(
       `the disk of member ${node} does not complete a write: check whether it is overloaded or broken`,
     );
   }
-  if (machineWait !== null) reasons.push(machineWait);
+  // A machine that hangs is the first of all reasons.
+  if (machineWait !== null && !isMachineStalled) reasons.push(machineWait);
   if (appliedIndex < commitIndex) {
     reasons.push(
       `member ${node} still has to apply ${
@@ -521,7 +535,7 @@ function hasMajority(
  */
 function describeConnections(
   { conf, group, leader, members, node }: GroupStatus,
-  { connections, isAlive, peers }: Observations,
+  { connections, isAlive, isMachineStalled, peers }: Observations,
 ): string[] {
   const follows = leader !== null && leader !== node;
   return members.flatMap(({ id, address: configured, lastContactMs }) => {
@@ -545,7 +559,8 @@ function describeConnections(
     }
     if (follows) return [];
     // Without a leader, only voters get messages that they must answer.
-    const mustAnswer = leader === node || conf.voters.includes(id);
+    const mustAnswer = leader === node ||
+      conf.voters.includes(id) && !isMachineStalled;
     const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
     if (!mustAnswer || !isSilent || !connections.isConnected(address)) {
       return [];
