@@ -110,8 +110,8 @@ export interface ServeConfig extends SharedConfig {
   readonly insecure: boolean;
   /** True if the given addresses replace the addresses on disk. */
   readonly moved: boolean;
-  /** The group option `recheck`, for all groups. */
-  readonly recheck: number | undefined;
+  /** The group option `recheck`, by the number of the group. */
+  readonly recheck: Readonly<Record<number, number>> | undefined;
   readonly data: string;
   /** True if this member joins a running group. */
   readonly join: boolean;
@@ -158,6 +158,8 @@ const WANTED_ID = "expected a whole number of at least 1";
 const WANTED_TIME =
   "expected a time from 100ms to 10m, such as 5s or 500ms (a plain number is in milliseconds)";
 const WANTED_DRAIN = "expected a time from 0 to 10m, such as 10s or 500ms";
+const WANTED_RECHECK =
+  "expected GROUP=INDEX,GROUP=INDEX,… with each group once, or an INDEX of group 1";
 const WANTED_MEMBERS =
   "expected ID=HOST:PORT,ID=HOST:PORT,… with addresses that others can reach, not 0.0.0.0 or [::]";
 /** Wildcard hosts for listening on every address, as `URL` formats them. */
@@ -216,6 +218,17 @@ const endpointsSchema = z.string().refine((text) =>
 const hostNamesSchema = z.string().max(4096).transform((text) =>
   text.split(",")
 ).pipe(z.array(z.string().regex(/^[\w.-]+$/)));
+
+/** `GROUP=INDEX`, separated by commas. An index alone is for the first group. */
+const recheckSchema = z.union([z.int(), z.string()])
+  .transform((list): unknown =>
+    `${list}`.split(",").map((item) =>
+      item.includes("=") ? item.split("=") : [1, item]
+    )
+  )
+  .pipe(z.array(z.tuple([idSchema, positiveSchema])))
+  .refine((pairs) => new Map(pairs).size === pairs.length)
+  .transform((pairs) => Object.fromEntries(pairs));
 
 const anyTimeSchema = z.union([
   z.number(),
@@ -319,7 +332,7 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
     raftListen: listen === undefined ? null : formatHostPort(listen),
     insecure: settings.isOn("insecure"),
     moved: settings.isOn("moved"),
-    recheck: settings.read("recheck", positiveSchema, WANTED_ID),
+    recheck: settings.read("recheck", recheckSchema, WANTED_RECHECK),
     http,
     etcd: settings.read("etcd", hostPortSchema, WANTED_HOST_PORT) ?? null,
     etcdAdvertise:

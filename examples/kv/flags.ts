@@ -267,9 +267,9 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
   },
   {
     name: "recheck",
-    value: "INDEX",
+    value: "GROUP=INDEX,…",
     help:
-      "start a member that stopped with `diverged` at this index; it serves when a new comparison confirms its state",
+      "start a member that stopped with `diverged` at this index of this group (INDEX alone: group 1); it serves when a new comparison confirms its state",
   },
   ...SHARED,
   {

@@ -57,7 +57,7 @@ export interface GroupsOptions {
   readonly first: RunningGroup;
   /** Starts a member of a group in this process, with the server's settings. */
   readonly start: (
-    group: number,
+    group: Pick<Listed, "number" | "raftGroup">,
     founders: { members: readonly MemberAddress[] } | { join: true },
   ) => Promise<RunningGroup>;
   /** Called when a group runs. */
@@ -337,7 +337,7 @@ export class Groups {
       (listed.origin ?? origin) === origin;
     return await this.#attempt(`start group ${number}`, async () => {
       const founders = isFounder ? { members } : { join: true } as const;
-      const running = await start(raftGroup, founders);
+      const running = await start(listed, founders);
       this.#running.set(raftGroup, { ...running, number });
       this.#options.onStart(running, number);
       void this.#reportFailure(running, number);

@@ -8,6 +8,7 @@ import { setInterval } from "node:timers";
 import { inspect } from "node:util";
 import {
   isRaftError,
+  RaftError,
   type RaftErrorCode,
   RaftHost,
   runAutopilot,
@@ -36,7 +37,7 @@ import { startEtcd } from "./etcd.ts";
 import { logGroupEvents, logHostEvents } from "./event_log.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
 import { usage } from "./flags.ts";
-import { FIRST_GROUP } from "./group_list.ts";
+import { FIRST_GROUP, type Listed } from "./group_list.ts";
 import { Groups, type RunningGroup } from "./groups.ts";
 import { httpHostsOf } from "./http_certificate.ts";
 import { joinCluster, MemberStorage } from "./join.ts";
@@ -238,8 +239,8 @@ export async function serve(
   const groups = new Groups({
     host,
     first: { group, machine },
-    start: (number, founders) =>
-      startKvGroup(config, host, number, founders).catch((error) => {
+    start: (listed, founders) =>
+      startKvGroup(config, host, listed, founders).catch((error) => {
         // Another attempt cannot help.
         if (isRaftError(error, "diverged")) fail(error);
         throw error;
@@ -401,7 +402,7 @@ async function identify(
 async function startKvGroup(
   config: MemberConfig,
   host: RaftHost,
-  number: number,
+  { number, raftGroup }: Pick<Listed, "number" | "raftGroup">,
   founders: { members: readonly MemberAddress[] } | { join: true },
 ): Promise<RunningGroup> {
   const machine = new KvMachine({
@@ -411,9 +412,9 @@ async function startKvGroup(
     shareValues: true,
   });
   // The addresses in `founders` are as old as the group.
-  const hasMoved = config.moved && host.groups().includes(number);
+  const hasMoved = config.moved && host.groups().includes(raftGroup);
   const group = await host.startGroup({
-    group: number,
+    group: raftGroup,
     node: config.id,
     ...(hasMoved ? { members: config.members } : founders),
     machine,
@@ -423,7 +424,12 @@ async function startKvGroup(
     leaseReads: config.leaseReads,
     snapshotEntries: config.snapshotEntries,
     snapshotTrailing: config.snapshotTrailing,
-    recheck: config.recheck,
+    recheck: config.recheck?.[number],
+  }).catch((error) => {
+    if (!isRaftError(error, "diverged")) throw error;
+    const { code, index, message } = error;
+    const advice = `add ${number}=${index} to --recheck`;
+    throw new RaftError(code, `${message}: ${advice}`, { index });
   });
   return { group, machine };
 }
@@ -460,7 +466,7 @@ async function startMember(
     const { group, machine } = await startKvGroup(
       config,
       host,
-      FIRST_GROUP,
+      { number: FIRST_GROUP, raftGroup: FIRST_GROUP },
       founders,
     );
     const { log } = io;

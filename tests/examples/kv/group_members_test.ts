@@ -55,9 +55,9 @@ class Server {
     this.#groups = new Groups({
       host,
       first,
-      start: async (group, founders) => {
+      start: async ({ raftGroup }, founders) => {
         await this.mayStart;
-        return await start(group, founders);
+        return await start(raftGroup, founders);
       },
       onStart: (running, number) => {
         this.onStart(running, number);

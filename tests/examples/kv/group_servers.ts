@@ -127,12 +127,17 @@ export class GroupServers {
       transport: this.#network.transport(),
       tickMs: 10,
     });
-    const start: GroupsOptions["start"] = async (group, founders) => {
+    const start: GroupsOptions["start"] = async (
+      { raftGroup: group },
+      founders,
+    ) => {
       const machine = group === 1 ? newFirst() : new KvMachine();
       const options = { group, node, machine, ...founders };
       return { group: await host.startGroup(options), machine };
     };
-    const first = await start(1, { members: this.#members });
+    const first = await start({ number: 1, raftGroup: 1 }, {
+      members: this.#members,
+    });
     app.attach(first.group, first.machine);
     const started = new Map<number, RunningGroup>();
     const groups = new Groups({

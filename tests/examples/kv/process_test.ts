@@ -88,7 +88,7 @@ async function activateFeature(data: string): Promise<void> {
  * Runs the only member with a machine whose state changes at a restart. Returns
  * the index of the verdict.
  */
-async function diverge(data: string): Promise<number | undefined> {
+async function diverge(data: string, id = 1): Promise<number | undefined> {
   const host = await RaftHost.start({
     deployment: "kv",
     storage: new WalStorage({ directory: data }),
@@ -96,7 +96,7 @@ async function diverge(data: string): Promise<number | undefined> {
   });
   const start = (sum: number) => {
     const machine = Object.assign(new KvMachine(), { checksum: () => sum });
-    return host.startGroup({ group: 1, node: 1, machine, stateCheckMs: 1 });
+    return host.startGroup({ group: id, node: 1, machine, stateCheckMs: 1 });
   };
   const group = await start(1);
   const { index } = await group.propose({ type: "delete", key: "none" });
@@ -317,6 +317,26 @@ describe("serve", () => {
     assertEquals(code, 3, err);
     assertStringIncludes(err, `\`recheck\` set to ${index}`);
     await start([...args, "--recheck", `${index}`]).line(/^ready/);
+  });
+
+  it("takes an index for each group in --recheck", async () => {
+    const [http = 0, raft = 0] = await freePorts(2);
+    const [args, data] = [alone(http, raft, "two"), join(directory, "two")];
+    const url = `http://127.0.0.1:${http}/groups`;
+    const server = start(args);
+    await server.line(/^ready/);
+    await (await fetch(url, { method: "POST", body: '{"group":7}' })).text();
+    for (const value of ["a", "b", "c"]) await put(`${url}/7/kv/key`, value);
+    const { group } = JSON.parse(await get(`${url}/7/status`));
+    assertEquals((await server.signal("SIGTERM")).code, 0);
+    const [first, other] = [await diverge(data), await diverge(data, group)];
+    const { code, err } = await start([...args, "--recheck", `${first}`]).end();
+    assertEquals(code, 3, err);
+    assertStringIncludes(err, `add 7=${other} to --recheck`);
+    await start([...args, "--recheck", `1=${first},7=${other}`]).line(/^ready/);
+    while (await get(`${url}/7/kv/key`) !== "c") {
+      await new Promise((resolve) => setTimeout(resolve, 20));
+    }
   });
 
   it("exits with 3 if a later release has written its log", async () => {
