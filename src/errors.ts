@@ -28,6 +28,11 @@ export type RaftErrorCode =
    */
   | "transferring"
   /**
+   * The member was started with `recheck`, and no comparison has confirmed its
+   * state yet. Try again, or ask another member.
+   */
+  | "rechecking"
+  /**
    * A command, a change or a write exceeds its size limit. Make it smaller, or
    * raise the limit on all members.
    */
@@ -279,6 +284,7 @@ const RETRYABLE: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "notLeader",
   "noLeader",
   "transferring",
+  "rechecking",
   "overloaded",
   "leadershipLost",
   "timeout",

@@ -228,8 +228,9 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
    * the machine has the method `checksum`. A member whose state differs from
    * that of the majority stops with `diverged`. If all voters have reported and
    * there is no majority, they all stop. A state from another member's snapshot
-   * counts as a separate vote only after a comparison has confirmed it. 0 turns
-   * the comparison off. The group uses the leader's value.
+   * counts as a separate vote only after a comparison has confirmed it. A
+   * member whose machine has its own disk also requests a comparison when it
+   * starts. 0 turns the comparison off. The group uses the leader's value.
    *
    * @default {10_000}
    */
@@ -241,9 +242,11 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
    * index. So the option has no effect on a later verdict, and can stay set.
    *
    * The member computes its state again from its snapshot and its log. It votes
-   * and stores entries, but it is not `ready` and rejects calls with `diverged`
-   * until a comparison with the other voters has confirmed its state. If the
-   * state is still wrong, it stops again.
+   * and stores entries, but it is not `ready` and rejects calls with the
+   * retryable code `rechecking` until a comparison with the other voters has
+   * confirmed its state. If the state is still wrong, it stops again. If the
+   * machine returns no checksum, nothing can confirm the state, and calls reject
+   * with `diverged`.
    *
    * @default {0, which names no verdict}
    */

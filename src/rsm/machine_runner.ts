@@ -171,6 +171,11 @@ export class MachineRunner<C, R, Q, A> {
     return (this.#machine.appliedIndex ?? 0) > this.#appliedIndex;
   }
 
+  /** True if the machine has its own disk, and has applied commands to it. */
+  get hasStateOnDisk(): boolean {
+    return (this.#machine.appliedIndex ?? 0) > 0;
+  }
+
   /** True if the machine has the method `close`. */
   get mustClose(): boolean {
     return this.#machine.close !== undefined;

@@ -8,6 +8,7 @@ import {
 import { hashText } from "../../src/checksum.ts";
 import { isRaftError } from "../../src/errors.ts";
 import { type Report, tally } from "../../src/host/member/opinions.ts";
+import { describeConviction } from "../../src/host/member/verdict.ts";
 import type { Applied } from "../../src/state_machine.ts";
 import { Journal } from "./support/machines.ts";
 import { tell } from "./support/outcomes.ts";
@@ -36,6 +37,13 @@ class Flawed extends Journal {
 
   checksum(): number {
     return hashText(this.lines.join());
+  }
+}
+
+/** A journal whose state cannot be compared. */
+class Unsummed extends Journal {
+  checksum(): undefined {
+    return undefined;
   }
 }
 
@@ -175,6 +183,79 @@ describe("a state that was copied through a snapshot", () => {
     }));
 });
 
+describe("a missing checksum", () => {
+  for (const count of [1, 2]) {
+    it(`stops nobody if ${count} of 3 machines return none`, () =>
+      withWorld(3, async (world) => {
+        const machines = [0, 1, 2].map((at) =>
+          at < count ? new Unsummed() : new Flawed()
+        );
+        const group = await world.ledGroup({ machines, ...OPTIONS });
+        await world.value(group.leader.propose("a"));
+        await world.advance(3 * CHECK_MS);
+        assertEquals(codes(group.members), [undefined, undefined, undefined]);
+      }));
+  }
+});
+
+describe("a follower whose machine has its own disk", () => {
+  class OnDisk extends Flawed {
+    appliedIndex = 0;
+
+    override apply(entries: readonly Applied<string>[]): number[] {
+      this.appliedIndex = entries.at(-1)?.index ?? this.appliedIndex;
+      return super.apply(entries);
+    }
+  }
+
+  /** Restarts a follower of an idle group, whose log has no check to replay. */
+  async function restart(world: World, damage: readonly string[]) {
+    const machine = new OnDisk();
+    const machines = [new OnDisk(), machine, new OnDisk()];
+    const { first, second } = await start(world, machines);
+    await world.value(first.propose("a"));
+    await world.advance(3 * CHECK_MS);
+    await world.value(second.snapshot());
+    await world.restartHost(2);
+    machine.lines.push(...damage);
+    const member = await world.member(2, machine, OPTIONS);
+    await world.advance(3 * CHECK_MS);
+    return member;
+  }
+
+  it("stops without another write if its files changed while it was down", () =>
+    withWorld(3, async (world) => {
+      assertEquals(codes([await restart(world, ["damage"])]), ["diverged"]);
+    }));
+
+  it("requests no further comparison when one has confirmed its files", () =>
+    withWorld(3, async (world) => {
+      const member = await restart(world, []);
+      const { lastIndex } = member.status();
+      await world.advance(5 * CHECK_MS);
+      assertEquals(member.status().lastIndex, lastIndex);
+      assertEquals(member.explain(), { serving: true, reasons: [] });
+    }));
+});
+
+describe("describeConviction()", () => {
+  it("names the members in the same order, whichever has reported first", () => {
+    const message = describeConviction({
+      id: 2,
+      from: 1,
+      index: 4,
+      own: 8,
+      reports: [3, 1].map((member) => ({
+        member,
+        checksum: 7,
+        copiedFrom: [],
+      })),
+      result: { type: "decided", checksum: 7, opinions: 2 },
+    }, "");
+    assertStringIncludes(message, "the state of member 1 and 3,");
+  });
+});
+
 describe("tally()", () => {
   const report = (
     member: number,
@@ -286,10 +367,12 @@ describe("members that have stopped with different states", () => {
           "serves again when",
         );
         const read = member.read(null, { consistency: "stale" });
-        assertEquals(tell(await world.error(read)), ["diverged", undefined]);
+        const error = await world.error(read);
+        assertEquals(tell(error), ["rechecking", undefined]);
+        assert(isRaftError(error) && error.retryable);
         const write = member.propose("b");
         assertEquals(tell(await world.error(write)), [
-          "diverged",
+          "rechecking",
           "notAppended",
         ]);
         await world.error(member.snapshot({ timeoutMs: 100 }));
@@ -299,6 +382,29 @@ describe("members that have stopped with different states", () => {
       assertTied([first, second, third]);
       assertEquals((await refusal(world, 1, recheck))[0], "diverged");
     }));
+
+  for (
+    const [what, newMachine] of [
+      ["returns no checksum", () => new Unsummed()],
+      ["has no method checksum()", () => new Journal()],
+    ] as const
+  ) {
+    it(`do not serve with \`recheck\` if their machine ${what}`, () =>
+      withWorld(3, async (world) => {
+        const recheck = await diverge(world);
+        for (const id of [1, 2, 3]) await world.restartHost(id);
+        const machines = [1, 2, 3].map(newMachine);
+        const members = await world.group({ machines, ...OPTIONS, recheck });
+        await world.advance(10 * CHECK_MS);
+        for (const member of members) {
+          const { reasons, serving } = member.explain();
+          assertEquals(serving, false);
+          assertStringIncludes(reasons.join(), "cannot compare its state");
+          const error = await world.error(member.read(null));
+          assertEquals(tell(error), ["diverged", undefined]);
+        }
+      }));
+  }
 
   it("do not pass the verdict on to a new group with the same number", () =>
     withWorld(3, async (world) => {

@@ -200,7 +200,7 @@ describe("StateChecks", () => {
         term: 1,
         conf: { ...EMPTY_CONF, voters: [1] },
       },
-      runner: { checkableIndex: 1, computedBy: [] },
+      runner: { checkableIndex: 1, computedBy: [], hasStateOnDisk: false },
       proposals: {
         add() {
           count++;

@@ -13,6 +13,9 @@
  * again only with the option `recheck`, and then serves only after a later
  * comparison has confirmed its state.
  *
+ * A member whose machine returns no checksum takes no part in that comparison.
+ * It reports nothing, and is neither confirmed nor convicted.
+ *
  * @module
  */
 import type { RawNode } from "../../core/raw_node.ts";
@@ -61,7 +64,7 @@ export interface StateChecksOptions<R> {
   >;
   readonly runner: Pick<
     MachineRunner<unknown, R, unknown, unknown>,
-    "checkableIndex" | "computedBy"
+    "checkableIndex" | "computedBy" | "hasStateOnDisk"
   >;
   readonly proposals: Pick<Proposals<R>, "add">;
   readonly settings: Pick<
@@ -101,8 +104,13 @@ export class StateChecks<R> {
   readonly #dissenters = new Map<NodeId, LogIndex>();
   /** True if this member will request a check without a new command. */
   #wantsCheck = false;
-  /** False if the machine returned no checksum at the last check. */
-  #isComparable = true;
+  /**
+   * True until a check has confirmed the state that the machine found on its own
+   * disk. Those files may have changed while the member was down.
+   */
+  #isFromDisk: boolean;
+  /** False if the machine has no checksum, or had none at the last check. */
+  #isComparable: boolean;
   #standing: "trusted" | "rechecking" | "wrong" = "trusted";
   #isStopped = false;
   /** Created for the first search in which this member takes part. */
@@ -117,10 +125,10 @@ export class StateChecks<R> {
     // in its log, but no verdict.
     const isPending = recheck > stored.index && recheck <= core.lastIndex;
     this.#disregarded = isPending ? recheck : stored.index;
-    const isDoubted = isPending || stored.message !== null;
-    if (isDoubted && runner.checkableIndex !== undefined) {
-      this.#standing = "rechecking";
-    }
+    if (isPending || stored.message !== null) this.#standing = "rechecking";
+    this.#isComparable = runner.checkableIndex !== undefined;
+    this.#isFromDisk = runner.hasStateOnDisk &&
+      options.settings.stateCheckMs > 0;
     this.#adopt();
   }
 
@@ -136,9 +144,10 @@ export class StateChecks<R> {
 
   /** See `stateProblem` of `GroupStatus`. */
   get problem(): string | null {
-    const { core: { id }, settings } = this.#options;
+    const { core: { id }, runner, settings } = this.#options;
     const problems = [];
-    if (this.#standing === "rechecking") problems.push(describeRecheck(id));
+    const isRechecking = this.#standing === "rechecking";
+    if (isRechecking) problems.push(describeRecheck(id, this.#isComparable));
     const dissenters = this.#currentDissenters;
     if (dissenters.length > 0) {
       const ids = dissenters.map(([other]) => other).sort((a, b) => a - b);
@@ -153,7 +162,9 @@ export class StateChecks<R> {
         }`,
       );
     }
-    if (!this.#isComparable && settings.stateCheckMs > 0) {
+    const isExpected = runner.checkableIndex !== undefined &&
+      settings.stateCheckMs > 0;
+    if (isExpected && !this.#isComparable && !isRechecking) {
       problems.push(
         `the state of member ${id} is not compared with the others: its machine returns no checksum, for example because the state is too large for defineMachine()`,
       );
@@ -161,19 +172,22 @@ export class StateChecks<R> {
     return problems.length === 0 ? null : problems.join("; ");
   }
 
-  /** @throws {RaftError} `diverged` until a recheck has confirmed the state. */
+  /**
+   * @throws {RaftError} `rechecking` until a recheck has confirmed the state, or
+   * `diverged` if the state cannot be compared, so that waiting does not help.
+   */
   assertConfirmed(outcome?: ProposalOutcome): void {
     if (this.#standing !== "rechecking") return;
-    const reason = describeRecheck(this.#options.core.id);
-    throw new RaftError("diverged", `Cannot serve the call: ${reason}`, {
-      outcome,
-    });
+    const reason = describeRecheck(this.#options.core.id, this.#isComparable);
+    const code = this.#isComparable ? "rechecking" : "diverged";
+    throw new RaftError(code, `Cannot serve the call: ${reason}`, { outcome });
   }
 
   /** Called after entries were applied, and when the leader has changed. */
   look(): void {
-    if (this.#options.core.liveLeader === null) return;
-    if (this.#standing === "rechecking" && this.#timer === undefined) {
+    const { core, runner } = this.#options;
+    if (core.liveLeader === null || runner.checkableIndex === undefined) return;
+    if (this.#awaitsConfirmation && this.#timer === undefined) {
       this.#propose({ type: "check" });
     }
     this.#schedule();
@@ -257,8 +271,15 @@ export class StateChecks<R> {
 
   /** True if this member asks for a check, whether it leads or not. */
   get #needsDecision(): boolean {
-    return this.#wantsCheck || this.#standing === "rechecking" ||
-      this.#isDisputed;
+    return this.#wantsCheck || this.#awaitsConfirmation || this.#isDisputed;
+  }
+
+  /** True if this member asks for checks from its start until one confirms it. */
+  get #awaitsConfirmation(): boolean {
+    if (this.#standing !== "trusted") return this.#standing === "rechecking";
+    const { conf, id } = this.#options.core;
+    return this.#isFromDisk && this.#isComparable &&
+      !conf.witnesses.includes(id);
   }
 
   /** True if a voter disagrees, and no majority has confirmed this member. */
@@ -279,10 +300,11 @@ export class StateChecks<R> {
     // A machine in plain JavaScript may return anything.
     this.#isComparable = Number.isInteger(checksum);
     if (index <= this.#disregarded) return;
-    const own = this.#isComparable ? Number(checksum) >>> 0 : 0;
     const isOld = this.#isOld(entry);
     // Nobody reports for an old check. It counts only if the log has reports.
     if (!isOld) this.#checkedAt = index;
+    if (!this.#isComparable) return;
+    const own = Number(checksum) >>> 0;
     const isReported = !isOld && this.#voters.includes(core.id);
     this.#checks.push({ index, own, isReported, reports: new Map() });
     if (this.#checks.length > MAX_CHECKS) this.#checks.shift();
@@ -327,7 +349,8 @@ export class StateChecks<R> {
     this.#checkedAt = Math.max(this.#checkedAt, index);
     this.#checks = this.#checks.filter((one) => one.index >= index);
     this.#wantsCheck = false;
-    if (this.#isComparable) runner.computedBy = [core.id];
+    this.#isFromDisk = false;
+    runner.computedBy = [core.id];
     if (this.#standing !== "rechecking") return;
     this.#standing = "trusted";
     // Later starts replay the checks before this one, and must disregard them.
@@ -417,6 +440,8 @@ export class StateChecks<R> {
   }
 }
 
-function describeRecheck(id: NodeId): string {
-  return `member ${id} serves again when a comparison with the other voters has confirmed its state`;
+function describeRecheck(id: NodeId, isComparable: boolean): string {
+  return isComparable
+    ? `member ${id} serves again when a comparison with the other voters has confirmed its state`
+    : `member ${id} does not serve, because \`recheck\` cannot compare its state: its machine returns no checksum. Start it with a machine that returns one, or replace the member`;
 }

@@ -58,7 +58,7 @@ export function describeConviction(
   difference: string,
 ): string {
   const others = reports.filter(({ checksum }) => checksum !== own)
-    .map(({ member }) => member);
+    .map(({ member }) => member).sort((a, b) => a - b);
   const cause = `because of an entry from ${from} to ${index}. ${
     difference && `${difference}. `
   }`;
