@@ -89,7 +89,8 @@ async function listen(): Promise<{ url: string; close: () => void }> {
  * A watch behind such a backlog gets nothing, however fast the machine is.
  */
 function stalling(mostBytes: number) {
-  const { promise, resolve: release } = Promise.withResolvers<void>();
+  let release = () => {};
+  const promise = new Promise<void>((resolve) => release = resolve);
   const fetch = async (url: string, request: KvRequest) => {
     const response = await deliver(url, request);
     const reader = url.endsWith("/watches") && response.body?.getReader();
