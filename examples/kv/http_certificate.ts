@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { X509Certificate } from "node:crypto";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { TlsProblem } from "@balsa/raft/transports/tcp";
 import { parseHostPort, type ServeConfig } from "./config.ts";
@@ -10,6 +11,9 @@ import { messageOf } from "./exit.ts";
 
 /** A refused certificate is checked this often: it may become valid. */
 const RECHECK_MS = 10_000;
+/** A certificate in PEM. */
+const CERTIFICATE =
+  /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /** The content of the files, in PEM. */
 interface Files {
@@ -40,7 +44,8 @@ export function httpHostsOf(
 
 /**
  * Replaces the certificate only if the new one passes every check that the old
- * one passes.
+ * one passes. If the member trusts neither, clients have an authority that it
+ * does not know, so the new chain must lead to the same issuer as the old one.
  *
  * The first certificate is used even if it fails a check, with a warning. The
  * cluster needs the vote of this member, and clients may have other authorities
@@ -91,6 +96,12 @@ export class HttpCertificate {
         !old.problems.some((problem) => problem.kind === kind);
       const worse = problems.find(isNew);
       if (worse !== undefined) return this.#keep(worse.message);
+      // No client accepts an expired certificate, whoever has issued it.
+      const isOldInUse = old.expiresAt > Date.now();
+      if (isOldInUse && problems.some(({ kind }) => kind === "trust")) {
+        const gap = findGap(next.cert, this.#inUse.cert);
+        if (gap !== undefined) return this.#keep(gap);
+      }
       this.context = contextOf(next);
       this.#inUse = next;
       log(`uses the new certificate in ${file}`, "info");
@@ -117,6 +128,29 @@ export class HttpCertificate {
     }
     this.#lastWarning = line;
   }
+}
+
+/** Explains why a chain does not reach the issuer at which `old` ends. */
+function findGap(cert: string, old: string): string | undefined {
+  const needed = issuersOf(old).at(-1) ?? "";
+  const issuers = issuersOf(cert);
+  if (issuers.includes(needed)) return undefined;
+  return `its chain ends at the issuer ${issuers.at(-1)} instead of ${needed}` +
+    "; add the missing intermediate certificate, or name the new authority with --ca";
+}
+
+/** Returns the quoted names of the issuers in a chain, from the leaf upwards. */
+function issuersOf(pem: string): readonly string[] {
+  const chain = (pem.match(CERTIFICATE) ?? [])
+    .map((text) => new X509Certificate(`${text}\n`));
+  const names: string[] = [];
+  let link = chain[0];
+  while (link !== undefined && !names.includes(link.issuer)) {
+    const { issuer } = link;
+    names.push(issuer);
+    link = chain.find(({ subject }) => subject === issuer);
+  }
+  return names.map((name = "") => JSON.stringify(name.replaceAll("\n", ", ")));
 }
 
 function contextOf({ cert, key }: Files): SecureContext {

@@ -20,7 +20,12 @@ import { KvApp } from "../../../examples/kv/app.ts";
 import { readCredentials } from "../../../examples/kv/credentials.ts";
 import { ExitError } from "../../../examples/kv/exit.ts";
 import { ReloadedFiles } from "../../../examples/kv/reloaded_files.ts";
-import { HOSTS, OTHER_CA } from "../../transports/certificates.ts";
+import {
+  CA,
+  HOSTS,
+  INTERMEDIATE,
+  OTHER_CA,
+} from "../../transports/certificates.ts";
 
 const client = () => ["token-of-clients", "next-token-of-clients"];
 const admin = () => ["token-of-operators"];
@@ -194,12 +199,16 @@ describe("readCredentials()", () => {
   });
 
   /** Starts with one certificate for HTTP, and replaces it by another one. */
-  async function replace(first: TlsCredentials, second: TlsCredentials) {
+  async function replace(
+    first: TlsCredentials,
+    second: TlsCredentials,
+    trusted: string | null = ca,
+  ) {
     const lines: string[] = [];
     const files = {
       "http-tls-cert": pem("own-cert", first.cert),
       "http-tls-key": pem("own-key", first.key),
-      ca: pem("own-ca", ca),
+      ...trusted === null ? {} : { ca: pem("own-ca", trusted) },
     };
     const { http, httpExpiresAt, readChanged } = readCredentials(
       files,
@@ -241,6 +250,34 @@ describe("readCredentials()", () => {
       assertEquals(state, { isReplaced: true, isValid: true });
       assertMatch(warnings, /^uses the certificate in .* may refuse it/);
       assertStringIncludes(warnings, reason);
+    });
+  }
+
+  for (
+    const [flags, trusted] of [["no", null], ["another", OTHER_CA]] as const
+  ) {
+    const { chained } = HOSTS;
+    const bare = { ...chained, cert: chained.cert.replace(INTERMEDIATE, "") };
+
+    it(`keeps the certificate for HTTP if the new one lacks its intermediate, with ${flags} --ca`, async () => {
+      const { warnings, ...state } = await replace(chained, bare, trusted);
+      assertEquals(state, { isReplaced: false, isValid: true });
+      assertMatch(warnings, /keeps its old .* add the missing intermediate/);
+    });
+
+    it(`renews and repairs a certificate for HTTP of an unknown authority, with ${flags} --ca`, async () => {
+      for (
+        const [first, second] of [
+          [HOSTS.host, HOSTS.renewed],
+          [HOSTS.host, chained],
+          [{ ...chained, cert: chained.cert + CA }, chained],
+          [bare, chained],
+          [HOSTS.expired, bare],
+        ] as const
+      ) {
+        const { isReplaced, warnings } = await replace(first, second, trusted);
+        assertEquals(isReplaced, true, warnings);
+      }
     });
   }
 
