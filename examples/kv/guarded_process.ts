@@ -8,6 +8,12 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { constants } from "node:os";
 import process from "node:process";
 import { Writable } from "node:stream";
+import {
+  type Family,
+  FUNCTIONS,
+  killAll,
+  signalSession,
+} from "./descendants.ts";
 
 /**
  * Shell script that reads a line from file descriptor 3 and then becomes the
@@ -17,10 +23,10 @@ import { Writable } from "node:stream";
 const GATE = 'read -r _ <&3 || exit 1; exec "$@" 3<&-';
 
 /**
- * Shell script that ends the process group `$1`: it sends SIGTERM and, after
- * `$2` seconds, SIGKILL. Each line of standard input contains the number of
- * seconds until SIGTERM. A new line replaces the previous one. At the end of
- * standard input, the script ends the group at once.
+ * Shell script that ends the processes of the {@linkcode Family} `$1 $2`: it
+ * sends SIGTERM and, after `$3` seconds, SIGKILL. Each line of standard input
+ * contains the number of seconds until SIGTERM. A new line replaces the previous
+ * one. At the end of standard input, the script ends the processes at once.
  *
  * A replaced timer is only marked, and ends when its `sleep` does. If it were
  * killed, the `sleep` would become a child of process 1. In a container, that is
@@ -28,19 +34,20 @@ const GATE = 'read -r _ <&3 || exit 1; exec "$@" 3<&-';
  *
  * The script has its own process group. `kill 0` ends it with all its timers.
  */
-const GUARD = `
+const GUARD = `${FUNCTIONS}
+grace=$3
 end() {
-  kill -s TERM -- "-$1"
-  sleep "$2"
-  kill -s KILL -- "-$1"
+  send TERM &
+  sleep "$grace"
+  sweep
   kill -s KILL 0
 }
 while read -r seconds; do
   if [ -n "$timer" ]; then kill -s USR1 "$timer"; fi
-  (trap exit USR1; sleep "$seconds"; end "$1" "$2") &
+  (trap exit USR1; sleep "$seconds"; end) &
   timer=$!
 done
-end "$1" "$2"
+end
 `;
 
 /**
@@ -60,13 +67,14 @@ export interface GuardedProcessOptions {
 }
 
 /**
- * A command in its own process group. It has the standard input, output and
- * error of this process.
+ * A command in its own session. It has the standard input, output and error
+ * of this process.
  */
 export class GuardedProcess {
   /**
-   * Resolves when the command has ended, with its exit code. If a signal ended
-   * the command, the code is 128 plus the number of the signal. Rejects if the
+   * Resolves with the exit code of the command, when it has ended and the
+   * processes that it has left behind have been killed. If a signal ended the
+   * command, the code is 128 plus the number of the signal. Rejects if the
    * system has no shell.
    */
   readonly ended: Promise<number>;
@@ -75,25 +83,33 @@ export class GuardedProcess {
   readonly #command: ChildProcess;
   /** The process that ends the command at the deadline. */
   readonly #guard: ChildProcess;
+  readonly #family: Family;
+  /** Resolves when all signals so far have been sent, in their order. */
+  #signals: Promise<void> = Promise.resolve();
   #deadline = Infinity;
   #hasEnded = false;
 
   /** Starts a command, unless the deadline has passed. */
   constructor(command: readonly string[], options: GuardedProcessOptions) {
     const { deadline, env, graceMs } = options;
+    // The name is unique, so that a nested `kv lock` does not replace it.
+    const marker = `BALSA_LOCK_RUN_${crypto.randomUUID().replaceAll("-", "")}`;
     this.#command = spawn("sh", ["-c", GATE, "sh", ...command], {
       detached: true,
       stdio: ["inherit", "inherit", "inherit", "pipe"],
-      env: { ...environment, ...env },
+      env: { ...environment, ...env, [marker]: "1" },
     });
+    this.#family = [`${this.#command.pid}`, marker];
     this.ended = exitCodeOf(this.#command).finally(() => this.#end());
-    const args = [`${this.#command.pid}`, secondsOf(graceMs)];
+    const args = [...this.#family, secondsOf(graceMs)];
     this.#guard = spawn("sh", ["-c", GUARD, "sh", ...args], {
       detached: true,
       stdio: ["pipe", "ignore", "ignore"],
     });
-    this.#guard.on("error", () => this.signal("SIGKILL"));
-    this.#guard.on("exit", () => this.signal("SIGKILL"));
+    const abandon = () => {
+      if (!this.#hasEnded) kill(this.#command, "SIGKILL");
+    };
+    this.#guard.on("error", abandon).on("exit", abandon);
     this.#guard.stdin?.on("error", () => {});
     this.#setDeadline(deadline);
     const gate = this.#command.stdio[3];
@@ -121,9 +137,11 @@ export class GuardedProcess {
     if (!this.isLate) this.#setDeadline(performance.now());
   }
 
-  /** Sends a signal to all processes of the command. */
+  /** Sends a signal to all processes in the session of the command. */
   signal(signal: NodeJS.Signals): void {
-    if (!this.#hasEnded) kill(this.#command, signal);
+    this.#signals = this.#signals.then(async () => {
+      if (!this.#hasEnded) await signalSession(this.#family, signal);
+    });
   }
 
   #setDeadline(deadline: number): void {
@@ -133,9 +151,9 @@ export class GuardedProcess {
   }
 
   /** Ends the processes that the command has left behind, and the guard. */
-  #end(): void {
-    kill(this.#command, "SIGKILL");
+  async #end(): Promise<void> {
     this.#hasEnded = true;
+    if (this.#command.pid !== undefined) await killAll(this.#family);
     kill(this.#guard, "SIGKILL");
   }
 }

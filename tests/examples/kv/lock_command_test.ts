@@ -253,6 +253,43 @@ describe("kv lock", () => {
     while (!tracker.hasEnded) await sleep(POLL_MS);
   });
 
+  /** Prefixes that take a job out of the process group of the command. */
+  const escapes = process.platform !== "linux" ? {} : {
+    "process group": "env -i timeout 60",
+    "session and environment": "env -i setsid",
+    "session and no parent": "setsid --fork",
+  };
+  for (const [own, prefix] of Object.entries(escapes)) {
+    for (const signal of ["SIGTERM", "SIGKILL"] as const) {
+      it(`ends a job with its own ${own} before another client gets the lock, after ${signal}`, async () => {
+        const tracker = new Tracker();
+        const job = `${prefix} sh -c 'trap "" TERM; echo running; sleep 60'`;
+        // Only its parent leads to a job without the session and the
+        // environment, so that parent has to outlast SIGTERM.
+        const parent = prefix === "env -i setsid"
+          ? `env -i timeout 60 sh -c 'trap "" TERM; "$@" & wait' sh`
+          : "";
+        const script = `${tracker.open}; ${parent} ${job}; sleep 60`;
+        const first = lock(script, { flags: ["--ttl", "5s"] });
+        await first.line(/^running$/);
+        const second = await waitingLock("echo running");
+        first.send(signal);
+        await second.line(/^running$/);
+        assertEquals(tracker.hasEnded, true);
+      });
+    }
+  }
+
+  it("passes a signal on to a job with its own process group", async () => {
+    const job =
+      'trap "echo caught; exit" USR1; echo running; for _ in $(seq 300); do sleep 0.1; done';
+    // With job control, bash creates a process group for each job.
+    const script = `trap : USR1; set -m; sh -c "$0" & wait; wait`;
+    const holder = lock(`exec bash -c '${script}' '${job}'`);
+    await holder.line(/^running$/);
+    assertEquals((await holder.signal("SIGUSR1")).out, "running\ncaught");
+  });
+
   it("starts a waiting command when the command of the lock holder has ended", async () => {
     const tracker = new Tracker();
     const first = lock(`${tracker.open}; echo running; read -r _`);
