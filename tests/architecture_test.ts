@@ -62,7 +62,9 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   "transports/memory": { code: ["contracts"], types: ["core"] },
   "transports/link": { code: ["contracts", "node:"], types: ["core"] },
-  "transports/node": { code: ["contracts", "transports/link", "node:"] },
+  "transports/node": {
+    code: ["contracts", "transports/link", "node:", "npm:@noble/curves"],
+  },
   "transports/tcp": {
     code: ["contracts", "transports/link", "transports/node", "node:"],
     types: ["core"],

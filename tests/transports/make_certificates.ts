@@ -1,5 +1,5 @@
 /**
- * Writes `certificates.ts` with the certificates of the TLS tests. They are
+ * Writes `certificates.ts` and `algorithms.ts` for the TLS tests. They are
  * valid until 2126, so run this only to add one. It needs `openssl` 3.0,
  * because later versions cannot create certificates of X.509 version 1:
  *
@@ -31,7 +31,15 @@ const AUTHORITY = "basicConstraints=critical,CA:TRUE";
 /** Makes a key and a certificate that `authority` signs. */
 async function issue(
   name: string,
-  { authority, subject, extensions, keyOf, period = VALID }: {
+  {
+    authority,
+    subject,
+    extensions,
+    keyOf,
+    period = VALID,
+    type = "P-256",
+    signing = [],
+  }: {
     readonly authority: string;
     readonly subject: string;
     /** Empty for a certificate of version 1. */
@@ -39,11 +47,17 @@ async function issue(
     /** Uses the key of this certificate instead of a new one. */
     readonly keyOf?: string;
     readonly period?: readonly [from: string, to: string];
+    /** The curve of the new key, or `rsa`. */
+    readonly type?: string;
+    /** Options of `openssl ca` for the signature. */
+    readonly signing?: readonly string[];
   },
 ): Promise<void> {
   const key = keyOf
     ? ["-new", "-key", `${keyOf}.key`]
-    : ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"];
+    : type === "rsa"
+    ? ["-newkey", "rsa:2048"]
+    : ["-newkey", "ec", "-pkeyopt", `ec_paramgen_curve:${type}`];
   const request = ["-keyout", `${name}.key`, "-out", `${name}.csr`];
   const subjectArgs = ["-nodes", "-subj", subject];
   await openssl("req", ...key, ...subjectArgs, ...request);
@@ -57,6 +71,7 @@ async function issue(
     ...extensions === "" ? [] : ["-extfile", "extensions"],
     ...["-in", `${name}.csr`, "-out", `${name}.pem`],
     ...["-startdate", period[0], "-enddate", period[1], ...signer],
+    ...signing,
   );
 }
 
@@ -175,4 +190,30 @@ for (const [name] of hosts) {
 }
 text += "};\n";
 await Deno.writeTextFile(new URL("certificates.ts", import.meta.url), text);
+
+const PSS = ["-sigopt", "rsa_padding_mode:pss", "-sigopt"];
+const algorithms = [
+  ["pss", "rsa", [...PSS, "rsa_pss_saltlen:digest"]],
+  ["pssWithLongSalt", "rsa", [...PSS, "rsa_pss_saltlen:max"]],
+  ["p521", "P-521", ["-md", "sha512"]],
+  ["p521WithSha256", "P-521", []],
+] as const;
+text = `/**
+ * Credentials whose authorities sign with less common algorithms. Written by
+ * \`make_certificates.ts\`.
+ */
+export const SIGNED_WITH = {
+`;
+for (const [name, type, signing] of algorithms) {
+  const authority = `${name}Ca`;
+  const common = { authority, signing, subject: `/CN=${authority}` };
+  await issue(authority, { ...common, type, extensions: AUTHORITY });
+  const extensions = `subjectAltName=${PLACES}`;
+  await issue(name, { ...common, subject: `/CN=${name}`, extensions });
+  text += `  ${name}: {\n    cert: ${await read(`${name}.pem`)},\n`;
+  text += `    key: ${await read(`${name}.key`)},\n`;
+  text += `    ca: ${await read(`${authority}.pem`)},\n  },\n`;
+}
+text += "} as const;\n";
+await Deno.writeTextFile(new URL("algorithms.ts", import.meta.url), text);
 await Deno.remove(folder, { recursive: true });

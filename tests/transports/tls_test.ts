@@ -4,12 +4,18 @@
  * affected (H130, H131).
  */
 import { Buffer } from "node:buffer";
+import { X509Certificate } from "node:crypto";
 import { describe, it } from "node:test";
 import { connect, type ConnectionOptions, createServer } from "node:tls";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { eventually, Host } from "../../src/testing/transport_host.ts";
 import { HttpTransport } from "../../transports/http/mod.ts";
-import { TcpTransport, TlsCredentialsError } from "../../transports/tcp/mod.ts";
+import {
+  checkTlsCredentials,
+  TcpTransport,
+  TlsCredentialsError,
+} from "../../transports/tcp/mod.ts";
+import { SIGNED_WITH } from "./algorithms.ts";
 import {
   CA,
   EXPIRED_CA,
@@ -516,5 +522,41 @@ describe("HttpTransport with mutual TLS", () => {
     });
     assertEquals((await transport.fetch(request)).status, 503);
     await transport.close();
+  });
+});
+
+describe("Signature algorithms of certificates", () => {
+  const network = new Network(TcpTransport);
+  const problemsOf = async (tls: TlsCredentials) =>
+    (await checkTlsCredentials(tls, { hosts: ["127.0.0.1"] }))
+      .problems.map(({ message }) => message).join();
+
+  for (const name of ["pss", "p521", "p521WithSha256"] as const) {
+    const tls = SIGNED_WITH[name];
+
+    it(`connects hosts whose authority signs with ${name}`, async () => {
+      const target = await network.host({ tls });
+      try {
+        assertEquals(await network.dial(target, { tls }), "connected");
+      } finally {
+        await target.transport.close();
+      }
+    });
+
+    it(`refuses a changed certificate that was signed with ${name}`, async () => {
+      const der = Buffer.from(new X509Certificate(tls.cert).raw);
+      der.write("x", der.indexOf("localhost"));
+      const lines = der.toString("base64").match(/.{1,64}/g)?.join("\n");
+      const cert = tls.cert.replace(/\n[^-]+/, `\n${lines}\n`);
+      const problems = await problemsOf({ ...tls, cert });
+      assertIncludes(problems, ["no trusted authority has signed"]);
+    });
+  }
+
+  it("says so if the runtime does not support the algorithm", async () => {
+    const problems = await problemsOf(SIGNED_WITH.pssWithLongSalt);
+    const isNode = !("Deno" in globalThis || "Bun" in globalThis);
+    if (isNode) assertEquals(problems, "");
+    else assertIncludes(problems, ["does not support the algorithm"]);
   });
 });

@@ -7,6 +7,7 @@
 import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
 import type { PeerCertificate } from "node:tls";
+import { hasSigned } from "./signatures.ts";
 
 /** First line of a certificate in PEM. */
 const BEGIN = "-----BEGIN CERTIFICATE-----";
@@ -76,15 +77,6 @@ export function findChain(
     return undefined;
   };
   return follow(leaf);
-}
-
-function hasSigned(issuer: X509Certificate, signed: X509Certificate): boolean {
-  try {
-    return issuer.subject === signed.issuer && signed.verify(issuer.publicKey);
-  } catch {
-    // Deno throws if the signature is for another type of key.
-    return false;
-  }
 }
 
 /** A certificate as `getPeerCertificate(true)` returns it. */

@@ -20,6 +20,7 @@ import {
   pemOf,
   trustOptions,
 } from "./certificates.ts";
+import { isUnsupported } from "./signatures.ts";
 
 /** The certificates and the key of a host, as PEM texts. */
 export interface TlsCredentials {
@@ -230,6 +231,14 @@ function describeIssuer(
   presented: ReturnType<typeof parseCertificates>,
   authorities: readonly X509Certificate[],
 ): string {
+  const unsupported = [...presented, ...authorities].find((issuer) =>
+    presented.some((one) => isUnsupported(issuer, one))
+  );
+  if (unsupported !== undefined) {
+    return `this runtime does not support the algorithm with which ${
+      nameOf(unsupported.subject)
+    } signs; use Ed25519, or SHA-2 with P-256, P-384, P-521 or a plain RSA key (for RSA-PSS, with a salt as long as the hash)`;
+  }
   const expired = [...presented, ...authorities].find((one) =>
     !isCurrent(one) && presented.some(({ issuer }) => issuer === one.subject)
   );
