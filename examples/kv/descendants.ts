@@ -23,10 +23,11 @@ const RETRY_MS = 200;
  *   those with a session of their own, as a terminal does.
  * - `sweep` kills the descendants, and returns when none is left. It stops the
  *   group first, so that the search takes none of the lock's time, and parents
- *   still lead to their children.
+ *   still lead to their children. Killed processes count as marked, so it
+ *   waits for them even after their parents have ended.
  */
 export const FUNCTIONS = `
-leader=$1 marker=$2 source=ps
+leader=$1 marker=$2 source=ps pids=
 export LC_ALL=C
 if [ -r /proc/self/stat ]; then
   read -r own _ < /proc/self/stat
@@ -57,6 +58,7 @@ descendants() {
   if [ $source = proc ]; then
     marked=$(grep -slF "$marker=" /proc/[0-9]*/environ)
   fi
+  for pid in $pids; do marked="$marked/proc/$pid/"; done
   all=$(processes) || exit
   set -f
   found=' ' before=
@@ -66,7 +68,7 @@ descendants() {
       IFS=:; set -- $entry; unset IFS
       case $found in *" $1 "*) continue ;; esac
       case "$found$marked :$3:$4:" in
-      *" $2 "* | *"/$1/"* | *":$leader:"*) found="$found$1 "; echo "$entry" ;;
+      *" $2 "* | *"/proc/$1/"* | *":$leader:"*) found="$found$1 "; echo "$entry" ;;
       esac
     done
   done
