@@ -22,9 +22,9 @@ import { REAL_PARTS } from "./real_links.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "dc0d38fa6661dc82"],
-  [11, "cda7066db79f48b5"],
-  [23, "621a5922f487faa7"],
+  [5, "c909344da645c7e1"],
+  [11, "67f4203d2c5f561e"],
+  [23, "a10a7716cb90d7bd"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

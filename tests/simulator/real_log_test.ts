@@ -191,9 +191,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "708b5e865af5ddc7",
-      "708b5e865af5ddc7",
-      "6056770fb6d285a1",
+      "452b7cd14be8ed71",
+      "452b7cd14be8ed71",
+      "641dbc537eab47c4",
     ]);
   });
 });
