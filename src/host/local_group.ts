@@ -352,7 +352,8 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     wait: ForwardableWait,
     change: (wait: ForwardableWait) => Promise<T>,
   ): Promise<T> {
-    const { core: { conf, id, role } } = this.#member;
+    const member = this.#member;
+    const { conf, id, role } = member.core;
     // A witness cannot confirm that its configuration is the newest one.
     const forward = wait.forward && !conf.witnesses.includes(id);
     if (role === "leader" || forward) {
@@ -362,6 +363,9 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
         throw isRaftError(error) ? unconfirmed(error) : error;
       });
       this.#assertRunning("notAppended");
+    } else {
+      // A quiesced follower would name a failed leader forever.
+      member.inTurn(() => member.core.wake());
     }
     return await change({
       ...wait,

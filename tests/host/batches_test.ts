@@ -44,6 +44,8 @@ class FakeLeader implements ProposalCore {
   takeAnswers(): ProposeAnswer[] {
     return [];
   }
+
+  wake(): void {}
 }
 
 /**

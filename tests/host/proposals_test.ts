@@ -52,6 +52,8 @@ class FakeCore implements ProposalCore {
     this.term = term;
     this.next = { type: "forwarded", to: 2 };
   }
+
+  wake(): void {}
 }
 
 function registry(core: FakeCore): Proposals<string> {

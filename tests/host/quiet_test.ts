@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
+import { isRaftError, RaftError } from "../../src/errors.ts";
 import { Journal } from "./support/machines.ts";
 import { leaderAndFollower } from "./support/outcomes.ts";
 import {
@@ -69,6 +69,24 @@ describe("a quiesced group", () => {
       await assertSilent(world);
       assertEquals(leader.status().term, term);
     }));
+
+  const direct = { forward: false } as const;
+  for (
+    const [what, call] of [
+      ["proposal", (member) => member.propose("b", direct)],
+      ["read", (member) => member.read(null, direct)],
+      ["change", (member) => member.changeMembership({ demote: [1] }, direct)],
+    ] satisfies [string, (member: TestGroup) => Promise<unknown>][]
+  ) {
+    it(`replaces a silent leader after a follower has refused a ${what}`, () =>
+      withWorld(3, async (world) => {
+        const { follower, leader, members } = await asleep(world);
+        world.network.isolate(addressOf(leader.node));
+        const error = await world.error(call(follower));
+        assert(isRaftError(error, "notLeader"), String(error));
+        await world.leader(members.filter((member) => member !== leader));
+      }));
+  }
 
   it("wakes for a read on any member", () =>
     withWorld(3, async (world) => {

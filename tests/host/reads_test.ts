@@ -103,7 +103,7 @@ describe("Reads.serve()", () => {
     const reads = new Reads<null, string>({
       ownership: { pass: (work) => work() },
       clock: new ManualClock(),
-      core: { role: "leader", leader: 1, term: 1, readIndex },
+      core: { role: "leader", leader: 1, term: 1, readIndex, wake() {} },
       maxPendingCount: 10,
       firstContext: 0,
       retryMs: 1_000,

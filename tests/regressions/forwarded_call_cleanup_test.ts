@@ -17,6 +17,7 @@ import { Proposals } from "../../src/host/calls/proposals.ts";
 
 it("a forwarded call is removed when all its callers have timed out", async () => {
   const core: ProposalCore = {
+    wake: () => {},
     role: "follower",
     leader: 2,
     term: 1,

@@ -263,6 +263,7 @@ export type ProposalCore = Pick<
   | "role"
   | "stableIndex"
   | "term"
+  | "wake"
 >;
 
 /** Limits and dependencies of the proposals of one member. */

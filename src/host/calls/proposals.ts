@@ -363,6 +363,8 @@ export class Proposals<R> {
   #mayLeave(proposal: Proposal<R>): boolean {
     const { core } = this.#options;
     if (proposal.forward || core.role === "leader") return true;
+    // A quiesced follower would name a failed leader forever.
+    core.wake();
     if (core.leader === null) {
       // Block the queue until the next tick or the next leader. Before that,
       // another attempt would fail as well.

@@ -33,7 +33,10 @@ const SERVE_BUDGET_MS = 2;
 const READS_PER_LOOK = 8;
 
 /** The part of the core that reads use. */
-export type ReadCore = Pick<RawNode, "role" | "leader" | "term" | "readIndex">;
+export type ReadCore = Pick<
+  RawNode,
+  "role" | "leader" | "term" | "readIndex" | "wake"
+>;
 
 /** Answers a query. An error affects only this query. */
 export type Answerer<Q, A> = (query: Q) => A | Promise<A>;
@@ -350,6 +353,8 @@ export class Reads<Q, A> {
     if (read.isSettled) return false;
     const { leader, role } = this.#options.core;
     if (read.forward || role === "leader" || leader === null) return true;
+    // A quiesced follower would name a failed leader forever.
+    this.#options.core.wake();
     this.#calls.reject(
       read,
       new RaftError(

@@ -199,6 +199,8 @@ export class Transfers {
     if (transfer.isSettled || core.leader === null) return;
     const target = transfer.target ?? this.successor();
     if (target === undefined) {
+      // A quiesced follower would name a failed leader forever.
+      if (core.role !== "leader") core.wake();
       const error = core.role === "leader"
         ? refused("unreachable", "no other voter is reachable", null)
         : refused(
