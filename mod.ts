@@ -100,14 +100,14 @@ export type {
   MembershipChange,
   MembershipOptions,
 } from "./src/host/calls/membership_change.ts";
-export { defineMachine } from "./src/define_machine.ts";
+export { defineMachine } from "./src/machines/define_machine.ts";
 export type {
   Applied,
   DueCommands,
   Schema,
   SnapshotSource,
   StateMachine,
-} from "./src/state_machine.ts";
+} from "./src/contracts/state_machine.ts";
 export type {
   GroupEvent,
   GroupStatus,
@@ -115,10 +115,10 @@ export type {
   HostStatus,
   MemberStatus,
   StopReason,
-} from "./src/status.ts";
+} from "./src/contracts/status.ts";
 export {
   isRaftError,
   type ProposalOutcome,
   RaftError,
   type RaftErrorCode,
-} from "./src/errors.ts";
+} from "./src/contracts/errors.ts";

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import { bundle, compile, findBun, run } from "../tests/tools/programs.ts";
+import { bundle, compile, findBun, run } from "../tools/programs.ts";
 
 /**
  * The runtimes. `exe` is the key-value server as one executable, and Bun for

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { encodeFrame } from "../src/etcd/protobuf.ts";
+import { encodeFrame } from "../examples/kv/etcd/protobuf.ts";
 import { concat, connect, fail, type Socket } from "./sockets.ts";
 
 /**

@@ -6,7 +6,7 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
-import { freePorts } from "../tests/chaos/cluster.ts";
+import { freePorts } from "../tests/e2e/chaos/cluster.ts";
 import { Child, type Runtime, startBench } from "./processes.ts";
 import type { NullOptions } from "./null_replicated.ts";
 import type { Api } from "./requests.ts";

@@ -5,15 +5,15 @@
  *
  * @module
  */
-export type { BackupManifest } from "./backup_format.ts";
-export type { BackupContents } from "./backup_set.ts";
+export type { BackupManifest } from "./codec/backup_format.ts";
+export type { BackupContents } from "./codec/backup_set.ts";
 export type {
   CheckedOutcome,
   MachineDefinition,
   NextState,
   ResultOf,
-} from "./define_machine.ts";
-export type { RaftErrorOptions } from "./errors.ts";
+} from "./machines/define_machine.ts";
+export type { RaftErrorOptions } from "./contracts/errors.ts";
 export type { AutopilotGroup } from "./host/autopilot.ts";
 export type { NewMember } from "./host/calls/membership_change.ts";
 export type { MembershipOutcome } from "./host/calls/memberships.ts";
@@ -25,5 +25,12 @@ export type { GroupOf } from "./host/raft_group.ts";
 export type { DestroyOptions } from "./host/raft_host.ts";
 export type { GroupBackup } from "./host/snapshots/backup.ts";
 export type { SessionLimitOptions } from "./rsm/limits.ts";
-export type { StandardIssue, StandardResult } from "./state_machine.ts";
-export type { Explanation, IgnoredReason, ProgressState } from "./status.ts";
+export type {
+  StandardIssue,
+  StandardResult,
+} from "./contracts/state_machine.ts";
+export type {
+  Explanation,
+  IgnoredReason,
+  ProgressState,
+} from "./contracts/status.ts";

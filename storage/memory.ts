@@ -16,9 +16,9 @@
  *
  * @module
  */
-import { messageOf, RaftError } from "../src/errors.ts";
-import { toHex } from "../src/describe_data.ts";
-import { checkGroupWrite } from "../src/storage_checks.ts";
+import { messageOf, RaftError } from "../src/contracts/errors.ts";
+import { toHex } from "../src/util/describe_data.ts";
+import { checkGroupWrite } from "../src/codec/storage_checks.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -30,14 +30,14 @@ import type {
   StorageIdentity,
   StoredGroup,
   WriteOptions,
-} from "../src/storage.ts";
+} from "../src/contracts/storage.ts";
 import type {
   Entry,
   GroupId,
   LogIndex,
   SnapshotMeta,
 } from "../src/core/types.ts";
-import { checkOptions, type OptionTable } from "../src/option_checks.ts";
+import { checkOptions, type OptionTable } from "../src/util/option_checks.ts";
 import { copyWrite, Image } from "./memory/image.ts";
 import {
   SnapshotCollector,

@@ -14,7 +14,7 @@ import {
   readSources,
   type SourceFile,
   unitOf,
-} from "./tools/module_graph.ts";
+} from "../tools/module_graph.ts";
 
 /** The imports that a part may have. Imports in `types` must be type-only. */
 interface Wall {
@@ -22,67 +22,26 @@ interface Wall {
   readonly types?: readonly string[];
 }
 
+/** The parts that all higher parts may import. */
+const common: readonly string[] = ["util", "contracts", "codec"];
+
 /**
  * The allowed imports of each part. A name with a colon, such as `node:`,
  * allows all specifiers that begin with it.
  */
 const walls: Readonly<Record<string, Wall>> = {
+  util: { code: [] },
   core: { code: [] },
-  contracts: {
-    code: ["npm:zod", "npm:cbor-x", "npm:@noble/hashes"],
+  contracts: { code: ["util"], types: ["core"] },
+  codec: {
+    code: ["util", "contracts", "npm:zod", "npm:cbor-x", "npm:@noble/hashes"],
     types: ["core"],
   },
-  host: { code: ["core", "contracts", "rsm", "npm:zod"] },
-  rsm: { code: ["core", "contracts", "npm:zod"] },
-  machines: { code: ["contracts", "npm:zod"], types: ["core"] },
-  client: { code: ["contracts", "rsm", "machines", "npm:zod"] },
-  http2: { code: ["node:"] },
-  etcd: {
-    code: ["contracts", "http2", "machines", "node:"],
-    types: ["core", "host"],
-  },
-  metrics: { code: ["contracts"], types: ["core"] },
-  testing: { code: ["core", "contracts"] },
-  sim: { code: ["core", "contracts", "rsm", "host", "storage/memory"] },
-  "storage/memory": { code: ["contracts"], types: ["core"] },
-  "storage/wal": { code: ["contracts", "node:"], types: ["core"] },
-  "storage/kv": {
-    code: ["contracts", "storage/wal", "node:"],
-    types: ["core"],
-  },
-  "storage/tools": {
-    code: [
-      "core",
-      "contracts",
-      "rsm",
-      "storage/wal",
-      "transports/node",
-      "node:",
-    ],
-  },
-  "transports/memory": { code: ["contracts"], types: ["core"] },
-  "transports/link": { code: ["contracts", "node:"], types: ["core"] },
-  "transports/node": {
-    code: ["contracts", "transports/link", "node:", "npm:@noble/curves"],
-  },
-  "transports/tcp": {
-    code: ["contracts", "transports/link", "transports/node", "node:"],
-    types: ["core"],
-  },
-  "transports/http": {
-    code: [
-      "contracts",
-      "http2",
-      "transports/link",
-      "transports/node",
-      "node:",
-      "npm:hono",
-    ],
-    types: ["core"],
-  },
+  rsm: { code: [...common, "core", "npm:zod"] },
+  host: { code: [...common, "core", "rsm", "npm:zod"] },
   member: {
     code: [
-      "contracts",
+      ...common,
       "host",
       "storage/tools",
       "transports/node",
@@ -91,8 +50,38 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  workers: { code: ["core", "contracts", "host", "node:"] },
-  root: { code: ["core", "contracts", "host", "rsm"] },
+  workers: { code: [...common, "core", "host", "node:"] },
+  machines: { code: [...common, "npm:zod"], types: ["core"] },
+  admin: { code: common, types: ["core"] },
+  testing: {
+    code: [...common, "core", "rsm", "host", "machines", "storage/memory"],
+  },
+  "storage/memory": { code: common, types: ["core"] },
+  "storage/wal": { code: [...common, "node:"], types: ["core"] },
+  "storage/kv": { code: [...common, "storage/wal", "node:"], types: ["core"] },
+  "storage/tools": {
+    code: [...common, "core", "rsm", "storage/wal", "transports/node", "node:"],
+  },
+  "transports/memory": { code: common, types: ["core"] },
+  "transports/link": { code: [...common, "node:"], types: ["core"] },
+  "transports/node": {
+    code: [...common, "transports/link", "node:", "npm:@noble/curves"],
+  },
+  "transports/tcp": {
+    code: [...common, "transports/link", "transports/node", "node:"],
+    types: ["core"],
+  },
+  "transports/http": {
+    code: [
+      ...common,
+      "transports/link",
+      "transports/node",
+      "node:",
+      "npm:hono",
+    ],
+    types: ["core"],
+  },
+  root: { code: [...common, "core", "rsm", "host", "machines"] },
 };
 
 /**
@@ -100,7 +89,6 @@ const walls: Readonly<Record<string, Wall>> = {
  * below it. Type-only imports count as well.
  */
 const hostOrder: readonly (readonly string[])[] = [
-  ["start_node.ts"],
   ["raft_host.ts"],
   [
     "autopilot.ts",
@@ -122,8 +110,8 @@ const hostOrder: readonly (readonly string[])[] = [
 const outside: readonly string[] = [
   "bench",
   "examples",
-  "testing_tools",
   "tests",
+  "tools",
 ];
 
 let graph: ModuleGraph;
@@ -220,7 +208,7 @@ describe("Module graph", () => {
   it("has no import cycle between files, except for types in the simulator", () => {
     const cycles = findCycles(
       (path) => path,
-      ({ from, isTypeOnly }) => !isTypeOnly || unitOf(from) !== "sim",
+      ({ from, isTypeOnly }) => !isTypeOnly || unitOf(from) !== "testing",
     );
     assertEquals(cycles, []);
   });
@@ -244,8 +232,8 @@ describe("A program", () => {
 
   it("loads neither hono nor a node: module if it imports only the client, the simulator, storage/kv or a memory back end", () => {
     const entries = [
-      "src/client/mod.ts",
-      "src/sim/mod.ts",
+      "examples/kv/client/mod.ts",
+      "src/testing/sim/mod.ts",
       "storage/kv/mod.ts",
       "storage/memory.ts",
       "transports/memory.ts",
@@ -263,16 +251,19 @@ describe("reachesOut()", () => {
   it("selects the tests that use files, sockets or processes, directly or through helpers", () => {
     const isRun = (path: string) => reachesOut(graph, path);
     assert(
-      isRun("tests/storage/wal_contract_test.ts"),
+      isRun("tests/storage/wal/contract_test.ts"),
       "this test creates a folder",
     );
     assert(
       isRun("tests/transports/contract_test.ts"),
       "this test uses ports",
     );
-    assert(isRun("tests/chaos/chaos_test.ts"), "this test starts processes");
     assert(
-      !isRun("tests/storage/wal_damage_test.ts"),
+      isRun("tests/e2e/chaos/chaos_test.ts"),
+      "this test starts processes",
+    );
+    assert(
+      !isRun("tests/storage/wal/damage_test.ts"),
       "this test uses a model of a disk",
     );
     assert(!isRun("tests/core/election_test.ts"), "this test has no I/O");
@@ -280,11 +271,11 @@ describe("reachesOut()", () => {
 });
 
 describe("Imports of third-party packages", () => {
-  it("include cbor-x only in src/codec.ts", () => {
+  it("include cbor-x only in src/codec/cbor.ts", () => {
     const doors = graph.imports
       .filter(({ from, to }) => to.startsWith("npm:cbor-x") && isPublic(from))
       .map(({ from }) => from);
-    assertEquals([...new Set(doors)], ["src/codec.ts"]);
+    assertEquals([...new Set(doors)], ["src/codec/cbor.ts"]);
   });
 
   it("include zod only as a namespace, so that bundlers can drop unused parts", () => {

@@ -15,15 +15,19 @@
  *
  * @module
  */
-import { unlessAborted } from "../src/aborts.ts";
-import { copyEnvelope, envelopesBytes } from "../src/envelopes.ts";
-import { isRaftError, RaftError } from "../src/errors.ts";
+import { unlessAborted } from "../src/util/aborts.ts";
+import { copyEnvelope, envelopesBytes } from "../src/contracts/envelopes.ts";
+import { isRaftError, RaftError } from "../src/contracts/errors.ts";
 import {
   checkOptions,
   type OptionTable,
   SWITCH,
-} from "../src/option_checks.ts";
-import { decodeFrame, encodeFrame, PROTOCOL_VERSIONS } from "../src/wire.ts";
+} from "../src/util/option_checks.ts";
+import {
+  decodeFrame,
+  encodeFrame,
+  PROTOCOL_VERSIONS,
+} from "../src/codec/wire.ts";
 import type {
   Envelope,
   PeerState,
@@ -31,7 +35,7 @@ import type {
   Transport,
   TransportHandler,
   TransportIdentity,
-} from "../src/transport.ts";
+} from "../src/contracts/transport.ts";
 
 /** Options of a {@linkcode MemoryNetwork}. All have defaults. */
 export interface MemoryNetworkOptions {

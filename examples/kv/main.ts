@@ -5,11 +5,11 @@
  */
 import process from "node:process";
 import { format } from "node:util";
-import { runCommand } from "./command_line.ts";
-import { EXIT, ExitError, messageOf } from "./exit.ts";
-import { processIo } from "./process_io.ts";
-import { ownArguments } from "./self.ts";
-import { prepareSignals } from "./signals.ts";
+import { runCommand } from "./cli/command_line.ts";
+import { EXIT, ExitError, messageOf } from "./cli/exit.ts";
+import { processIo } from "./server/process_io.ts";
+import { ownArguments } from "./server/self.ts";
+import { prepareSignals } from "./server/signals.ts";
 
 /**
  * How long the process waits before it exits, so that its last lines are read.

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { StateVisitor } from "./checkpoint.ts";
+import type { StateVisitor } from "./state_dump.ts";
 import type { CoreConfig } from "./config.ts";
 import { assertInvariant } from "./invariant.ts";
 import type { LogIndex } from "./types.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { StateVisitor } from "./checkpoint.ts";
+import type { StateVisitor } from "./state_dump.ts";
 import { assertInvariant, InvariantError } from "./invariant.ts";
 import {
   type Entry,

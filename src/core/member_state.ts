@@ -5,7 +5,7 @@
  *
  * @module
  */
-import type { StateVisitor } from "./checkpoint.ts";
+import type { StateVisitor } from "./state_dump.ts";
 import type { Slice } from "./log_parts.ts";
 import type { RemovalReason, RequestPreVote } from "./message.ts";
 import { type Entry, entryBytes, type LogIndex, type NodeId } from "./types.ts";

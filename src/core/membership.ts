@@ -7,7 +7,7 @@
  */
 import { isValidConf } from "./check_conf.ts";
 import { applyChange, isJoint, leavesJoint } from "./conf_change.ts";
-import { isHandingOver, rememberRemoved } from "./departure.ts";
+import { isHandingOver, rememberRemoved } from "./removal.ts";
 import { InvariantError } from "./invariant.ts";
 import type { DropReason, InstallSnapshot } from "./message.ts";
 import type { Raft } from "./raft.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { StateVisitor } from "./checkpoint.ts";
+import type { StateVisitor } from "./state_dump.ts";
 
 /**
  * Collects values and returns the newest valid one. Each value becomes valid at

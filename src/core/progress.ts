@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { StateVisitor } from "./checkpoint.ts";
+import type { StateVisitor } from "./state_dump.ts";
 import type { CoreConfig } from "./config.ts";
 import { BatchSize, Delivery, Inflights } from "./flow.ts";
 import { assertInvariant } from "./invariant.ts";

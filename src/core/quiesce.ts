@@ -17,7 +17,7 @@
  * @module
  */
 import { isJoint } from "./conf_change.ts";
-import { isHandingOver } from "./departure.ts";
+import { isHandingOver } from "./removal.ts";
 import type { Message, Quiesce } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { broadcastHeartbeat } from "./reads.ts";

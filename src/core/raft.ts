@@ -9,7 +9,7 @@
  *
  * @module
  */
-import type { StateVisitor } from "./checkpoint.ts";
+import type { StateVisitor } from "./state_dump.ts";
 import { type CoreConfig, resolveConfig } from "./config.ts";
 import { assertInvariant } from "./invariant.ts";
 import {

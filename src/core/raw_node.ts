@@ -5,8 +5,8 @@
  * @module
  */
 import { checkRaft } from "./check.ts";
-import { type StateVisitor, visitState } from "./checkpoint.ts";
-import { confirmRemovals } from "./departure.ts";
+import { type StateVisitor, visitState } from "./state_dump.ts";
+import { confirmRemovals } from "./removal.ts";
 import { timeoutCampaign } from "./election.ts";
 import { forgetLeader, suspectLeader } from "./failover.ts";
 import type { Removal } from "./member_state.ts";

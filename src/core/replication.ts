@@ -5,7 +5,7 @@
  * @module
  */
 import { isValidConf } from "./check_conf.ts";
-import { isHandingOver, notifyRemoved } from "./departure.ts";
+import { isHandingOver, notifyRemoved } from "./removal.ts";
 import { withoutPayload } from "./member_state.ts";
 import type {
   AppendEntries,

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { handleRemoved, proveRemovals, turnAway } from "./departure.ts";
+import { handleRemoved, proveRemovals, turnAway } from "./removal.ts";
 import {
   handleVoteRequest,
   handleVoteResponse,

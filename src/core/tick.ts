@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { notifyRemoved, tickDeparture } from "./departure.ts";
+import { notifyRemoved, tickDeparture } from "./removal.ts";
 import { repeatPreVotes, timeoutCampaign } from "./election.ts";
 import { tickSuspicion } from "./failover.ts";
 import { maybeLeaveJoint, maybePromote } from "./membership.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { type StateVisitor, visitState } from "./checkpoint.ts";
+import { type StateVisitor, visitState } from "./state_dump.ts";
 import type { CoreConfig } from "./config.ts";
 import { Progress } from "./progress.ts";
 import type { ConfState, LogIndex, NodeId } from "./types.ts";

@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { isHandingOver } from "./departure.ts";
+import { isHandingOver } from "./removal.ts";
 import { maybeCampaign } from "./election.ts";
 import type { TransferLeadership } from "./message.ts";
 import type { Raft } from "./raft.ts";

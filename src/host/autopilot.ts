@@ -3,17 +3,17 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../aborts.ts";
+import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { majority } from "../core/tracker.ts";
 import type { ConfState, NodeId } from "../core/types.ts";
-import { messageOf } from "../errors.ts";
+import { messageOf } from "../contracts/errors.ts";
 import {
   checkCount,
   checkOptions,
   type OptionTable,
   SWITCH,
-} from "../option_checks.ts";
-import type { GroupStatus } from "../status.ts";
+} from "../util/option_checks.ts";
+import type { GroupStatus } from "../contracts/status.ts";
 import type { MembershipChange } from "./calls/membership_change.ts";
 import { type Clock, systemClock } from "./engine/clock.ts";
 import type { RaftGroup } from "./raft_group.ts";

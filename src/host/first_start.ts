@@ -14,15 +14,15 @@ import {
   type MemberAddress,
   type NodeId,
 } from "../core/types.ts";
-import { originOf } from "../checksum.ts";
-import { isRaftError, RaftError } from "../errors.ts";
-import { isSame } from "../is_same.ts";
-import { checkCount, checkOptions, checkText } from "../option_checks.ts";
-import type { StateMachine } from "../state_machine.ts";
-import type { GroupStatus } from "../status.ts";
-import type { Storage, StoredGroup } from "../storage.ts";
-import { newestConf } from "../storage_checks.ts";
-import type { Transport } from "../transport.ts";
+import { originOf } from "../codec/checksum.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { isSame } from "../util/is_same.ts";
+import { checkCount, checkOptions, checkText } from "../util/option_checks.ts";
+import type { StateMachine } from "../contracts/state_machine.ts";
+import type { GroupStatus } from "../contracts/status.ts";
+import type { Storage, StoredGroup } from "../contracts/storage.ts";
+import { newestConf } from "../codec/storage_checks.ts";
+import type { Transport } from "../contracts/transport.ts";
 import { addressOf, MEMBER_ADDRESS } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";
 import type { Peers } from "./member/peers.ts";

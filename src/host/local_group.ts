@@ -9,15 +9,15 @@ import type {
   MemberAddress,
   NodeId,
 } from "../core/types.ts";
-import { isRaftError, RaftError } from "../errors.ts";
-import { checkOptions, describeFound } from "../option_checks.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { checkOptions, describeFound } from "../util/option_checks.ts";
 import { assertClientId, encodeNote } from "../rsm/command_codec.ts";
 import type {
   Explanation,
   GroupEvent,
   GroupStatus,
   StopReason,
-} from "../status.ts";
+} from "../contracts/status.ts";
 import {
   type Admission,
   NEWCOMER,

@@ -11,11 +11,11 @@ import type {
   NodeId,
   Term,
 } from "../core/types.ts";
-import type { HostMetrics } from "../host_metrics.ts";
+import type { HostMetrics } from "../contracts/host_metrics.ts";
 import type { SessionLimitOptions, SessionLimits } from "../rsm/limits.ts";
-import type { StateMachine } from "../state_machine.ts";
-import type { Storage } from "../storage.ts";
-import type { Transport } from "../transport.ts";
+import type { StateMachine } from "../contracts/state_machine.ts";
+import type { Storage } from "../contracts/storage.ts";
+import type { Transport } from "../contracts/transport.ts";
 import type { Clock } from "./engine/clock.ts";
 
 export const DEFAULT_TICK_MS = 50;

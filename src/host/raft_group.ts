@@ -9,7 +9,7 @@ import type {
   GroupEvent,
   GroupStatus,
   StopReason,
-} from "../status.ts";
+} from "../contracts/status.ts";
 import type { Admission, Newcomer } from "./calls/admission.ts";
 import type {
   MembershipChange,
@@ -25,7 +25,7 @@ import type {
   ReadOptions,
   WaitOptions,
 } from "./options.ts";
-import type { StateMachine } from "../state_machine.ts";
+import type { StateMachine } from "../contracts/state_machine.ts";
 import type { GroupBackup } from "./snapshots/backup.ts";
 
 /**

@@ -6,12 +6,20 @@
  */
 import type { RawNode, RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
-import { RaftError } from "../errors.ts";
+import { RaftError } from "../contracts/errors.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
-import type { StateMachine } from "../state_machine.ts";
-import type { GroupWrite, OpenedStorage, StoredGroup } from "../storage.ts";
-import { TOMBSTONE_GROUP } from "../storage_checks.ts";
-import { checkOptions, type OptionTable, SWITCH } from "../option_checks.ts";
+import type { StateMachine } from "../contracts/state_machine.ts";
+import type {
+  GroupWrite,
+  OpenedStorage,
+  StoredGroup,
+} from "../contracts/storage.ts";
+import { TOMBSTONE_GROUP } from "../codec/storage_checks.ts";
+import {
+  checkOptions,
+  type OptionTable,
+  SWITCH,
+} from "../util/option_checks.ts";
 import { systemClock, uniqueInteger } from "./engine/clock.ts";
 import {
   checkMachineIndex,
@@ -45,7 +53,7 @@ import {
   groupSettings,
   withNewMachine,
 } from "./settings.ts";
-import type { HostEvent, HostStatus } from "../status.ts";
+import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import { startReloadable } from "./hot_reload.ts";
 import { LeaderBalance } from "./leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";

@@ -16,11 +16,11 @@ import {
   describeFound,
   type OptionTable,
   SWITCH,
-} from "../option_checks.ts";
+} from "../util/option_checks.ts";
 import { parseLimits } from "../rsm/limits.ts";
-import { MAX_MESSAGE_ENTRIES, parseFeatures } from "../schema.ts";
-import type { StateMachine } from "../state_machine.ts";
-import { TOMBSTONE_GROUP } from "../storage_checks.ts";
+import { MAX_MESSAGE_ENTRIES, parseFeatures } from "../codec/schema.ts";
+import type { StateMachine } from "../contracts/state_machine.ts";
+import { TOMBSTONE_GROUP } from "../codec/storage_checks.ts";
 import {
   DEFAULT_STATE_CHECK_MS,
   type GroupOptions,

@@ -20,8 +20,8 @@ import {
   type GroupId,
   type NodeId,
 } from "../core/types.ts";
-import { RaftError } from "../errors.ts";
-import type { GroupWrite, Storage, StoredGroup } from "../storage.ts";
+import { RaftError } from "../contracts/errors.ts";
+import type { GroupWrite, Storage, StoredGroup } from "../contracts/storage.ts";
 import {
   type HostRecord,
   parseHostRecord,
@@ -31,7 +31,7 @@ import {
   tombstoneEntry,
   type Verdict,
   verdictEntry,
-} from "../storage_checks.ts";
+} from "../codec/storage_checks.ts";
 import { refuseDiverged, type VerdictRecord } from "./member/verdict.ts";
 import type { GroupSettings } from "./options.ts";
 

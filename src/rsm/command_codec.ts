@@ -14,19 +14,19 @@
  *
  * @module
  */
-import { describePlace, NotPlainError } from "../cbor_writer.ts";
-import { parserOf, type Schema } from "../state_machine.ts";
+import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
+import { parserOf, type Schema } from "../contracts/state_machine.ts";
 import {
   copyBytes,
   decodeCbor,
   decodeOwnCbor,
   encodeCborBriefly,
-} from "../codec.ts";
+} from "../codec/cbor.ts";
 import type { LogIndex, NodeId } from "../core/types.ts";
-import { messageOf, RaftError } from "../errors.ts";
-import { describeFound } from "../option_checks.ts";
-import { parseFeatures } from "../schema.ts";
-import { Slab, type SlabSizes } from "../slab.ts";
+import { messageOf, RaftError } from "../contracts/errors.ts";
+import { describeFound } from "../util/option_checks.ts";
+import { parseFeatures } from "../codec/schema.ts";
+import { Slab, type SlabSizes } from "../codec/slab.ts";
 import {
   limitsFromArray,
   limitsToArray,

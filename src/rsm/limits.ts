@@ -7,7 +7,7 @@ import {
   checkCount,
   checkOptions,
   type OptionTable,
-} from "../option_checks.ts";
+} from "../util/option_checks.ts";
 
 /**
  * Limits on the data that a group stores about its session clients. The limits

@@ -5,9 +5,9 @@
  * @module
  */
 import type { LogIndex } from "../core/types.ts";
-import { describeFound } from "../option_checks.ts";
-import { frameChunks } from "../snapshot_frames.ts";
-import type { SnapshotSource } from "../state_machine.ts";
+import { describeFound } from "../util/option_checks.ts";
+import { frameChunks } from "../codec/snapshot_frames.ts";
+import type { SnapshotSource } from "../contracts/state_machine.ts";
 import { machineFailed } from "./outcomes.ts";
 
 /**

@@ -6,8 +6,8 @@
  *
  * @module
  */
-import { RaftError } from "../errors.ts";
-import { FrameReader } from "../snapshot_frames.ts";
+import { RaftError } from "../contracts/errors.ts";
+import { FrameReader } from "../codec/snapshot_frames.ts";
 import {
   CommandCodec,
   type Note,
@@ -15,7 +15,7 @@ import {
   type SessionRef,
 } from "./command_codec.ts";
 import { digestOf } from "./digest.ts";
-import { describeFound } from "../option_checks.ts";
+import { describeFound } from "../util/option_checks.ts";
 import {
   parseLimits,
   type SessionLimitOptions,
@@ -51,7 +51,7 @@ import type {
   DueCommands,
   SnapshotSource,
   StateMachine,
-} from "../state_machine.ts";
+} from "../contracts/state_machine.ts";
 
 export type { SessionNote, SessionRef } from "./command_codec.ts";
 export { type ApplyOutcome, MAX_RESULT_BYTES } from "./outcomes.ts";

@@ -5,14 +5,14 @@
  *
  * @module
  */
-import { describeFound } from "../option_checks.ts";
-import { copyBytes, decodeCbor, encodeCborBriefly } from "../codec.ts";
-import { isRaftError, messageOf, RaftError } from "../errors.ts";
+import { describeFound } from "../util/option_checks.ts";
+import { copyBytes, decodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
 import type { SessionRef, StateNote } from "./command_codec.ts";
 import type { Admission, Sessions } from "./sessions.ts";
 import type { ResultSlot, StoredResults } from "./stored_results.ts";
-import type { Applied, StateMachine } from "../state_machine.ts";
+import type { Applied, StateMachine } from "../contracts/state_machine.ts";
 
 /**
  * The outcome of a committed entry:

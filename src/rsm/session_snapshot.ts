@@ -30,12 +30,12 @@
  * @module
  */
 import * as z from "zod";
-import { RaftError } from "../errors.ts";
+import { RaftError } from "../contracts/errors.ts";
 import {
   FRAME_TARGET_BYTES,
   type FrameReader,
   FrameWriter,
-} from "../snapshot_frames.ts";
+} from "../codec/snapshot_frames.ts";
 import { isClientId, MAX_CLIENT_LENGTH } from "./command_codec.ts";
 import { filterBytes, type ForgottenCapture } from "./forgotten_clients.ts";
 import { limitsFromArray, limitsToArray } from "./limits.ts";

@@ -21,7 +21,7 @@
  *
  * @module
  */
-import { hashInteger, hashText } from "../checksum.ts";
+import { hashInteger, hashText } from "../codec/checksum.ts";
 import type { LogIndex } from "../core/types.ts";
 import type { SessionNote, SessionRef } from "./command_codec.ts";
 import {

@@ -19,7 +19,7 @@
  *
  * @module
  */
-import { copyBytes } from "../codec.ts";
+import { copyBytes } from "../codec/cbor.ts";
 import type { LogIndex } from "../core/types.ts";
 
 /** The stored data of one applied command. */

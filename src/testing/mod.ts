@@ -8,23 +8,26 @@ export {
   type MachineCase,
   machineCases,
   type MachineSuiteOptions,
-} from "./machine_suite.ts";
+} from "./suites/machine_suite.ts";
 export {
   type StorageCase,
   storageCases,
   type StorageSuiteOptions,
-} from "./storage_suite.ts";
-export type { StorageUnderTest } from "./storage_bench.ts";
-export { type TransportCase, transportCases } from "./transport_suite.ts";
+} from "./suites/storage_suite.ts";
+export type { StorageUnderTest } from "./suites/storage_bench.ts";
+export {
+  type TransportCase,
+  transportCases,
+} from "./suites/transport_suite.ts";
 export type {
   RawPeer,
   TransportSetup,
   TransportSuiteOptions,
-} from "./transport_host.ts";
+} from "./suites/transport_host.ts";
 export type {
   Applied,
   Schema,
   SnapshotSource,
   StateMachine,
-} from "../state_machine.ts";
+} from "../contracts/state_machine.ts";
 export type { Flavor, LogIndex, Term } from "../core/types.ts";

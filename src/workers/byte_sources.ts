@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { RaftError } from "../errors.ts";
+import { RaftError } from "../contracts/errors.ts";
 
 /** Data that can be read once. */
 export interface ByteSource {

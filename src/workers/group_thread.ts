@@ -5,16 +5,16 @@
  */
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import type { GroupId } from "../core/types.ts";
-import { envelopesBytes } from "../envelopes.ts";
-import { RaftError } from "../errors.ts";
+import { envelopesBytes } from "../contracts/envelopes.ts";
+import { RaftError } from "../contracts/errors.ts";
 import { systemClock } from "../host/engine/clock.ts";
 import { DEFAULT_TICK_MS } from "../host/options.ts";
-import type { HostEvent, HostStatus } from "../status.ts";
+import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import type {
   Envelope,
   SnapshotTransfer,
   TransportHandler,
-} from "../transport.ts";
+} from "../contracts/transport.ts";
 import { type CallContext, cloneOf, copyOf, Line } from "./line.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
 import type { GroupView } from "./served_group.ts";

@@ -5,13 +5,13 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../aborts.ts";
+import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import {
   isRaftError,
   messageOf,
   RaftError,
   type RaftErrorOptions,
-} from "../errors.ts";
+} from "../contracts/errors.ts";
 import type { Clock } from "../host/engine/clock.ts";
 import { ByteSources } from "./byte_sources.ts";
 

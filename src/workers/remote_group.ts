@@ -3,9 +3,13 @@
  *
  * @module
  */
-import { unlessAborted } from "../aborts.ts";
+import { unlessAborted } from "../util/aborts.ts";
 import type { EntryId, GroupId, LogIndex, NodeId } from "../core/types.ts";
-import { isRaftError, type ProposalOutcome, RaftError } from "../errors.ts";
+import {
+  isRaftError,
+  type ProposalOutcome,
+  RaftError,
+} from "../contracts/errors.ts";
 import type { Admission, Newcomer } from "../host/calls/admission.ts";
 import type {
   MembershipChange,
@@ -35,13 +39,13 @@ import type {
 } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
-import { checkOptions } from "../option_checks.ts";
+import { checkOptions } from "../util/option_checks.ts";
 import type {
   Explanation,
   GroupEvent,
   GroupStatus,
   StopReason,
-} from "../status.ts";
+} from "../contracts/status.ts";
 import { copyOf, type Line } from "./line.ts";
 import {
   FREQUENT,

@@ -3,14 +3,18 @@
  *
  * @module
  */
-import { joinSignals, unlessAborted } from "../aborts.ts";
-import { RaftError } from "../errors.ts";
+import { joinSignals, unlessAborted } from "../util/aborts.ts";
+import { RaftError } from "../contracts/errors.ts";
 import { deadlineOf } from "../host/calls/pending_call.ts";
 import { beforeProposal, type Session } from "../host/calls/session.ts";
 import type { BackupOptions, WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
-import type { Explanation, GroupEvent, GroupStatus } from "../status.ts";
+import type {
+  Explanation,
+  GroupEvent,
+  GroupStatus,
+} from "../contracts/status.ts";
 import type { CallContext, Line } from "./line.ts";
 
 /** A group of any type. The other thread knows the types. */

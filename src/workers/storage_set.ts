@@ -7,8 +7,8 @@
  *
  * @module
  */
-import { RaftError } from "../errors.ts";
-import type { StorageSet } from "../storage_checks.ts";
+import { RaftError } from "../contracts/errors.ts";
+import type { StorageSet } from "../codec/storage_checks.ts";
 
 /**
  * Returns the ids of the opened storages. Their order may differ from the last

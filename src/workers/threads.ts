@@ -6,7 +6,7 @@
  * @module
  */
 import { parentPort } from "node:worker_threads";
-import { messageOf } from "../errors.ts";
+import { messageOf } from "../contracts/errors.ts";
 import type { Port } from "./line.ts";
 
 /**

@@ -6,21 +6,21 @@
  */
 import type { RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
-import { isRaftError, RaftError } from "../errors.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { type Clock, systemClock } from "../host/engine/clock.ts";
 import { RecordedNode } from "../host/engine/recorder.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
 import { type DestroyOptions, RaftHost, SEAMS } from "../host/raft_host.ts";
-import { describeFound } from "../option_checks.ts";
-import type { StateMachine } from "../state_machine.ts";
-import type { GroupEvent } from "../status.ts";
-import type { Storage } from "../storage.ts";
-import type { StorageSet } from "../storage_checks.ts";
+import { describeFound } from "../util/option_checks.ts";
+import type { StateMachine } from "../contracts/state_machine.ts";
+import type { GroupEvent } from "../contracts/status.ts";
+import type { Storage } from "../contracts/storage.ts";
+import type { StorageSet } from "../codec/storage_checks.ts";
 import type {
   SnapshotTransfer,
   Transport,
   TransportHandler,
-} from "../transport.ts";
+} from "../contracts/transport.ts";
 import { type CallContext, Line, type Port } from "./line.ts";
 import { type GroupCall, ServedGroup } from "./served_group.ts";
 import { portToParent } from "./threads.ts";

@@ -7,8 +7,8 @@
 import type { Message } from "../core/message.ts";
 import { ping } from "../core/quiesce.ts";
 import type { GroupId } from "../core/types.ts";
-import { copyEnvelope } from "../envelopes.ts";
-import { isRaftError, RaftError } from "../errors.ts";
+import { copyEnvelope } from "../contracts/envelopes.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
 import { systemClock } from "../host/engine/clock.ts";
 import { Outbox } from "../host/engine/connections.ts";
@@ -24,9 +24,13 @@ import {
   checkText,
   describeFound,
   type OptionTable,
-} from "../option_checks.ts";
-import type { GroupStatus, HostEvent, HostStatus } from "../status.ts";
-import type { Envelope } from "../transport.ts";
+} from "../util/option_checks.ts";
+import type {
+  GroupStatus,
+  HostEvent,
+  HostStatus,
+} from "../contracts/status.ts";
+import type { Envelope } from "../contracts/transport.ts";
 import { GroupThread } from "./group_thread.ts";
 import { checkStorages } from "./storage_set.ts";
 import type { WorkerThread } from "./threads.ts";

@@ -26,8 +26,11 @@
  *
  * @module
  */
-import { messageOf, RaftError } from "../../src/errors.ts";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import { messageOf, RaftError } from "../../src/contracts/errors.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
 import {
   closedError,
   failed,

@@ -9,7 +9,7 @@ import {
   confStateToArray,
   decodeCbor,
   encodeCbor,
-} from "../../src/codec.ts";
+} from "../../src/codec/cbor.ts";
 import type { SnapshotMeta } from "../../src/core/types.ts";
 import { isSameBytes } from "./bytes.ts";
 

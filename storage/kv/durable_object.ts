@@ -19,7 +19,10 @@
  *
  * @module
  */
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
 import { closedError, failed, fencedError, lockedError } from "./errors.ts";
 import { isSameBytes } from "./bytes.ts";
 import type {

@@ -4,14 +4,14 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/checksum.ts";
+import { hashBytes } from "../../src/codec/checksum.ts";
 import {
   ENTRY_CODE,
   entryFromPayload,
   entryPayload,
   joinBytes,
-} from "../../src/codec.ts";
-import { storedEntryBytes } from "../../src/storage_checks.ts";
+} from "../../src/codec/cbor.ts";
+import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import { getU64, setU64, viewOf } from "./bytes.ts";
 import { numberedKey, parseNumberedKey, PART } from "./keys.ts";

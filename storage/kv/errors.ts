@@ -3,8 +3,12 @@
  *
  * @module
  */
-import { isRaftError, messageOf, RaftError } from "../../src/errors.ts";
-import { toHex } from "../../src/describe_data.ts";
+import {
+  isRaftError,
+  messageOf,
+  RaftError,
+} from "../../src/contracts/errors.ts";
+import { toHex } from "../../src/util/describe_data.ts";
 
 /**
  * Returns the name of a row for error messages: the name of the data and the

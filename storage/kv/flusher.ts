@@ -4,9 +4,9 @@
  *
  * @module
  */
-import { RaftError } from "../../src/errors.ts";
-import type { WriteOptions } from "../../src/storage.ts";
-import { EventLoopYielder } from "./breather.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { WriteOptions } from "../../src/contracts/storage.ts";
+import { EventLoopYielder } from "./event_loop_yielder.ts";
 import { failed, isFull } from "./errors.ts";
 import type { PendingChange } from "./groups.ts";
 import { commitInPieces, type JournalTarget, writeChange } from "./journal.ts";

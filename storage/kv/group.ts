@@ -8,8 +8,8 @@ import {
   compactBounds,
   type LogBounds,
   termAt,
-} from "../../src/storage_checks.ts";
-import type { GroupWrite } from "../../src/storage.ts";
+} from "../../src/codec/storage_checks.ts";
+import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type {
   AppliedConf,
   GroupId,

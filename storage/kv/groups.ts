@@ -4,8 +4,11 @@
  *
  * @module
  */
-import { checkGroupWrite, type LogBounds } from "../../src/storage_checks.ts";
-import type { GroupWrite } from "../../src/storage.ts";
+import {
+  checkGroupWrite,
+  type LogBounds,
+} from "../../src/codec/storage_checks.ts";
+import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
 import { type Draft, encodeDraft } from "./draft.ts";
 import { encodeEntry } from "./entry_rows.ts";

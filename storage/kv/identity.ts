@@ -4,10 +4,10 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/checksum.ts";
-import { RaftError } from "../../src/errors.ts";
-import { joinBytes } from "../../src/codec.ts";
-import { toHex } from "../../src/describe_data.ts";
+import { hashBytes } from "../../src/codec/checksum.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { joinBytes } from "../../src/codec/cbor.ts";
+import { toHex } from "../../src/util/describe_data.ts";
 import { getU64, isSameBytes, setU64, viewOf } from "./bytes.ts";
 import { corruption, failed, fencedError, nameRow } from "./errors.ts";
 import {

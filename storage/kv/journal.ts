@@ -12,8 +12,8 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/checksum.ts";
-import { joinBytes } from "../../src/codec.ts";
+import { hashBytes } from "../../src/codec/checksum.ts";
+import { joinBytes } from "../../src/codec/cbor.ts";
 import { viewOf } from "./bytes.ts";
 import { JOURNAL_RANGE, journalKey, MARKER_KEY } from "./keys.ts";
 import type { KvGuard, KvOperation, OrderedKv } from "./ordered_kv.ts";

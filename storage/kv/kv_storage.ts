@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { isRaftError, RaftError } from "../../src/errors.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -16,15 +16,18 @@ import type {
   StorageIdentity,
   StoredGroup,
   WriteOptions,
-} from "../../src/storage.ts";
+} from "../../src/contracts/storage.ts";
 import type {
   Entry,
   GroupId,
   LogIndex,
   SnapshotMeta,
 } from "../../src/core/types.ts";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
-import { checkRange } from "../../src/storage_checks.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
+import { checkRange } from "../../src/codec/storage_checks.ts";
 import { type Draft, isDraftOf } from "./draft.ts";
 import { failed } from "./errors.ts";
 import { Flusher } from "./flusher.ts";

@@ -4,8 +4,11 @@
  *
  * @module
  */
-import { copyBytes } from "../../src/codec.ts";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import { copyBytes } from "../../src/codec/cbor.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
 import { compareBytes, isSameBytes } from "./bytes.ts";
 import { closedError, fencedError, lockedError } from "./errors.ts";
 import type {

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { copyBytes } from "../../src/codec.ts";
-import { RaftError } from "../../src/errors.ts";
+import { copyBytes } from "../../src/codec/cbor.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 
 /**
  * Returns the bytes as a plain array with its own buffer.

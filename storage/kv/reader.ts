@@ -3,10 +3,10 @@
  *
  * @module
  */
-import { type LogBounds, termAt } from "../../src/storage_checks.ts";
-import type { ReadRange } from "../../src/storage.ts";
+import { type LogBounds, termAt } from "../../src/codec/storage_checks.ts";
+import type { ReadRange } from "../../src/contracts/storage.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
-import { joinBytes } from "../../src/codec.ts";
+import { joinBytes } from "../../src/codec/cbor.ts";
 import {
   EntryAssembler,
   type EntryRows,

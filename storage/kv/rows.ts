@@ -37,8 +37,8 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/checksum.ts";
-import { messageOf } from "../../src/errors.ts";
+import { hashBytes } from "../../src/codec/checksum.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
 import { corruption } from "./errors.ts";
 import { viewOf } from "./bytes.ts";
 import type { KvSet } from "./ordered_kv.ts";

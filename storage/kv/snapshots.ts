@@ -4,12 +4,15 @@
  *
  * @module
  */
-import { hashInteger } from "../../src/checksum.ts";
-import { copyBytes } from "../../src/codec.ts";
-import { RaftError } from "../../src/errors.ts";
-import type { SnapshotReader, SnapshotWriter } from "../../src/storage.ts";
+import { hashInteger } from "../../src/codec/checksum.ts";
+import { copyBytes } from "../../src/codec/cbor.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type {
+  SnapshotReader,
+  SnapshotWriter,
+} from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
-import { EventLoopYielder } from "./breather.ts";
+import { EventLoopYielder } from "./event_loop_yielder.ts";
 import { viewOf } from "./bytes.ts";
 import type { StoredSnapshot } from "./group.ts";
 import { numberedKey, PART } from "./keys.ts";

@@ -27,8 +27,11 @@
  *
  * @module
  */
-import { RaftError } from "../../src/errors.ts";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
 import { nodeFileSystem } from "../wal/file_system.ts";
 import type { DirectoryLock } from "../wal/lock.ts";
 import {

@@ -4,14 +4,14 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/checksum.ts";
+import { hashBytes } from "../../src/codec/checksum.ts";
 import {
   confStateFromArray,
   confStateToArray,
   decodeCbor,
   encodeCbor,
-} from "../../src/codec.ts";
-import type { LogBounds } from "../../src/storage_checks.ts";
+} from "../../src/codec/cbor.ts";
+import type { LogBounds } from "../../src/codec/storage_checks.ts";
 import type {
   AppliedConf,
   HardState,

@@ -5,8 +5,8 @@
  *
  * @module
  */
-import { copyBytes } from "../../src/codec.ts";
-import { RaftError } from "../../src/errors.ts";
+import { copyBytes } from "../../src/codec/cbor.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import {
   checkGroupWrite,
   checkRange,
@@ -14,8 +14,12 @@ import {
   type LogBounds,
   storedEntryBytes,
   termAt,
-} from "../../src/storage_checks.ts";
-import type { GroupWrite, ReadRange, StoredGroup } from "../../src/storage.ts";
+} from "../../src/codec/storage_checks.ts";
+import type {
+  GroupWrite,
+  ReadRange,
+  StoredGroup,
+} from "../../src/contracts/storage.ts";
 import type {
   AppliedConf,
   Entry,

@@ -3,8 +3,11 @@
  *
  * @module
  */
-import { copyBytes, joinBytes } from "../../src/codec.ts";
-import type { SnapshotReader, SnapshotWriter } from "../../src/storage.ts";
+import { copyBytes, joinBytes } from "../../src/codec/cbor.ts";
+import type {
+  SnapshotReader,
+  SnapshotWriter,
+} from "../../src/contracts/storage.ts";
 import type { SnapshotMeta } from "../../src/core/types.ts";
 import type { StoredSnapshot } from "./image.ts";
 

@@ -4,8 +4,8 @@
  * @module
  */
 import type { AppliedConf, GroupId, NodeId } from "../../src/core/types.ts";
-import { messageOf } from "../../src/errors.ts";
-import { newestConf } from "../../src/storage_checks.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
+import { newestConf } from "../../src/codec/storage_checks.ts";
 import { readCheckpoint } from "../wal/checkpoint.ts";
 import {
   checksum,

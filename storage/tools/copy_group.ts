@@ -13,9 +13,9 @@ import type {
   SnapshotMeta,
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
-import { RaftError } from "../../src/errors.ts";
-import type { Storage, StoredGroup } from "../../src/storage.ts";
-import { storedEntryBytes } from "../../src/storage_checks.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
+import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
 import { encodeNote } from "../../src/rsm/command_codec.ts";
 import { entriesOf } from "./dump.ts";
 

@@ -4,8 +4,8 @@
  * @module
  */
 import { join, resolve } from "node:path";
-import { isRaftError, RaftError } from "../../src/errors.ts";
-import type { OpenedStorage } from "../../src/storage.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
+import type { OpenedStorage } from "../../src/contracts/storage.ts";
 import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
 import { errorCode, failed } from "../wal/errors.ts";
 import { describeSwap, holdsLog, unfinishedSwap } from "../wal/directory.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 import { Buffer, isUtf8 } from "node:buffer";
-import { decodeCbor } from "../../src/codec.ts";
+import { decodeCbor } from "../../src/codec/cbor.ts";
 import type {
   ConfChange,
   Entry,
@@ -12,11 +12,14 @@ import type {
   LogIndex,
   Term,
 } from "../../src/core/types.ts";
-import { isRaftError } from "../../src/errors.ts";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
 import { decodeEntry } from "../../src/rsm/command_codec.ts";
-import type { Storage, StoredGroup } from "../../src/storage.ts";
-import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
+import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
 import { errorCode } from "../wal/errors.ts";
 import { MAX_LOOKS, openReadOnly } from "./data_directory.ts";
 

@@ -5,9 +5,12 @@
  */
 import fs from "node:fs";
 import { dirname } from "node:path";
-import { type BackupContents, readBackup } from "../../src/backup_set.ts";
-import { messageOf, RaftError } from "../../src/errors.ts";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
+import { messageOf, RaftError } from "../../src/contracts/errors.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
 import { errorCode } from "../wal/errors.ts";
 import { nodeFileSystem } from "../wal/mod.ts";
 import type { Progress } from "./copy_group.ts";

@@ -22,15 +22,18 @@ import type {
   Term,
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
-import type { Storage, StoredGroup } from "../../src/storage.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
+import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import {
   newestConf,
   parseHostRecord,
   storageSetEntry,
   TOMBSTONE_GROUP,
   verdictEntry,
-} from "../../src/storage_checks.ts";
+} from "../../src/codec/storage_checks.ts";
 import {
   copyGroup,
   createGroup,

@@ -10,8 +10,11 @@ import {
   checkOptions,
   type OptionTable,
   SWITCH,
-} from "../../src/option_checks.ts";
-import type { OpenedStorage, StorageIdentity } from "../../src/storage.ts";
+} from "../../src/util/option_checks.ts";
+import type {
+  OpenedStorage,
+  StorageIdentity,
+} from "../../src/contracts/storage.ts";
 import { realPathOf } from "../wal/file_system.ts";
 import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
 import { readOwner, requireDataDirectory } from "./data_directory.ts";

@@ -16,12 +16,12 @@ import {
   type LogIndex,
   type NodeId,
 } from "../../src/core/types.ts";
-import type { StoredGroup } from "../../src/storage.ts";
+import type { StoredGroup } from "../../src/contracts/storage.ts";
 import {
   newestConf,
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../src/storage_checks.ts";
+} from "../../src/codec/storage_checks.ts";
 import { nodeFileSystem, type WalStorage } from "../wal/mod.ts";
 import { type GroupTrace, withConf } from "./check_segment.ts";
 import {

@@ -4,9 +4,12 @@
  * @module
  */
 import fs from "node:fs";
-import type { BackupManifest, BackupReader } from "../../src/backup_format.ts";
-import { type BackupContents, readBackup } from "../../src/backup_set.ts";
-import { originOf } from "../../src/checksum.ts";
+import type {
+  BackupManifest,
+  BackupReader,
+} from "../../src/codec/backup_format.ts";
+import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
+import { originOf } from "../../src/codec/checksum.ts";
 import type {
   ConfState,
   GroupId,
@@ -14,13 +17,13 @@ import type {
   NodeId,
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
-import { messageOf } from "../../src/errors.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
 import {
   checkOptions,
   type OptionTable,
   SWITCH,
-} from "../../src/option_checks.ts";
-import type { Storage } from "../../src/storage.ts";
+} from "../../src/util/option_checks.ts";
+import type { Storage } from "../../src/contracts/storage.ts";
 import {
   createGroup,
   idsOf,

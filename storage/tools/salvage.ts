@@ -12,9 +12,9 @@ import {
   type LogIndex,
   type NodeId,
 } from "../../src/core/types.ts";
-import { isRaftError, type RaftError } from "../../src/errors.ts";
-import type { Storage, StoredGroup } from "../../src/storage.ts";
-import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
+import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
+import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
 import { decodeHeader } from "../wal/format.ts";
 import type { GroupState } from "../wal/groups.ts";
 import { identityPath } from "../wal/identity.ts";

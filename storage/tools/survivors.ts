@@ -11,8 +11,8 @@ import type {
   NodeId,
   Term,
 } from "../../src/core/types.ts";
-import type { StoredGroup } from "../../src/storage.ts";
-import { newestConf, TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
+import type { StoredGroup } from "../../src/contracts/storage.ts";
+import { newestConf, TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
 import { openReadOnly, type ReadOnlyLog } from "./data_directory.ts";
 import { Refusal } from "./refusal.ts";
 

@@ -5,8 +5,11 @@
  */
 import { basename, dirname, join, resolve } from "node:path";
 import type { GroupId, NodeId } from "../../src/core/types.ts";
-import { isRaftError, type RaftErrorCode } from "../../src/errors.ts";
-import type { StorageRepair, StoredGroup } from "../../src/storage.ts";
+import { isRaftError, type RaftErrorCode } from "../../src/contracts/errors.ts";
+import type {
+  StorageRepair,
+  StoredGroup,
+} from "../../src/contracts/storage.ts";
 import { readIfThere } from "../wal/durable_file.ts";
 import { endNotePath, readEndNote } from "../wal/end_note.ts";
 import { errorCode, reasonOf } from "../wal/errors.ts";

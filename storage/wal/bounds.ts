@@ -9,12 +9,12 @@ import {
   compactBounds,
   type LogBounds,
   termAt,
-} from "../../src/storage_checks.ts";
-import type { GroupWrite } from "../../src/storage.ts";
+} from "../../src/codec/storage_checks.ts";
+import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type { GroupId, LogIndex, SnapshotMeta } from "../../src/core/types.ts";
 import type { FrameBuilder } from "./frame_builder.ts";
 import type { GroupState } from "./groups.ts";
-import type { SnapshotTracker } from "./shelf.ts";
+import type { SnapshotTracker } from "./snapshot_tracker.ts";
 
 /** Checks and encodes batches, group by group. */
 export class BoundsTable {

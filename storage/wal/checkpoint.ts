@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { confStateFromArray, decodeCbor } from "../../src/codec.ts";
+import { confStateFromArray, decodeCbor } from "../../src/codec/cbor.ts";
 import type {
   AppliedConf,
   GroupId,

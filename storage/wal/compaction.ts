@@ -22,11 +22,11 @@
  * @module
  */
 import type { GroupId } from "../../src/core/types.ts";
-import type { StorageDamage } from "../../src/storage.ts";
+import type { StorageDamage } from "../../src/contracts/storage.ts";
 import { removeLater } from "./durable_file.ts";
 import { failed, lacksHandle } from "./errors.ts";
 import type { GroupTable } from "./groups.ts";
-import type { SealedSegments } from "./ledger.ts";
+import type { SealedSegments } from "./sealed_segments.ts";
 import type { LogObserver } from "./log_tail.ts";
 import type { LogWriter } from "./log_writer.ts";
 import type { ReadSource } from "./reader.ts";

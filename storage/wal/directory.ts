@@ -4,7 +4,7 @@
  * @module
  */
 import { basename, dirname, join } from "node:path";
-import { isRaftError, RaftError } from "../../src/errors.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { removeDurably } from "./durable_file.ts";
 import { endNotePath, readEndNote } from "./end_note.ts";
 import { corruption, errorCode } from "./errors.ts";

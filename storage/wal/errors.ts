@@ -3,7 +3,11 @@
  *
  * @module
  */
-import { isRaftError, messageOf, RaftError } from "../../src/errors.ts";
+import {
+  isRaftError,
+  messageOf,
+  RaftError,
+} from "../../src/contracts/errors.ts";
 
 /** A position in a file. */
 export interface FileOffset {

@@ -7,7 +7,7 @@
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import process from "node:process";
-import { RaftError } from "../../src/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 
 /** An open file. */

@@ -116,8 +116,8 @@
  * @module
  */
 import zlib from "node:zlib";
-import { RaftError } from "../../src/errors.ts";
-import { toHex } from "../../src/describe_data.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { toHex } from "../../src/util/describe_data.ts";
 
 /** The format version that this release writes. */
 export const FORMAT_VERSION = 2;

@@ -9,9 +9,9 @@ import {
   encodeCborBriefly,
   ENTRY_CODE,
   entryPayload,
-} from "../../src/codec.ts";
-import { RaftError } from "../../src/errors.ts";
-import type { GroupWrite } from "../../src/storage.ts";
+} from "../../src/codec/cbor.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type {
   AppliedConf,
   Entry,

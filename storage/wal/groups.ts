@@ -5,8 +5,8 @@
  *
  * @module
  */
-import type { RaftError } from "../../src/errors.ts";
-import { compactBounds, termAt } from "../../src/storage_checks.ts";
+import type { RaftError } from "../../src/contracts/errors.ts";
+import { compactBounds, termAt } from "../../src/codec/storage_checks.ts";
 import type {
   AppliedConf,
   GroupId,

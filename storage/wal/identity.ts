@@ -6,7 +6,7 @@
  * @module
  */
 import { join } from "node:path";
-import { RaftError } from "../../src/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { corruption, unsupported } from "./errors.ts";
 import { readIfThere, writeDurably } from "./durable_file.ts";
 import type { WalFileSystem } from "./file_system.ts";

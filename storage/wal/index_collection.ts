@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { StorageRepair } from "../../src/storage.ts";
+import type { StorageRepair } from "../../src/contracts/storage.ts";
 import type { ScanTarget, SegmentScan } from "./scan.ts";
 import type { IndexedSegment, SegmentIndexBuilder } from "./segment_index.ts";
 

@@ -33,7 +33,7 @@ import os from "node:os";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { setTimeout as delay } from "node:timers/promises";
-import { RaftError } from "../../src/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { errorCode, isShortage } from "./errors.ts";
 
 /** Name of a lock file: id of the holder's origin, process id, random part. */

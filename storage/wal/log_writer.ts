@@ -8,8 +8,8 @@
  *
  * @module
  */
-import { RaftError } from "../../src/errors.ts";
-import type { WriteOptions } from "../../src/storage.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { WriteOptions } from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
 import { failed } from "./errors.ts";
 import { FrameBuilder } from "./frame_builder.ts";

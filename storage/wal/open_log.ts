@@ -8,20 +8,20 @@ import type {
   StorageObserver,
   StorageRepair,
   StoredGroup,
-} from "../../src/storage.ts";
-import { isRaftError } from "../../src/errors.ts";
+} from "../../src/contracts/storage.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
 import type { GroupId, LogIndex, SnapshotMeta } from "../../src/core/types.ts";
 import { BoundsTable } from "./bounds.ts";
 import { Compactor } from "./compaction.ts";
 import { openDirectory } from "./directory.ts";
 import type { GroupState, GroupTable } from "./groups.ts";
-import { SealedSegments } from "./ledger.ts";
+import { SealedSegments } from "./sealed_segments.ts";
 import type { DirectoryLock } from "./lock.ts";
 import { LogWriter } from "./log_writer.ts";
 import type { WalSettings } from "./options.ts";
 import type { ReadSource, RecordSource } from "./reader.ts";
 import { type RecoveredLog, recoverLog } from "./recovery.ts";
-import { SnapshotTracker } from "./shelf.ts";
+import { SnapshotTracker } from "./snapshot_tracker.ts";
 import { SegmentIndexer } from "./segment_indexer.ts";
 import { chooseSnapshot, type SnapshotChoice } from "./snapshot_choice.ts";
 import { SnapshotStore, type StoredSnapshotFile } from "./snapshots/store.ts";

@@ -4,7 +4,10 @@
  * @module
  */
 import { resolve } from "node:path";
-import { checkOptions, type OptionTable } from "../../src/option_checks.ts";
+import {
+  checkOptions,
+  type OptionTable,
+} from "../../src/util/option_checks.ts";
 import { nodeFileSystem, type WalFileSystem } from "./file_system.ts";
 import type { FlushMode } from "./log_tail.ts";
 

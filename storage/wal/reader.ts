@@ -4,9 +4,9 @@
  *
  * @module
  */
-import { isRaftError, type RaftError } from "../../src/errors.ts";
-import { storedEntryBytes } from "../../src/storage_checks.ts";
-import type { ReadRange } from "../../src/storage.ts";
+import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
+import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
+import type { ReadRange } from "../../src/contracts/storage.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import type { RecordPlace } from "./entry_index.ts";
 import { corruption, failed } from "./errors.ts";

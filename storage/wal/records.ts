@@ -8,7 +8,7 @@ import {
   copyBytes,
   decodeCbor,
   entryFromPayload,
-} from "../../src/codec.ts";
+} from "../../src/codec/cbor.ts";
 import type {
   AppliedConf,
   Entry,

@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { RaftError } from "../../src/errors.ts";
-import type { StorageRepair } from "../../src/storage.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { StorageRepair } from "../../src/contracts/storage.ts";
 import { corruption, type FileOffset } from "./errors.ts";
 import { removeIfThere } from "./durable_file.ts";
 import { type EndNote, endOf, readEndNote, requireEnd } from "./end_note.ts";

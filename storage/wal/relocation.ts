@@ -6,8 +6,8 @@
  * @module
  */
 import type { GroupId, LogIndex } from "../../src/core/types.ts";
-import { isRaftError, type RaftError } from "../../src/errors.ts";
-import type { StorageDamage } from "../../src/storage.ts";
+import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
+import type { StorageDamage } from "../../src/contracts/storage.ts";
 import type { RecordPlace } from "./entry_index.ts";
 import { isDamage } from "./errors.ts";
 import type { FrameBuilder } from "./frame_builder.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 import { join } from "node:path";
-import { termAt } from "../../src/storage_checks.ts";
+import { termAt } from "../../src/codec/storage_checks.ts";
 import type { LogIndex, SnapshotMeta, Term } from "../../src/core/types.ts";
 import { corruption } from "./errors.ts";
 import type { GroupState } from "./groups.ts";

@@ -6,8 +6,8 @@
  *
  * @module
  */
-import { isRaftError, type RaftError } from "../../src/errors.ts";
-import { storedEntryBytes } from "../../src/storage_checks.ts";
+import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
+import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import type { GroupState } from "./groups.ts";
 import {

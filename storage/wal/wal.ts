@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { RaftError } from "../../src/errors.ts";
-import { checkRange } from "../../src/storage_checks.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { checkRange } from "../../src/codec/storage_checks.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -18,7 +18,7 @@ import type {
   StorageObserver,
   StoredGroup,
   WriteOptions,
-} from "../../src/storage.ts";
+} from "../../src/contracts/storage.ts";
 import type {
   Entry,
   GroupId,

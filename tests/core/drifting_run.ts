@@ -7,7 +7,7 @@
 import type { Message, NodeId } from "../../src/core/mod.ts";
 import { bytes, Cluster } from "./cluster.ts";
 import { TICK_MS } from "./timeline.ts";
-import { drawFrom } from "../random.ts";
+import { drawFrom } from "../support/random.ts";
 
 /**
  * Maximum deviation of a clock's rate. `LEASE_MS` allows the rates of two

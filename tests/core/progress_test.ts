@@ -8,7 +8,7 @@ import {
 } from "../../src/core/mod.ts";
 import { bytes, Cluster, log, restored } from "./cluster.ts";
 import { leaders, TICK_MS, Timeline } from "./timeline.ts";
-import { drawFrom } from "../random.ts";
+import { drawFrom } from "../support/random.ts";
 
 /** A core whose writes are durable immediately. */
 class Bare {

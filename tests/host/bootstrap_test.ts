@@ -6,7 +6,7 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { messageOf } from "../../src/errors.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
 import { Journal } from "./support/machines.ts";
 import {
   addressOf,

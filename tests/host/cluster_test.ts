@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertLess } from "@std/assert";
 import { DEFAULT_CONFIG } from "../../src/core/config.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import type { Transport } from "../../src/transport.ts";
+import type { Transport } from "../../src/contracts/transport.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import { Journal, SlowJournal } from "./support/machines.ts";
 import {

@@ -10,10 +10,10 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { systemClock } from "../../src/host/engine/clock.ts";
 import type { GroupOptions, RaftHostOptions } from "../../src/host/options.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import { startNode } from "../../src/host/start_node.ts";
+import { startNode } from "../../src/member/start_node.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
-import { freeAddress, RawListener } from "../transports/ports.ts";
+import { freeAddress, RawListener } from "../support/ports.ts";
 import { Journal } from "./support/machines.ts";
 import { tell } from "./support/outcomes.ts";
 

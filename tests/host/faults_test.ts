@@ -7,12 +7,12 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { EMPTY_CONF } from "../../src/core/types.ts";
-import { RaftError } from "../../src/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import type { Message } from "../../src/core/message.ts";
-import type { HostEvent } from "../../src/status.ts";
+import type { HostEvent } from "../../src/contracts/status.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import { startNode } from "../../src/host/start_node.ts";
-import type { PeerState } from "../../src/transport.ts";
+import { startNode } from "../../src/member/start_node.ts";
+import type { PeerState } from "../../src/contracts/transport.ts";
 import { FakeNetwork } from "./support/fake_network.ts";
 import { behind, caughtUp, transfers } from "./support/behind.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";

@@ -1,8 +1,8 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { encodeCbor } from "../../src/codec.ts";
-import { defineMachine } from "../../src/define_machine.ts";
-import type { SnapshotSource } from "../../src/state_machine.ts";
+import { encodeCbor } from "../../src/codec/cbor.ts";
+import { defineMachine } from "../../src/machines/define_machine.ts";
+import type { SnapshotSource } from "../../src/contracts/state_machine.ts";
 import { Journal } from "./support/machines.ts";
 import { type TestMachine, withWorld, type World } from "./support/world.ts";
 

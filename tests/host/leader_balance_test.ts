@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { LeaderBalance } from "../../src/host/leader_balance.ts";
-import type { PeerState } from "../../src/transport.ts";
+import type { PeerState } from "../../src/contracts/transport.ts";
 import { Journal } from "./support/machines.ts";
 import { ManualClock } from "./support/manual_clock.ts";
 import {

@@ -1,12 +1,12 @@
 /** Tests that errors name the invalid value and its type. */
 import { describe, it } from "node:test";
 import { assertStringIncludes } from "@std/assert";
-import { startMember } from "../../member.ts";
-import { RaftError } from "../../src/errors.ts";
+import { startMember } from "../../src/member/mod.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
-import { freeAddress } from "../transports/ports.ts";
+import { freeAddress } from "../support/ports.ts";
 import { Journal } from "./support/machines.ts";
 import { withWorld } from "./support/world.ts";
 

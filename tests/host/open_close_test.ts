@@ -3,9 +3,12 @@ import { assertEquals, assertRejects } from "@std/assert";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { startMember } from "../../member.ts";
-import { RaftError } from "../../src/errors.ts";
-import type { Applied, SnapshotSource } from "../../src/state_machine.ts";
+import { startMember } from "../../src/member/mod.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type {
+  Applied,
+  SnapshotSource,
+} from "../../src/contracts/state_machine.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { Journal } from "./support/machines.ts";
 import { tell } from "./support/outcomes.ts";

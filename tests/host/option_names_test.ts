@@ -7,11 +7,11 @@
 import { describe, it } from "node:test";
 import { assertInstanceOf, assertStringIncludes } from "@std/assert";
 import { RaftHost } from "../../mod.ts";
-import { startNode } from "../../src/host/start_node.ts";
+import { startNode } from "../../src/member/start_node.ts";
 import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../src/core/types.ts";
 import { RawNode } from "../../src/core/raw_node.ts";
-import { RaftMetrics } from "../../src/metrics/mod.ts";
-import { simulate } from "../../src/sim/mod.ts";
+import { RaftMetrics } from "../../src/admin/metrics/mod.ts";
+import { simulate } from "../../src/testing/sim/mod.ts";
 import { useDenoKv } from "../../storage/kv/deno.ts";
 import { useDurableObjectKv } from "../../storage/kv/durable_object.ts";
 import { KvStorage, MemoryKv } from "../../storage/kv/mod.ts";

@@ -1,8 +1,8 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
-import type { Applied } from "../../src/state_machine.ts";
-import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { Applied } from "../../src/contracts/state_machine.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
 import { Journal } from "./support/machines.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import {

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { isRaftError } from "../../src/errors.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
 import { systemClock } from "../../src/host/engine/clock.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import { MemoryStorage } from "../../storage/memory.ts";

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
-import { toHex } from "../../src/describe_data.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { toHex } from "../../src/util/describe_data.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
-import type { Storage } from "../../src/storage.ts";
+import type { Storage } from "../../src/contracts/storage.ts";
 import { Tombstones } from "../../src/host/tombstones.ts";
-import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 
 async function openStorage(): Promise<Storage> {

@@ -11,7 +11,7 @@
  */
 import { it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import type { ProposalCore } from "../../src/host/calls/proposal.ts";
 import { Proposals } from "../../src/host/calls/proposals.ts";
 

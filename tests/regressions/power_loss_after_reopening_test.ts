@@ -18,10 +18,13 @@ import {
   append,
   command,
   createGroup,
-} from "../../src/testing/storage_samples.ts";
-import { Random } from "../storage/crash/random.ts";
-import { FakeFileSystem, SystemError } from "../storage/fake_file_system.ts";
-import { DEPLOYMENT, walOn } from "../storage/wal_bench.ts";
+} from "../../src/testing/suites/storage_samples.ts";
+import { Random } from "../verification/crash/random.ts";
+import {
+  FakeFileSystem,
+  SystemError,
+} from "../storage/wal/fake_file_system.ts";
+import { DEPLOYMENT, walOn } from "../storage/wal/bench.ts";
 
 /** Number of entries in a run. They fill several segments. */
 const ENTRY_COUNT = 12;

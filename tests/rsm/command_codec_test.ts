@@ -7,9 +7,9 @@ import {
   assertThrows,
 } from "@std/assert";
 import * as z from "zod";
-import { encodeCbor } from "../../src/codec.ts";
-import { toHex } from "../../src/describe_data.ts";
-import { RaftError } from "../../src/errors.ts";
+import { encodeCbor } from "../../src/codec/cbor.ts";
+import { toHex } from "../../src/util/describe_data.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import {
   CommandCodec,
   encodeNote,

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { copyBytes, decodeCbor, encodeCbor } from "../../src/codec.ts";
+import { copyBytes, decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
 import { digestOf } from "../../src/rsm/digest.ts";
 
 describe("digestOf()", () => {

@@ -8,13 +8,13 @@ import {
   decodeCbor,
   encodeCbor,
   joinBytes,
-} from "../../src/codec.ts";
+} from "../../src/codec/cbor.ts";
 import type {
   Applied,
   Schema,
   SnapshotSource,
   StateMachine,
-} from "../../src/state_machine.ts";
+} from "../../src/contracts/state_machine.ts";
 
 /** A command. Text with `!` requests a special result, see `#applyOne`. */
 export interface Line {

@@ -6,9 +6,9 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import { encodeCbor } from "../../src/codec.ts";
-import { toHex } from "../../src/describe_data.ts";
-import { RaftError } from "../../src/errors.ts";
+import { encodeCbor } from "../../src/codec/cbor.ts";
+import { toHex } from "../../src/util/describe_data.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { encodeNote } from "../../src/rsm/command_codec.ts";
 import { Journal, type Line } from "./journal.ts";
 import {

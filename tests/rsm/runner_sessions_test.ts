@@ -5,7 +5,7 @@ import {
   MAX_RESULT_BYTES,
 } from "../../src/rsm/machine_runner.ts";
 import { encodeNote } from "../../src/rsm/command_codec.ts";
-import { copyBytes, encodeCbor } from "../../src/codec.ts";
+import { copyBytes, encodeCbor } from "../../src/codec/cbor.ts";
 import { parseLimits, type SessionLimitOptions } from "../../src/rsm/limits.ts";
 import { Journal } from "./journal.ts";
 import {
@@ -17,7 +17,7 @@ import {
   start,
 } from "./runner_support.ts";
 import { commandEntry, inPieces, metaAt } from "./support.ts";
-import { below, seededRandom } from "../random.ts";
+import { below, seededRandom } from "../support/random.ts";
 
 describe("MachineRunner sessions", () => {
   it("apply a command once and return the first result again (H102)", () => {

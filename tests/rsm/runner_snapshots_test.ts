@@ -7,13 +7,13 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
-import { hashBytes } from "../../src/checksum.ts";
-import { copyBytes, encodeCbor, joinBytes } from "../../src/codec.ts";
-import { toHex } from "../../src/describe_data.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { hashBytes } from "../../src/codec/checksum.ts";
+import { copyBytes, encodeCbor, joinBytes } from "../../src/codec/cbor.ts";
+import { toHex } from "../../src/util/describe_data.ts";
 import { parseLimits } from "../../src/rsm/limits.ts";
 import { readSessions } from "../../src/rsm/session_snapshot.ts";
-import { FrameReader, FrameWriter } from "../../src/snapshot_frames.ts";
+import { FrameReader, FrameWriter } from "../../src/codec/snapshot_frames.ts";
 import { Journal } from "./journal.ts";
 import {
   applyNow,

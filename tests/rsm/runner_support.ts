@@ -12,7 +12,7 @@ import {
 import { Journal, type Line } from "./journal.ts";
 import { commandEntry, readAll } from "./support.ts";
 import type { CommandEntry } from "../../src/core/types.ts";
-import type { RaftError } from "../../src/errors.ts";
+import type { RaftError } from "../../src/contracts/errors.ts";
 
 /** A runner with a journal. */
 export type Runner = MachineRunner<Line, unknown, "lines", readonly string[]>;

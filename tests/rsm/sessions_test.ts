@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import type { SessionLimits } from "../../src/rsm/limits.ts";
 import { Sessions } from "../../src/rsm/sessions.ts";
-import { below, seededRandom } from "../random.ts";
+import { below, seededRandom } from "../support/random.ts";
 
 const small: SessionLimits = {
   maxClients: 2,

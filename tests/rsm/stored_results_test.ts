@@ -18,7 +18,7 @@ import {
   start,
 } from "./runner_support.ts";
 import { commandEntry, inPieces, metaAt } from "./support.ts";
-import { below, seededRandom } from "../random.ts";
+import { below, seededRandom } from "../support/random.ts";
 
 /** Returns a command whose result takes `size` bytes, 26 to 257. */
 function sized(size: number, session: string): Spec {

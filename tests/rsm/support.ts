@@ -3,10 +3,10 @@
  *
  * @module
  */
-import { joinBytes } from "../../src/codec.ts";
+import { joinBytes } from "../../src/codec/cbor.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import type { CommandEntry, SnapshotMeta } from "../../src/core/types.ts";
-import type { SnapshotSource } from "../../src/state_machine.ts";
+import type { SnapshotSource } from "../../src/contracts/state_machine.ts";
 
 /** Returns a committed command. */
 export function commandEntry(index: number, data: Uint8Array): CommandEntry {

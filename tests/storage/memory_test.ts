@@ -1,8 +1,8 @@
 /** Tests the storage in memory: the storage contract and simulated faults. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
-import type { SnapshotReader } from "../../src/storage.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { SnapshotReader } from "../../src/contracts/storage.ts";
 import { storageCases, type StorageUnderTest } from "../../src/testing/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import {
@@ -12,7 +12,7 @@ import {
   createGroup,
   DEPLOYMENT,
   metaAt,
-} from "../../src/testing/storage_samples.ts";
+} from "../../src/testing/suites/storage_samples.ts";
 
 /**
  * Makes a storage store each group write of a batch separately. So a crash can

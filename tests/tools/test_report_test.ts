@@ -1,7 +1,11 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { describeVerdict, failures, readVerdict } from "./test_report.ts";
-import type { Runtime } from "./test_report.ts";
+import {
+  describeVerdict,
+  failures,
+  readVerdict,
+} from "../../tools/test_report.ts";
+import type { Runtime } from "../../tools/test_report.ts";
 
 interface Report {
   readonly runtime: Runtime;

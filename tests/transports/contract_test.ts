@@ -10,11 +10,11 @@ import {
 import { HttpTransport } from "../../transports/http/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { nodeSockets as sockets } from "../../transports/tcp/sockets_node.ts";
-import { HOSTS } from "./certificates.ts";
-import * as http from "./http_peer.ts";
-import { freeAddress, PATIENT } from "./ports.ts";
-import * as secrets from "./secret_peer.ts";
-import * as tcp from "./tcp_peer.ts";
+import { HOSTS } from "../support/certificates.ts";
+import * as http from "./http/http_peer.ts";
+import { freeAddress, PATIENT } from "../support/ports.ts";
+import * as secrets from "./link/secret_peer.ts";
+import * as tcp from "./tcp/tcp_peer.ts";
 
 const tls = HOSTS.host;
 const secret = [secrets.SECRET];

@@ -4,9 +4,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { transportCases } from "../../src/testing/mod.ts";
-import { Host } from "../../src/testing/transport_host.ts";
-import { sampleSnapshot } from "../../src/testing/transport_samples.ts";
-import { RaftError } from "../../src/errors.ts";
+import { Host } from "../../src/testing/suites/transport_host.ts";
+import { sampleSnapshot } from "../../src/testing/suites/transport_samples.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import type { MemoryNetworkOptions } from "../../transports/memory.ts";
 import type {
@@ -14,7 +14,7 @@ import type {
   PeerState,
   Transport,
   TransportHandler,
-} from "../../src/transport.ts";
+} from "../../src/contracts/transport.ts";
 
 for (const wire of [false, true]) {
   describe(`MemoryNetwork ${wire ? "with encoded frames" : "with copied messages"}`, () => {

@@ -1,7 +1,7 @@
 /** An attacker between two hosts of the TCP transport. */
 import { connect, type Socket } from "node:net";
-import { readLength } from "../../src/wire.ts";
-import { RawListener } from "./ports.ts";
+import { readLength } from "../../src/codec/wire.ts";
+import { RawListener } from "../support/ports.ts";
 import { parseAddress } from "../../transports/link/channel.ts";
 
 /**

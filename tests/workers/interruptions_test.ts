@@ -6,10 +6,10 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import * as z from "zod";
-import { defineMachine } from "../../src/define_machine.ts";
-import { isRaftError, RaftError } from "../../src/errors.ts";
-import type { GroupEvent, HostEvent } from "../../src/status.ts";
-import { TOMBSTONE_GROUP } from "../../src/storage_checks.ts";
+import { defineMachine } from "../../src/machines/define_machine.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
+import type { GroupEvent, HostEvent } from "../../src/contracts/status.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
 import { WorkerHost, type WorkerHostOptions } from "../../src/workers/mod.ts";
 import { ViewClock } from "../../src/workers/remote_group.ts";
 import { MemoryStorage } from "../../storage/memory.ts";

@@ -1,6 +1,9 @@
 /** Workers that run in the thread of the test, which can interrupt them. */
 import { systemClock } from "../../src/host/engine/clock.ts";
-import type { Transport, TransportHandler } from "../../src/transport.ts";
+import type {
+  Transport,
+  TransportHandler,
+} from "../../src/contracts/transport.ts";
 import type { LineMessage, Port } from "../../src/workers/line.ts";
 import type { WorkerThread } from "../../src/workers/mod.ts";
 import { serveGroups, type WorkerOptions } from "../../src/workers/worker.ts";

@@ -1,7 +1,7 @@
 /** The machines of the tests, for both threads. */
 import process from "node:process";
-import { defineMachine } from "../../src/define_machine.ts";
-import type { StateMachine } from "../../src/state_machine.ts";
+import { defineMachine } from "../../src/machines/define_machine.ts";
+import type { StateMachine } from "../../src/contracts/state_machine.ts";
 import * as z from "zod";
 
 /**

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { Journal } from "../host/support/machines.ts";

@@ -1,6 +1,10 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { isRaftError, messageOf, RaftError } from "../../src/errors.ts";
+import {
+  isRaftError,
+  messageOf,
+  RaftError,
+} from "../../src/contracts/errors.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import type { RaftGroup } from "../../src/host/raft_group.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";

@@ -1,7 +1,7 @@
 /** Tests a host with workers whose storages change between two starts. */
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../src/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";

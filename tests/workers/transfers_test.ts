@@ -1,12 +1,12 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import type { StateMachine } from "../../src/state_machine.ts";
-import type { Transport } from "../../src/transport.ts";
+import type { StateMachine } from "../../src/contracts/state_machine.ts";
+import type { Transport } from "../../src/contracts/transport.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
-import { freeAddress } from "../transports/ports.ts";
+import { freeAddress } from "../support/ports.ts";
 import { LocalThread } from "./local_thread.ts";
 import { machines } from "./machines.ts";
 

@@ -6,14 +6,14 @@ import { after, before, describe, it } from "node:test";
 import { pathToFileURL } from "node:url";
 import { Worker as NodeWorker } from "node:worker_threads";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { isRaftError, RaftError } from "../../src/errors.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import type { GroupStatus, HostEvent } from "../../src/status.ts";
-import type { Transport } from "../../src/transport.ts";
+import type { GroupStatus, HostEvent } from "../../src/contracts/status.ts";
+import type { Transport } from "../../src/contracts/transport.ts";
 import { WorkerHost, type WorkerThread } from "../../src/workers/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
-import { freeAddress } from "../transports/ports.ts";
+import { freeAddress } from "../support/ports.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
 

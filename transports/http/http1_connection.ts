@@ -5,7 +5,7 @@
  */
 import { createServer, type IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
-import type { Headers } from "../../src/http2/hpack.ts";
+import type { Headers } from "./http2/hpack.ts";
 import { requestOf } from "./requests.ts";
 
 /** A complete response. */

@@ -5,8 +5,8 @@
  * @module
  */
 import { connect, type Socket } from "node:net";
-import { Http2Connection } from "../../src/http2/connection.ts";
-import { encodeHeaders } from "../../src/http2/hpack.ts";
+import { Http2Connection } from "./http2/connection.ts";
+import { encodeHeaders } from "./http2/hpack.ts";
 import {
   type ByteChannel,
   formatAddress,

@@ -10,9 +10,9 @@ import {
   type CallHandler,
   type Http2Call,
   Http2Connection,
-} from "../../src/http2/connection.ts";
-import { ERROR, Http2Error } from "../../src/http2/frames.ts";
-import { encodeHeaders, type Headers } from "../../src/http2/hpack.ts";
+} from "./http2/connection.ts";
+import { ERROR, Http2Error } from "./http2/frames.ts";
+import { encodeHeaders, type Headers } from "./http2/hpack.ts";
 import {
   formatAddress,
   type HostPort,

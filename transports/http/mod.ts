@@ -33,7 +33,7 @@ import {
   checkOptions,
   type OptionTable,
   SWITCH,
-} from "../../src/option_checks.ts";
+} from "../../src/util/option_checks.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import { LINK_OPTIONS, resolveLinkOptions } from "../link/options.ts";
 import {

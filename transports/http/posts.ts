@@ -22,7 +22,7 @@
  *
  * @module
  */
-import { messageOf } from "../../src/errors.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
 import {
   type ByteChannel,
   DialError,

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import type { CallHandler } from "../../src/http2/connection.ts";
-import type { Headers } from "../../src/http2/hpack.ts";
+import type { CallHandler } from "./http2/connection.ts";
+import type { Headers } from "./http2/hpack.ts";
 
 /**
  * Returns a standard request, or `undefined` if the headers are not valid. Only

@@ -4,7 +4,7 @@
  * @module
  */
 import { EventEmitter } from "node:events";
-import type { CallHandler, Http2Call } from "../../src/http2/connection.ts";
+import type { CallHandler, Http2Call } from "./http2/connection.ts";
 import { DialError, type RefusalCode, RejectedError } from "../link/channel.ts";
 import { DuplexChannel, type DuplexTraits } from "../link/duplex_channel.ts";
 

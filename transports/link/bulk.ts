@@ -10,8 +10,8 @@
  *
  * @module
  */
-import { confStateToArray } from "../../src/codec.ts";
-import { messageOf, RaftError } from "../../src/errors.ts";
+import { confStateToArray } from "../../src/codec/cbor.ts";
+import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
   parseSnapshotAck,
   parseSnapshotChunk,
@@ -19,7 +19,7 @@ import {
   parseSnapshotStart,
   parseSnapshotWanted,
   relayToArray,
-} from "../../src/schema.ts";
+} from "../../src/codec/schema.ts";
 import {
   decodeControl,
   encodeControlFrame,
@@ -28,7 +28,7 @@ import {
   RESUMING_VERSION,
   SIZING_VERSION,
   STAMPING_VERSION,
-} from "../../src/wire.ts";
+} from "../../src/codec/wire.ts";
 import { RejectedError } from "./channel.ts";
 import { crc32 } from "./crc32.ts";
 import { type Dialler, openChannel } from "./handshake.ts";
@@ -36,8 +36,8 @@ import { Ticker } from "./timing.ts";
 import type {
   SnapshotTransfer,
   TransportHandler,
-} from "../../src/transport.ts";
-import type { Hello } from "../../src/schema.ts";
+} from "../../src/contracts/transport.ts";
+import type { Hello } from "../../src/codec/schema.ts";
 import type { ByteChannel } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
 import type { OpenedChannel } from "./handshake.ts";

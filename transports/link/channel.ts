@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { CredentialStatus } from "../../src/transport.ts";
+import type { CredentialStatus } from "../../src/contracts/transport.ts";
 
 /** A host and a port. */
 export interface HostPort {

@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { RaftError } from "../../src/errors.ts";
-import { FRAME_HEADER_BYTES, readLength } from "../../src/wire.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { FRAME_HEADER_BYTES, readLength } from "../../src/codec/wire.ts";
 import type { ByteChannel } from "./channel.ts";
 
 /** A frame from a channel. */

@@ -14,13 +14,13 @@ import {
   parseHello,
   parseRefusal,
   type ProtocolRange,
-} from "../../src/schema.ts";
+} from "../../src/codec/schema.ts";
 import {
   decodeControl,
   encodeControlFrame,
   FRAME_KIND,
   MAX_HANDSHAKE_BYTES,
-} from "../../src/wire.ts";
+} from "../../src/codec/wire.ts";
 import {
   answerHello,
   type ByteChannel,
@@ -40,7 +40,7 @@ import {
   WrongSecretError,
 } from "./secret.ts";
 import { withDeadline } from "./timing.ts";
-import type { TransportIdentity } from "../../src/transport.ts";
+import type { TransportIdentity } from "../../src/contracts/transport.ts";
 import type { LinkConfig } from "./options.ts";
 
 /** A connection after a successful handshake. */

@@ -4,15 +4,19 @@
  *
  * @module
  */
-import { isRaftError, messageOf, RaftError } from "../../src/errors.ts";
+import {
+  isRaftError,
+  messageOf,
+  RaftError,
+} from "../../src/contracts/errors.ts";
 import {
   decodeEnvelopes,
   encodeControlFrame,
   FRAME_KIND,
   MAX_HANDSHAKE_BYTES,
   RECEIVING,
-} from "../../src/wire.ts";
-import type { Hello } from "../../src/schema.ts";
+} from "../../src/codec/wire.ts";
+import type { Hello } from "../../src/codec/schema.ts";
 import { receiveSnapshot } from "./bulk.ts";
 import { ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
 import {
@@ -27,7 +31,7 @@ import { LEAST_BYTES_PER_MS, type Tasks, Ticker } from "./timing.ts";
 import type {
   TransportHandler,
   TransportIdentity,
-} from "../../src/transport.ts";
+} from "../../src/contracts/transport.ts";
 import { answerHello, type ByteChannel, type RefusalCode } from "./channel.ts";
 import type { LinkConfig } from "./options.ts";
 

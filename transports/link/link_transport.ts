@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { messageOf, RaftError } from "../../src/errors.ts";
+import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import { checkPeerAddress, parseAddress } from "./channel.ts";
 import { sendSnapshot } from "./bulk.ts";
 import { ByteBudget } from "./frame_reader.ts";
@@ -20,7 +20,7 @@ import type {
   Transport,
   TransportHandler,
   TransportIdentity,
-} from "../../src/transport.ts";
+} from "../../src/contracts/transport.ts";
 import type { Carrier, HostPort, ListenEvents, Listening } from "./channel.ts";
 import type { LinkConfig } from "./options.ts";
 

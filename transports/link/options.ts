@@ -3,8 +3,11 @@
  *
  * @module
  */
-import type { OptionTable } from "../../src/option_checks.ts";
-import { DEFAULT_MAX_FRAME_BYTES, PROTOCOL_VERSIONS } from "../../src/wire.ts";
+import type { OptionTable } from "../../src/util/option_checks.ts";
+import {
+  DEFAULT_MAX_FRAME_BYTES,
+  PROTOCOL_VERSIONS,
+} from "../../src/codec/wire.ts";
 import { type LinkClock, runtimeClock } from "./timing.ts";
 
 /** Options of a network transport. All have defaults. */

@@ -4,16 +4,20 @@
  *
  * @module
  */
-import { CborWriter } from "../../src/cbor_writer.ts";
-import { envelopesBytes, hasData, hasProposal } from "../../src/envelopes.ts";
-import { isRaftError, messageOf } from "../../src/errors.ts";
+import { CborWriter } from "../../src/codec/cbor_writer.ts";
+import {
+  envelopesBytes,
+  hasData,
+  hasProposal,
+} from "../../src/contracts/envelopes.ts";
+import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
 import {
   encodeControlFrame,
   FRAME_KIND,
   type FrameOptions,
   RECEIVING,
   writeFrames,
-} from "../../src/wire.ts";
+} from "../../src/codec/wire.ts";
 import { DialError, RejectedError } from "./channel.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
 import {
@@ -23,7 +27,7 @@ import {
   type Tasks,
   Ticker,
 } from "./timing.ts";
-import type { Envelope, PeerState } from "../../src/transport.ts";
+import type { Envelope, PeerState } from "../../src/contracts/transport.ts";
 import type { ByteChannel } from "./channel.ts";
 
 /** Maximum number of queued frames for a disconnected peer. */

@@ -48,7 +48,7 @@
  * @module
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
-import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../src/wire.ts";
+import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../src/codec/wire.ts";
 import { type ByteChannel, RejectedError } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
 

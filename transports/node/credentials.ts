@@ -11,7 +11,7 @@ import {
   createServer,
   type TLSSocket,
 } from "node:tls";
-import { messageOf } from "../../src/errors.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
 import {
   endOf,
   findChain,

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { messageOf } from "../../src/errors.ts";
-import type { CredentialStatus } from "../../src/transport.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
+import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import {
   checkTlsCredentials,
   normalize,

@@ -12,8 +12,8 @@ import {
   type Server,
   TLSSocket,
 } from "node:tls";
-import { messageOf } from "../../src/errors.ts";
-import type { CredentialStatus } from "../../src/transport.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
+import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import {
   type CarrierCredentials,
   formatAddress,

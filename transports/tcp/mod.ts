@@ -22,7 +22,7 @@ import {
   checkOptions,
   type OptionTable,
   SWITCH,
-} from "../../src/option_checks.ts";
+} from "../../src/util/option_checks.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   type ExposureOptions,
@@ -41,7 +41,7 @@ import {
   resolveLinkOptions,
 } from "../link/options.ts";
 
-export { keepAccepting } from "../../src/keep_accepting.ts";
+export { keepAccepting } from "../node/keep_accepting.ts";
 export type {
   ByteChannel,
   Carrier,
@@ -62,7 +62,7 @@ export {
   TlsCredentialsError,
   type TlsProblem,
 } from "../node/credentials.ts";
-export type { CredentialStatus } from "../../src/transport.ts";
+export type { CredentialStatus } from "../../src/contracts/transport.ts";
 export type { TlsOptions } from "../node/tls.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */

@@ -5,8 +5,8 @@
  * @module
  */
 import { isIP } from "node:net";
-import { unlessAborted } from "../../src/aborts.ts";
-import { messageOf } from "../../src/errors.ts";
+import { unlessAborted } from "../../src/util/aborts.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
 import { type ByteChannel, type Carrier, DialError } from "../link/channel.ts";
 import type { HostPort, ListenEvents, Listening } from "../link/channel.ts";
 import { formatAddress } from "../link/channel.ts";

@@ -6,25 +6,25 @@
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { gzipSync } from "node:zlib";
-import { findUnready } from "../group_routes.ts";
-import { pause } from "../pause.ts";
-import { WrongSender } from "../receiver.ts";
+import { findUnready } from "../http/group_routes.ts";
+import { pause } from "../server/pause.ts";
+import { WrongSender } from "../http/receiver.ts";
 import {
   jsonResponse,
   NOT_CACHED,
   Problem,
   type Reply,
   RETRY_AFTER_SECONDS,
-} from "../replies.ts";
-import { headerOf } from "../request.ts";
+} from "../http/replies.ts";
+import { headerOf } from "../http/request.ts";
 import {
   type Call,
   type KvGroup,
   type KvStore,
   parametersOf,
-} from "../store.ts";
-import { WATCH_HEADERS } from "../watch.ts";
-import { eventText } from "../watch_events.ts";
+} from "../http/store.ts";
+import { WATCH_HEADERS } from "../http/watch.ts";
+import { eventText } from "../http/watch_events.ts";
 import style from "./page.css" with { type: "text" };
 import template from "./page.html" with { type: "text" };
 import script from "./page.js" with { type: "text" };

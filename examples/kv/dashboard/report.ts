@@ -5,7 +5,7 @@
  */
 import type { GroupEvent, GroupStatus } from "@balsa/raft";
 import type { Explanation } from "@balsa/raft/types";
-import type { KvGroup } from "../store.ts";
+import type { KvGroup } from "../http/store.ts";
 
 /** Number of events that a member remembers, and that a dashboard shows. */
 export const MAX_EVENTS = 100;

@@ -2,7 +2,7 @@
 # repository: docker build -f examples/kv/deploy/Dockerfile -t balsa-kv .
 FROM node:20.20.2-bookworm-slim AS build
 WORKDIR /src
-COPY deno.json deno.lock mod.ts member.ts ./
+COPY deno.json deno.lock mod.ts ./
 COPY src src
 COPY storage storage
 COPY transports transports

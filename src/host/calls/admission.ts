@@ -4,10 +4,10 @@
  * @module
  */
 import type { MemberAddress, NodeId } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
-import type { OptionTable } from "../../option_checks.ts";
-import type { GroupStatus, MemberStatus } from "../../status.ts";
-import { unlessAborted } from "../../aborts.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { OptionTable } from "../../util/option_checks.ts";
+import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
+import { unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../engine/clock.ts";
 import type { MembershipChange } from "./membership_change.ts";
 import type { Wait } from "./pending_call.ts";

@@ -18,13 +18,13 @@ import {
   type ProposalOutcome,
   RaftError,
   type RaftErrorCode,
-} from "../../errors.ts";
+} from "../../contracts/errors.ts";
 import {
   checkCount,
   checkOptions,
   type OptionTable,
   SWITCH,
-} from "../../option_checks.ts";
+} from "../../util/option_checks.ts";
 import type { ProposeOptions } from "../options.ts";
 import { FORWARD_OPTIONS } from "./pending_call.ts";
 

@@ -16,7 +16,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import type { ProposalOutcome, RaftError } from "../../errors.ts";
+import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import {
   addressOf,
   changeOf,

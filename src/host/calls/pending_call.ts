@@ -5,14 +5,14 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../../aborts.ts";
-import type { ProposalOutcome, RaftError } from "../../errors.ts";
+import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
+import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import {
   checkOptions,
   describeFound,
   type OptionTable,
   SWITCH,
-} from "../../option_checks.ts";
+} from "../../util/option_checks.ts";
 import type {
   BackupOptions,
   ProposeOptions,

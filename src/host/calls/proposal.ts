@@ -7,8 +7,15 @@
 import type { DropReason } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { EntryId, LogIndex, NodeId, Term } from "../../core/types.ts";
-import { isRaftError, RaftError, type RaftErrorCode } from "../../errors.ts";
-import type { HostMetrics, MeasuredWrite } from "../../host_metrics.ts";
+import {
+  isRaftError,
+  RaftError,
+  type RaftErrorCode,
+} from "../../contracts/errors.ts";
+import type {
+  HostMetrics,
+  MeasuredWrite,
+} from "../../contracts/host_metrics.ts";
 import type { WritePipeline } from "../engine/io.ts";
 import type { Committed, ProposeOptions } from "../options.ts";
 import { type ForwardableWait, PendingCall } from "./pending_call.ts";

@@ -14,7 +14,7 @@ import type {
   NodeId,
   Term,
 } from "../../core/types.ts";
-import type { RaftError } from "../../errors.ts";
+import type { RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
 import type { Committed } from "../options.ts";
 import { PendingCalls, type StopError } from "./pending_call.ts";

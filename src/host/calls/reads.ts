@@ -7,8 +7,8 @@
 import type { RawNode } from "../../core/raw_node.ts";
 import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, NodeId, Term } from "../../core/types.ts";
-import { RaftError } from "../../errors.ts";
-import type { HostMetrics } from "../../host_metrics.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type { HostMetrics } from "../../contracts/host_metrics.ts";
 import type { Clock } from "../engine/clock.ts";
 import type { OwnershipGate } from "../engine/ownership.ts";
 import {

@@ -4,10 +4,10 @@
  *
  * @module
  */
-import { addOnAbort, ignore, removeOnAbort } from "../../aborts.ts";
+import { addOnAbort, ignore, removeOnAbort } from "../../util/aborts.ts";
 import type { LogIndex } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
-import { describeFound, type OptionTable } from "../../option_checks.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { describeFound, type OptionTable } from "../../util/option_checks.ts";
 import {
   encodeNote,
   isSequence,
@@ -17,7 +17,7 @@ import { nameWithBeginning } from "../../rsm/forgotten_clients.ts";
 import type { SessionLimits } from "../../rsm/limits.ts";
 import type { MachineRunner, SessionRef } from "../../rsm/machine_runner.ts";
 import { clientForgotten } from "../../rsm/outcomes.ts";
-import type { GroupStatus } from "../../status.ts";
+import type { GroupStatus } from "../../contracts/status.ts";
 import { type Clock, uniqueInteger } from "../engine/clock.ts";
 import type { Committed, ProposeOptions, WaitOptions } from "../options.ts";
 import {

@@ -5,7 +5,7 @@
  */
 import type { RawNode } from "../../core/raw_node.ts";
 import type { GroupId, NodeId } from "../../core/types.ts";
-import { RaftError, type RaftErrorCode } from "../../errors.ts";
+import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
 import {
   PendingCall,
   PendingCalls,

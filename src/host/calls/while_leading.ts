@@ -4,9 +4,9 @@
  * @module
  */
 import type { Term } from "../../core/types.ts";
-import { joinSignals } from "../../aborts.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
-import type { GroupEvent } from "../../status.ts";
+import { joinSignals } from "../../util/aborts.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { GroupEvent } from "../../contracts/status.ts";
 
 /**
  * A function that runs while a member leads.

@@ -5,10 +5,10 @@
  *
  * @module
  */
-import { ignore, unlessAborted } from "../../aborts.ts";
-import { RaftError } from "../../errors.ts";
-import type { GroupEvent } from "../../status.ts";
-import type { SnapshotTransfer, Transport } from "../../transport.ts";
+import { ignore, unlessAborted } from "../../util/aborts.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type { GroupEvent } from "../../contracts/status.ts";
+import type { SnapshotTransfer, Transport } from "../../contracts/transport.ts";
 import type { Clock } from "./clock.ts";
 
 /**

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { scheduler } from "../../scheduler.ts";
+import { scheduler } from "../../util/scheduler.ts";
 
 /**
  * The clock of a host. Applications use {@linkcode systemClock}. Tests pass a

@@ -8,15 +8,15 @@
  */
 import type { Message } from "../../core/message.ts";
 import type { GroupId, NodeId } from "../../core/types.ts";
-import { RaftError } from "../../errors.ts";
-import type { IgnoredReason } from "../../status.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type { IgnoredReason } from "../../contracts/status.ts";
 import type {
   Envelope,
   PeerState,
   Relay,
   SnapshotTransfer,
   Transport,
-} from "../../transport.ts";
+} from "../../contracts/transport.ts";
 import type { Clock } from "./clock.ts";
 
 /**

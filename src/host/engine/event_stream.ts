@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../../aborts.ts";
+import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 
 /** Tells a subscriber how many events it missed. */
 export interface Dropped {

@@ -16,9 +16,9 @@ import {
   type HardState,
   type LogIndex,
 } from "../../core/types.ts";
-import type { HostMetrics } from "../../host_metrics.ts";
+import type { HostMetrics } from "../../contracts/host_metrics.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
-import type { GroupWrite, Storage } from "../../storage.ts";
+import type { GroupWrite, Storage } from "../../contracts/storage.ts";
 import type { Clock } from "./clock.ts";
 
 /**

@@ -11,9 +11,9 @@
  *
  * @module
  */
-import { envelopesBytes } from "../../envelopes.ts";
-import type { OpenedStorage } from "../../storage.ts";
-import type { TransportHandler } from "../../transport.ts";
+import { envelopesBytes } from "../../contracts/envelopes.ts";
+import type { OpenedStorage } from "../../contracts/storage.ts";
+import type { TransportHandler } from "../../contracts/transport.ts";
 import { type Clock, Ticker } from "./clock.ts";
 import type { Tasks } from "./io.ts";
 

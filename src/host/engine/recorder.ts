@@ -30,13 +30,13 @@
  *
  * @module
  */
-import { CborWriter } from "../../cbor_writer.ts";
-import { hashBytes } from "../../checksum.ts";
+import { CborWriter } from "../../codec/cbor_writer.ts";
+import { hashBytes } from "../../codec/checksum.ts";
 import type { CoreConfig } from "../../core/config.ts";
 import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
 import type { Ready } from "../../core/ready.ts";
 import type { GroupId, NodeId } from "../../core/types.ts";
-import type { StopReason } from "../../status.ts";
+import type { StopReason } from "../../contracts/status.ts";
 
 /** The first bytes of a recording. The digit is the version of the format. */
 export const RECORDING_MAGIC = "BALSAREC2";

@@ -7,17 +7,21 @@
  */
 import type { Message } from "../../core/message.ts";
 import type { GroupId, NodeId } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
-import type { HostMetrics } from "../../host_metrics.ts";
-import type { HostEvent, IgnoredReason, StopReason } from "../../status.ts";
-import type { Storage } from "../../storage.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { HostMetrics } from "../../contracts/host_metrics.ts";
+import type {
+  HostEvent,
+  IgnoredReason,
+  StopReason,
+} from "../../contracts/status.ts";
+import type { Storage } from "../../contracts/storage.ts";
 import type {
   Envelope,
   PeerState,
   SnapshotTransfer,
   Transport,
   TransportHandler,
-} from "../../transport.ts";
+} from "../../contracts/transport.ts";
 import { BulkLane } from "./bulk.ts";
 import { type Clock, LeaseGuard, Ticker } from "./clock.ts";
 import {

@@ -12,8 +12,8 @@ import type {
   Role,
   Term,
 } from "../../core/types.ts";
-import type { RaftError } from "../../errors.ts";
-import type { GroupEvent, StopReason } from "../../status.ts";
+import type { RaftError } from "../../contracts/errors.ts";
+import type { GroupEvent, StopReason } from "../../contracts/status.ts";
 import { EventStream } from "../engine/event_stream.ts";
 
 /** Announces every change of a member's role, leader and membership once. */

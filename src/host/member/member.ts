@@ -8,15 +8,19 @@ import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { ProposeAnswer, Ready } from "../../core/ready.ts";
 import type { Entry, GroupId, NodeId, SnapshotMeta } from "../../core/types.ts";
-import type { ProposalOutcome, RaftError } from "../../errors.ts";
+import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type {
   GroupEvent,
   GroupStatus,
   IgnoredReason,
   StopReason,
-} from "../../status.ts";
-import type { Envelope, PeerState, SnapshotTransfer } from "../../transport.ts";
+} from "../../contracts/status.ts";
+import type {
+  Envelope,
+  PeerState,
+  SnapshotTransfer,
+} from "../../contracts/transport.ts";
 import { Memberships } from "../calls/memberships.ts";
 import { Proposals } from "../calls/proposals.ts";
 import { Reads } from "../calls/reads.ts";

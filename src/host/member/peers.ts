@@ -14,8 +14,8 @@ import type {
   NodeId,
   Term,
 } from "../../core/types.ts";
-import type { IgnoredReason } from "../../status.ts";
-import type { Envelope } from "../../transport.ts";
+import type { IgnoredReason } from "../../contracts/status.ts";
+import type { Envelope } from "../../contracts/transport.ts";
 import type { Sender } from "../engine/connections.ts";
 import { conflictOf, Conflicts, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";

@@ -11,8 +11,8 @@ import {
   messageOf,
   type ProposalOutcome,
   RaftError,
-} from "../../errors.ts";
-import type { StopReason } from "../../status.ts";
+} from "../../contracts/errors.ts";
+import type { StopReason } from "../../contracts/status.ts";
 import type { Transfers } from "../calls/transfers.ts";
 import type { Clock } from "../engine/clock.ts";
 import type { Tasks, WritePipeline } from "../engine/io.ts";

@@ -20,7 +20,7 @@
  */
 import type { RawNode } from "../../core/raw_node.ts";
 import type { EntryId, LogIndex, NodeId } from "../../core/types.ts";
-import { type ProposalOutcome, RaftError } from "../../errors.ts";
+import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import {
   type ChecksumNote,
   encodeNote,

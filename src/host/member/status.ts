@@ -14,7 +14,7 @@ import type {
   GroupStatus,
   MemberStatus,
   StopReason,
-} from "../../status.ts";
+} from "../../contracts/status.ts";
 import type { Connections } from "../engine/connections.ts";
 import type { Refusal } from "../engine/refusals.ts";
 import type { HostEngine } from "../engine/turns.ts";

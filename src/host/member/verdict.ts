@@ -6,8 +6,8 @@
  * @module
  */
 import type { LogIndex, NodeId } from "../../core/types.ts";
-import { RaftError } from "../../errors.ts";
-import type { Verdict } from "../../storage_checks.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type { Verdict } from "../../codec/storage_checks.ts";
 import type { GroupSettings } from "../options.ts";
 import { describeCamps, type Report, type Tally } from "./opinions.ts";
 

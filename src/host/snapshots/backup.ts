@@ -4,15 +4,18 @@
  *
  * @module
  */
-import { backupChunks, type BackupManifest } from "../../backup_format.ts";
-import { setChunks } from "../../backup_set.ts";
+import {
+  backupChunks,
+  type BackupManifest,
+} from "../../codec/backup_format.ts";
+import { setChunks } from "../../codec/backup_set.ts";
 import type { Clock } from "../engine/clock.ts";
 import { paced } from "../engine/bulk.ts";
 import type { Capture } from "./taker.ts";
 
 /**
  * The state of a group at one instant. The backup has the format of
- * `src/backup_format.ts`. The commands `verify-backup` and `restore` of the
+ * `src/codec/backup_format.ts`. The commands `verify-backup` and `restore` of the
  * command line read this format.
  *
  * Until the backup is streamed or released, the machine keeps a second copy of

@@ -5,8 +5,8 @@
  * @module
  */
 import { type Entry, entryBytes, type LogIndex } from "../../core/types.ts";
-import { isRaftError } from "../../errors.ts";
-import type { Storage, StoredGroup } from "../../storage.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 
 /**
  * Maximum size of the entries between two {@linkcode Mark}s, in bytes. If an

@@ -4,17 +4,17 @@
  *
  * @module
  */
-import { unlessAborted } from "../../aborts.ts";
+import { unlessAborted } from "../../util/aborts.ts";
 import { isValidSnapshot } from "../../core/membership.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { isOfSecondLeader } from "../../core/step.ts";
 import type { GroupId, LogIndex, SnapshotMeta } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
-import type { Storage } from "../../storage.ts";
-import type { SnapshotTransfer } from "../../transport.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { Storage } from "../../contracts/storage.ts";
+import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import type { Clock } from "../engine/clock.ts";
-import type { IgnoredReason } from "../../status.ts";
+import type { IgnoredReason } from "../../contracts/status.ts";
 import { measured, type MeasureOptions, paced } from "../engine/bulk.ts";
 import type { SnapshotTaker } from "./taker.ts";
 

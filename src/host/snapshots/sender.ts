@@ -16,8 +16,8 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import { isRaftError, messageOf, RaftError } from "../../errors.ts";
-import type { SnapshotReader, Storage } from "../../storage.ts";
+import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
+import type { SnapshotReader, Storage } from "../../contracts/storage.ts";
 import {
   type BulkLane,
   measured,

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { unlessAborted } from "../../aborts.ts";
+import { unlessAborted } from "../../util/aborts.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type {
@@ -14,11 +14,11 @@ import type {
   NodeId,
   SnapshotMeta,
 } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
-import type { SnapshotSource } from "../../state_machine.ts";
-import type { Storage, StoredGroup } from "../../storage.ts";
-import type { SnapshotTransfer } from "../../transport.ts";
+import type { SnapshotSource } from "../../contracts/state_machine.ts";
+import type { Storage, StoredGroup } from "../../contracts/storage.ts";
+import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import type { StopError } from "../calls/pending_call.ts";
 import type { Applier, Tasks } from "../engine/io.ts";
 import {

@@ -11,9 +11,9 @@ import {
   type LogIndex,
   type SnapshotMeta,
 } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
-import type { SnapshotSource } from "../../state_machine.ts";
-import type { Storage } from "../../storage.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { SnapshotSource } from "../../contracts/state_machine.ts";
+import type { Storage } from "../../contracts/storage.ts";
 import type { SnapshotSettings } from "../options.ts";
 import type { Clock } from "../engine/clock.ts";
 import type { Tasks } from "../engine/io.ts";

@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { isRaftError } from "../../errors.ts";
-import { scheduler } from "../../scheduler.ts";
-import { Slab } from "../../slab.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import { scheduler } from "../../util/scheduler.ts";
+import { Slab } from "../../codec/slab.ts";
 import type {
   KvCommand,
   KvDelete,

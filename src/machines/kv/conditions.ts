@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { RaftError } from "../../errors.ts";
+import { RaftError } from "../../contracts/errors.ts";
 import type { Content } from "./content.ts";
 import { contains, toSortKey, toSortRange, utf8Length } from "./key_order.ts";
 import {

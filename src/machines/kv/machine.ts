@@ -1,5 +1,5 @@
-import { interruptible } from "../../aborts.ts";
-import { hashInteger } from "../../checksum.ts";
+import { interruptible } from "../../util/aborts.ts";
+import { hashInteger } from "../../codec/checksum.ts";
 import { toItem, toLeaseItem, toRevisions, watchMachine } from "./answers.ts";
 import { holds, mostResultBytes, unknownType } from "./conditions.ts";
 import { Content } from "./content.ts";
@@ -44,7 +44,7 @@ import type {
   DueCommands,
   SnapshotSource,
   StateMachine,
-} from "../../state_machine.ts";
+} from "../../contracts/state_machine.ts";
 
 const DEFAULT_LIST_LIMIT = 100;
 const DEFAULT_LIST_BYTES = 1024 * 1024;

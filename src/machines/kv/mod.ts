@@ -37,5 +37,5 @@ export type {
   Schema,
   SnapshotSource,
   StateMachine,
-} from "../../state_machine.ts";
+} from "../../contracts/state_machine.ts";
 export type { Flavor, LogIndex, Term } from "../../core/types.ts";

@@ -21,7 +21,12 @@
  *
  * @module
  */
-import { hashBytes, hashInteger, hashPart, hashText } from "../../checksum.ts";
+import {
+  hashBytes,
+  hashInteger,
+  hashPart,
+  hashText,
+} from "../../codec/checksum.ts";
 
 /** The data of a key, without its value. */
 export interface KeyData {

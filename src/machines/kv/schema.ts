@@ -4,8 +4,8 @@
  * @module
  */
 import * as z from "zod";
-import { messageOf, RaftError } from "../../errors.ts";
-import { parserOf } from "../../state_machine.ts";
+import { messageOf, RaftError } from "../../contracts/errors.ts";
+import { parserOf } from "../../contracts/state_machine.ts";
 import { isKvKey, utf8Length } from "./key_order.ts";
 import {
   type KvBatch,

@@ -17,14 +17,14 @@
  * @module
  */
 import * as z from "zod";
-import { CborWriter } from "../../cbor_writer.ts";
-import { RaftError } from "../../errors.ts";
+import { CborWriter } from "../../codec/cbor_writer.ts";
+import { RaftError } from "../../contracts/errors.ts";
 import {
   FRAME_TARGET_BYTES,
   frameChunks,
   FrameReader,
   FrameWriter,
-} from "../../snapshot_frames.ts";
+} from "../../codec/snapshot_frames.ts";
 import { Content } from "./content.ts";
 import { fromSortKey, isKvKey, toSortKey } from "./key_order.ts";
 import { Leases, type LeasesCapture } from "./leases.ts";

@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { joinSignals } from "../../aborts.ts";
-import { isRaftError, RaftError } from "../../errors.ts";
-import { checkOptions, type OptionTable } from "../../option_checks.ts";
+import { joinSignals } from "../../util/aborts.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
 import {
   type KvResult,
   type KvSingleCommand,

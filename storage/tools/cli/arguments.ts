@@ -5,7 +5,7 @@
  */
 import { parseArgs } from "node:util";
 import type { MemberAddress } from "../../../src/core/types.ts";
-import { messageOf } from "../../../src/errors.ts";
+import { messageOf } from "../../../src/contracts/errors.ts";
 import { UsageError } from "./io.ts";
 
 /** The flags of a command, in the format of `parseArgs`. */

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { isRaftError } from "../../../src/errors.ts";
+import { isRaftError } from "../../../src/contracts/errors.ts";
 import { reasonOf } from "../../wal/errors.ts";
 import { Refusal } from "../refusal.ts";
 

@@ -53,7 +53,7 @@ import {
   confStateToArray,
   decodeCbor,
   encodeCbor,
-} from "../../../src/codec.ts";
+} from "../../../src/codec/cbor.ts";
 import type { GroupId, SnapshotMeta } from "../../../src/core/types.ts";
 import { checksum, getU64, putU64, viewOf } from "../format.ts";
 

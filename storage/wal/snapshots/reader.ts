@@ -4,8 +4,8 @@
  * @module
  */
 import type { SnapshotMeta } from "../../../src/core/types.ts";
-import { RaftError } from "../../../src/errors.ts";
-import type { SnapshotReader } from "../../../src/storage.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import type { SnapshotReader } from "../../../src/contracts/storage.ts";
 import { corruption, errorCode, failed } from "../errors.ts";
 import type { WalFileSystem } from "../file_system.ts";
 import { PieceReader } from "./piece_reader.ts";

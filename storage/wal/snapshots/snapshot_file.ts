@@ -6,7 +6,7 @@
 import { join } from "node:path";
 import type { GroupId, LogIndex, Term } from "../../../src/core/types.ts";
 import type { SnapshotMeta } from "../../../src/core/types.ts";
-import { isRaftError, type RaftError } from "../../../src/errors.ts";
+import { isRaftError, type RaftError } from "../../../src/contracts/errors.ts";
 import {
   corruption,
   errorCode,

@@ -14,12 +14,12 @@ import type {
   LogIndex,
   SnapshotMeta,
 } from "../../../src/core/types.ts";
-import { RaftError } from "../../../src/errors.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import type {
   SnapshotReader,
   SnapshotWriter,
   SnapshotWriterOptions,
-} from "../../../src/storage.ts";
+} from "../../../src/contracts/storage.ts";
 import {
   errorCode,
   failed,

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { isRaftError } from "../../../src/errors.ts";
-import type { SnapshotWriter } from "../../../src/storage.ts";
+import { isRaftError } from "../../../src/contracts/errors.ts";
+import type { SnapshotWriter } from "../../../src/contracts/storage.ts";
 import { snapshotFailed } from "../errors.ts";
 import type { Draft } from "./draft.ts";
 import {

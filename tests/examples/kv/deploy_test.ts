@@ -5,13 +5,13 @@
 import { readFileSync } from "node:fs";
 import { it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
-import { checkArguments } from "../../../examples/kv/command_line.ts";
-import { COMMANDS } from "../../../examples/kv/commands.ts";
+import { checkArguments } from "../../../examples/kv/cli/command_line.ts";
+import { COMMANDS } from "../../../examples/kv/cli/commands.ts";
 import {
   readServeConfig,
   type ServeConfig,
-} from "../../../examples/kv/config.ts";
-import { parseFlags, SERVE_FLAGS } from "../../../examples/kv/flags.ts";
+} from "../../../examples/kv/server/config.ts";
+import { parseFlags, SERVE_FLAGS } from "../../../examples/kv/cli/flags.ts";
 
 /** How long a member may take to stop after `--drain` and `--timeout`. */
 const STOP_MS = 15_000;

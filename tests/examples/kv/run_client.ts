@@ -1,7 +1,7 @@
 /** Runs the client commands of the tests. */
-import { runCommand } from "../../../examples/kv/command_line.ts";
-import { Log } from "../../../examples/kv/log.ts";
-import type { ProcessIo } from "../../../examples/kv/process_io.ts";
+import { runCommand } from "../../../examples/kv/cli/command_line.ts";
+import { Log } from "../../../examples/kv/server/log.ts";
+import type { ProcessIo } from "../../../examples/kv/server/process_io.ts";
 
 /** The exit code and the output of a command. */
 export interface ClientOutput {

@@ -12,8 +12,8 @@ import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { connect } from "node:tls";
 import { runTool } from "@balsa/raft/tools";
-import { freePorts, sleep } from "../../chaos/cluster.ts";
-import { CA, HOSTS, OTHER_CA } from "../../transports/certificates.ts";
+import { freePorts, sleep } from "../../e2e/chaos/cluster.ts";
+import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { ServerProcess } from "./server_process.ts";
 import { locationOf } from "./trio.ts";
 

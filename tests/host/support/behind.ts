@@ -4,7 +4,7 @@
  * @module
  */
 import { assert } from "@std/assert";
-import type { SnapshotTransfer } from "../../../src/transport.ts";
+import type { SnapshotTransfer } from "../../../src/contracts/transport.ts";
 import type { FakeTransfer } from "./fake_bulk.ts";
 import { Journal } from "./machines.ts";
 import type { MemoryDisk, SnapshotEvent } from "./memory_disk.ts";

@@ -3,11 +3,11 @@
  *
  * @module
  */
-import { unlessAborted } from "../../../src/aborts.ts";
+import { unlessAborted } from "../../../src/util/aborts.ts";
 import type {
   SnapshotTransfer,
   TransportHandler,
-} from "../../../src/transport.ts";
+} from "../../../src/contracts/transport.ts";
 
 /** A running or finished snapshot transfer. */
 export interface FakeTransfer {

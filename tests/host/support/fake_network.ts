@@ -10,7 +10,7 @@ import type {
   Transport,
   TransportHandler,
   TransportIdentity,
-} from "../../../src/transport.ts";
+} from "../../../src/contracts/transport.ts";
 import { FakeBulk } from "./fake_bulk.ts";
 
 /** A frame that is being sent. */

@@ -8,7 +8,7 @@ import type {
   Schema,
   SnapshotSource,
   StateMachine,
-} from "../../../src/state_machine.ts";
+} from "../../../src/contracts/state_machine.ts";
 
 const text: Schema<string> = {
   parse(input: unknown): string {

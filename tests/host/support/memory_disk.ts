@@ -12,8 +12,8 @@ import type {
   Storage,
   StorageObserver,
   StoredGroup,
-} from "../../../src/storage.ts";
-import { RaftError } from "../../../src/errors.ts";
+} from "../../../src/contracts/storage.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
 
 /** The events of snapshots on a disk. */
 export type SnapshotEvent =

@@ -4,7 +4,7 @@
  * @module
  */
 import { assertInstanceOf } from "@std/assert";
-import { RaftError } from "../../../src/errors.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { followerOf, type TestGroup, type World } from "./world.ts";
 

@@ -9,10 +9,10 @@ import type {
   GroupOptions,
   RaftHostOptions,
 } from "../../../src/host/options.ts";
-import type { GroupEvent, HostEvent } from "../../../src/status.ts";
+import type { GroupEvent, HostEvent } from "../../../src/contracts/status.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
-import type { StateMachine } from "../../../src/state_machine.ts";
+import type { StateMachine } from "../../../src/contracts/state_machine.ts";
 import { FakeNetwork } from "./fake_network.ts";
 import { MemoryDisk } from "./memory_disk.ts";
 import { Journal, SlowJournal } from "./machines.ts";

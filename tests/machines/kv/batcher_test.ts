@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../../src/errors.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import {
   KvBatcher,
   type KvCommand,

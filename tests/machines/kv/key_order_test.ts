@@ -7,7 +7,7 @@ import {
   utf8Length,
 } from "../../../src/machines/kv/key_order.ts";
 import { utf8 } from "../../rsm/support.ts";
-import { below, seededRandom } from "../../random.ts";
+import { below, seededRandom } from "../../support/random.ts";
 
 /** Code points at the limits of the encodings. */
 const borders: readonly number[] = [

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { isRaftError } from "../../../src/errors.ts";
+import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
 import {
   type KvAnswer,

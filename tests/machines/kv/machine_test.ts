@@ -5,7 +5,7 @@ import {
   assertStrictEquals,
   assertThrows,
 } from "@std/assert";
-import { RaftError } from "../../../src/errors.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import {
   type KvCommand,
   type KvExpectation,
@@ -27,7 +27,7 @@ import {
   readAll,
   utf8,
 } from "../../rsm/support.ts";
-import { below, seededRandom } from "../../random.ts";
+import { below, seededRandom } from "../../support/random.ts";
 
 const any: KvExpectation = { type: "any" };
 const absent: KvExpectation = { type: "absent" };

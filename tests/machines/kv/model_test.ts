@@ -15,7 +15,7 @@ import {
   type KvResult,
 } from "../../../src/machines/kv/mod.ts";
 import { inPieces, readAll, utf8 } from "../../rsm/support.ts";
-import { below, seededRandom } from "../../random.ts";
+import { below, seededRandom } from "../../support/random.ts";
 
 interface ModelLease {
   readonly ttlMs: number;

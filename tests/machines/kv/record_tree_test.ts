@@ -9,7 +9,7 @@ import {
 import { toSortKey } from "../../../src/machines/kv/key_order.ts";
 import { RecordTree } from "../../../src/machines/kv/record_tree.ts";
 import type { KeyData, StoredValue } from "../../../src/machines/kv/records.ts";
-import { below, seededRandom } from "../../random.ts";
+import { below, seededRandom } from "../../support/random.ts";
 
 type Item = KeyData & { readonly value: Uint8Array };
 

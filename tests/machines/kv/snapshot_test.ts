@@ -5,7 +5,7 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { RaftError } from "../../../src/errors.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import {
   type KvCommand,
   KvMachine,
@@ -14,9 +14,9 @@ import {
 import { readSnapshot } from "../../../src/machines/kv/snapshot.ts";
 import { Leases } from "../../../src/machines/kv/leases.ts";
 import { Store } from "../../../src/machines/kv/store.ts";
-import { FrameWriter } from "../../../src/snapshot_frames.ts";
-import { joinBytes } from "../../../src/codec.ts";
-import { toHex } from "../../../src/describe_data.ts";
+import { FrameWriter } from "../../../src/codec/snapshot_frames.ts";
+import { joinBytes } from "../../../src/codec/cbor.ts";
+import { toHex } from "../../../src/util/describe_data.ts";
 import { inPieces, readAll, utf8 } from "../../rsm/support.ts";
 
 function put(key: string, value: Uint8Array): KvCommand {

@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../../src/errors.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import {
   append,
   command,
@@ -10,7 +10,7 @@ import {
   createGroup,
   DEPLOYMENT,
   metaAt,
-} from "../../../src/testing/storage_samples.ts";
+} from "../../../src/testing/suites/storage_samples.ts";
 import {
   type KvOperation,
   KvStorage,
@@ -18,7 +18,7 @@ import {
   type OrderedKv,
 } from "../../../storage/kv/mod.ts";
 import { numberedKey, PART } from "../../../storage/kv/keys.ts";
-import { SystemError } from "../fake_file_system.ts";
+import { SystemError } from "../wal/fake_file_system.ts";
 import { inspect, SMALL_LIMITS, storageOn } from "./kv_bench.ts";
 
 async function opened(data: MemoryKv): Promise<KvStorage> {

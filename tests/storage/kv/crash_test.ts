@@ -4,21 +4,21 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { DEPLOYMENT } from "../../../src/testing/storage_samples.ts";
+import { DEPLOYMENT } from "../../../src/testing/suites/storage_samples.ts";
 import {
   KvStorage,
   MemoryKv,
   type OrderedKv,
 } from "../../../storage/kv/mod.ts";
-import { Random } from "../crash/random.ts";
+import { Random } from "../../verification/crash/random.ts";
 import {
   carryOut,
   lookInto,
   statesOf,
   type Step,
   StepDrawer,
-} from "../crash/steps.ts";
-import { recordedBatches } from "../wal_bench.ts";
+} from "../../verification/crash/steps.ts";
+import { recordedBatches } from "../wal/bench.ts";
 import { SMALL_LIMITS, storageOn } from "./kv_bench.ts";
 
 /**

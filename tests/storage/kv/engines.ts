@@ -15,7 +15,7 @@ import { assertEquals } from "@std/assert";
 import type { StorageUnderTest } from "../../../src/testing/mod.ts";
 import { KvStorage, type OrderedKv } from "../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
-import { isRaftError } from "../../../src/errors.ts";
+import { isRaftError } from "../../../src/contracts/errors.ts";
 import { damageEntry, Fault, faulty } from "./kv_bench.ts";
 
 /** Opens an engine with its data in `directory`. */

@@ -5,16 +5,16 @@
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { hashBytes } from "../../../src/checksum.ts";
-import { RaftError } from "../../../src/errors.ts";
-import type { Storage } from "../../../src/storage.ts";
+import { hashBytes } from "../../../src/codec/checksum.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import type { Storage } from "../../../src/contracts/storage.ts";
 import {
   command,
   createGroup,
   DEPLOYMENT,
   metaAt,
   RICH_CONF,
-} from "../../../src/testing/storage_samples.ts";
+} from "../../../src/testing/suites/storage_samples.ts";
 import { KvStorage, MemoryKv } from "../../../storage/kv/mod.ts";
 import {
   EPOCH_KEY,

@@ -1,7 +1,10 @@
 /** Helpers for the tests of the key-value storage. */
-import type { OpenedStorage } from "../../../src/storage.ts";
+import type { OpenedStorage } from "../../../src/contracts/storage.ts";
 import type { StorageUnderTest } from "../../../src/testing/mod.ts";
-import { contents, DEPLOYMENT } from "../../../src/testing/storage_samples.ts";
+import {
+  contents,
+  DEPLOYMENT,
+} from "../../../src/testing/suites/storage_samples.ts";
 import {
   KvStorage,
   type KvStorageOptions,

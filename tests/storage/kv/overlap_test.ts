@@ -4,8 +4,8 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../../src/errors.ts";
-import type { Storage } from "../../../src/storage.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import type { Storage } from "../../../src/contracts/storage.ts";
 import {
   append,
   commands,
@@ -13,7 +13,7 @@ import {
   DEPLOYMENT,
   metaAt,
   RICH_CONF,
-} from "../../../src/testing/storage_samples.ts";
+} from "../../../src/testing/suites/storage_samples.ts";
 import { MemoryKv } from "../../../storage/kv/mod.ts";
 import { PART } from "../../../storage/kv/keys.ts";
 import { storageOn } from "./kv_bench.ts";

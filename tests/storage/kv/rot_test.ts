@@ -4,15 +4,15 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { isRaftError, RaftError } from "../../../src/errors.ts";
-import { isSame } from "../../../src/is_same.ts";
+import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
+import { isSame } from "../../../src/util/is_same.ts";
 import {
   append,
   commands,
   createGroup,
   DEPLOYMENT,
   metaAt,
-} from "../../../src/testing/storage_samples.ts";
+} from "../../../src/testing/suites/storage_samples.ts";
 import { type KvRow, KvStorage, MemoryKv } from "../../../storage/kv/mod.ts";
 import {
   MARKER_KEY,
@@ -22,10 +22,10 @@ import {
   stateKey,
 } from "../../../storage/kv/keys.ts";
 import { RowCodec } from "../../../storage/kv/rows.ts";
-import { hashBytes } from "../../../src/checksum.ts";
-import { recordedBatches } from "../wal_bench.ts";
+import { hashBytes } from "../../../src/codec/checksum.ts";
+import { recordedBatches } from "../wal/bench.ts";
 import { INCARNATION, SMALL_LIMITS, storageOn } from "./kv_bench.ts";
-import { lookInto } from "../crash/steps.ts";
+import { lookInto } from "../../verification/crash/steps.ts";
 
 /** Creates data with every kind of row. */
 async function sample(): Promise<MemoryKv> {

@@ -6,8 +6,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { isRaftError, RaftError } from "../../../src/errors.ts";
-import { isSame } from "../../../src/is_same.ts";
+import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
+import { isSame } from "../../../src/util/is_same.ts";
 import { storageCases } from "../../../src/testing/mod.ts";
 import {
   append,
@@ -15,10 +15,10 @@ import {
   createGroup,
   DEPLOYMENT,
   metaAt,
-} from "../../../src/testing/storage_samples.ts";
+} from "../../../src/testing/suites/storage_samples.ts";
 import { KvStorage } from "../../../storage/kv/mod.ts";
-import { recordedBatches } from "../wal_bench.ts";
-import { lookInto } from "../crash/steps.ts";
+import { recordedBatches } from "../wal/bench.ts";
+import { lookInto } from "../../verification/crash/steps.ts";
 import {
   openSqliteKv,
   runtimeDriver,

@@ -3,7 +3,10 @@ import { describe, it } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { assertEquals } from "@std/assert";
 import { RaftHost } from "../../../src/host/raft_host.ts";
-import type { Transport, TransportHandler } from "../../../src/transport.ts";
+import type {
+  Transport,
+  TransportHandler,
+} from "../../../src/contracts/transport.ts";
 import { KvStorage, MemoryKv } from "../../../storage/kv/mod.ts";
 import { Journal } from "../../host/support/machines.ts";
 import {

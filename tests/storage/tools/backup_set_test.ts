@@ -5,8 +5,8 @@ import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { combineBackups, isRaftError } from "@balsa/raft";
 import { inspect, restore, verify, verifyBackup } from "@balsa/raft/tools";
 import type { GroupBackup } from "@balsa/raft/types";
-import { backupChunks } from "../../../src/backup_format.ts";
-import { readBackup } from "../../../src/backup_set.ts";
+import { backupChunks } from "../../../src/codec/backup_format.ts";
+import { readBackup } from "../../../src/codec/backup_set.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { addressOf, withSite } from "./support.ts";
 

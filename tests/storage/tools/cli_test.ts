@@ -25,8 +25,8 @@ import {
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/storage_checks.ts";
-import { breathe } from "../wal_steps.ts";
+} from "../../../src/codec/storage_checks.ts";
+import { breathe } from "../wal/steps.ts";
 import { fingerprint, founders, type Site, withSite } from "./support.ts";
 
 /** The exit code and output of a command. */

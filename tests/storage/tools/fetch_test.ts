@@ -5,7 +5,7 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { isRaftError } from "@balsa/raft";
 import { fetchBackup, Refusal, runTool, verifyBackup } from "@balsa/raft/tools";
-import { backupChunks } from "../../../src/backup_format.ts";
+import { backupChunks } from "../../../src/codec/backup_format.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { type Site, withSite } from "./support.ts";
 

@@ -5,7 +5,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { nodeFileSystem, type WalFileSystem } from "@balsa/raft/storage/wal";
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
 import { fingerprint, withSite } from "./support.ts";
-import { drawFrom } from "../../random.ts";
+import { drawFrom } from "../../support/random.ts";
 
 const PAGE = 64 << 10;
 const NAMES = ["a", "b", "c", "d", "e"];

@@ -26,9 +26,9 @@ import {
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/storage_checks.ts";
+} from "../../../src/codec/storage_checks.ts";
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
-import { breathe } from "../wal_steps.ts";
+import { breathe } from "../wal/steps.ts";
 import {
   CONF,
   ENTRY_COUNT,

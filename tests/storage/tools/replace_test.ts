@@ -37,7 +37,7 @@ import {
 } from "../../../storage/tools/replace_directory.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { Tombstones } from "../../../src/host/tombstones.ts";
-import { TOMBSTONE_GROUP } from "../../../src/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../../src/codec/storage_checks.ts";
 import { flip, makeLog, openLog } from "./logs.ts";
 import { fingerprint, type Site, withSite } from "./support.ts";
 

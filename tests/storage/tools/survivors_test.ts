@@ -24,7 +24,7 @@ import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/storage_checks.ts";
+} from "../../../src/codec/storage_checks.ts";
 import {
   addressOf,
   contents,

@@ -1,0 +1,543 @@
+/**
+ * The client of the key-value server.
+ *
+ * @module
+ */
+import {
+  ignore,
+  interruptible,
+  joinSignals,
+  unlessAborted,
+} from "../../../src/util/aborts.ts";
+import {
+  checkOptions,
+  describeFound,
+  type OptionTable,
+} from "../../../src/util/option_checks.ts";
+import {
+  type KvExpectation,
+  type KvGetAnswer,
+  type KvItem,
+  type KvKeyCondition,
+  type KvKeyOperation,
+  type KvListAnswer,
+  type KvPut,
+  type KvQuery,
+  type KvSingleCommand,
+  type KvSingleResult,
+  LOCK_PREFIX,
+  MAX_LIST_LIMIT,
+  MIN_TTL_MS,
+} from "../../../src/machines/kv/types.ts";
+import {
+  KeptLease,
+  type LockGroup,
+  withLock,
+  type WithLockOptions,
+} from "../../../src/machines/kv/with_lock.ts";
+import { Batches, type BatchesOptions } from "./batches.ts";
+import { type KvClientOptions, KvError, Members } from "./members.ts";
+import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";
+import { WatchSet } from "./watch_set.ts";
+
+/** A value to write. Text is stored as UTF-8. */
+export type KvValue = string | Uint8Array;
+
+/** Options that every call accepts. */
+export interface KvCallOptions {
+  /**
+   * Ends the wait for the result. The call then rejects with the reason of the
+   * signal. A write may still take effect.
+   */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Options of reads. */
+export interface KvReadOptions extends KvCallOptions {
+  /**
+   * How recent the answer is. With `linearizable`, it contains every write that
+   * was acknowledged before the call. `lease` is faster, but needs clocks that
+   * run at the same speed. `stale` returns the state of one member, which may
+   * be outdated.
+   *
+   * @default {"linearizable"}
+   */
+  readonly consistency?: "linearizable" | "lease" | "stale" | undefined;
+  /** Reads the state at this revision. @default {the current state} */
+  readonly revision?: number | undefined;
+}
+
+/** Options of a list. */
+export interface KvListOptions extends KvReadOptions {
+  /** The common prefix of the keys. @default {all keys} */
+  readonly prefix?: string | undefined;
+}
+
+/** Options of {@linkcode KvClient.delete}. */
+export interface KvDeleteOptions extends KvCallOptions {
+  /**
+   * The condition for the write. If it does not hold, the call rejects with
+   * `preconditionFailed`.
+   *
+   * @default {none}
+   */
+  readonly expect?: KvExpectation | undefined;
+}
+
+/** Options of {@linkcode KvClient.put}. */
+export interface KvPutOptions extends KvDeleteOptions {
+  /**
+   * The lease of the key. The key is removed when the lease ends. @default
+   * {none}
+   */
+  readonly lease?: number | undefined;
+}
+
+/** A transaction, see `KvTxn`. Its values can also be text. */
+export interface KvTransaction {
+  /** The conditions. @default {none, so `then` is carried out} */
+  readonly if?:
+    | readonly (Omit<KvKeyCondition, "value"> & {
+      readonly value?: KvValue | undefined;
+    })[]
+    | undefined;
+  /** The operations if all conditions hold. @default {none} */
+  readonly then?: readonly KvStep[] | undefined;
+  /** The operations if a condition does not hold. @default {none} */
+  readonly else?: readonly KvStep[] | undefined;
+}
+
+/** An operation of a {@linkcode KvTransaction}. */
+export type KvStep =
+  | Exclude<KvKeyOperation, { readonly type: "put" }>
+  | Omit<KvPut, "expect" | "value"> & { readonly value: KvValue };
+
+/** A lease that the client renews until you revoke it. */
+export interface KvLease {
+  /** The id, for {@linkcode KvPutOptions.lease}. */
+  readonly id: number;
+  /**
+   * Aborts when the lease may have ended, for example because no member
+   * answered. The lease then stays lost, and its keys disappear. Create a new
+   * lease, and write the keys again.
+   */
+  readonly lost: AbortSignal;
+  /** Ends the lease and removes its keys. */
+  revoke(): Promise<void>;
+}
+
+const OPTIONS: OptionTable<KvClientOptions> = {
+  endpoints: null,
+  token: null,
+  group: null,
+  timeoutMs: null,
+  fetch: null,
+};
+const CALL_OPTIONS: OptionTable<KvCallOptions> = { signal: null };
+const READ_OPTIONS: OptionTable<KvReadOptions> = {
+  ...CALL_OPTIONS,
+  consistency: ["linearizable", "lease", "stale"],
+  revision: null,
+};
+const LIST_OPTIONS: OptionTable<KvListOptions> = {
+  ...READ_OPTIONS,
+  prefix: null,
+};
+const DELETE_OPTIONS: OptionTable<KvDeleteOptions> = {
+  ...CALL_OPTIONS,
+  expect: null,
+};
+const PUT_OPTIONS: OptionTable<KvPutOptions> = {
+  ...DELETE_OPTIONS,
+  lease: null,
+};
+const TXN_PARTS: OptionTable<KvTransaction> = {
+  if: null,
+  then: null,
+  else: null,
+};
+const DEFAULT_TIMEOUT_MS = 10_000;
+/** Time limit for the first attempt of a request. */
+const ATTEMPT_MS = 2_000;
+/**
+ * Like {@linkcode ATTEMPT_MS}, but for locks and leases, and only if the members
+ * answer fast. If a member hangs, the client must renew even the shortest lease
+ * in time on another member.
+ */
+const LOCK_ATTEMPT_MS = MIN_TTL_MS / 4;
+
+const encoder = new TextEncoder();
+
+/**
+ * A client of the key-value server. Use one client for the whole program: calls
+ * at the same time share requests, and all watches share at most two
+ * connections.
+ *
+ * If a member fails, the client repeats its calls on another one. Each write
+ * takes effect at most once.
+ *
+ * If a call fails, it rejects with a {@linkcode KvError}. Wrong options cause a
+ * `TypeError` or a `RangeError`.
+ */
+export class KvClient {
+  readonly #members: Members;
+  readonly #watches: WatchSet;
+  /** Options of the requests for reads and writes. */
+  readonly #requests: Omit<BatchesOptions, "path" | "type">;
+  readonly #writes: Batches;
+  readonly #reads = new Map<string, Batches>();
+  /** For the commands of locks and leases, so that no other calls delay them. */
+  readonly #lockWrites: Batches;
+  readonly #lockReads: Batches;
+  readonly #group: LockGroup = {
+    propose: async (command, { signal } = {}) => ({
+      result: await this.#write(command, signal, this.#lockWrites),
+    }),
+    lossError: (message) =>
+      new KvError({
+        code: "leaseLost",
+        message,
+        outcome: undefined,
+        retryable: true,
+      }),
+  };
+
+  /**
+   * Creates a client. Connects with the first call.
+   *
+   * @throws {TypeError} If an option is wrong.
+   */
+  constructor(options: KvClientOptions) {
+    checkOptions("Cannot create a client", options, OPTIONS);
+    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+    const isNumber = typeof timeoutMs === "number";
+    if (!(isNumber && timeoutMs > 0 && timeoutMs < 2 ** 31)) {
+      throw new TypeError(
+        `Cannot create a client: timeoutMs is ${
+          describeFound(timeoutMs)
+        }, expected a positive number`,
+      );
+    }
+    this.#members = new Members(options);
+    this.#watches = new WatchSet(this.#members, timeoutMs);
+    const { count } = this.#members;
+    // Leave enough time to try every other member.
+    const attemptMs = count === 1
+      ? ATTEMPT_MS
+      : Math.min(ATTEMPT_MS, timeoutMs / (count + 1));
+    this.#requests = {
+      members: this.#members,
+      timeoutMs,
+      attemptMs,
+      // No member has answered yet, so the members may be far away.
+      pace: { neededMs: attemptMs },
+    };
+    this.#writes = new Batches({
+      ...this.#requests,
+      path: "/batch",
+      type: "writes",
+    });
+    const locks = {
+      ...this.#requests,
+      // Locks and leases choose their member separately. If a member stalls for
+      // a moment, only locks and leases switch to another member, and watches
+      // stay connected.
+      members: new Members(options),
+      attemptMs: Math.min(attemptMs, LOCK_ATTEMPT_MS),
+    };
+    this.#lockWrites = new Batches({
+      ...locks,
+      path: "/batch",
+      type: "writes",
+    });
+    this.#lockReads = new Batches({
+      ...locks,
+      path: "/batch?consistency=linearizable",
+      type: "reads",
+    });
+  }
+
+  /** Reads a key. Resolves with `null` if the key does not exist. */
+  async get(key: string, options: KvReadOptions = {}): Promise<KvItem | null> {
+    checkOptions("Cannot get", options, READ_OPTIONS);
+    const { revision } = options;
+    const answer = await this.#read({ type: "get", key, revision }, options);
+    if (answer.type !== "get") throw unexpected(answer.type);
+    return answer.item;
+  }
+
+  /**
+   * Yields the keys with their values in order, all from the same revision.
+   * Rejects with `compacted` if the history no longer contains this revision.
+   * This can happen if other clients write many keys during the list.
+   */
+  async *list(
+    options: KvListOptions = {},
+  ): AsyncGenerator<KvItem, void, undefined> {
+    checkOptions("Cannot list", options, LIST_OPTIONS);
+    const { consistency, prefix, revision, signal } = options;
+    const ending = new AbortController();
+    const end = joinSignals(signal, ending.signal);
+    const read = async (
+      part: { readonly after?: string; readonly revision?: number | undefined },
+      consistency: KvReadOptions["consistency"],
+    ): Promise<KvListAnswer> => {
+      const page = await this.#read(
+        { type: "list", prefix, limit: MAX_LIST_LIMIT, ...part },
+        { consistency, signal: end.signal },
+      );
+      if (page.type !== "list") throw unexpected(page.type);
+      return page;
+    };
+    try {
+      let coming: Promise<KvListAnswer> | undefined = read(
+        { revision },
+        consistency,
+      );
+      while (coming !== undefined) {
+        const page: KvListAnswer = await coming;
+        // The state at a past revision is the same on all members. So the member
+        // can answer without asking the others.
+        coming = page.next === null
+          ? undefined
+          : read({ after: page.next, revision: page.revision }, "stale");
+        // If the next request fails, the caller gets the error after the items
+        // of this page.
+        coming?.catch(() => {});
+        for (const item of page.items) {
+          yield item;
+          signal?.throwIfAborted();
+        }
+      }
+    } finally {
+      ending.abort();
+      end.release();
+    }
+  }
+
+  /** Writes a key. Resolves with the new revision. */
+  async put(
+    key: string,
+    value: KvValue,
+    options: KvPutOptions = {},
+  ): Promise<number> {
+    checkOptions("Cannot put", options, PUT_OPTIONS);
+    const { signal, ...rest } = options;
+    const result = await this.#write(
+      { type: "put", key, value: bytesOf(value), ...rest },
+      signal,
+    );
+    if (result.type !== "put") throw refusalOf(result);
+    return result.revision;
+  }
+
+  /** Removes a key. Resolves with `false` if the key did not exist. */
+  async delete(
+    key: string,
+    options: KvDeleteOptions = {},
+  ): Promise<boolean> {
+    checkOptions("Cannot delete", options, DELETE_OPTIONS);
+    const { signal, ...rest } = options;
+    const result = await this.#write({ type: "delete", key, ...rest }, signal);
+    if (result.type !== "delete") throw refusalOf(result);
+    return result.deleted;
+  }
+
+  /** Reads and writes several keys in one step. */
+  async txn(
+    transaction: KvTransaction,
+    options: KvCallOptions = {},
+  ): Promise<Omit<KvSingleResult & { readonly type: "txn" }, "type">> {
+    checkOptions("Cannot run a transaction", transaction, TXN_PARTS);
+    checkOptions("Cannot run a transaction", options, CALL_OPTIONS);
+    const { else: otherwise, if: conditions, then } = transaction;
+    const result = await this.#write({
+      type: "txn",
+      if: conditions?.map(({ value, ...rest }) => ({
+        ...rest,
+        value: value === undefined ? undefined : bytesOf(value),
+      })),
+      then: then?.map(operationOf),
+      else: otherwise?.map(operationOf),
+    }, options.signal);
+    if (result.type !== "txn") throw refusalOf(result);
+    const { results, revision, succeeded } = result;
+    return { results, revision, succeeded };
+  }
+
+  /**
+   * Yields all changes in the order of their revisions, each once. If a member
+   * fails, continues on another one. Rejects with `compacted` if the history no
+   * longer contains the next change.
+   *
+   * All watches of a client share at most two connections, so they do not delay
+   * other calls. A watch that replays a long history, or that the program reads
+   * slowly, does not hold up the live ones. A client can have 10,000 watches;
+   * further ones reject with `overloaded`.
+   *
+   * While no member is reachable, the watch waits and reports nothing. If you
+   * fill a cache from a watch, the cache can become stale without an error. To
+   * detect this, also read a key from time to time.
+   */
+  watch(
+    options: KvClientWatchOptions = {},
+  ): AsyncGenerator<KvWatchEvent, void, undefined> {
+    return interruptible(
+      (signal) => this.#watches.watch({ ...options, signal }),
+      options.signal,
+    );
+  }
+
+  /**
+   * Creates a lease and renews it until you revoke it. If this program dies, the
+   * lease ends after `ttlMs`, and its keys are removed.
+   *
+   * If the client cannot renew the lease in time, {@linkcode KvLease.lost}
+   * aborts. The client does not replace a lost lease. Create a new lease, and
+   * write the keys again.
+   *
+   * @param ttlMs 1,000 to 86,400,000 milliseconds.
+   */
+  async lease(
+    ttlMs: number,
+    options: KvCallOptions = {},
+  ): Promise<KvLease> {
+    checkOptions("Cannot create a lease", options, CALL_OPTIONS);
+    const { signal = new AbortController().signal } = options;
+    signal.throwIfAborted();
+    const granting = KeptLease.grant(this.#group, ttlMs);
+    try {
+      const lease = await unlessAborted(granting, signal);
+      // The answer may have been late, so the lease may have ended already.
+      const lost = await lease.keep(signal);
+      lost.throwIfAborted();
+      return { id: lease.id, lost, revoke: () => lease.revoke() };
+    } catch (error) {
+      // The group may have created the lease, or may still do so. Do not wait for
+      // the revocation, because no member may answer.
+      granting.then((lease) => lease.revoke()).catch(ignore);
+      throw error;
+    }
+  }
+
+  /**
+   * Waits for a lock and then runs `work`. Only one client at a time runs `work`
+   * for a lock. `work` must stop when its signal aborts, because another client
+   * can then get the lock. Pass the token to the system that `work` changes, and
+   * let that system refuse a token that is lower than one it has seen.
+   */
+  async withLock<T>(
+    options: WithLockOptions,
+    work: (signal: AbortSignal, token: number) => T | Promise<T>,
+  ): Promise<T> {
+    const key = LOCK_PREFIX + options.name;
+    return await withLock(
+      this.#group,
+      {
+        tokenOf: async (lease) => {
+          const query = { type: "get", key } as const;
+          const answer = await this.#lockReads.call(query, options.signal);
+          if (answer.type !== "get") throw unexpected(answer.type);
+          const { item } = answer;
+          return item?.lease === lease ? item.revision : undefined;
+        },
+        // This client is not notified when the lock changes. So wait until the
+        // signal aborts. Then `withLock` reads the lock again.
+        changed: (signal) =>
+          new Promise((resolve) => {
+            signal.addEventListener("abort", () => resolve(), { once: true });
+            if (signal.aborted) resolve();
+          }),
+      },
+      options,
+      work,
+    );
+  }
+
+  async #read(
+    query: KvQuery,
+    { consistency = "linearizable", signal }: KvReadOptions,
+  ): Promise<KvGetAnswer | KvListAnswer> {
+    let reads = this.#reads.get(consistency);
+    if (reads === undefined) {
+      const { pace } = this.#requests;
+      reads = new Batches({
+        ...this.#requests,
+        path: `/batch?consistency=${consistency}`,
+        type: "reads",
+        // Other reads need no majority, so they are faster. Their answers must
+        // not shorten the time limit of locks.
+        pace: consistency === "linearizable" ? pace : { ...pace },
+      });
+      this.#reads.set(consistency, reads);
+    }
+    const answer = await reads.call(query, signal);
+    if (answer.type === "get" || answer.type === "list") return answer;
+    throw unexpected(answer.type);
+  }
+
+  async #write(
+    command: KvSingleCommand,
+    signal?: AbortSignal,
+    writes = this.#writes,
+  ): Promise<KvSingleResult> {
+    const result = await writes.call(command, signal);
+    if (result.type === "get" || result.type === "list") {
+      throw unexpected(result.type);
+    }
+    return result;
+  }
+}
+
+function bytesOf(value: KvValue): Uint8Array {
+  return typeof value === "string" ? encoder.encode(value) : value;
+}
+
+function operationOf(step: KvStep): KvKeyOperation {
+  return step.type === "put" ? { ...step, value: bytesOf(step.value) } : step;
+}
+
+/** Returns the error for a command that had no effect. */
+function refusalOf(result: KvSingleResult): Error {
+  switch (result.type) {
+    case "conflict":
+      return refused(
+        "preconditionFailed",
+        result.revision === 0
+          ? "The condition does not hold: the key does not exist"
+          : `The condition does not hold: the key is at revision ${result.revision}`,
+      );
+    case "noSuchLease":
+      return refused(
+        "noSuchLease",
+        `Cannot use lease ${result.lease}: it does not exist or has ended`,
+      );
+    case "leaseFull":
+      return refused(
+        "leaseFull",
+        `Cannot add a key to lease ${result.lease}: it has too many keys; use a further lease`,
+      );
+    case "tooLarge":
+      return refused(
+        "tooLarge",
+        `Cannot run the transaction: it reads values of ${result.bytes} bytes`,
+      );
+    default:
+      return unexpected(result.type);
+  }
+}
+
+function refused(code: string, message: string): KvError {
+  return new KvError({
+    code,
+    message,
+    outcome: "notAppended",
+    retryable: false,
+  });
+}
+
+function unexpected(type: string): Error {
+  return new Error(
+    `Cannot use the response: it has the type ${type}; check that the server and this client have the same version`,
+  );
+}

@@ -1,0 +1,285 @@
+/**
+ * The body of `POST /batch` and of its response, as CBOR. The client and the
+ * server both use this module, also for the limits of `POST /watches`.
+ *
+ * A request with reads is `[null, 0, query, …]`. A request with writes is
+ * `[client, sequence, command, …]`. Each query and each command is a separate
+ * byte string, so that a malformed one does not affect the others. The response
+ * is `[index, outcome, …]`, with one outcome for each query or command.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  decodeCbor,
+  decodeStrictCbor,
+  encodeCbor,
+  encodeCborBriefly,
+} from "../../../src/codec/cbor.ts";
+import { Slab } from "../../../src/codec/slab.ts";
+import { messageOf } from "../../../src/contracts/errors.ts";
+import { isKvKey } from "../../../src/machines/kv/key_order.ts";
+import {
+  parseKvCommand,
+  parseKvQuery,
+} from "../../../src/machines/kv/schema.ts";
+import {
+  type KvCommand,
+  type KvGetAnswer,
+  type KvItem,
+  type KvListAnswer,
+  type KvQuery,
+  type KvSingleCommand,
+  type KvSingleResult,
+  MAX_BATCH_COUNT,
+  MAX_VALUE_BYTES,
+} from "../../../src/machines/kv/types.ts";
+import { KvError } from "./members.ts";
+
+/**
+ * Maximum length of a request in bytes: enough for a transaction with four
+ * values of the maximum length.
+ */
+export const MAX_BATCH_BYTES: number = 5 << 20;
+
+/** Maximum number of watches in a request to `POST /watches`. */
+export const MAX_WATCH_COUNT: number = 10_000;
+
+/** Maximum length of all watches in a request to `POST /watches`, in bytes. */
+export const MAX_WATCHES_BYTES: number = 2 << 20;
+
+/** Media type of the request and the response. */
+export const BATCH_TYPE: string = "application/cbor";
+
+/** A request with many queries or many commands. */
+export interface BatchRequest {
+  /**
+   * Identifies a request with commands, so that a repetition has no effect.
+   * `null` if the request contains queries.
+   */
+  readonly once: { readonly client: string; readonly sequence: number } | null;
+  /** At most `MAX_BATCH_COUNT` results of {@linkcode encodeOperation}. */
+  readonly operations: readonly Uint8Array[];
+}
+
+/** Why the server has refused an operation. */
+export interface KvRefusal {
+  /** Distinguishes the refusal from a result. */
+  readonly type: "refused";
+  /** The code of the HTTP interface, for example `lockKey`. */
+  readonly code: string;
+  /** Describes the error for people. */
+  readonly message: string;
+}
+
+/** The outcome of one operation. */
+export type KvOutcome =
+  | KvSingleResult
+  | KvGetAnswer
+  | KvListAnswer
+  | KvRefusal;
+
+/** The response to a request with many operations. */
+export interface BatchAnswer {
+  /**
+   * An index that the member had applied when it answered. It includes all
+   * writes that were acknowledged before the request.
+   */
+  readonly index: number;
+  /**
+   * One outcome for each operation. `null` means that the response had no room
+   * for the outcome. So the server did not execute the operation, and the
+   * client must send it again. The client sends the first such command in a
+   * request of its own.
+   */
+  readonly outcomes: readonly (KvOutcome | null)[];
+}
+
+const integer = z.int().min(0);
+const requestSchema = z.tuple(
+  [z.string().nullable(), integer],
+  z.instanceof(Uint8Array),
+);
+const REQUEST_LIMITS = { maxDepth: 1, maxItems: MAX_BATCH_COUNT + 3 };
+/** Enough for the longest transaction. */
+const OPERATION_LIMITS = { maxDepth: 3, maxItems: 4_096, objects: true };
+
+const value = z.instanceof(Uint8Array).transform((bytes) =>
+  // Copy the value. The decoder returns a view, which would keep the whole
+  // response in memory.
+  new Uint8Array(bytes)
+);
+const item = z.object({
+  key: z.string(),
+  value,
+  revision: integer,
+  created: integer,
+  version: integer,
+  lease: integer,
+}) satisfies z.ZodType<KvItem>;
+const get = z.object({ type: z.literal("get"), item: item.nullable() });
+const outcome = z.discriminatedUnion("type", [
+  z.object({ type: z.literal("put"), revision: integer }),
+  z.object({
+    type: z.literal("delete"),
+    revision: integer,
+    deleted: z.boolean(),
+  }),
+  get,
+  z.object({
+    type: z.literal("txn"),
+    revision: integer,
+    succeeded: z.boolean(),
+    results: z.array(z.discriminatedUnion("type", [
+      z.object({ type: z.literal("put"), revision: integer }),
+      z.object({ type: z.literal("delete"), deleted: z.boolean() }),
+      get,
+    ])),
+  }),
+  z.object({
+    type: z.literal("list"),
+    items: z.array(item),
+    next: z.string().nullable(),
+    revision: integer,
+  }),
+  z.object({ type: z.literal("conflict"), revision: integer }),
+  z.object({
+    type: z.literal("lock"),
+    lease: integer,
+    token: integer.nullable(),
+  }),
+  z.object({ type: z.literal("locked"), owner: z.string() }),
+  z.object({ type: z.literal("lease"), lease: integer, ttlMs: integer }),
+  z.object({ type: z.literal("noSuchLease"), lease: integer }),
+  z.object({ type: z.literal("leaseFull"), lease: integer }),
+  z.object({ type: z.literal("tooLarge"), bytes: integer }),
+  z.object({
+    type: z.literal("revoke"),
+    revision: integer,
+    deleted: z.array(z.string()),
+  }),
+  z.object({
+    type: z.literal("refused"),
+    code: z.string(),
+    message: z.string(),
+  }),
+]) satisfies z.ZodType<KvOutcome>;
+const answerSchema = z.tuple([integer], outcome.nullable());
+
+/** The parts of a malformed operation that have error codes of their own. */
+const part = z.object({
+  type: z.string().default(""),
+  key: z.string().default(""),
+  value: z.instanceof(Uint8Array).optional(),
+});
+const parts = z.array(part).default([]);
+const malformed = part.extend({ if: parts, then: parts, else: parts });
+
+/**
+ * Small operations share buffers, because allocating a buffer takes as long as
+ * encoding an operation. The drawback is that one pending operation keeps its
+ * whole buffer in memory.
+ */
+const operationBuffers = new Slab({ maxBytes: 16 << 10, maxShared: 1 << 10 });
+
+/** Encodes a query or a command. Later changes to it have no effect. */
+export function encodeOperation(
+  operation: KvQuery | KvSingleCommand,
+): Uint8Array {
+  return operationBuffers.copy(encodeCborBriefly(operation));
+}
+
+/** Encodes a request. */
+export function encodeRequest({ once, operations }: BatchRequest): Uint8Array {
+  return encodeCbor([once?.client ?? null, once?.sequence ?? 0, ...operations]);
+}
+
+/**
+ * Decodes an untrusted request.
+ *
+ * @throws {Error} If it is malformed or has too many operations.
+ */
+export function decodeRequest(bytes: Uint8Array): BatchRequest {
+  const [client, sequence, ...operations] = requestSchema.parse(
+    decodeStrictCbor(bytes, REQUEST_LIMITS),
+  );
+  return { once: client === null ? null : { client, sequence }, operations };
+}
+
+/**
+ * Decodes and checks an untrusted query.
+ *
+ * @throws {KvError} If it is malformed. The error has the code of the HTTP
+ *   interface, and its message names the wrong field.
+ */
+export function decodeQuery(bytes: Uint8Array): KvQuery {
+  return decodeOperation(bytes, parseKvQuery);
+}
+
+/**
+ * Decodes and checks an untrusted command.
+ *
+ * @throws {KvError} If it is malformed. The error has the code of the HTTP
+ *   interface, and its message names the wrong field.
+ */
+export function decodeCommand(bytes: Uint8Array): KvCommand {
+  return decodeOperation(bytes, parseKvCommand);
+}
+
+function decodeOperation<T>(
+  bytes: Uint8Array,
+  parse: (input: unknown) => T,
+): T {
+  let input: unknown;
+  try {
+    input = decodeStrictCbor(bytes, OPERATION_LIMITS);
+    return parse(input);
+  } catch (error) {
+    throw malformedError(input, error);
+  }
+}
+
+/** Creates the error for an operation that cannot be encoded or decoded. */
+export function malformedError(
+  operation: unknown,
+  cause: unknown,
+  outcome?: "notAppended",
+): KvError {
+  const code = codeOf(operation);
+  const message = messageOf(cause);
+  return new KvError({ code, message, outcome, retryable: false }, cause);
+}
+
+/** Returns the code of the HTTP interface for a malformed operation. */
+function codeOf(input: unknown): string {
+  const { data } = malformed.safeParse(input);
+  if (data === undefined) return "badRequest";
+  const { else: other, if: conditions, key, then, type } = data;
+  const hasKey = ["put", "delete", "get"].includes(type);
+  if (hasKey && !isKvKey(key)) return "badKey";
+  const all = [data, ...conditions, ...then, ...other];
+  if (all.some(({ value }) => (value?.length ?? 0) > MAX_VALUE_BYTES)) {
+    return "tooLarge";
+  }
+  const isRepeated = [then, other].some((branch) => {
+    const writes = branch.filter(({ type }) => type !== "get");
+    const keys = writes.map(({ key }) => key).filter(isKvKey);
+    return new Set(keys).size < keys.length;
+  });
+  return isRepeated ? "duplicateKey" : "badRequest";
+}
+
+/** Encodes a response. */
+export function encodeAnswer({ index, outcomes }: BatchAnswer): Uint8Array {
+  return encodeCbor([index, ...outcomes]);
+}
+
+/**
+ * Decodes a response.
+ *
+ * @throws {Error} If it is malformed.
+ */
+export function decodeAnswer(bytes: Uint8Array): BatchAnswer {
+  const [index, ...outcomes] = answerSchema.parse(decodeCbor(bytes));
+  return { index, outcomes };
+}

@@ -1,0 +1,324 @@
+/**
+ * Sends requests to the members of a cluster, one member at a time. After a
+ * failure, uses the next member.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  messageOf,
+  type ProposalOutcome,
+} from "../../../src/contracts/errors.ts";
+
+/** An HTTP request of the client. */
+export interface KvRequest {
+  /** `GET` or `POST`. */
+  readonly method: string;
+  /** Names in lower case. */
+  readonly headers: Readonly<Record<string, string>>;
+  /** The body of a `POST`. */
+  readonly body?: Uint8Array<ArrayBuffer> | undefined;
+  /** Cancels the request and its response. */
+  readonly signal: AbortSignal;
+}
+
+/** Options of {@linkcode KvClient}. */
+export interface KvClientOptions {
+  /**
+   * URLs of members, for example `http://127.0.0.1:8001`. The client uses the
+   * first URL. After a failure, the client uses the next URL. A URL can have a
+   * path, for example if a proxy uses the path to choose the member.
+   */
+  readonly endpoints: readonly string[];
+  /**
+   * The token for clients, if the servers need one. A function is called for
+   * every request, so that the token can change while the client is in use.
+   *
+   * @default {none}
+   */
+  readonly token?: string | (() => string) | undefined;
+  /** Number of the group. @default {1} */
+  readonly group?: number | undefined;
+  /**
+   * Time limit for a call, in milliseconds. If members fail, the client repeats
+   * the call until then.
+   *
+   * @default {10_000}
+   */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Sends a request. Use it to trust a private certificate authority, with
+   * `fetchWithCa` of `@balsa/raft/tools`.
+   *
+   * @default {the global fetch}
+   */
+  readonly fetch?:
+    | ((url: string, request: KvRequest) => Promise<Response>)
+    | undefined;
+}
+
+/** The parts of a {@linkcode KvError}. */
+export type KvErrorParts = Pick<
+  KvError,
+  "code" | "message" | "outcome" | "retryable"
+>;
+
+/** The error of a failed call. */
+export class KvError extends Error {
+  /**
+   * The reason. A code of the HTTP interface, for example `preconditionFailed`,
+   * `noSuchLease` or `unauthorized`, or one of these:
+   *
+   * - `timeout`: no member has answered in time.
+   * - `badResponse`: the response does not come from a member, but for example
+   *   from a proxy.
+   * - `leaseLost`: the client could not renew a lease or a lock in time, or
+   *   the lease was revoked.
+   * - `tokenFailed`: the function `token` of the options has thrown an error.
+   * - `overloaded`: too many calls are waiting, in this client or on the server.
+   */
+  readonly code: string;
+  /**
+   * For a write: `notAppended` if it has no effect, and `unknown` if it may
+   * still take effect. `undefined` for a read.
+   */
+  readonly outcome: ProposalOutcome | undefined;
+  /** True if the same call can succeed later. */
+  readonly retryable: boolean;
+
+  /** Creates an error from its parts. */
+  constructor(
+    { code, message, outcome, retryable }: KvErrorParts,
+    cause?: unknown,
+  ) {
+    super(message, cause === undefined ? undefined : { cause });
+    this.name = "KvError";
+    this.code = code;
+    this.outcome = outcome;
+    this.retryable = retryable;
+  }
+}
+
+/** Longest pause between two attempts. */
+const MAX_PAUSE_MS = 1_000;
+/** Maximum length of the part of a response that an error message contains. */
+const MAX_FOREIGN_LENGTH = 200;
+/**
+ * HTTP statuses after which another member or a later attempt can succeed. A
+ * member answers 500 if its disk fails.
+ */
+const TEMPORARY: ReadonlySet<number> = new Set([408, 429, 500, 502, 503, 504]);
+
+const errorSchema = z.object({
+  error: z.object({
+    code: z.string(),
+    message: z.string(),
+    outcome: z.enum(["notAppended", "unknown"]).optional(),
+  }),
+});
+
+/** The members that a client can use. */
+export class Members {
+  readonly #urls: readonly string[];
+  readonly #token: KvClientOptions["token"];
+  readonly #fetch: NonNullable<KvClientOptions["fetch"]>;
+  /** Position of the member that gets the next request. */
+  #at = 0;
+  #leaving = new AbortController();
+
+  /** @throws {TypeError} If an option is wrong. */
+  constructor({ endpoints, fetch, group = 1, token }: KvClientOptions) {
+    if (!Number.isSafeInteger(group) || group < 1) {
+      throw new TypeError(
+        `Cannot create a client: group is ${group}, expected an integer of at least 1`,
+      );
+    }
+    if (endpoints.length === 0) {
+      throw new TypeError("Cannot create a client: endpoints is empty");
+    }
+    const prefix = group === 1 ? "" : `/groups/${group}`;
+    this.#urls = endpoints.map((endpoint) => baseOf(endpoint) + prefix);
+    this.#token = token;
+    this.#fetch = fetch ?? sendRequest;
+  }
+
+  /** URL of the member that gets the next request. */
+  get current(): string {
+    return this.#urls[this.#at] ?? "";
+  }
+
+  /** Aborts when the client switches to the next member. */
+  get left(): AbortSignal {
+    return this.#leaving.signal;
+  }
+
+  /** Number of members. */
+  get count(): number {
+    return this.#urls.length;
+  }
+
+  /**
+   * Sends a request to the member at `url` and reads the response. After a
+   * temporary error, the next request goes to another member.
+   *
+   * @param caller Aborts if the caller no longer needs the response. An abort
+   * does not count as a failure of the member, so the client continues to use
+   * this member.
+   * @throws {KvError} If the response is an error or does not arrive.
+   */
+  async request<T>(
+    url: string,
+    path: string,
+    request: KvRequest,
+    read: (response: Response) => T | Promise<T>,
+    caller?: AbortSignal,
+  ): Promise<T> {
+    try {
+      return await this.ask(url, path, request, read, this.count > 1);
+    } catch (error) {
+      const isTemporary = error instanceof KvError && error.retryable;
+      if (isTemporary && caller?.aborted !== true) this.leave(url);
+      throw error;
+    }
+  }
+
+  /**
+   * Like {@linkcode request}, but continues to use the member.
+   *
+   * @param canSwitch True if another member may succeed when a proxy does not
+   * find this member. Then the error is temporary.
+   */
+  async ask<T>(
+    url: string,
+    path: string,
+    request: KvRequest,
+    read: (response: Response) => T | Promise<T>,
+    canSwitch = false,
+  ): Promise<T> {
+    const outcome = request.method === "GET" ? undefined : "unknown";
+    try {
+      const token = this.#currentToken(request);
+      const headers = token === undefined
+        ? request.headers
+        : { authorization: `Bearer ${token}`, ...request.headers };
+      // In browsers, `this.#fetch(…)` would fail, because `fetch` must not be called
+      // as a method of another object.
+      const send = this.#fetch;
+      const response = await send(url + path, { ...request, headers });
+      if (response.ok) return await read(response);
+      const { status } = response;
+      const error = errorOf(status, await response.text(), outcome);
+      const isMissing = status === 404 && error.code === "badResponse";
+      throw isMissing && canSwitch ? temporary(error) : error;
+    } catch (error) {
+      if (error instanceof KvError) throw error;
+      throw new KvError({
+        code: "unreachable",
+        message: `Cannot use the member at ${url}: ${messageOf(error)}`,
+        outcome,
+        retryable: true,
+      }, error);
+    }
+  }
+
+  #currentToken({ method }: KvRequest): string | undefined {
+    if (typeof this.#token !== "function") return this.#token;
+    try {
+      return this.#token();
+    } catch (error) {
+      throw new KvError({
+        code: "tokenFailed",
+        message:
+          `Cannot send the request: the function token has thrown an error: ${
+            messageOf(error)
+          }`,
+        outcome: method === "GET" ? undefined : "notAppended",
+        retryable: false,
+      }, error);
+    }
+  }
+
+  /**
+   * Switches to the next member if the client still uses the member at `url`.
+   */
+  leave(url: string): void {
+    // Several requests to the same member can fail, but switch only once.
+    if (url !== this.current || this.#urls.length === 1) return;
+    this.#at = (this.#at + 1) % this.#urls.length;
+    this.#leaving.abort();
+    this.#leaving = new AbortController();
+  }
+
+  /**
+   * Waits before the next attempt of a call.
+   *
+   * @param attempts Number of attempts that have failed. The first pause comes
+   * after every member has failed.
+   */
+  async pause(attempts: number): Promise<void> {
+    const rounds = Math.floor(attempts / this.#urls.length);
+    if (rounds === 0) return;
+    const longest = Math.min(MAX_PAUSE_MS, 25 * 2 ** Math.min(rounds, 10));
+    // The pause is random, so that not all clients return at the same time.
+    const pauseMs = longest * (0.5 + Math.random() / 2);
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+  }
+}
+
+function sendRequest(url: string, request: KvRequest): Promise<Response> {
+  return fetch(url, { ...request, body: request.body ?? null });
+}
+
+/** Returns the URL without a slash at the end, so that paths can follow. */
+function baseOf(endpoint: string): string {
+  if (URL.canParse(endpoint)) {
+    const { hash, origin, pathname, protocol, search } = new URL(endpoint);
+    const isHttp = protocol === "http:" || protocol === "https:";
+    if (isHttp && search + hash === "") {
+      return origin + pathname.replace(/\/+$/, "");
+    }
+  }
+  throw new TypeError(
+    `Cannot create a client: an endpoint is "${endpoint}", expected a URL such as http://127.0.0.1:8001`,
+  );
+}
+
+/**
+ * Returns the error in a response. A proxy may have sent an error in another
+ * format.
+ *
+ * @param unknown The outcome if the response does not contain it.
+ */
+function errorOf(
+  status: number,
+  text: string,
+  unknown: ProposalOutcome | undefined,
+): KvError {
+  const retryable = TEMPORARY.has(status);
+  const { data } = errorSchema.safeParse(parseOrNull(text));
+  if (data !== undefined) {
+    const { code, message, outcome } = data.error;
+    return new KvError({ code, message, outcome, retryable });
+  }
+  return new KvError({
+    code: "badResponse",
+    message:
+      `Cannot use the response: it has status ${status} and begins with ${
+        JSON.stringify(text.slice(0, MAX_FOREIGN_LENGTH))
+      }, expected a response of a member`,
+    outcome: unknown,
+    retryable,
+  });
+}
+
+function temporary({ code, message, outcome }: KvError): KvError {
+  return new KvError({ code, message, outcome, retryable: true });
+}
+
+function parseOrNull(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,260 @@
+/**
+ * Reads the changes that a member streams as server-sent events.
+ *
+ * @module
+ */
+import {
+  ignore,
+  type JoinedSignal,
+  joinSignals,
+  unlessAborted,
+} from "../../../src/util/aborts.ts";
+import { KvError, type KvRequest, type Members } from "./members.ts";
+
+/** A change of one key. */
+export type KvWatchChange =
+  | {
+    readonly type: "put";
+    readonly key: string;
+    /** The new value. */
+    readonly value: Uint8Array<ArrayBuffer>;
+  }
+  | { readonly type: "delete"; readonly key: string };
+
+/** All watched changes of one revision, in the order of their operations. */
+export interface KvWatchEvent {
+  /** The revision. To continue a watch after it, pass it as `from`. */
+  readonly revision: number;
+  /** At least one change. */
+  readonly changes: readonly KvWatchChange[];
+}
+
+/** Options of a watch. */
+export interface KvClientWatchOptions {
+  /** Only this key. */
+  readonly key?: string | undefined;
+  /** Only keys with this prefix. @default {all keys} */
+  readonly prefix?: string | undefined;
+  /**
+   * Begins with the first change after this revision.
+   *
+   * @default {the newest revision when a member accepts the watch}
+   */
+  readonly from?: number | undefined;
+  /** Ends the watch. The iteration then throws the reason of the signal. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/**
+ * A connection without data for this long counts as broken. The servers send a
+ * comment every 15 s.
+ */
+const SILENCE_MS = 40_000;
+/**
+ * Time limits for the headers of a response. A server without a leader waits for
+ * 5 s by default before it refuses the watch.
+ */
+export const MAX_ANSWER_MS = 7_000;
+const MIN_ANSWER_MS = 500;
+/**
+ * If a member reports this many times in a row that it is not ready, the client
+ * uses another member. One report is not enough, because even a healthy member
+ * is not ready while the leader changes.
+ */
+const MAX_REFUSALS = 3;
+/** Pause before the client asks the same member again. */
+const REFUSAL_PAUSE_MS = 1_000;
+
+/** An event or a comment of a stream. */
+export interface ServerEvent {
+  /** `undefined` for a comment. */
+  readonly type: string | undefined;
+  /**
+   * The revision after which the next connection must begin. `undefined` if it
+   * has not changed.
+   */
+  readonly id: string | undefined;
+  /** The content as JSON. */
+  readonly data: string;
+}
+
+/** One request for a stream of changes, and the checks of its member. */
+export class Connection {
+  readonly url: string;
+  readonly #members: Members;
+  readonly #caller: AbortSignal;
+  readonly #ending = new AbortController();
+  readonly #signal: JoinedSignal;
+  readonly #request: KvRequest;
+
+  /** @param caller Aborts if the client no longer needs the stream. */
+  constructor(members: Members, caller: AbortSignal) {
+    this.url = members.current;
+    this.#members = members;
+    this.#caller = caller;
+    // If another call fails because the member hangs, also end this connection.
+    this.#signal = joinSignals(this.#ending.signal, members.left, caller);
+    this.#request = { method: "GET", headers: {}, signal: this.#signal.signal };
+  }
+
+  /** Sends the request, and returns the events of the response. */
+  async open(
+    body: Uint8Array<ArrayBuffer>,
+    limitMs: number,
+  ): Promise<AsyncIterable<ServerEvent>> {
+    const { signal } = this.#signal;
+    const headers = { "content-type": "application/json" };
+    const response = await this.#within(
+      Math.max(MIN_ANSWER_MS, limitMs),
+      this.#members.request(
+        this.url,
+        "/watches",
+        { method: "POST", headers, body, signal },
+        (response) => checkType(response, this.#members.count),
+        this.#caller,
+      ),
+    ).catch((error) => {
+      if (!(error instanceof KvError)) throw error;
+      // A watch is a read, although its method is POST.
+      const { cause, code, message, retryable } = error;
+      throw new KvError(
+        { code, message, outcome: undefined, retryable },
+        cause,
+      );
+    });
+    return eventsOf(response, signal);
+  }
+
+  /** Returns false if the member cannot serve clients. */
+  async isReady(): Promise<boolean> {
+    for (let refusals = 1;; refusals++) {
+      try {
+        await this.#within(
+          MAX_ANSWER_MS,
+          this.#members.ask(
+            this.url,
+            "/readyz",
+            this.#request,
+            (response) => response.text(),
+          ),
+        );
+        return true;
+      } catch (error) {
+        // A proxy may refuse `/readyz`. This does not mean that the member has a
+        // problem.
+        if (error instanceof KvError && !error.retryable) return true;
+        if (refusals === MAX_REFUSALS || this.#request.signal.aborted) {
+          return false;
+        }
+      }
+      const pause = new Promise((resolve) =>
+        setTimeout(resolve, REFUSAL_PAUSE_MS)
+      );
+      await unlessAborted(pause, this.#request.signal).catch(ignore);
+    }
+  }
+
+  end(): void {
+    this.#ending.abort();
+    this.#signal.release();
+  }
+
+  /** Ends the connection if the answer takes too long. */
+  async #within<T>(limitMs: number, answer: Promise<T>): Promise<T> {
+    const timer = setTimeout(() => this.end(), limitMs);
+    return await answer.finally(() => clearTimeout(timer));
+  }
+}
+
+/** Returns the response if it is a stream of events. */
+function checkType(response: Response, memberCount: number): Response {
+  const type = response.headers.get("content-type") ?? "";
+  if (type.startsWith("text/event-stream")) return response;
+  throw badStream({
+    reason: `the response has the type "${type}", expected text/event-stream`,
+    retryable: memberCount > 1,
+  });
+}
+
+/** Returns the error for a response that does not come from a member. */
+export function badStream(
+  { reason, retryable }: {
+    readonly reason: string;
+    readonly retryable: boolean;
+  },
+): KvError {
+  return new KvError({
+    code: "badResponse",
+    message: `Cannot watch: ${reason}; check that the endpoints are members`,
+    outcome: undefined,
+    retryable,
+  });
+}
+
+/** Returns the error for a watch that has not begun in time. */
+export function tooLate(timeoutMs: number, error: KvError): KvError {
+  return new KvError({
+    code: "timeout",
+    message:
+      `Cannot watch: no member has answered within ${timeoutMs} ms: ${error.message}`,
+    outcome: undefined,
+    retryable: true,
+  }, error.cause ?? error);
+}
+
+/**
+ * Parses server-sent events until the connection ends or the signal aborts. A
+ * comment can have an id too. The next connection must use this id, because the
+ * history may no longer contain the last event.
+ */
+export async function* eventsOf(
+  response: Response,
+  signal: AbortSignal = new AbortController().signal,
+): AsyncGenerator<ServerEvent, void, undefined> {
+  let fields = new Map<string, string>();
+  for await (const line of linesOf(response, signal)) {
+    const colon = line.indexOf(": ");
+    if (colon > 0) fields.set(line.slice(0, colon), line.slice(colon + 2));
+    if (line !== "") continue;
+    yield {
+      type: fields.get("event"),
+      id: fields.get("id"),
+      data: fields.get("data") ?? "",
+    };
+    fields = new Map();
+  }
+}
+
+/**
+ * Reads the lines of a response. Stops when the connection ends, when no data
+ * arrives for too long, or when the signal aborts.
+ */
+async function* linesOf(
+  { body }: Response,
+  signal: AbortSignal,
+): AsyncGenerator<string, void, undefined> {
+  if (body === null) return;
+  const reader = body.getReader();
+  const decoder = new TextDecoder();
+  let rest = "";
+  try {
+    for (;;) {
+      const timer = setTimeout(() => void reader.cancel(), SILENCE_MS);
+      const { done, value } = await unlessAborted(reader.read(), signal)
+        .finally(() => clearTimeout(timer));
+      if (done) return;
+      // Split only the new text, because a line can have many megabytes.
+      const [end = "", ...lines] = decoder.decode(value, { stream: true })
+        .split("\n");
+      rest += end;
+      for (const line of lines) {
+        yield rest;
+        rest = line;
+      }
+    }
+  } catch {
+    // The connection broke.
+  } finally {
+    reader.cancel().catch(() => {});
+  }
+}

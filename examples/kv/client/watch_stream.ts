@@ -1,0 +1,340 @@
+/**
+ * Distributes the events of one response to `POST /watches` among its watches.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { messageOf } from "../../../src/contracts/errors.ts";
+import {
+  checkOptions,
+  describeFound,
+  type OptionTable,
+} from "../../../src/util/option_checks.ts";
+import { KvError } from "./members.ts";
+import {
+  badStream,
+  type KvClientWatchOptions,
+  type KvWatchEvent,
+  type ServerEvent,
+} from "./watch.ts";
+
+const OPTIONS: OptionTable<KvClientWatchOptions> = {
+  key: null,
+  prefix: null,
+  from: null,
+  signal: null,
+};
+
+/**
+ * A watch with this many unread bytes leaves the stream until the program has
+ * read them. So it neither fills the memory nor delays the other watches.
+ */
+const MAX_UNREAD_BYTES = 4 << 20;
+/** Approximate size of a change without its key and value. */
+const CHANGE_BYTES = 64;
+/** Room in a request for the revision of a watch and for punctuation. */
+const FROM_BYTES = 48;
+/** How long new watches wait for a stream that is still catching up. */
+const CATCH_UP_MS = 1_000;
+
+const readySchema = z.object({
+  newest: z.int(),
+  refused: z.array(z.object({
+    watch: z.int(),
+    error: z.looseObject({ code: z.string(), message: z.string() }),
+  })),
+});
+const changeSchema = z.object({
+  revision: z.int(),
+  changes: z.array(z.discriminatedUnion("type", [
+    z.object({ type: z.literal("put"), key: z.string(), value: z.string() }),
+    z.object({ type: z.literal("delete"), key: z.string() }),
+  ])),
+});
+
+/** Changes with values in base64. Each watch decodes its own copy. */
+interface Encoded {
+  readonly revision: number;
+  readonly changes: (
+    | { readonly type: "put"; readonly key: string; readonly value: string }
+    | { readonly type: "delete"; readonly key: string }
+  )[];
+}
+
+const encoder = new TextEncoder();
+
+/** One call of `KvClient.watch`, with the changes that it has not yielded. */
+export class Watch {
+  readonly key: string | undefined;
+  readonly prefix: string | undefined;
+  /** Maximum size of this watch in a request. */
+  readonly bytes: number;
+  /** The watch must begin before this time, by `performance.now()`. */
+  readonly deadline: number;
+  /** The watch has received all changes up to this revision. */
+  last: number | undefined;
+  /** True once a member has accepted the watch. */
+  hasBegun = false;
+  /** Number of failed requests. */
+  failures = 0;
+  /** Number of streams in which this unsynced watch has waited for a backlog. */
+  delays = 0;
+  #isSynced = false;
+  #state: "active" | "paused" | "ended" = "active";
+  #error: unknown;
+  readonly #unread: Encoded[] = [];
+  #unreadBytes = 0;
+  #wake: (() => void) | undefined;
+
+  /** @throws {TypeError} If an option is wrong. */
+  constructor(options: KvClientWatchOptions, deadline: number) {
+    checkOptions("Cannot watch", options, OPTIONS);
+    const { from, key, prefix } = options;
+    // Such a value could make the member refuse the request of all watches.
+    checkType("key", key, "string");
+    checkType("prefix", prefix, "string");
+    checkType("from", from, "number");
+    this.key = key;
+    this.prefix = prefix;
+    this.last = from;
+    this.deadline = deadline;
+    this.bytes = FROM_BYTES +
+      encoder.encode(JSON.stringify({ key, prefix })).length;
+  }
+
+  /** True if the watch wants further changes now. */
+  get isActive(): boolean {
+    return this.#state === "active";
+  }
+
+  /** True if the watch is known to have no backlog. */
+  get isSynced(): boolean {
+    return this.#isSynced;
+  }
+
+  setSynced(isSynced: boolean): void {
+    this.#isSynced = isSynced;
+    this.delays = 0;
+  }
+
+  /** Adds the next changes. Pauses the watch if too many are unread. */
+  push(event: Encoded): void {
+    this.last = event.revision;
+    if (this.#unreadBytes >= MAX_UNREAD_BYTES) this.#state = "paused";
+    this.#unread.push(event);
+    this.#unreadBytes += sizeOf(event);
+    this.#wake?.();
+  }
+
+  /** Ends a pause if the program has read everything. Returns true if it did. */
+  resume(): boolean {
+    if (this.#state !== "paused" || this.#unread.length > 0) return false;
+    this.#state = "active";
+    return true;
+  }
+
+  /** Ends the watch. `next` throws the error after the unread changes. */
+  end(error?: unknown): void {
+    if (this.#state === "ended") return;
+    this.#state = "ended";
+    this.#error = error;
+    this.#wake?.();
+  }
+
+  /** Waits for the next changes. */
+  async next(): Promise<KvWatchEvent> {
+    for (;;) {
+      const event = this.#unread.shift();
+      if (event !== undefined) {
+        this.#unreadBytes -= sizeOf(event);
+        return decode(event);
+      }
+      if (this.#state === "ended") throw this.#error;
+      await new Promise<void>((resolve) => this.#wake = resolve);
+    }
+  }
+}
+
+/** The watches of one request, and how far its response has come. */
+export class WatchStream {
+  /** The body of the request. */
+  readonly request: Uint8Array<ArrayBuffer>;
+  /** True if the stream contains changes that no watch needs any more. */
+  isWasteful = false;
+  /** Size of the changes so far that no synced watch has needed. */
+  backlogBytes = 0;
+  readonly #requested: readonly Watch[];
+  /**
+   * The watches that have received every event so far. A watch that has missed
+   * one can only continue in another stream.
+   */
+  readonly #watches = new Set<Watch>();
+  /** The watches that have received a change. */
+  readonly #served = new Set<Watch>();
+  readonly #byKey = new Map<string, Watch[]>();
+  readonly #byPrefix = new Map<string, Watch[]>();
+  readonly #prefixLengths = new Set<number>();
+  /** The stream has delivered all changes up to this revision. */
+  #position = 0;
+  /** The revision of the member when the stream began. */
+  #newest: number | undefined;
+  readonly #openedAt = performance.now();
+  #hasProgressed = false;
+
+  constructor(watches: readonly Watch[]) {
+    this.#requested = watches;
+    this.request = encoder.encode(JSON.stringify({
+      watches: watches.map(({ key, last, prefix }) => (
+        { key, prefix, from: last }
+      )),
+    }));
+  }
+
+  /** True after the first event. */
+  get hasBegun(): boolean {
+    return this.#newest !== undefined;
+  }
+
+  /** True once the stream has delivered all changes from before its start. */
+  get hasCaughtUp(): boolean {
+    return this.#position >= (this.#newest ?? Infinity);
+  }
+
+  /** The active watches that have received every event so far. */
+  get watches(): Watch[] {
+    return [...this.#watches].filter(({ isActive }) => isActive);
+  }
+
+  /**
+   * True once the stream has done enough work. If the client replaced streams
+   * earlier, a program that keeps adding watches would never get a change.
+   */
+  get isReplaceable(): boolean {
+    return this.#hasProgressed || this.hasCaughtUp;
+  }
+
+  /** Returns true if this stream has delivered a change to the watch. */
+  hasServed(watch: Watch): boolean {
+    return this.#served.has(watch);
+  }
+
+  /** @throws {KvError} `badResponse` if the event is malformed. */
+  receive({ data, id, type }: ServerEvent): void {
+    if (type === "ready") this.#begin(parse(readySchema, data));
+    if (type === "change") this.#deliver(parse(changeSchema, data));
+    if (id === undefined) return;
+    this.#position = parse(z.int(), id);
+    this.#hasProgressed ||= type !== "ready" &&
+      performance.now() - this.#openedAt > CATCH_UP_MS;
+  }
+
+  /** Records in each watch where the next stream must continue. */
+  end(): void {
+    for (const watch of this.#watches) {
+      watch.last = Math.max(watch.last ?? 0, this.#position);
+      if (this.hasCaughtUp) watch.setSynced(true);
+    }
+  }
+
+  #begin({ newest, refused }: z.infer<typeof readySchema>): void {
+    this.#newest = newest;
+    for (const { error, watch } of refused) {
+      const parts = { ...error, outcome: undefined, retryable: false };
+      this.#requested[watch]?.end(new KvError(parts, error));
+    }
+    for (const watch of this.#requested) {
+      if (!watch.isActive) continue;
+      watch.hasBegun = true;
+      watch.last ??= newest;
+      if (watch.last >= newest) watch.setSynced(true);
+      this.#watches.add(watch);
+      const { key, prefix = "" } = watch;
+      if (key === undefined) this.#prefixLengths.add(prefix.length);
+      addTo(
+        key === undefined ? this.#byPrefix : this.#byKey,
+        key ?? prefix,
+        watch,
+      );
+    }
+  }
+
+  #deliver({ changes, revision }: Encoded): void {
+    const found = new Map<Watch, Encoded["changes"]>();
+    for (const change of changes) {
+      const watches = this.#watchesOf(change.key);
+      if (watches.length === 0) this.isWasteful = true;
+      const waiting = watches.filter(({ last = 0 }) => revision > last);
+      for (const watch of waiting) addTo(found, watch, change);
+      if (waiting.some(({ isSynced }) => isSynced)) continue;
+      this.backlogBytes += sizeOfChange(change);
+    }
+    for (const [watch, own] of found) {
+      watch.push({ revision, changes: own });
+      this.#served.add(watch);
+      if (watch.isActive) continue;
+      this.#watches.delete(watch);
+      // The other watches must not wait for the rest of this one's backlog.
+      this.#hasProgressed = this.isWasteful = true;
+    }
+  }
+
+  #watchesOf(key: string): Watch[] {
+    const lists = [this.#byKey.get(key) ?? []];
+    for (const length of this.#prefixLengths) {
+      if (length > key.length) continue;
+      lists.push(this.#byPrefix.get(key.slice(0, length)) ?? []);
+    }
+    return lists.flat().filter((one) => one.isActive && this.#watches.has(one));
+  }
+}
+
+function addTo<K, V>(lists: Map<K, V[]>, key: K, item: V): void {
+  const list = lists.get(key);
+  if (list === undefined) lists.set(key, [item]);
+  else list.push(item);
+}
+
+function checkType(name: string, value: unknown, expected: string): void {
+  const found = typeof value;
+  if (value === undefined || found === expected) return;
+  throw new TypeError(
+    `Cannot watch: ${name} is ${describeFound(value)}, expected a ${expected}`,
+  );
+}
+
+function parse<T>(schema: z.ZodType<T>, json: string): T {
+  try {
+    return schema.parse(JSON.parse(json));
+  } catch (error) {
+    const reason = `an event is malformed: ${messageOf(error)}`;
+    throw badStream({ reason, retryable: false });
+  }
+}
+
+function sizeOf({ changes }: Encoded): number {
+  return changes.reduce((sum, change) => sum + sizeOfChange(change), 0);
+}
+
+function sizeOfChange(change: Encoded["changes"][number]): number {
+  return CHANGE_BYTES + change.key.length +
+    (change.type === "put" ? change.value.length : 0);
+}
+
+function decode({ changes, revision }: Encoded): KvWatchEvent {
+  return {
+    revision,
+    changes: changes.map((change) =>
+      change.type === "put"
+        ? { ...change, value: bytesOf(change.value) }
+        : { ...change }
+    ),
+  };
+}
+
+function bytesOf(base64: string): Uint8Array<ArrayBuffer> {
+  const text = atob(base64);
+  // `Uint8Array.from` is many times slower, and would block the other watches.
+  const bytes = new Uint8Array(text.length);
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
+  return bytes;
+}

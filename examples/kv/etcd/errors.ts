@@ -1,0 +1,82 @@
+/**
+ * The errors of etcd's v3 API.
+ *
+ * @module
+ */
+import { isRaftError, messageOf } from "../../../src/contracts/errors.ts";
+
+/** The codes of gRPC that this server uses. */
+export type StatusCode = 0 | 3 | 5 | 7 | 8 | 9 | 11 | 12 | 14 | 16;
+
+/** A refused request, with a code of gRPC and a text for the client. */
+export class Refusal extends Error {
+  readonly code: StatusCode;
+
+  /** Clients compare the text of known errors, so it must be exactly etcd's. */
+  constructor(code: StatusCode, message: string, source = "etcdserver") {
+    super(`${source}: ${message}`);
+    this.name = "Refusal";
+    this.code = code;
+  }
+}
+
+/** Errors whose texts clients compare. */
+const ERRORS = {
+  emptyKey: [3, "key is not provided"],
+  keyNotFound: [3, "key not found"],
+  valueProvided: [3, "value is provided"],
+  leaseProvided: [3, "lease is provided"],
+  tooManyOperations: [3, "too many operations in txn request"],
+  duplicateKey: [3, "duplicate key given in txn request"],
+  tooLarge: [3, "request is too large"],
+  noUserName: [3, "user name is empty"],
+  wrongPassword: [3, "authentication failed, invalid user ID or password"],
+  leaseNotFound: [5, "requested lease not found"],
+  permissionDenied: [7, "permission denied"],
+  tooManyRequests: [8, "too many requests"],
+  noSpace: [8, "mvcc: database space exceeded"],
+  // etcd has no such limit.
+  leaseFull: [8, "too many keys for one lease"],
+  leaseExists: [9, "lease already exists"],
+  noAuthentication: [9, "authentication is not enabled"],
+  compacted: [11, "mvcc: required revision has been compacted"],
+  future: [11, "mvcc: required revision is a future revision"],
+  ttlTooLarge: [11, "too large lease TTL"],
+  noLeader: [14, "no leader"],
+  leaderChanged: [14, "leader changed"],
+  timeout: [14, "request timed out"],
+  stopped: [14, "server stopped"],
+  invalidToken: [16, "invalid auth token"],
+} as const;
+
+/** Returns one of the known errors. */
+export function refusal(name: keyof typeof ERRORS): Refusal {
+  const [code, text] = ERRORS[name];
+  return new Refusal(code, text);
+}
+
+/**
+ * Converts any error. The result never has the code 2 or 13, because some
+ * clients repeat a write after these codes.
+ */
+export function toRefusal(error: unknown): Refusal {
+  if (error instanceof Refusal) return error;
+  if (!isRaftError(error)) return new Refusal(9, messageOf(error));
+  switch (error.code) {
+    case "tooLarge":
+      return refusal("tooLarge");
+    case "overloaded":
+      return refusal("tooManyRequests");
+    case "noLeader":
+    case "notLeader":
+      return refusal("noLeader");
+    case "leadershipLost":
+      return refusal("leaderChanged");
+    case "timeout":
+      return refusal("timeout");
+    case "invalidCommand":
+      return new Refusal(3, error.message);
+    default:
+      return refusal("stopped");
+  }
+}

@@ -1,0 +1,265 @@
+/**
+ * gRPC over HTTP/2.
+ *
+ * @module
+ */
+import type { Duplex } from "node:stream";
+import type { Api, OpenStream } from "./api.ts";
+import { type Clients, REQUEST_BYTES } from "./clients.ts";
+import { ByteBuffer } from "../../../transports/http/http2/byte_buffer.ts";
+import {
+  type CallHandler,
+  type Http2Call,
+  Http2Connection,
+} from "../../../transports/http/http2/connection.ts";
+import { ERROR } from "../../../transports/http/http2/frames.ts";
+import {
+  encodeHeaders,
+  type Headers,
+} from "../../../transports/http/http2/hpack.ts";
+import { Refusal, refusal, toRefusal } from "./errors.ts";
+import { PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
+import type { Receiver, StreamMethod, UnaryMethod } from "./service.ts";
+
+/** Maximum length of a request in bytes, as in etcd. */
+export const MAX_REQUEST_BYTES: number = 1.5 * 1024 * 1024;
+/** Limits of each connection. */
+const LIMITS = {
+  maxCalls: 10_000,
+  window: 2 * 1024 * 1024,
+  maxReceived: 256 * 1024 * 1024,
+} as const;
+/**
+ * Maximum number of characters in an error message. The message contains a part
+ * of the request, for example its path. Because headers are compressed, a client
+ * can repeat a long path with one byte. So short requests could cause long
+ * answers.
+ */
+const MAX_MESSAGE_LENGTH = 300;
+/**
+ * After this many refused calls in a row, the server sends no more error
+ * messages, because refusals without a message need less work. The connection
+ * stays open, because a proxy may use it for several clients. Calls of open
+ * methods do not count, because they need no token.
+ */
+const MAX_REFUSED = 100;
+
+const FIRST_HEADERS = {
+  ":status": "200",
+  "content-type": "application/grpc",
+} as const;
+const HEADERS = encodeHeaders(FIRST_HEADERS);
+const SUCCESS = encodeHeaders({ "grpc-status": "0" });
+
+/** The connection of a call. */
+interface Client {
+  readonly clients: Clients;
+  readonly socket: Duplex;
+}
+
+/** Answers the calls of a connection. All connections share `clients`. */
+export function serveGrpc(
+  api: Api,
+  socket: Duplex,
+  clients: Clients,
+): Http2Connection {
+  let refused = 0;
+  const open = (call: Http2Call, headers: Headers): CallHandler => {
+    refused += 1;
+    try {
+      const method = api.methodOf(headers.get(":path") ?? "");
+      api.authorize(method, headers.get("token"));
+      checkHeaders(headers);
+      refused = method.isOpen === true ? refused - 1 : 0;
+      const needsLeader = headers.has("hasleader");
+      if (needsLeader) api.requireLeader();
+      return method.type === "unary"
+        ? answerOnce(call, method, { clients, socket })
+        : openStream(call, method, {
+          api,
+          clients,
+          socket,
+          needsLeader,
+          token: headers.get("token"),
+        });
+    } catch (error) {
+      if (refused > MAX_REFUSED) call.cancel(ERROR.calm);
+      else fail(call, error);
+      return { data() {}, end() {}, close() {} };
+    }
+  };
+  return new Http2Connection(socket, {
+    ...LIMITS,
+    held: clients.held,
+    waiting: clients.waiting,
+    open,
+  });
+}
+
+function checkHeaders(headers: Headers): void {
+  const method = headers.get(":method");
+  if (method !== "POST") {
+    throw new Refusal(12, `the method is ${method}, expected POST`);
+  }
+  const encoding = headers.get("grpc-encoding") ?? "identity";
+  if (encoding !== "identity") {
+    throw new Refusal(12, `compression with ${encoding} is not supported`);
+  }
+}
+
+function answerOnce(
+  call: Http2Call,
+  method: UnaryMethod,
+  { clients, socket }: Client,
+): CallHandler {
+  const { unfinished } = clients;
+  const frames = new Frames();
+  const stop = () =>
+    fail(call, new Refusal(8, "the request did not arrive completely"));
+  unfinished.add(call, REQUEST_BYTES, stop);
+  let request: Uint8Array | undefined;
+  const closing = new AbortController();
+  let finish = () => {};
+  return {
+    data(chunk) {
+      unfinished.add(call, chunk.length, stop);
+      try {
+        // Copy the request. The chunk can be a small part of a large buffer,
+        // which would otherwise stay in memory.
+        const [message] = frames.split(chunk);
+        request ??= message && new Uint8Array(message);
+      } catch (error) {
+        fail(call, error);
+      }
+    },
+    end() {
+      unfinished.remove(call);
+      if (request === undefined) {
+        return fail(call, new Refusal(3, "the request is incomplete"));
+      }
+      finish = clients.begin(socket);
+      method.answer(PROTOBUF, request, closing.signal).then((answer) => {
+        call.sendHeaders(HEADERS, false);
+        void call.sendData(answer);
+        call.sendHeaders(SUCCESS, true);
+      }, (error) => fail(call, error));
+    },
+    close() {
+      unfinished.remove(call);
+      finish();
+      closing.abort();
+    },
+  };
+}
+
+function openStream(
+  call: Http2Call,
+  method: StreamMethod,
+  { api, clients, socket, ...needs }: Client & OpenStream & {
+    readonly api: Api;
+  },
+): CallHandler {
+  const { held } = clients;
+  const frames = new Frames();
+  const finish = clients.begin(socket);
+  let isOver = false;
+  const end = (error?: unknown) => {
+    if (isOver) return;
+    isOver = true;
+    forget();
+    receiver.close();
+    call.sendHeaders(error === undefined ? SUCCESS : statusOf(error), true);
+  };
+  call.sendHeaders(HEADERS, false);
+  const receiver: Receiver<Uint8Array> = method.open(PROTOBUF, {
+    send: (answer) => isOver ? Promise.resolve() : call.sendData(answer),
+    end,
+  });
+  const forget = api.opened(end, needs, receiver);
+  let received: Promise<void> = Promise.resolve();
+  return {
+    data(chunk) {
+      if (isOver) return received;
+      const bytes = chunk.length + REQUEST_BYTES;
+      held.add(frames, bytes, () => call.cancel(ERROR.calm));
+      received = received.then(async () => {
+        const before = frames.restBytes;
+        for (const request of frames.split(chunk)) {
+          if (!isOver) await receiver.receive(request);
+        }
+        held.remove(frames, bytes + before - frames.restBytes);
+      }).catch((error) => {
+        held.remove(frames);
+        end(error);
+      });
+      return received;
+    },
+    end: () => void received.then(() => receiver.requestsEnded()),
+    close() {
+      held.remove(frames);
+      finish();
+      end();
+    },
+  };
+}
+
+/** Ends a call that has no answer yet. */
+function fail(call: Http2Call, error: unknown): void {
+  call.sendHeaders(statusOf(error, FIRST_HEADERS), true);
+}
+
+function statusOf(
+  error: unknown,
+  headers: Readonly<Record<string, string>> = {},
+): Uint8Array {
+  const { code, message } = toRefusal(error);
+  const text = message.slice(0, MAX_MESSAGE_LENGTH).toWellFormed();
+  return encodeHeaders({
+    ...headers,
+    "grpc-status": `${code}`,
+    "grpc-message": encodeURI(text),
+  });
+}
+
+/** Splits the body of a call into messages. */
+class Frames {
+  /** The bytes of an incomplete message. */
+  readonly #rest = new ByteBuffer();
+  /** How many bytes the next step needs. */
+  #needed = PREFIX_BYTES;
+
+  /** Length of the incomplete message. */
+  get restBytes(): number {
+    return this.#rest.length;
+  }
+
+  /** @throws {Refusal} If a message is too long or compressed. */
+  split(chunk: Uint8Array): Uint8Array[] {
+    let bytes = chunk;
+    if (this.#rest.length > 0) {
+      this.#rest.add(chunk);
+      if (this.#rest.length < this.#needed) return [];
+      bytes = this.#rest.take();
+    }
+    const messages: Uint8Array[] = [];
+    let at = 0;
+    this.#needed = PREFIX_BYTES;
+    while (bytes.length - at >= PREFIX_BYTES) {
+      const view = new DataView(bytes.buffer, bytes.byteOffset + at);
+      if (view.getUint8(0) !== 0) {
+        throw new Refusal(12, "compressed messages are not supported");
+      }
+      const length = view.getUint32(1);
+      if (length > MAX_REQUEST_BYTES) throw refusal("tooLarge");
+      const end = at + PREFIX_BYTES + length;
+      if (end > bytes.length) {
+        this.#needed = end - at;
+        break;
+      }
+      messages.push(bytes.subarray(at + PREFIX_BYTES, end));
+      at = end;
+    }
+    this.#rest.add(bytes.subarray(at));
+    return messages;
+  }
+}

@@ -1,0 +1,429 @@
+/**
+ * The service `KV`: ranges, writes, transactions and compaction.
+ *
+ * @module
+ */
+import {
+  type KvComparison,
+  type KvItem,
+  type KvOperation,
+  type KvOperationResult,
+  type KvRangeAnswer,
+  type KvRangeQuery,
+  type KvTxn,
+  MAX_VALUE_BYTES,
+} from "../../../src/machines/kv/mod.ts";
+import { refusal } from "./errors.ts";
+import { rangeOf } from "./keys.ts";
+import type { Message, Reply } from "./messages.ts";
+import { type Format, type Method, Turns, unary } from "./service.ts";
+import { type EtcdStore, keyValue, leaseOf, unexpected } from "./store.ts";
+import { checkSize, checkWrites } from "./txn_checks.ts";
+
+type Request = Message<"RequestOp">;
+
+/**
+ * Number of keys that long ranges read or encode before sockets and timers get
+ * a turn. Otherwise, these ranges would delay the heartbeats of this member.
+ */
+const KEYS_PER_TURN = 2_000;
+
+/** Returns the methods of the service. */
+export function kvMethods(store: EtcdStore): Readonly<Record<string, Method>> {
+  const turns = new Turns(KEYS_PER_TURN);
+  return {
+    Range: {
+      type: "unary",
+      answer: (format, data, closed) =>
+        range(store, format, data, async () => {
+          await turns.take(KEYS_PER_TURN);
+          closed.throwIfAborted();
+        }),
+    },
+    Put: unary("PutRequest", "PutResponse", (request) => put(store, request)),
+    DeleteRange: unary(
+      "DeleteRangeRequest",
+      "DeleteRangeResponse",
+      (request) => deleteRange(store, request),
+    ),
+    Txn: unary("TxnRequest", "TxnResponse", (request) => txn(store, request)),
+    Compact: unary(
+      "CompactionRequest",
+      "CompactionResponse",
+      (request) => compact(store, request),
+    ),
+  };
+}
+
+/**
+ * @param pause Called before each part of a long range. Rejects if the client no
+ * longer waits.
+ */
+async function range<D>(
+  store: EtcdStore,
+  format: Format<D>,
+  data: D,
+  pause: () => Promise<void>,
+): Promise<D> {
+  const request = format.decode("RangeRequest", data);
+  const answer = await readRange(store, request, pause);
+  const found = withHeader(store, itemsOf(request, answer));
+  const { header, items, ...rest } = found;
+  const encode = (message: Reply<"RangeResponse">) =>
+    format.encode("RangeResponse", message);
+  const kvsFrom = (start: number) =>
+    items.slice(start, start + KEYS_PER_TURN)
+      .map((item) => keyValue(item, request.keysOnly));
+  if (items.length <= KEYS_PER_TURN) {
+    return encode({ header, kvs: kvsFrom(0), ...rest });
+  }
+  const parts = [encode({ header })];
+  for (let at = 0; at < items.length; at += KEYS_PER_TURN) {
+    await pause();
+    parts.push(encode({ kvs: kvsFrom(at) }));
+  }
+  await pause();
+  return format.join([...parts, encode(rest)]);
+}
+
+async function readRange(
+  store: EtcdStore,
+  request: Message<"RangeRequest">,
+  pause: () => Promise<void>,
+): Promise<KvRangeAnswer> {
+  const query = rangeQuery(request);
+  const { limit = Number.MAX_SAFE_INTEGER, revision } = query;
+  const consistency = request.serializable ? "stale" : "linearizable";
+  const most = revision === undefined ? Math.min(limit, KEYS_PER_TURN) : limit;
+  const answer = await store.read({ ...query, limit: most }, consistency);
+  if (answer.type !== "range") throw unexpected(answer);
+  if (answer.items.length === Math.min(limit, answer.count)) return answer;
+  // The range is long. Capture its current keys, and read them in steps.
+  const { machine } = store;
+  const now = machine.query({ ...query, limit: 0 });
+  if (now.type !== "range") throw unexpected(now);
+  const items: KvItem[] = [];
+  for (const item of machine.entries(query)) {
+    if (items.length === limit) break;
+    items.push(item);
+    if (items.length % KEYS_PER_TURN === 0) await pause();
+  }
+  return { ...now, items };
+}
+
+async function put(
+  store: EtcdStore,
+  request: Message<"PutRequest">,
+): Promise<Reply<"PutResponse">> {
+  const operation = putOperation(store, request);
+  if (operation.type === "put") {
+    const result = await store.propose(operation);
+    if (result.type !== "put") throw unexpected(result);
+    return { header: store.header(result.revision) };
+  }
+  const result = await store.propose({ type: "txn", then: [operation] });
+  if (result.type !== "txn") throw unexpected(result);
+  return withHeader(store, putResponse(result.results[0]));
+}
+
+async function deleteRange(
+  store: EtcdStore,
+  request: Message<"DeleteRangeRequest">,
+): Promise<Reply<"DeleteRangeResponse">> {
+  const operation = deleteOperation(store, request);
+  const result = await store.propose({ type: "txn", then: [operation] });
+  if (result.type !== "txn") throw unexpected(result);
+  return withHeader(store, deleteResponse(request, result.results[0]));
+}
+
+async function txn(
+  store: EtcdStore,
+  request: Message<"TxnRequest">,
+): Promise<Reply<"TxnResponse">> {
+  checkSize(request);
+  const operation = txnOperation(store, request);
+  checkWrites(operation.then);
+  checkWrites(operation.else);
+  const result = await store.propose(operation);
+  if (result.type !== "txn") throw unexpected(result);
+  return withHeader(store, txnResponse(request, result));
+}
+
+/**
+ * Completes the header of an answer. Does not change the headers of the answers
+ * that a transaction contains.
+ */
+function withHeader<
+  A extends { readonly header?: Reply<"ResponseHeader"> | undefined },
+>(store: EtcdStore, answer: A): A {
+  return { ...answer, header: store.header(answer.header?.revision) };
+}
+
+async function compact(
+  store: EtcdStore,
+  { revision }: Message<"CompactionRequest">,
+): Promise<Reply<"CompactionResponse">> {
+  await store.catchUp();
+  if (revision > store.machine.revision) throw refusal("future");
+  if (revision <= compactedAt(store)) throw refusal("compacted");
+  await store.propose({ type: "compact", revision: revision - 1 });
+  return { header: store.header() };
+}
+
+/**
+ * Returns the revision of the last compaction, or 0. In etcd, a watch can start
+ * at this revision, and then reports the changes of this revision too. But the
+ * history contains only the changes after `oldestRevision`. So the result is
+ * `oldestRevision + 1`, even if no command has used this revision yet.
+ */
+export function compactedAt({ machine }: EtcdStore): number {
+  return machine.oldestRevision === 0 ? 0 : machine.oldestRevision + 1;
+}
+
+function rangeQuery(request: Message<"RangeRequest">): KvRangeQuery {
+  const { countOnly, key, limit, rangeEnd, revision } = request;
+  return {
+    type: "range",
+    ...rangeOf(key, rangeEnd),
+    ...revision > 0 ? { revision: safe(revision) } : {},
+    ...countOnly
+      ? { limit: 0 }
+      : limit > 0 && !isSelective(request)
+      ? { limit: safe(limit) }
+      : {},
+  };
+}
+
+/**
+ * Returns true if the request filters or sorts the keys before it applies the
+ * limit.
+ */
+function isSelective(request: Message<"RangeRequest">): boolean {
+  const { sortOrder, sortTarget } = request;
+  return sortOrder === "DESCEND" || sortTarget !== "KEY" ||
+    request.minModRevision !== 0 || request.maxModRevision !== 0 ||
+    request.minCreateRevision !== 0 || request.maxCreateRevision !== 0;
+}
+
+function rangeResponse(
+  request: Message<"RangeRequest">,
+  answer: KvRangeAnswer,
+): Reply<"RangeResponse"> {
+  const { items, ...rest } = itemsOf(request, answer);
+  return {
+    ...rest,
+    kvs: items.map((item) => keyValue(item, request.keysOnly)),
+  };
+}
+
+/** Returns the response to a range, with items that are not converted yet. */
+function itemsOf(
+  request: Message<"RangeRequest">,
+  { count, items, revision }: KvRangeAnswer,
+): Omit<Reply<"RangeResponse">, "kvs"> & { readonly items: readonly KvItem[] } {
+  const { countOnly, limit } = request;
+  const header = { revision };
+  if (countOnly) return { header, count, items: [] };
+  const found = isSelective(request) ? select(request, items) : items;
+  const most = limit > 0 ? limit : Infinity;
+  const isCut = isSelective(request) ? found.length > most : count > most;
+  return {
+    header,
+    items: found.slice(0, most),
+    more: isCut,
+    count,
+  };
+}
+
+/** Filters and sorts items. Items with equal fields stay in their order. */
+function select(
+  request: Message<"RangeRequest">,
+  items: readonly KvItem[],
+): readonly KvItem[] {
+  const { sortOrder, sortTarget } = request;
+  const found = items.filter(({ created, revision }) =>
+    isWithin(revision, request.minModRevision, request.maxModRevision) &&
+    isWithin(created, request.minCreateRevision, request.maxCreateRevision)
+  );
+  if (sortTarget !== "KEY") {
+    found.sort((left, right) => ORDERS[sortTarget](left, right));
+  }
+  return sortOrder === "DESCEND" ? found.reverse() : found;
+}
+
+const ORDERS = {
+  VERSION: (left: KvItem, right: KvItem) => left.version - right.version,
+  CREATE: (left: KvItem, right: KvItem) => left.created - right.created,
+  MOD: (left: KvItem, right: KvItem) => left.revision - right.revision,
+  VALUE: ({ value: left }: KvItem, { value: right }: KvItem) => {
+    const at = left.findIndex((byte, index) => byte !== right[index]);
+    return at === -1
+      ? left.length - right.length
+      : (left[at] ?? 0) - (right[at] ?? -1);
+  },
+} as const;
+
+function isWithin(revision: number, least: number, most: number): boolean {
+  return (least === 0 || revision >= least) && (most === 0 || revision <= most);
+}
+
+/**
+ * Returns the operation for a write. If the answer must contain the former data,
+ * the operation is a transaction that reads it first.
+ */
+function putOperation(
+  store: EtcdStore,
+  request: Message<"PutRequest">,
+): Extract<KvOperation, { readonly type: "put" | "update" | "txn" }> {
+  const { ignoreLease, ignoreValue, prevKv, value } = request;
+  if (request.key.length === 0) throw refusal("emptyKey");
+  if (ignoreValue && value.length > 0) throw refusal("valueProvided");
+  if (ignoreLease && request.lease !== 0) throw refusal("leaseProvided");
+  const key = store.writableKey(request.key);
+  if (value.length > MAX_VALUE_BYTES) throw refusal("tooLarge");
+  const lease = leaseOf(request.lease);
+  const write = ignoreValue || ignoreLease
+    ? {
+      type: "update",
+      key,
+      ...ignoreValue ? {} : { value },
+      ...ignoreLease ? {} : { lease },
+    } as const
+    : { type: "put", key, value, ...lease === 0 ? {} : { lease } } as const;
+  return prevKv
+    ? { type: "txn", then: [{ type: "range", key }, write] }
+    : write;
+}
+
+function putResponse(result?: KvOperationResult): Reply<"PutResponse"> {
+  if (result?.type === "put") return { header: { revision: result.revision } };
+  if (result?.type !== "txn") throw unexpectedOperation(result);
+  const [before] = result.results;
+  const [item] = before?.type === "range" ? before.items : [];
+  return {
+    header: { revision: result.revision },
+    prevKv: item === undefined ? undefined : keyValue(item),
+  };
+}
+
+function deleteOperation(
+  { readOnly }: EtcdStore,
+  { key, rangeEnd }: Message<"DeleteRangeRequest">,
+): KvOperation {
+  const range = rangeOf(key, rangeEnd);
+  if (
+    range.end === undefined &&
+    readOnly.some((prefix) => range.key.startsWith(prefix))
+  ) throw refusal("permissionDenied");
+  return {
+    type: "deleteRange",
+    ...range,
+    ...range.end === undefined || readOnly.length === 0
+      ? {}
+      : { except: readOnly },
+  };
+}
+
+function deleteResponse(
+  { prevKv }: Message<"DeleteRangeRequest">,
+  result?: KvOperationResult,
+): Reply<"DeleteRangeResponse"> {
+  if (result?.type !== "deleteRange") throw unexpectedOperation(result);
+  const { removed, revision } = result;
+  return {
+    header: { revision },
+    deleted: removed.length,
+    prevKvs: prevKv ? removed.map((item) => keyValue(item)) : [],
+  };
+}
+
+function txnOperation(
+  store: EtcdStore,
+  { compare, failure, success }: Message<"TxnRequest">,
+): KvTxn {
+  return {
+    type: "txn",
+    if: compare.map(comparisonOf),
+    then: success.map((one) => operationOf(store, one)),
+    else: failure.map((one) => operationOf(store, one)),
+  };
+}
+
+function operationOf(store: EtcdStore, request: Request): KvOperation {
+  const { requestDeleteRange, requestPut, requestRange, requestTxn } = request;
+  if (requestRange !== undefined) return rangeQuery(requestRange);
+  if (requestPut !== undefined) return putOperation(store, requestPut);
+  if (requestDeleteRange !== undefined) {
+    return deleteOperation(store, requestDeleteRange);
+  }
+  if (requestTxn !== undefined) return txnOperation(store, requestTxn);
+  throw refusal("keyNotFound");
+}
+
+const RELATIONS = {
+  EQUAL: "equal",
+  NOT_EQUAL: "notEqual",
+  GREATER: "greater",
+  LESS: "less",
+} as const;
+
+function comparisonOf(compare: Message<"Compare">): KvComparison {
+  const { key, rangeEnd, result, target } = compare;
+  const range = { ...rangeOf(key, rangeEnd), is: RELATIONS[result] };
+  switch (target) {
+    case "VERSION":
+      return { ...range, field: "version", than: safe(compare.version) };
+    case "CREATE":
+      return { ...range, field: "created", than: safe(compare.createRevision) };
+    case "MOD":
+      return { ...range, field: "revision", than: safe(compare.modRevision) };
+    case "LEASE":
+      return { ...range, field: "lease", than: safe(compare.lease) };
+    case "VALUE":
+      return { ...range, field: "value", than: compare.value };
+  }
+}
+
+function txnResponse(
+  { failure, success }: Message<"TxnRequest">,
+  { results, revision, succeeded }: Extract<
+    KvOperationResult,
+    { readonly type: "txn" }
+  >,
+): Reply<"TxnResponse"> {
+  const responses = (succeeded ? success : failure).map((request, at) =>
+    responseOf(request, results[at])
+  );
+  return { header: { revision }, succeeded, responses };
+}
+
+function responseOf(
+  request: Request,
+  result?: KvOperationResult,
+): Reply<"ResponseOp"> {
+  const { requestDeleteRange, requestPut, requestRange, requestTxn } = request;
+  if (requestPut !== undefined) {
+    return { responsePut: putResponse(result) };
+  }
+  if (requestDeleteRange !== undefined) {
+    const response = deleteResponse(requestDeleteRange, result);
+    return { responseDeleteRange: response };
+  }
+  if (requestRange !== undefined && result?.type === "range") {
+    return { responseRange: rangeResponse(requestRange, result) };
+  }
+  if (requestTxn !== undefined && result?.type === "txn") {
+    return { responseTxn: { ...txnResponse(requestTxn, result), header: {} } };
+  }
+  throw unexpectedOperation(result);
+}
+
+function unexpectedOperation(result?: KvOperationResult): Error {
+  return new Error(`Cannot answer: unexpected result ${result?.type}`);
+}
+
+/** Returns the nearest safe integer. The store has no higher numbers. */
+function safe(value: number): number {
+  const most = Number.MAX_SAFE_INTEGER;
+  return Math.max(-most, Math.min(value, most));
+}

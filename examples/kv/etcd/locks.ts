@@ -1,0 +1,258 @@
+/**
+ * The services `Lock` and `Election`.
+ *
+ * A lock and an election have a name. Each client writes a key below the name.
+ * The key belongs to the client's lease. The client whose key was created first
+ * holds the lock, or is the leader. Some clients implement locks themselves,
+ * with transactions and watches. These clients use the same keys as this
+ * service. So two clients never hold the same lock, even if one of them
+ * implements the lock itself.
+ *
+ * @module
+ */
+import type { KvItem, KvOperation } from "../../../src/machines/kv/mod.ts";
+import { ignore } from "../../../src/util/aborts.ts";
+import { Refusal, refusal } from "./errors.ts";
+import { bytesOf } from "./keys.ts";
+import { newLease } from "./leases.ts";
+import type { Message, Reply } from "./messages.ts";
+import {
+  type Client,
+  type Method,
+  type Receiver,
+  stream,
+  unary,
+} from "./service.ts";
+import { type EtcdStore, keyValue, leaseOf, unexpected } from "./store.ts";
+
+/** Duration of the lease for a client that has none, in milliseconds. */
+const LEASE_MS = 60_000;
+const NO_VALUE = new Uint8Array();
+
+/** Returns the methods by service. */
+export function lockServices(
+  store: EtcdStore,
+): Readonly<Record<string, Readonly<Record<string, Method>>>> {
+  return {
+    "v3lockpb.Lock": {
+      Lock: unary("LockRequest", "LockResponse", async (request, closed) => {
+        const item = await acquire(
+          store,
+          { ...request, value: NO_VALUE },
+          closed,
+        );
+        return { header: store.header(), key: bytesOf(item.key) };
+      }),
+      Unlock: unary("UnlockRequest", "UnlockResponse", async ({ key }) => {
+        await store.propose({ type: "delete", key: store.writableKey(key) });
+        return { header: store.header() };
+      }),
+    },
+    "v3electionpb.Election": {
+      Campaign: unary(
+        "CampaignRequest",
+        "CampaignResponse",
+        async (request, closed) => {
+          const item = await acquire(store, request, closed);
+          const { created: rev, key, lease } = item;
+          const leader = { name: request.name, key: bytesOf(key), rev, lease };
+          return { header: store.header(), leader };
+        },
+      ),
+      Proclaim: unary(
+        "ProclaimRequest",
+        "ProclaimResponse",
+        async ({ leader, value }) => {
+          const isLeader = await asLeader(
+            store,
+            leader,
+            (key) => ({ type: "update", key, value }),
+          );
+          if (!isLeader) throw new Refusal(9, "not leader", "election");
+          return { header: store.header() };
+        },
+      ),
+      Leader: unary("LeaderRequest", "LeaderResponse", async ({ name }) => {
+        await store.catchUp();
+        const [first] = candidates(store, nameOf(store, name));
+        if (first === undefined) throw new Refusal(9, "no leader", "election");
+        return { header: store.header(), kv: keyValue(first) };
+      }),
+      Observe: stream(
+        "LeaderRequest",
+        "LeaderResponse",
+        (client) => new Observer(store, client),
+      ),
+      Resign: unary("ResignRequest", "ResignResponse", async ({ leader }) => {
+        await asLeader(store, leader, (key) => ({ type: "delete", key }));
+        return { header: store.header() };
+      }),
+    },
+  };
+}
+
+/** Returns the name of a lock or an election as text. */
+function nameOf(store: EtcdStore, name: Uint8Array): string {
+  return store.writableKey(name);
+}
+
+/** Returns the keys of the clients, the oldest first. */
+function candidates({ machine }: EtcdStore, name: string): KvItem[] {
+  // `0` is the next character after `/`, so the range contains all keys below
+  // the name.
+  const range = { key: `${name}/`, end: `${name}0` };
+  const answer = machine.query({ type: "range", ...range });
+  if (answer.type !== "range") throw unexpected(answer);
+  return [...answer.items].sort((left, right) => left.created - right.created);
+}
+
+/**
+ * Returns the current data of a key. Returns `undefined` if the key was removed,
+ * even if it was then created again.
+ */
+function current(
+  { machine }: EtcdStore,
+  { created, key }: KvItem,
+): KvItem | undefined {
+  const answer = machine.query({ type: "range", key });
+  if (answer.type !== "range") throw unexpected(answer);
+  return answer.items.find((item) => item.created === created);
+}
+
+/** The key of a client, and the key directly before it in the queue. */
+interface Place {
+  readonly own: KvItem;
+  readonly previous: KvItem | undefined;
+}
+
+/** @throws {Refusal} Code 5, if the client's key was removed. */
+function placeOf(store: EtcdStore, name: string, key: string): Place {
+  const all = candidates(store, name);
+  const at = all.findIndex((item) => item.key === key);
+  const own = all[at];
+  if (own === undefined) throw refusal("leaseNotFound");
+  return { own, previous: all[at - 1] };
+}
+
+/** Waits until the client's key is the first one, and returns it. */
+async function acquire(
+  store: EtcdStore,
+  request: Message<"CampaignRequest">,
+  closed: AbortSignal,
+): Promise<KvItem> {
+  const name = nameOf(store, request.name);
+  const lease = leaseOf(request.lease) || await newLease(store, LEASE_MS);
+  const key = store.writableKey(bytesOf(`${name}/${lease.toString(16)}`));
+  const { value } = request;
+  const result = await store.propose({
+    type: "txn",
+    if: [{ key, exists: false }],
+    then: [{ type: "put", key, value, lease }],
+    // The client has repeated its request. An update does not change the
+    // position of its key in the queue.
+    else: [{ type: "update", key, value }],
+  });
+  if (result.type !== "txn") throw unexpected(result);
+  let place = placeOf(store, name, key);
+  // The client already held the lock. It keeps the lock even if it has cancelled
+  // this call.
+  if (!result.succeeded && place.previous === undefined) return place.own;
+  // The client may have repeated its request on another connection. The key
+  // belongs to the newest request.
+  const leave = () =>
+    store.propose({
+      type: "txn",
+      if: [{ key, revision: result.revision }],
+      then: [{ type: "delete", key }],
+    });
+  while (!closed.aborted) {
+    const { own, previous } = place;
+    if (previous === undefined) return own;
+    // Thousands of clients can wait. So wake this client only after a change of
+    // these two keys. Read the whole queue only if one of the keys was removed.
+    await store.machine.changed(closed, [own.key, previous.key]);
+    if (!current(store, own) || !current(store, previous)) {
+      // This member may be behind the group, and may not know yet that the
+      // client's own lease has ended too. A client that did not wait needs no
+      // such check: its write has just proved that its lease exists.
+      await store.catchUp().catch((error) => {
+        // The client gets an error. Its key must not take the lock afterwards.
+        leave().catch(ignore);
+        throw error;
+      });
+      place = placeOf(store, name, key);
+    }
+  }
+  await leave();
+  throw refusal("stopped");
+}
+
+/**
+ * Changes the key of a leader. Returns false if the key was removed or created
+ * again.
+ */
+async function asLeader(
+  store: EtcdStore,
+  leader: Message<"LeaderKey"> | undefined,
+  change: (key: string) => KvOperation,
+): Promise<boolean> {
+  if (leader === undefined) {
+    throw new Refusal(3, '"leader" field must be provided');
+  }
+  const key = store.writableKey(leader.key);
+  const result = await store.propose({
+    type: "txn",
+    if: [{ key, field: "created", is: "equal", than: leader.rev }],
+    then: [change(key)],
+  });
+  if (result.type !== "txn") throw unexpected(result);
+  return result.succeeded;
+}
+
+/** Reports each new leader, and each new value of a leader. */
+class Observer implements Receiver<Message<"LeaderRequest">> {
+  readonly #store: EtcdStore;
+  readonly #client: Client<Reply<"LeaderResponse">>;
+  readonly #closing = new AbortController();
+  #hasRequest = false;
+
+  constructor(store: EtcdStore, client: Client<Reply<"LeaderResponse">>) {
+    this.#store = store;
+    this.#client = client;
+  }
+
+  async receive({ name }: Message<"LeaderRequest">): Promise<void> {
+    if (this.#hasRequest) {
+      throw new Refusal(3, "election: a stream can observe only one election");
+    }
+    this.#hasRequest = true;
+    const election = nameOf(this.#store, name);
+    await this.#store.catchUp();
+    void this.#follow(election).catch((error) => this.#client.end(error));
+  }
+
+  requestsEnded(): void {
+    // The client waits for answers.
+  }
+
+  close(): void {
+    this.#closing.abort();
+  }
+
+  async #follow(election: string): Promise<void> {
+    const { signal } = this.#closing;
+    let last: KvItem | undefined;
+    while (!signal.aborted) {
+      // A leader remains the first candidate until its key is removed.
+      const leader = (last && current(this.#store, last)) ??
+        candidates(this.#store, election)[0];
+      if (leader !== undefined && leader.revision !== last?.revision) {
+        last = leader;
+        const header = this.#store.header();
+        await this.#client.send({ header, kv: keyValue(leader) });
+      } else {
+        await this.#store.machine.changed(signal, leader && [leader.key]);
+      }
+    }
+  }
+}

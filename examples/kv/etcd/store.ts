@@ -1,0 +1,182 @@
+/**
+ * The group and the machine behind the API.
+ *
+ * @module
+ */
+import type { RaftGroup } from "../../../src/host/raft_group.ts";
+import {
+  type KvAnswer,
+  KvBatcher,
+  type KvChange,
+  type KvCommand,
+  type KvItem,
+  type KvMachine,
+  type KvQuery,
+  type KvResult,
+  type KvSingleCommand,
+  LOCK_PREFIX,
+} from "../../../src/machines/kv/mod.ts";
+import { refusal } from "./errors.ts";
+import { bytesOf, textKey } from "./keys.ts";
+import type { Reply } from "./messages.ts";
+
+/** A group whose machine is a `KvMachine`. */
+export type KvGroup = RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
+
+/** The data that the API serves. */
+export interface StoreOptions {
+  /** The group. */
+  readonly group: KvGroup;
+  /** The machine of this member. */
+  readonly machine: KvMachine;
+  /**
+   * Clients cannot write keys with these prefixes. Such a write fails with code
+   * 7, and the removal of a range does not remove these keys. Default:
+   * `/locks/`, because the machine manages these keys.
+   */
+  readonly readOnly?: readonly string[] | undefined;
+  /**
+   * How long a request waits for a leader and a quorum, in milliseconds.
+   *
+   * @default {5_000}
+   */
+  readonly timeoutMs?: number | undefined;
+}
+
+/** The key that a new store writes and removes. */
+const FIRST_KEY = "etcd";
+
+/** Reads and writes the group. */
+export class EtcdStore {
+  readonly group: KvGroup;
+  readonly machine: KvMachine;
+  readonly readOnly: readonly string[];
+  readonly #batcher: KvBatcher;
+  readonly #timeoutMs: number;
+  #beginning: Promise<unknown> | undefined;
+
+  constructor({ group, machine, ...options }: StoreOptions) {
+    this.group = group;
+    this.machine = machine;
+    this.readOnly = options.readOnly ?? [LOCK_PREFIX];
+    this.#timeoutMs = options.timeoutMs ?? 5_000;
+    this.#batcher = new KvBatcher(group, { timeoutMs: this.#timeoutMs });
+  }
+
+  /** Returns the header of an answer. Default: the revision of this member. */
+  header(revision: number = this.machine.revision): Reply<"ResponseHeader"> {
+    const { group, node } = this.group;
+    const { term } = this.group.status();
+    return { clusterId: group, memberId: node, revision, raftTerm: term };
+  }
+
+  /**
+   * Returns the key that a request writes.
+   *
+   * @throws {Refusal} Code 3 or 7, if clients cannot write this key.
+   */
+  writableKey(bytes: Uint8Array): string {
+    const key = textKey(bytes);
+    if (this.readOnly.some((prefix) => key.startsWith(prefix))) {
+      throw refusal("permissionDenied");
+    }
+    return key;
+  }
+
+  /** @throws {Refusal} Code 8, if the store is full. */
+  async propose(command: KvSingleCommand): Promise<KvResult> {
+    if (this.machine.revision === 0) await this.#begin();
+    const result = await this.#batcher.propose(command);
+    if (result.type === "full") throw refusal("noSpace");
+    return result;
+  }
+
+  async read(
+    query: KvQuery,
+    consistency: "linearizable" | "stale" = "linearizable",
+  ): Promise<KvAnswer> {
+    if (this.machine.revision === 0) await this.#begin();
+    const timeoutMs = this.#timeoutMs;
+    return await this.group.read(query, { consistency, timeoutMs });
+  }
+
+  /** Waits until this member has all acknowledged writes. */
+  async catchUp(): Promise<void> {
+    await this.read({ type: "range", key: "", end: "" });
+  }
+
+  /**
+   * The store of etcd begins with revision 1, and Kubernetes refuses revision
+   * 0. So if the store is new, this method writes and removes a key. It does
+   * this only once, even if many requests arrive at the same time.
+   */
+  async #begin(): Promise<void> {
+    const timeoutMs = this.#timeoutMs;
+    const key = FIRST_KEY;
+    this.#beginning ??= this.group.propose({
+      type: "txn",
+      if: [{ key: "", end: null, field: "revision", is: "equal", than: 0 }],
+      then: [
+        { type: "put", key, value: new Uint8Array() },
+        { type: "deleteRange", key },
+      ],
+    }, { timeoutMs });
+    try {
+      await this.#beginning;
+    } catch (error) {
+      this.#beginning = undefined;
+      throw error;
+    }
+  }
+}
+
+/**
+ * Returns true for the changes of the first command in a new store. No other
+ * command writes and removes the same key.
+ */
+export function isBeginning(changes: readonly KvChange[]): boolean {
+  const [put, removal] = changes;
+  return put?.type === "put" && removal?.type === "delete" &&
+    put.item.key === FIRST_KEY && removal.key === FIRST_KEY;
+}
+
+/** Converts an item. */
+export function keyValue(
+  { created, key, lease, revision, value, version }: KvItem,
+  keysOnly = false,
+): Reply<"KeyValue"> {
+  return {
+    key: bytesOf(key),
+    createRevision: created,
+    modRevision: revision,
+    version,
+    value: keysOnly ? undefined : value,
+    lease,
+  };
+}
+
+/** Returns the id of a lease in the store, which has only safe integers. */
+export function leaseOf(id: number): number {
+  if (id < 0 || !Number.isSafeInteger(id)) throw refusal("leaseNotFound");
+  return id;
+}
+
+/** Returns the error for a result that a request cannot have. */
+export function unexpected({ type }: KvResult | KvAnswer): Error {
+  switch (type) {
+    case "noSuchLease":
+      return refusal("leaseNotFound");
+    case "noSuchKey":
+      return refusal("keyNotFound");
+    case "leaseFull":
+      return refusal("leaseFull");
+    case "tooLarge":
+      return refusal("tooLarge");
+    case "compacted":
+      return refusal("compacted");
+    case "future":
+      return refusal("future");
+    default:
+      return new Error(`Cannot answer the request: unexpected result ${type}`);
+  }
+}

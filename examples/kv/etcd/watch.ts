@@ -1,0 +1,427 @@
+/**
+ * The service `Watch`.
+ *
+ * @module
+ */
+import {
+  keyFilter,
+  type KvChange,
+  type KvRange,
+  type KvRevision,
+  type KvWatcher,
+} from "../../../src/machines/kv/mod.ts";
+import { bytesOf, rangeOf } from "./keys.ts";
+import { compactedAt } from "./kv.ts";
+import type { Message, Reply } from "./messages.ts";
+import {
+  type Client,
+  type Method,
+  type Receiver,
+  stream,
+  Turns,
+} from "./service.ts";
+import { type EtcdStore, isBeginning, keyValue } from "./store.ts";
+
+/**
+ * Time between two progress notifications. Only watches without events send
+ * them, and only if the client asks for them.
+ */
+const PROGRESS_MS = 600_000;
+/** Events are sent together until they have about this size. */
+const BATCH_BYTES = 1024 * 1024;
+/** Maximum size of the events that all watches of a stream have not sent yet. */
+const MAX_PENDING_BYTES = 8 * BATCH_BYTES;
+/** Approximate size of an event without its keys and values. */
+const EVENT_BYTES = 48;
+/** Maximum number of watches in one stream. */
+const MAX_WATCHES = 10_000;
+/**
+ * Number of comparisons between changes and watches before sockets and timers
+ * get a turn. These comparisons take a few milliseconds.
+ */
+const CHECKS_PER_TURN = 50_000;
+/** The id in answers that belong to no watch. */
+const NO_WATCH = -1;
+const ZERO = new Uint8Array(1);
+
+type Answer = Reply<"WatchResponse">;
+type Event = Reply<"Event">;
+
+/** The next changes, up to a size limit. */
+interface Batch {
+  readonly revisions: readonly KvRevision[];
+  /** The batch contains all changes up to this revision. */
+  readonly through: number;
+}
+
+interface Watch {
+  readonly id: number;
+  readonly contains: (key: string) => boolean;
+  /** The first revision that the client wants. */
+  readonly from: number;
+  /** Types of changes that the client does not want. */
+  readonly excluded: ReadonlySet<KvChange["type"]>;
+  readonly fragment: boolean;
+  readonly prevKv: boolean;
+  readonly progressNotify: boolean;
+  /** True if the watch has sent no events since the last `#notify`. */
+  isSilent: boolean;
+  /** The client would continue the watch after this revision. */
+  sent: number;
+  /** Events that were not sent yet, and their approximate size. */
+  events: Event[];
+  bytes: number;
+}
+
+/** Returns the methods of the service. */
+export function watchMethods(
+  store: EtcdStore,
+): Readonly<Record<string, Method>> {
+  const turns = new Turns(CHECKS_PER_TURN);
+  return {
+    Watch: stream(
+      "WatchRequest",
+      "WatchResponse",
+      (client) => new WatchStream(store, client, turns),
+    ),
+  };
+}
+
+/**
+ * The watches of one client.
+ *
+ * All watches share one position in the history of the machine. The next changes
+ * are read when the client has taken the previous ones. So a slow client needs
+ * only a limited amount of memory. If the history no longer contains the next
+ * change, the watches of this client end as compacted.
+ */
+class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
+  readonly #store: EtcdStore;
+  readonly #client: Client<Answer>;
+  readonly #turns: Turns;
+  readonly #watches = new Map<number, Watch>();
+  /** Approximate size of the events of all watches. */
+  #pendingBytes = 0;
+  #nextId = 0;
+  /** The stream has read all changes up to this revision. */
+  last: number;
+  /** All watches have sent their events up to this revision. */
+  #flushed = 0;
+  /** The work in progress. Requests and events are handled one after another. */
+  #turn: Promise<void> = Promise.resolve();
+  #hasMoreRequests = true;
+  readonly #closing = new AbortController();
+  readonly #timer: ReturnType<typeof setInterval>;
+
+  constructor(store: EtcdStore, client: Client<Answer>, turns: Turns) {
+    this.#store = store;
+    this.#client = client;
+    this.#turns = turns;
+    this.last = store.machine.revision;
+    store.machine.watchers.add(this);
+    this.#timer = setInterval(
+      () => void this.#next(() => this.#notify()),
+      PROGRESS_MS,
+    );
+    void this.#follow();
+  }
+
+  receive(request: Message<"WatchRequest">): Promise<void> {
+    const { cancelRequest, createRequest, progressRequest } = request;
+    return this.#next(async () => {
+      // In a new store, `catchUp` writes and removes a key. Call it before the
+      // watch begins, so that the watch does not report these changes.
+      if (this.#store.machine.revision === 0) await this.#store.catchUp();
+      // The answers below contain the revision up to which all events were sent.
+      await this.#sendChanges();
+      if (createRequest !== undefined) await this.#create(createRequest);
+      else if (cancelRequest !== undefined) {
+        const { watchId } = cancelRequest;
+        if (this.#watches.delete(watchId)) {
+          await this.#send({ watchId, canceled: true });
+        }
+      } else if (
+        progressRequest !== undefined &&
+        [...this.#watches.values()].every((watch) => this.#hasBegun(watch))
+      ) {
+        await this.#send({ watchId: NO_WATCH });
+      }
+    });
+  }
+
+  requestsEnded(): void {
+    // The watches continue. The JSON gateway depends on this.
+    this.#hasMoreRequests = false;
+    void this.#next(() => Promise.resolve());
+  }
+
+  /**
+   * Sends a progress notification to each watch that is behind its stream.
+   * Otherwise the client would continue a quiet watch after its last event, which
+   * the history may have lost.
+   */
+  interrupt(): void {
+    for (const { id: watchId, sent } of this.#watches.values()) {
+      if (sent < this.#flushed) void this.#send({ watchId }, this.#flushed);
+    }
+  }
+
+  close(): void {
+    clearInterval(this.#timer);
+    this.#store.machine.watchers.delete(this);
+    this.#closing.abort();
+  }
+
+  /**
+   * Runs `work` after all earlier work. Ends the stream after an error, or if it
+   * has no watches and cannot get new ones.
+   */
+  #next(work: () => Promise<void>): Promise<void> {
+    this.#turn = this.#turn.then(async () => {
+      if (this.#closing.signal.aborted) return;
+      await work();
+      if (!this.#hasMoreRequests && this.#watches.size === 0) {
+        this.#client.end();
+      }
+    }).catch((error) => this.#client.end(error));
+    return this.#turn;
+  }
+
+  async #follow(): Promise<void> {
+    const { machine } = this.#store;
+    const { signal } = this.#closing;
+    while (!signal.aborted) {
+      await this.#next(() => this.#sendChanges());
+      if (machine.revision <= this.last) await machine.changed(signal);
+    }
+  }
+
+  async #create(request: Message<"WatchCreateRequest">): Promise<void> {
+    const { filters, key, rangeEnd, startRevision, watchId } = request;
+    const range = rangeOf(key.length === 0 ? ZERO : key, rangeEnd);
+    const reason = this.#watches.has(watchId) && watchId !== 0
+      ? "mvcc: duplicate watch ID provided on the WatchStream"
+      : isEmpty(range)
+      ? "mvcc: watcher range is empty"
+      : this.#watches.size >= MAX_WATCHES
+      ? `too many watches: the stream has ${MAX_WATCHES}`
+      : undefined;
+    if (reason !== undefined) {
+      return await this.#send({
+        watchId: NO_WATCH,
+        created: true,
+        canceled: true,
+        cancelReason: reason,
+      });
+    }
+    while (watchId === 0 && this.#watches.has(this.#nextId)) this.#nextId += 1;
+    const id = watchId === 0 ? this.#nextId++ : watchId;
+    let from = startRevision;
+    if (startRevision <= 0) {
+      // The client wants only new changes, so first apply all committed writes.
+      // This step fails without a quorum, but the group cannot commit new
+      // changes without a quorum either.
+      await this.#store.catchUp().catch(() => {});
+      from = Math.max(this.last, this.#store.machine.revision) + 1;
+    }
+    const now = startRevision > 0 ? this.last : from - 1;
+    await this.#send({ watchId: id, created: true }, now);
+    // Do not keep the request, which can share a large buffer.
+    const { fragment, prevKv, progressNotify } = request;
+    const watch: Watch = {
+      id,
+      contains: keyFilter(range),
+      from,
+      excluded: new Set(
+        filters.map((filter) => filter === "NOPUT" ? "put" : "delete"),
+      ),
+      fragment,
+      prevKv,
+      progressNotify,
+      isSilent: true,
+      sent: from - 1,
+      events: [],
+      bytes: 0,
+    };
+    if (await this.#sendHistory(watch, range)) this.#watches.set(id, watch);
+    else await this.#sendCompacted(watch);
+  }
+
+  /**
+   * Sends the earlier events of a new watch, up to the position that the
+   * client's other watches have reached. Returns false if the history no longer
+   * contains them.
+   */
+  async #sendHistory(watch: Watch, range: KvRange): Promise<boolean> {
+    if (watch.from > this.last) return true;
+    const filter = { range, previous: watch.prevKv };
+    const { machine } = this.#store;
+    // Choose the first change before the first `await`. If the history loses this
+    // change meanwhile, the watch must end. It must not begin with a later change.
+    let last = watch.from - 1;
+    await this.#turns.take(this.last - watch.from);
+    while (last < this.last) {
+      const revisions = machine.changesAfter(last, filter);
+      if (revisions === null) return false;
+      const batch = takeBatch(revisions, machine.revision);
+      for (const { changes, revision } of batch.revisions) {
+        if (revision > this.last) break;
+        if (!isBeginning(changes)) await this.#add(watch, changes, revision);
+      }
+      last = Math.min(batch.through, this.last);
+      await this.#flush(watch, last);
+    }
+    return true;
+  }
+
+  /** Sends all changes that the machine has applied before this call. */
+  async #sendChanges(): Promise<void> {
+    const { revision: now } = this.#store.machine;
+    while (this.last < now) {
+      const batch = this.#nextBatch();
+      if (batch === null) {
+        await this.#endCompacted();
+        continue;
+      }
+      this.last = batch.through;
+      const watches = [...this.#watches.values()];
+      for (const { changes, revision } of batch.revisions) {
+        if (isBeginning(changes)) continue;
+        for (const watch of watches) {
+          if (revision >= watch.from) await this.#add(watch, changes, revision);
+        }
+      }
+      for (const watch of watches) await this.#flush(watch);
+      this.#flushed = batch.through;
+    }
+  }
+
+  /** Returns the next changes, or `null` if the history lacks them. */
+  #nextBatch(): Batch | null {
+    const { machine } = this.#store;
+    const watches = [...this.#watches.values()];
+    const previous = watches.some(({ prevKv }) => prevKv);
+    const revisions = watches.length === 0
+      ? []
+      : machine.changesAfter(this.last, { previous });
+    return revisions && takeBatch(revisions, machine.revision);
+  }
+
+  /** Ends the watches that need changes which the history no longer contains. */
+  async #endCompacted(): Promise<void> {
+    const oldest = this.#store.machine.oldestRevision;
+    for (const watch of [...this.#watches.values()]) {
+      if (watch.from > oldest) continue;
+      this.#watches.delete(watch.id);
+      await this.#sendCompacted(watch);
+    }
+    this.last = oldest;
+  }
+
+  /** Adds the changes of one revision to the events of a watch. */
+  async #add(
+    watch: Watch,
+    changes: readonly KvChange[],
+    revision: number,
+  ): Promise<void> {
+    const { bytes: before, contains, excluded, prevKv } = watch;
+    await this.#turns.take(changes.length);
+    for (const change of changes) {
+      const { previous, type } = change;
+      const key = type === "put" ? change.item.key : change.key;
+      if (!contains(key)) continue;
+      if (excluded.has(type)) continue;
+      const kv = type === "put"
+        ? keyValue(change.item)
+        : { key: bytesOf(key), modRevision: revision };
+      const old = prevKv && previous !== undefined
+        ? keyValue(previous)
+        : undefined;
+      watch.events.push({
+        type: type === "put" ? "PUT" : "DELETE",
+        kv,
+        prevKv: old,
+      });
+      watch.bytes += EVENT_BYTES + 2 * key.length +
+        (kv.value?.length ?? 0) + (old?.value?.length ?? 0);
+    }
+    this.#pendingBytes += watch.bytes - before;
+    if (
+      watch.bytes >= BATCH_BYTES || this.#pendingBytes >= MAX_PENDING_BYTES
+    ) await this.#flush(watch, revision);
+  }
+
+  /** Sends the events of a watch. */
+  async #flush(watch: Watch, revision: number = this.last): Promise<void> {
+    const { bytes, events, fragment, id: watchId } = watch;
+    if (events.length === 0) return;
+    watch.events = [];
+    watch.bytes = 0;
+    this.#pendingBytes -= bytes;
+    watch.isSilent = false;
+    watch.sent = events.at(-1)?.kv?.modRevision ?? watch.sent;
+    // All pieces have the same number of events. So a piece can exceed the
+    // limit if its events are larger than the average.
+    const pieces = fragment ? Math.ceil(bytes / BATCH_BYTES) : 1;
+    const length = Math.ceil(events.length / pieces);
+    for (let at = 0; at < events.length; at += length) {
+      const isLast = at + length >= events.length;
+      const piece = events.slice(at, at + length);
+      await this.#send({ watchId, events: piece, fragment: !isLast }, revision);
+    }
+  }
+
+  async #sendCompacted({ id }: Watch): Promise<void> {
+    const compactRevision = compactedAt(this.#store);
+    await this.#send({ watchId: id, canceled: true, compactRevision });
+  }
+
+  /**
+   * Returns false if a watch begins at a later revision. The client then gets no
+   * notification, because it would continue its watch at the revision of the
+   * notification, and would get events that it does not want.
+   */
+  #hasBegun({ from }: Watch): boolean {
+    return from <= this.last + 1;
+  }
+
+  /** Sends a progress notification for each silent watch that wants one. */
+  async #notify(): Promise<void> {
+    await this.#sendChanges();
+    for (const watch of this.#watches.values()) {
+      if (watch.isSilent && watch.progressNotify && this.#hasBegun(watch)) {
+        await this.#send({ watchId: watch.id });
+      }
+      watch.isSilent = true;
+    }
+  }
+
+  async #send(answer: Answer, revision: number = this.last): Promise<void> {
+    const header = this.#store.header(revision);
+    await this.#client.send({ header, ...answer });
+  }
+}
+
+/**
+ * Takes the first changes, until their size exceeds a limit. A client that reads
+ * slowly then keeps only these changes in memory, and not the whole history.
+ */
+function takeBatch(revisions: Iterable<KvRevision>, now: number): Batch {
+  const taken: KvRevision[] = [];
+  let bytes = 0;
+  for (const next of revisions) {
+    taken.push(next);
+    for (const change of next.changes) {
+      bytes += EVENT_BYTES + (change.previous?.value.length ?? 0);
+      if (change.type === "put") bytes += change.item.value.length;
+    }
+    if (bytes >= BATCH_BYTES) {
+      return { revisions: taken, through: next.revision };
+    }
+  }
+  return { revisions: taken, through: now };
+}
+
+function isEmpty({ end, key }: KvRange): boolean {
+  return end !== undefined && end !== null && !keyFilter({ key, end })(key);
+}

@@ -1,0 +1,117 @@
+/**
+ * Keeps the revisions of a group number from going back when the group is
+ * deleted and created again. Clients may still have the ETags, fencing tokens
+ * and lease ids of the deleted group.
+ *
+ * For each number, the first group stores a floor, at which the next group with
+ * this number starts. A floor rises with the revision of the first group. So a
+ * restore, which skips revisions of the first group, also lifts all floors above
+ * the groups that were lost.
+ *
+ * @module
+ */
+import { isRaftError } from "@balsa/raft";
+import { Buffer } from "node:buffer";
+import { FLOOR_PREFIX } from "./list.ts";
+import { Problem, unexpected } from "../http/replies.ts";
+import type { KvStore } from "../http/store.ts";
+
+/**
+ * Revisions that a group may still use between the start of its deletion and
+ * its end: 100 seconds at 100,000 writes per second. A larger margin would let
+ * fewer deletions fit into the 10^12 revisions that a restore skips.
+ */
+const MARGIN = 1e7;
+/** The margin for a group that cannot report its revision: 11 days. */
+const BLIND_MARGIN = 1e11;
+
+/** The starts in progress. Concurrent requests share one. */
+const starting = new WeakMap<KvStore, Promise<void>>();
+
+/** Returns true if a group other than the first may accept commands. */
+export function hasStarted({ machine }: KvStore): boolean {
+  return machine.revision > 0;
+}
+
+/** Moves the revision of a new group to its floor. Any member can do this. */
+export function startRevisions(
+  first: KvStore,
+  store: KvStore,
+  number: number,
+): Promise<void> {
+  const start = async () => {
+    // This member may only be behind.
+    await catchUp(store, store.timeoutMs);
+    if (hasStarted(store)) return;
+    // Raise the floor now too, because a deletion that was prepared for an
+    // earlier group with this number can hit this group.
+    const revision = await raiseFloor(first, number, { margin: MARGIN });
+    await store.propose({ type: "startAt", revision });
+  };
+  const started = starting.get(store) ??
+    start().finally(() => starting.delete(store));
+  starting.set(store, started);
+  return started;
+}
+
+/**
+ * Raises the floor above the revisions of a group. Call it before a deletion.
+ *
+ * @param listed The Raft group that has this number.
+ */
+export async function retireRevisions(
+  first: KvStore,
+  number: number,
+  listed: number,
+): Promise<void> {
+  const store = first.groups.get(number);
+  // A group without a quorum must be deletable, too.
+  const isKnown = store?.group.group === listed &&
+    await catchUp(store, first.timeoutMs / 2).then(() => true, (error) => {
+      if (isRaftError(error)) return false;
+      throw error;
+    });
+  const { lastLeaseId = 0, revision = 0 } = store?.machine ?? {};
+  await raiseFloor(first, number, {
+    used: Math.max(revision, lastLeaseId),
+    margin: isKnown ? MARGIN : BLIND_MARGIN,
+  });
+}
+
+async function catchUp({ group }: KvStore, timeoutMs: number): Promise<void> {
+  const wait = { timeoutMs: Math.ceil(timeoutMs) };
+  await group.read({ type: "get", key: FLOOR_PREFIX }, wait);
+}
+
+/**
+ * Raises a floor to `margin` above itself and `used`, with compare-and-swap.
+ *
+ * @returns The previous floor.
+ */
+async function raiseFloor(
+  first: KvStore,
+  number: number,
+  { margin, used = 0 }: { readonly margin: number; readonly used?: number },
+): Promise<number> {
+  const { group, machine, timeoutMs } = first;
+  const key = `${FLOOR_PREFIX}${number}`;
+  const deadline = performance.now() + timeoutMs;
+  do {
+    const answer = await group.read({ type: "get", key }, { timeoutMs });
+    if (answer.type !== "get") throw unexpected(answer.type);
+    const { revision = 0, value = [] } = answer.item ?? {};
+    const floor = Number(`${Buffer.from(value)}`) + machine.revision - revision;
+    const result = await first.propose({
+      type: "put",
+      key,
+      value: Buffer.from(`${Math.max(floor, used) + margin}`),
+      expect: { type: "oneOf", revisions: [revision] },
+    });
+    if (result.type === "put") return floor;
+  } while (performance.now() < deadline);
+  throw new Problem(
+    503,
+    "timeout",
+    `Cannot reserve revisions for group ${number}: other requests keep changing the group`,
+  );
+}

@@ -1,0 +1,527 @@
+/**
+ * The HTTP interface of one member: its routes and their handlers.
+ *
+ * @module
+ */
+import type { KvMachine } from "@balsa/raft/machines/kv";
+import { type Context, Hono } from "hono";
+import {
+  type AccessTokens,
+  checkAccess,
+  needsToken,
+  type Role,
+} from "./access.ts";
+import { getStatus } from "./admin.ts";
+import { BACKUP_HEADERS, type BackupLimits, Backups } from "./backups.ts";
+import { type BodyLimits, BodyReader } from "./body.ts";
+import { readCluster, startCluster, writeCluster } from "./clusters.ts";
+import { Dashboard, REPORT_PATH, STREAM_PATH } from "../dashboard/dashboard.ts";
+import { ETCD_PATH } from "../server/etcd.ts";
+import { refuseForeignPage, refuseUnknownHost } from "./foreign_pages.ts";
+import { backUpGroups } from "../groups/backup.ts";
+import { FIRST_GROUP, splitPath } from "../groups/list.ts";
+import {
+  deleteGroup,
+  findUnready,
+  listGroupStatuses,
+  noSuchGroup,
+  postGroup,
+} from "./group_routes.ts";
+import { GroupStores } from "../groups/stores.ts";
+import { postJoin } from "../server/join.ts";
+import type { RequestEnv } from "./listen.ts";
+import { Metrics } from "../server/metrics.ts";
+import { receiverOf, SENDER } from "./receiver.ts";
+import {
+  codeOf,
+  failureResponse,
+  jsonResponse,
+  NOT_CACHED,
+  Problem,
+  type Reply,
+  responseOf,
+  SAFE_METHODS,
+  textResponse,
+  withHeader,
+} from "./replies.ts";
+import { choiceOf, headerOf, pathOf, targetOf } from "./request.ts";
+import {
+  ADMIN_ROUTES,
+  frequentHandler,
+  type Handlers,
+  ROUTES,
+  type StoreHandler,
+} from "./routes.ts";
+import { type Call, type KvGroup, KvStore, parametersOf } from "./store.ts";
+import { Watches, type WatchLimits } from "./watch.ts";
+
+export type { KvGroup } from "./store.ts";
+
+/** Settings of {@linkcode KvApp}. */
+export interface KvAppOptions extends BackupLimits, BodyLimits, WatchLimits {
+  /** How long a request waits for a leader and a quorum, in milliseconds. */
+  readonly timeoutMs: number;
+  /** Name of the deployment. Default: unknown, so `POST /join` ignores it. */
+  readonly deployment?: string | undefined;
+  /**
+   * Host names of this server. Browsers need one of them for writes. Without
+   * tokens, all programs need one for backups and other costly reads. IP
+   * addresses and `localhost` are always allowed.
+   */
+  readonly hostNames?: readonly string[] | undefined;
+  /**
+   * The tokens that clients must send as `Authorization: Bearer <token>`.
+   * Default: none, so every client may change the cluster.
+   */
+  readonly tokens?: AccessTokens | undefined;
+  /**
+   * Returns the authorities, in PEM, that this member trusts in HTTPS requests
+   * to other members. Default: the authorities that the system trusts.
+   */
+  readonly ca?: (() => string) | undefined;
+}
+
+type KvContext = Context<{ Bindings: RequestEnv }>;
+type Handler = (call: Call) => Reply | Promise<Reply>;
+
+const ALL_METHODS = "GET, HEAD, PUT, POST, DELETE, OPTIONS";
+
+/**
+ * These routes never need a token, because load balancers and the address bars
+ * of browsers do not send one. The page at `/` contains no data.
+ */
+const OPEN_ROUTES: ReadonlySet<string> = new Set(["/", "/healthz", "/readyz"]);
+
+/**
+ * The HTTP interface of one member. Requests that need the group wait until it
+ * is attached. They get 503 if that takes longer than the timeout.
+ */
+export class KvApp {
+  /** The metrics that `/metrics` returns. */
+  readonly metrics: Metrics = new Metrics((raftGroup) =>
+    this.#numbers.get(raftGroup) ?? null
+  );
+  /** The URL of this member for clients of etcd, or `null`. */
+  etcdUrl: string | null = null;
+  readonly #options: KvAppOptions;
+  readonly #router: Hono<{ Bindings: RequestEnv }>;
+  readonly #hostNames: ReadonlySet<string>;
+  readonly #tokens: AccessTokens;
+  readonly #backups: Backups;
+  readonly #bodies: BodyReader;
+  readonly #watches: Watches;
+  /** The groups of this member by their numbers. */
+  readonly #stores = new Map<number, KvStore>();
+  /**
+   * Maps the number of each Raft group to the number that clients use for it.
+   */
+  readonly #numbers = new Map<number, number>();
+  readonly #dashboard = new Dashboard(this.#stores);
+  readonly #groups: GroupStores;
+  #draining = false;
+  readonly #closing = new AbortController();
+
+  /** Creates the routes. */
+  constructor(options: KvAppOptions) {
+    this.#options = options;
+    this.#hostNames = new Set(
+      options.hostNames?.map((name) => name.toLowerCase()),
+    );
+    this.#tokens = options.tokens ?? {};
+    this.#groups = new GroupStores(this.#stores, options.timeoutMs);
+    this.#backups = new Backups(options);
+    this.#bodies = new BodyReader(options);
+    this.#watches = new Watches(options);
+    this.metrics.add({
+      name: "balsa_kv_watches",
+      type: "gauge",
+      help: "Clients that watch for changes.",
+      read: () => this.#watches.count,
+    }, {
+      name: "balsa_kv_lock_waiters",
+      type: "gauge",
+      help: "Clients that wait for a lock.",
+      read: () => this.#watches.lockCount,
+    }, {
+      name: "balsa_kv_store_bytes",
+      type: "gauge",
+      help: "Memory for the keys and values of the largest group.",
+      read: () => this.#most((machine) => machine.bytes),
+    }, {
+      name: "balsa_kv_store_limit_bytes",
+      type: "gauge",
+      help: "Value of `balsa_kv_store_bytes` at which a group is full.",
+      read: () => this.#most((machine) => machine.maxBytes),
+    });
+    const app = this.#router = new Hono<{ Bindings: RequestEnv }>({
+      // Use the path as the client sent it, because `keyOf` decodes the key.
+      getPath: (request, options) =>
+        splitPath(targetOf(request, envOf(options?.env))).path,
+    });
+    // Use one handler for all methods of a path. With two matching handlers,
+    // Hono would compose a chain for each request.
+    for (const [path, handlers] of ROUTES) {
+      const own = handlers.map(([method, handler]) =>
+        [
+          method,
+          async (call: Call) => {
+            if (ADMIN_ROUTES.has(path)) this.#authorize(call);
+            return await handler(await this.#groups.of(call), call);
+          },
+        ] as const
+      );
+      app.all(path, (context) => dispatch(context, own));
+    }
+    const get = (path: string, handler: Handler) =>
+      app.all(path, (context) => dispatch(context, [["GET", handler]]));
+    const first = (handler: StoreHandler): Handler => async (call) =>
+      await handler(await this.#groups.first(), call);
+    const admin = (handler: Handler): Handler => (call) => {
+      this.#authorize(call);
+      return handler(call);
+    };
+    get("/backup", admin((call) => this.#backup(call)));
+    get(
+      "/status",
+      (call) => getStatus(this.#groups.attached(call.group), call),
+    );
+    const other: readonly (readonly [string, Handlers<Handler>])[] = [
+      ["/groups", [
+        [
+          "GET",
+          first((store, call) => listGroupStatuses(store, this.#stores, call)),
+        ],
+        ["POST", admin(first(postGroup))],
+      ]],
+      ["/groups/:id", [["DELETE", admin(first(deleteGroup))]]],
+      ["/join", [["POST", admin(first(postJoin))]]],
+      ["/clusters", [["POST", admin(first(startCluster))]]],
+      ["/cluster/*", [
+        ["GET", async (call) => readCluster(await this.#cluster(call), call)],
+        ["PUT", async (call) => writeCluster(await this.#cluster(call), call)],
+      ]],
+    ];
+    for (const [path, handlers] of other) {
+      app.all(path, (context) => dispatch(context, handlers));
+    }
+    get("/", (call) => this.#dashboard.page(call));
+    get(
+      REPORT_PATH,
+      first((store, call) => {
+        this.#authorize(call, "client");
+        return this.#dashboard.report(store, call);
+      }),
+    );
+    get(
+      STREAM_PATH,
+      first((store, call) => {
+        this.#authorize(call, "client");
+        return this.#dashboard.stream(store, call);
+      }),
+    );
+    get(ETCD_PATH, (call) => {
+      parametersOf(call, []);
+      return jsonResponse({ url: this.etcdUrl });
+    });
+    get("/healthz", (call) => {
+      parametersOf(call, []);
+      return jsonResponse({ alive: true });
+    });
+    get("/readyz", (call) => this.#ready(call));
+    get("/metrics", (call) => this.#render(call));
+    app.notFound((context) => {
+      const { method, path } = context.req;
+      // Load balancers send OPTIONS to check that a server is running.
+      if (method === "OPTIONS" && path === "/*") {
+        return otherMethod(context, ALL_METHODS);
+      }
+      throw new Problem(
+        404,
+        "unknownRoute",
+        `Cannot find ${path}: there is no such route`,
+      );
+    });
+    app.onError((error, { env, req }) =>
+      responseOf(this.#fail(error, req.raw, env))
+    );
+  }
+
+  /** Answers a request; never throws. */
+  readonly reply = async (
+    request: Request,
+    env?: RequestEnv,
+  ): Promise<Reply> => {
+    const start = performance.now();
+    const { method } = request;
+    const target = targetOf(request, env);
+    const { group, path } = splitPath(target);
+    const handler = frequentHandler(method, path);
+    const receiver = receiverOf(target);
+    let first: KvStore | undefined;
+    let reply: Reply;
+    try {
+      if (receiver !== undefined) {
+        first = await this.#groups.first();
+        first.checkReceiver(receiver);
+      }
+      this.#checkClient(request, env);
+      if (handler === undefined) reply = await this.#router.fetch(request, env);
+      else {
+        const call = { request, env, target, group, path };
+        const store = this.#groups.usable(group) ?? await this.#groups.of(call);
+        reply = await handler(store, call);
+      }
+    } catch (error) {
+      reply = this.#fail(error, request, env);
+    }
+    const now = performance.now();
+    const ms = now - start;
+    const { status } = reply;
+    // Do not count health checks. Otherwise, a failed health check would count
+    // as a failed request of a client.
+    if (handler !== undefined || !OPEN_ROUTES.has(path)) {
+      this.metrics.count(request, status, ms);
+    }
+    this.#dashboard.count(method, target, status, ms, now);
+    return first === undefined ? reply : withHeader(reply, SENDER, first.name);
+  };
+
+  /** Answers a request with a standard `Response`; never throws. */
+  readonly fetch = async (
+    request: Request,
+    env?: RequestEnv,
+  ): Promise<Response> => responseOf(await this.reply(request, env));
+
+  /**
+   * Attaches a group and its machine. The first group has the number 1, and its
+   * routes also exist without the prefix `/groups/1`.
+   */
+  attach(
+    group: KvGroup,
+    machine: KvMachine,
+    number: number = FIRST_GROUP,
+  ): void {
+    const store = new KvStore({
+      group,
+      machine,
+      groups: this.#stores,
+      bodies: this.#bodies,
+      watches: this.#watches,
+      closing: this.#closing.signal,
+      first: () => this.#stores.get(FIRST_GROUP)?.group ?? group,
+      fetch: this.fetch,
+      isAllowed: (call) => this.#isAllowed(call),
+      ca: this.#options.ca,
+      deployment: this.#options.deployment,
+      timeoutMs: this.#options.timeoutMs,
+    });
+    this.#numbers.set(group.group, number);
+    if (number === FIRST_GROUP) this.#dashboard.follow(group);
+    this.#groups.attach(number, store);
+  }
+
+  /** Removes a deleted group. Keeps a new group that has the same number. */
+  detach({ group, machine }: Pick<KvStore, "group" | "machine">): void {
+    const number = this.#numbers.get(group.group) ?? 0;
+    this.#numbers.delete(group.group);
+    if (this.#stores.get(number)?.group === group) this.#stores.delete(number);
+    this.#watches.end(machine);
+  }
+
+  /**
+   * Declares that the attached groups follow a current list. Until then, each
+   * request checks its group in the list with a linearizable read.
+   */
+  trustGroups(): void {
+    this.#groups.areTrusted = true;
+  }
+
+  /** Makes `/readyz` answer 503. All other routes keep working. */
+  drain(): void {
+    this.#draining = true;
+  }
+
+  /**
+   * Ends the watches, and the requests that wait for a lock. Call this method
+   * when the server begins to close, because these requests can last very long.
+   */
+  endWatches(): void {
+    this.#closing.abort();
+    this.#watches.close();
+  }
+
+  /** Stops all timers. Call it after the server has closed. */
+  close(): void {
+    this.endWatches();
+    this.#backups.close();
+    this.#bodies.close();
+  }
+
+  /**
+   * @throws {Problem} 403 for a write of a foreign web page, and 401 for a
+   *   request without a valid token.
+   */
+  #checkClient(request: Request, env?: RequestEnv): void {
+    const { method } = request;
+    if (!SAFE_METHODS.has(method)) {
+      refuseForeignPage(request, env, this.#hostNames);
+    }
+    // Load balancers send OPTIONS to check that a server is running.
+    if (this.#tokens.client === undefined || method === "OPTIONS") return;
+    if (OPEN_ROUTES.has(splitPath(targetOf(request, env)).path)) return;
+    const sent = headerOf(request, env, "authorization");
+    checkAccess(this.#tokens, sent, "client");
+  }
+
+  #isAllowed({ env, request }: Call): boolean {
+    try {
+      this.#checkClient(request, env);
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  /** Counts an error, and creates the response. */
+  #fail(error: unknown, request: Request, env?: RequestEnv): Reply {
+    if (!OPEN_ROUTES.has(splitPath(targetOf(request, env)).path)) {
+      this.metrics.countError(codeOf(error));
+    }
+    return failureResponse(error, request.method);
+  }
+
+  /**
+   * Checks the token, and refuses all requests of foreign web pages, even reads.
+   * The page usually cannot see the response, but a backup would still cost the
+   * member memory and disk reads. Without tokens, this method cannot detect a
+   * foreign page that loads one of these routes over HTTP as an image, because
+   * the browser then sends no origin.
+   *
+   * @throws {Problem} 401 or 403.
+   */
+  #authorize({ env, request }: Call, need: Role = "admin"): void {
+    refuseForeignPage(request, env, this.#hostNames);
+    if (!needsToken(this.#tokens, need)) {
+      refuseUnknownHost(request, env, this.#hostNames);
+    }
+    checkAccess(this.#tokens, headerOf(request, env, "authorization"), need);
+  }
+
+  /** Returns the store of `/cluster/{id}`. */
+  async #cluster(call: Call): Promise<KvStore> {
+    const id = call.path.slice("/cluster/".length);
+    if (!/^[1-9]\d{0,14}$/.test(id)) throw noSuchGroup(id);
+    return await this.#groups.of({ ...call, group: Number(id) });
+  }
+
+  async #backup(call: Call): Promise<Reply> {
+    const { request } = call;
+    const query = parametersOf(call, ["consistency"]);
+    const consistency = choiceOf(query, "consistency", "linearizable", "stale");
+    if (call.group !== FIRST_GROUP) {
+      throw new Problem(
+        409,
+        "notFirstGroup",
+        `Cannot back up only group ${call.group}: /backup contains all groups`,
+      );
+    }
+    if (request.method === "HEAD") {
+      return new Response(null, { headers: BACKUP_HEADERS });
+    }
+    const first = await this.#groups.first();
+    const storeOf = (group: number) => this.#groups.of({ ...call, group });
+    const { timeoutMs } = this.#options;
+    return await this.#backups.respond(
+      { backup: (options = {}) => backUpGroups(first, storeOf, options) },
+      { consistency, timeoutMs },
+    );
+  }
+
+  #ready(call: Call): Reply {
+    const query = parametersOf(call, ["groups"]);
+    const groups = choiceOf(query, "groups", "first", "all");
+    if (this.#draining) {
+      throw new Problem(
+        503,
+        "stopping",
+        "Cannot serve: the member is stopping",
+      );
+    }
+    const status = this.#groups.attached(call.group).group.status();
+    const behind = groups === "all" ? findUnready(this.#stores) : undefined;
+    const own = status.members.find(({ id }) => id === status.node);
+    if (status.ready && behind === undefined && own?.role === "witness") {
+      throw new Problem(
+        503,
+        "witness",
+        "Cannot serve: a witness keeps no data",
+      );
+    }
+    if (status.ready && behind === undefined) {
+      return jsonResponse({ ready: true });
+    }
+    throw new Problem(
+      503,
+      "notReady",
+      status.ready
+        ? `Cannot serve group ${behind}: it is not ready`
+        : status.leader === null
+        ? "Cannot serve: no leader is known"
+        : `Cannot serve: the member is not ready, applied index ${status.appliedIndex}, commit index ${status.commitIndex}`,
+    );
+  }
+
+  async #render(call: Call): Promise<Reply> {
+    parametersOf(call, []);
+    const text = await this.metrics.render();
+    return textResponse(text, "text/plain; version=0.0.4");
+  }
+
+  /**
+   * Returns the highest result of `numberOf` for all groups, or 0 if there are
+   * no groups.
+   */
+  #most(numberOf: (machine: KvMachine) => number): number {
+    let most = 0;
+    for (const { machine } of this.#stores.values()) {
+      most = Math.max(most, numberOf(machine));
+    }
+    return most;
+  }
+}
+
+/** Calls the handler of the request's method. */
+async function dispatch(
+  context: KvContext,
+  handlers: Handlers<Handler>,
+): Promise<Response> {
+  const { env, req: { raw: request } } = context;
+  const method = request.method === "HEAD" ? "GET" : request.method;
+  for (const [name, handler] of handlers) {
+    if (name !== method) continue;
+    const target = targetOf(request, env);
+    const call = { request, env, target, ...splitPath(target) };
+    return responseOf(await handler(call));
+  }
+  const names = handlers.map(([name]) => name === "GET" ? "GET, HEAD" : name);
+  return otherMethod(context, names.join(", "));
+}
+
+function envOf(env: unknown): RequestEnv | undefined {
+  return typeof env === "object" && env !== null ? env : undefined;
+}
+
+/** Answers OPTIONS with the allowed methods, and other methods with 405. */
+function otherMethod(context: KvContext, allow: string): Response {
+  const { method } = context.req.raw;
+  if (method === "OPTIONS") {
+    const headers = { allow, "cache-control": NOT_CACHED };
+    return new Response(null, { status: 204, headers });
+  }
+  throw new Problem(
+    405,
+    "wrongMethod",
+    `Cannot ${method} ${pathOf(context.req.path)}: expected ${allow}`,
+    { headers: { allow } },
+  );
+}

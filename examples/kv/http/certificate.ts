@@ -1,0 +1,158 @@
+/**
+ * The certificate of the servers for HTTP and for clients of etcd.
+ *
+ * @module
+ */
+import { X509Certificate } from "node:crypto";
+import { createSecureContext, type SecureContext } from "node:tls";
+import type { TlsProblem } from "@balsa/raft/transports/tcp";
+import { parseHostPort, type ServeConfig } from "../server/config.ts";
+import { messageOf } from "../cli/exit.ts";
+
+/** A refused certificate is checked this often: it may become valid. */
+const RECHECK_MS = 10_000;
+/** A certificate in PEM. */
+const CERTIFICATE =
+  /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+
+/** The content of the files, in PEM. */
+interface Files {
+  readonly cert: string;
+  readonly key: string;
+  /** The authorities with which other members check the certificate. */
+  readonly ca: string | undefined;
+}
+
+/** Options of {@linkcode HttpCertificate}. */
+export interface HttpCertificateOptions {
+  /** Returns the newest files. The key belongs to the certificate. */
+  readonly read: () => Files;
+  /** Path of the certificate, for the log. */
+  readonly file: string;
+  /** The names that the certificate needs. */
+  readonly hosts: readonly string[];
+  readonly log: (line: string, level: "info" | "warn") => void;
+}
+
+/** Returns the hosts that a member gives to clients and other members. */
+export function httpHostsOf(
+  { advertise, etcdAdvertise, http }: ServeConfig,
+): readonly string[] {
+  const hostOf = (address: string | null) => parseHostPort(address ?? "")?.host;
+  return [hostOf(advertise) ?? http.host, hostOf(etcdAdvertise) ?? []].flat();
+}
+
+/**
+ * Replaces the certificate only if the new one passes every check that the old
+ * one passes. If the member trusts neither, clients have an authority that it
+ * does not know, so the new chain must lead to the same issuer as the old one.
+ *
+ * The first certificate is used even if it fails a check, with a warning. The
+ * cluster needs the vote of this member, and clients may have other authorities
+ * or reach the member under another name.
+ */
+export class HttpCertificate {
+  /** The certificate for new connections. */
+  context: SecureContext;
+  /** When it expires, in milliseconds since 1970. 0 before the first check. */
+  expiresAt = 0;
+  readonly #options: HttpCertificateOptions;
+  #inUse: Files;
+  /** The files at the last check. */
+  #seen: Files | undefined;
+  #checkedAt = -Infinity;
+  #checks: Promise<void> = Promise.resolve();
+  #lastWarning = "";
+
+  /** Uses the first files. Call {@linkcode check} next. */
+  constructor(options: HttpCertificateOptions) {
+    this.#options = options;
+    this.#inUse = options.read();
+    this.context = contextOf(this.#inUse);
+  }
+
+  /** Checks the newest files if necessary. Never rejects. */
+  check(): Promise<void> {
+    return this.#checks = this.#checks.then(() => this.#check())
+      .catch((error) => this.#keep(messageOf(error)));
+  }
+
+  async #check(): Promise<void> {
+    const { file, hosts, log, read } = this.#options;
+    const next = read();
+    const now = performance.now();
+    const isSeen = next.cert === this.#seen?.cert && next.ca === this.#seen.ca;
+    if (isSeen && now - this.#checkedAt < RECHECK_MS) return;
+    this.#seen = next;
+    this.#checkedAt = now;
+    // Client commands import this module, but do not need the transport.
+    const { checkTlsCredentials } = await import("@balsa/raft/transports/tcp");
+    const check = (files: Files) =>
+      checkTlsCredentials({ ...files, ca: next.ca }, { hosts, mutual: false });
+    const { expiresAt, problems } = await check(next);
+    if (next.cert !== this.#inUse.cert) {
+      const old = await check(this.#inUse);
+      const isNew = ({ kind }: TlsProblem) =>
+        !old.problems.some((problem) => problem.kind === kind);
+      const worse = problems.find(isNew);
+      if (worse !== undefined) return this.#keep(worse.message);
+      // No client accepts an expired certificate, whoever has issued it.
+      const isOldInUse = old.expiresAt > Date.now();
+      if (isOldInUse && problems.some(({ kind }) => kind === "trust")) {
+        const gap = findGap(next.cert, this.#inUse.cert);
+        if (gap !== undefined) return this.#keep(gap);
+      }
+      this.context = contextOf(next);
+      this.#inUse = next;
+      log(`uses the new certificate in ${file}`, "info");
+    }
+    this.expiresAt = expiresAt;
+    const [problem] = problems;
+    const advice = problem?.kind === "trust" ? "; see --ca" : "";
+    this.#warn(
+      problem === undefined
+        ? ""
+        : `uses the certificate in ${file}, but clients and other members may refuse it: ${problem.message}${advice}`,
+    );
+  }
+
+  #keep(reason: string): void {
+    this.#warn(
+      `keeps its old certificate, because clients would refuse the one in ${this.#options.file}: ${reason}`,
+    );
+  }
+
+  #warn(line: string): void {
+    if (line !== "" && line !== this.#lastWarning) {
+      this.#options.log(line, "warn");
+    }
+    this.#lastWarning = line;
+  }
+}
+
+/** Explains why a chain does not reach the issuer at which `old` ends. */
+function findGap(cert: string, old: string): string | undefined {
+  const needed = issuersOf(old).at(-1) ?? "";
+  const issuers = issuersOf(cert);
+  if (issuers.includes(needed)) return undefined;
+  return `its chain ends at the issuer ${issuers.at(-1)} instead of ${needed}` +
+    "; add the missing intermediate certificate, or name the new authority with --ca";
+}
+
+/** Returns the quoted names of the issuers in a chain, from the leaf upwards. */
+function issuersOf(pem: string): readonly string[] {
+  const chain = (pem.match(CERTIFICATE) ?? [])
+    .map((text) => new X509Certificate(`${text}\n`));
+  const names: string[] = [];
+  let link = chain[0];
+  while (link !== undefined && !names.includes(link.issuer)) {
+    const { issuer } = link;
+    names.push(issuer);
+    link = chain.find(({ subject }) => subject === issuer);
+  }
+  return names.map((name = "") => JSON.stringify(name.replaceAll("\n", ", ")));
+}
+
+function contextOf({ cert, key }: Files): SecureContext {
+  return createSecureContext({ cert, key });
+}

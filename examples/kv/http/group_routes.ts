@@ -1,0 +1,335 @@
+/**
+ * The routes that list, create and delete groups.
+ *
+ * @module
+ */
+import { Buffer } from "node:buffer";
+import * as z from "zod";
+import { addressOf } from "./admin.ts";
+import {
+  createdAt,
+  FIRST_GROUP,
+  GROUP_PREFIX,
+  groupSchema,
+  listGroups,
+  raftGroupOf,
+  readRaftGroup,
+  TOMBSTONE_PREFIX,
+} from "../groups/list.ts";
+import { retireRevisions, startRevisions } from "../groups/revisions.ts";
+import { requireQuorum } from "./members.ts";
+import { pause } from "../server/pause.ts";
+import { WrongSender } from "./receiver.ts";
+import {
+  jsonResponse,
+  Problem,
+  type Reply,
+  RETRY_AFTER_SECONDS,
+} from "./replies.ts";
+import { jsonOf, refuseTags } from "./request.ts";
+import { type Call, keyOfCall, type KvStore, parametersOf } from "./store.ts";
+
+/** Time between two requests to a member. */
+const POLL_MS = 50;
+/** How long a host may take to answer. */
+const ANSWER_MS = 2_000;
+
+const statusSchema = z.object({
+  group: z.int().optional(),
+  leader: z.int().nullable().optional(),
+});
+const createSchema = z.strictObject({ group: groupSchema });
+
+/**
+ * `GET /groups`
+ *
+ * @throws {Problem} 503, if this member is a witness, which has no list.
+ */
+export function listGroupStatuses(
+  { group: first, machine }: KvStore,
+  stores: ReadonlyMap<number, KvStore>,
+  call: Call,
+): Reply {
+  parametersOf(call, []);
+  const { members, node } = first.status();
+  if (members.find(({ id }) => id === node)?.role === "witness") {
+    throw new Problem(
+      503,
+      "witness",
+      "Cannot list the groups: a witness keeps no data. Ask another member",
+    );
+  }
+  const running = [...stores].map(([group, store]) => {
+    const { leader, members } = store.group.status();
+    const voters = members.filter(({ role }) => role === "voter");
+    return { group, leader, members: idsOf(members), voters: idsOf(voters) };
+  });
+  // This member may not have started all groups yet.
+  const others = listGroups(machine).filter(({ number }) => !stores.has(number))
+    .map(({ members, number }) => ({
+      group: number,
+      leader: null,
+      members: idsOf(members),
+      voters: idsOf(members),
+    }));
+  return jsonResponse({ groups: [...running, ...others] });
+}
+
+function idsOf(members: readonly { readonly id: number }[]): readonly number[] {
+  return members.map(({ id }) => id);
+}
+
+/**
+ * Returns a group that this member does not run yet, or in which this member
+ * has not caught up. Returns `undefined` if no such group exists.
+ */
+export function findUnready(
+  stores: ReadonlyMap<number, KvStore>,
+): number | undefined {
+  const isReady = (group: number) => stores.get(group)?.group.status().ready;
+  const machine = stores.get(FIRST_GROUP)?.machine;
+  const others = machine === undefined ? [] : listGroups(machine);
+  return [FIRST_GROUP, ...others.map(({ number }) => number)]
+    .find((group) => isReady(group) !== true);
+}
+
+/** `POST /groups` */
+export async function postGroup(
+  store: KvStore,
+  call: Call,
+): Promise<Reply> {
+  const body = await store.body(call, parametersOf(call, []));
+  const { group } = jsonOf(body, createSchema, "create the group");
+  return await createGroup(store, call, group);
+}
+
+/**
+ * Creates a group, and waits until all members that answer run the group. At
+ * least a majority of the members must answer. The other members join the group
+ * when they return.
+ *
+ * @throws {Problem} 409, if the group exists, or if it was deleted after this
+ *   request had created it.
+ */
+export async function createGroup(
+  store: KvStore,
+  call: Call,
+  group: number,
+): Promise<Reply> {
+  refuseTags(call.request, call.env);
+  // The founders must be the newest members. Otherwise, the group may never get
+  // a leader.
+  await requireQuorum(store, `create group ${group}`);
+  // A witness does not know the list of groups, so only group 1 can use its
+  // vote.
+  const status = store.group.status();
+  const { origin } = status.conf;
+  const members = status.members
+    .filter(({ role }) => role === "voter")
+    .map(({ address, id }) => ({ address, id }));
+  const result = group === FIRST_GROUP ? undefined : await store.propose({
+    type: "put",
+    key: `${GROUP_PREFIX}${group}`,
+    value: Buffer.from(JSON.stringify({ members, origin })),
+    expect: { type: "absent" },
+  }, { once: keyOfCall(call) });
+  if (result?.type !== "put") {
+    throw new Problem(
+      409,
+      "groupExists",
+      `Cannot create group ${group}: it exists already`,
+    );
+  }
+  const ids = idsOf(members);
+  const { revision: created } = result;
+  const which = { created, group, members: ids };
+  const leader = await untilRunning(store, call, which);
+  const started = store.groups.get(group);
+  if (started?.group.group === raftGroupOf(created)) {
+    // If this fails, the first request to the group repeats it.
+    await startRevisions(store, started, group).catch(() => {});
+  }
+  return jsonResponse({ group, leader, members: ids }, { status: 201 });
+}
+
+/** `DELETE /groups/{group}` */
+export async function deleteGroup(
+  store: KvStore,
+  call: Call,
+): Promise<Reply> {
+  parametersOf(call, []);
+  const text = call.path.slice(GROUP_PREFIX.length);
+  const group = /^[1-9]\d{0,14}$/.test(text) ? Number(text) : 0;
+  if (group === FIRST_GROUP) {
+    throw new Problem(
+      409,
+      "firstGroup",
+      "Cannot delete group 1: it lists the other groups",
+    );
+  }
+  const key = `${GROUP_PREFIX}${group}`;
+  refuseTags(call.request, call.env);
+  const once = keyOfCall(call);
+  const listed = await readRaftGroup(store, group);
+  if (listed !== undefined) {
+    await retireRevisions(store, group, listed);
+    // Members that are down now delete their data only if they find this key.
+    const tombstone = `${TOMBSTONE_PREFIX}${listed}`;
+    await store.propose({ type: "put", key: tombstone, value: Buffer.of() });
+  }
+  const result = await store.propose({ type: "delete", key }, { once });
+  if (result.type !== "delete" || !result.deleted) throw noSuchGroup(text);
+  await untilDeleted(store, call, group);
+  return jsonResponse({ group, deleted: true });
+}
+
+/** Creates the error for a group that does not exist. */
+export function noSuchGroup(group: string): Problem {
+  return new Problem(
+    404,
+    "noSuchGroup",
+    `Group ${group} does not exist`,
+  );
+}
+
+/** What a host says about a group. */
+interface HostAnswer {
+  readonly status: number;
+  /** Internal number of the group. An earlier group had another one. */
+  readonly raftGroup: number | undefined;
+  readonly leader: number | null;
+}
+
+/**
+ * Waits until all members that answer run the new group and know its leader. At
+ * the end of the timeout, a majority of the members is enough.
+ *
+ * @returns The leader.
+ * @throws {Problem} 503, if it takes longer than the timeout.
+ */
+async function untilRunning(
+  store: KvStore,
+  call: Call,
+  { created, group, members }: {
+    /** The revision at which the group was created. */
+    readonly created: number;
+    readonly group: number;
+    readonly members: readonly number[];
+  },
+): Promise<number> {
+  const deadline = performance.now() + store.timeoutMs;
+  /** The last answer of each member, or `undefined` if it was silent. */
+  const last = new Map<number, HostAnswer | undefined>();
+  const end = new AbortController();
+  let cause = "";
+  const onWrongSender = (reason: string) => cause = `: ${reason}`;
+  // Ask each member on its own, because a machine without power delays its
+  // answer until the end of `ANSWER_MS`.
+  const poll = async (id: number) => {
+    while (!end.signal.aborted) {
+      const answer = await ask(store, call, { group, id, onWrongSender });
+      // The member may still delete an earlier group with the same number.
+      const isNew = answer?.raftGroup === raftGroupOf(created);
+      last.set(
+        id,
+        answer && { ...answer, leader: isNew ? answer.leader : null },
+      );
+      if (isNew && answer?.leader !== null) return;
+      await pause(POLL_MS, end.signal);
+    }
+  };
+  for (const id of members) void poll(id);
+  for (;;) {
+    const isLate = performance.now() >= deadline;
+    const answers = [...last.values()].filter((one) => one !== undefined);
+    const leaders = answers.flatMap(({ leader }) => leader ?? []);
+    const [leader] = leaders;
+    const isComplete = isLate ||
+      last.size === members.length && leaders.length === answers.length;
+    const isDone = isComplete && leaders.length > members.length / 2;
+    const isDeleted = createdAt(store.machine, group) !== created;
+    if (isLate || isDone || isDeleted) end.abort();
+    if (isDeleted) {
+      throw new Problem(
+        409,
+        "groupDeleted",
+        `Cannot create group ${group}: this request created it, and it was deleted later`,
+        { details: { outcome: "unknown" } },
+      );
+    }
+    if (isDone && leader !== undefined) return leader;
+    if (isLate) {
+      const count = `${leaders.length} of ${members.length}`;
+      throw late(
+        `create group ${group}`,
+        `only ${count} members run it${cause}`,
+      );
+    }
+    await pause(POLL_MS);
+  }
+}
+
+/**
+ * Waits until all members that answer have deleted a group.
+ *
+ * @throws {Problem} 503, if it takes longer than the timeout.
+ */
+async function untilDeleted(
+  store: KvStore,
+  call: Call,
+  group: number,
+): Promise<void> {
+  const deadline = performance.now() + store.timeoutMs;
+  for (const { id } of store.group.status().members) {
+    for (;;) {
+      const answer = await ask(store, call, { group, id });
+      if (answer === undefined || answer.status === 404) break;
+      // The answer can come from a new group with the same number.
+      if (createdAt(store.machine, group) !== undefined) return;
+      if (performance.now() >= deadline) {
+        throw late(`delete group ${group}`, `member ${id} still has it`);
+      }
+      await pause(POLL_MS);
+    }
+  }
+}
+
+function late(what: string, reason: string): Problem {
+  return new Problem(
+    503,
+    "timeout",
+    `Cannot ${what} in time: ${reason}. The members continue in the background`,
+    {
+      details: { outcome: "unknown" },
+      headers: { "retry-after": RETRY_AFTER_SECONDS },
+    },
+  );
+}
+
+/**
+ * Asks a member about a group. Returns `undefined` if the member does not
+ * answer.
+ */
+async function ask(
+  store: KvStore,
+  call: Call,
+  { group, id, onWrongSender }: {
+    readonly group: number;
+    readonly id: number;
+    readonly onWrongSender?: (reason: string) => void;
+  },
+): Promise<HostAnswer | undefined> {
+  try {
+    const address = await addressOf(store, call, id);
+    if (address === null) return undefined;
+    const target = `/groups/${group}/status`;
+    const signal = AbortSignal.timeout(ANSWER_MS);
+    const response = await store.ask(call, { id, address, target, signal });
+    const body = statusSchema.parse(await response.json());
+    const { group: raftGroup, leader = null } = body;
+    return { status: response.status, raftGroup, leader };
+  } catch (error) {
+    if (error instanceof WrongSender) onWrongSender?.(error.message);
+    return undefined;
+  }
+}

@@ -1,0 +1,129 @@
+/**
+ * Recordings of the latest inputs of a member: the route, the command, and the
+ * files that a member leaves after an error. `deno task sim --replay` replays
+ * them.
+ *
+ * @module
+ */
+import type { RaftErrorCode } from "@balsa/raft";
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { join } from "node:path";
+import { BACKUP_HEADERS } from "./backups.ts";
+import type { Call as ClientCall } from "../cli/client_command.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../cli/exit.ts";
+import { formatBytes } from "../cli/output.ts";
+import { showError } from "../cli/servers.ts";
+import {
+  type Call,
+  type KvGroup,
+  type KvStore,
+  parametersOf,
+} from "./store.ts";
+
+/** Why a member stops without an error. */
+export const PLANNED_STOPS: ReadonlySet<RaftErrorCode> = new Set([
+  "stopped",
+  "removed",
+]);
+
+/** `GET /record` */
+export async function getRecording(
+  { group }: KvStore,
+  call: Call,
+): Promise<Response> {
+  parametersOf(call, []);
+  const recording = await group.recording();
+  // Copy the shared headers, because Hono's server adds the length of this
+  // response to the object.
+  const headers = { ...BACKUP_HEADERS };
+  return new Response(new Uint8Array(recording), { headers });
+}
+
+/**
+ * Downloads the recording of a member to a new file.
+ *
+ * @throws {ExitError} Code 1, if no server answers or the file cannot be
+ * written.
+ */
+export async function runRecord(call: ClientCall): Promise<ExitCode> {
+  const { args: [file = ""], form, io, servers } = call;
+  const response = await servers.call("/record");
+  // The response of a proxy has another content type.
+  const type = response.headers.get("content-type");
+  if (!response.ok || type !== BACKUP_HEADERS["content-type"]) {
+    return await showError(response, io, form);
+  }
+  const recording = new Uint8Array(await response.arrayBuffer());
+  try {
+    writeNewFile(file, recording);
+  } catch (error) {
+    const message = `Cannot write the recording: ${messageOf(error)}`;
+    throw new ExitError(EXIT.failed, message, error);
+  }
+  const bytes = recording.length;
+  io.out(
+    form === "json"
+      ? JSON.stringify({ file, bytes })
+      : `wrote ${file} (${formatBytes(bytes)})`,
+  );
+  return EXIT.ok;
+}
+
+/**
+ * Writes a file that does not exist yet. If this fails, for example because the
+ * disk is full, there is no file.
+ */
+function writeNewFile(file: string, content: Uint8Array): void {
+  closeSync(openSync(file, "wx"));
+  try {
+    writeFileSync(file, content);
+  } catch (error) {
+    rmSync(file);
+    throw error;
+  }
+}
+
+/** Returns the file that {@linkcode keepRecording} writes. */
+export function recordingFile(directory: string, group: number): string {
+  return join(directory, `group-${group}.recording`);
+}
+
+/**
+ * Writes the recording of a member to the data directory when the member stops
+ * because of an error. Keeps an older file: if the member fails again at each
+ * start, the first recording shows the cause.
+ *
+ * @param report Gets a log line that says where the recording is.
+ */
+export async function keepRecording(
+  group: KvGroup,
+  directory: string,
+  report: (line: string) => void,
+): Promise<void> {
+  const { code } = await group.closed;
+  if (PLANNED_STOPS.has(code)) return;
+  const file = recordingFile(directory, group.group);
+  if (existsSync(file)) {
+    return report(
+      `${file} shows an earlier error and is not replaced; remove the file after you have examined it`,
+    );
+  }
+  const recording = await group.recording();
+  const part = `${file}.tmp`;
+  try {
+    writeFileSync(part, recording, { mode: 0o600 });
+    renameSync(part, file);
+    report(`see ${file} for its latest inputs`);
+  } catch (error) {
+    // A full disk may be the reason why the member has stopped.
+    rmSync(part, { force: true });
+    report(`cannot write its latest inputs to ${file}: ${messageOf(error)}`);
+  }
+}

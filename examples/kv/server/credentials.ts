@@ -1,0 +1,187 @@
+/**
+ * Reads the certificates, tokens and secrets of a member.
+ *
+ * @module
+ */
+import { createPrivateKey, X509Certificate } from "node:crypto";
+import type { SecureContext } from "node:tls";
+import type { Transport } from "@balsa/raft/transport";
+import type { TlsCredentials } from "@balsa/raft/transports/tcp";
+import type { AccessTokens } from "../http/access.ts";
+import type { CredentialFile, CredentialFiles } from "./config.ts";
+import { messageOf } from "../cli/exit.ts";
+import { usage } from "../cli/flags.ts";
+import { HttpCertificate } from "../http/certificate.ts";
+import { ReloadedFiles, type ReloadedFilesOptions } from "./reloaded_files.ts";
+
+/**
+ * The credentials of a member. The functions return the newest ones. A
+ * credential without a file is `undefined`.
+ */
+export interface Credentials {
+  /** Tokens for the requests of clients and administrators. */
+  readonly tokens: AccessTokens;
+  /** Certificate of the HTTP server. */
+  readonly http: (() => SecureContext) | undefined;
+  /** Authorities for HTTPS requests to other members, in PEM. */
+  readonly ca: (() => string) | undefined;
+  /** Certificate for connections between members. */
+  readonly tls: (() => TlsCredentials) | undefined;
+  /** Secrets for connections between members. */
+  readonly secret: (() => readonly string[]) | undefined;
+  /**
+   * Reads the files that have changed. Without this call, the member would read
+   * a file, and log its change, only when it next uses the file's content. A new
+   * certificate of the HTTP server is checked and used only after this call.
+   * Never rejects.
+   */
+  readonly readChanged: () => Promise<void>;
+  /**
+   * Returns when the certificate of the HTTP server expires, in milliseconds
+   * since 1970, or `undefined` without one.
+   */
+  readonly httpExpiresAt: () => number | undefined;
+}
+
+/** A certificate and its private key, in PEM. */
+type CertificatePair = Pick<TlsCredentials, "cert" | "key">;
+
+/** First line of a certificate in PEM. */
+const BEGIN = "-----BEGIN CERTIFICATE-----";
+
+/** Shortest secret, in bytes. */
+const LEAST_SECRET_BYTES = 32;
+
+/**
+ * Reads the files. They are read again when they change.
+ *
+ * @param log Writes a line to the log when the files have changed, or if clients
+ *   would refuse a certificate.
+ * @param httpHosts The names that the certificate of the HTTP server needs.
+ * @throws {ExitError} Code 2, if a file cannot be used.
+ */
+export function readCredentials(
+  files: CredentialFiles,
+  log: ReloadedFilesOptions<unknown>["log"],
+  httpHosts: readonly string[] = [],
+): Credentials {
+  const reloaded: ReloadedFiles<unknown>[] = [];
+  const read = <T>(
+    names: readonly CredentialFile[],
+    parse: (...texts: readonly string[]) => T,
+    verb?: string,
+  ): (() => T) | undefined => {
+    const paths = names.flatMap((name) => files[name] ?? []);
+    if (paths.length < names.length) return undefined;
+    try {
+      const found = new ReloadedFiles({ paths, parse, log, verb });
+      reloaded.push(found);
+      return () => found.value;
+    } catch (error) {
+      const flags = names.map((name) => `--${name}`).join(", ");
+      throw usage(`Cannot use ${flags}: ${messageOf(error)}`);
+    }
+  };
+  // `HttpCertificate` and the transport decide whether to use these files.
+  const httpPair = read(["http-tls-cert", "http-tls-key"], parsePair, "checks");
+  const pair = read(["tls-cert", "tls-key"], parsePair, "checks");
+  const authorities = read(["tls-ca"], parseCertificates, "checks");
+  const ca = read(["ca"], parseCertificates) ?? authorities;
+  const http = httpPair && new HttpCertificate({
+    read: () => ({ ...httpPair(), ca: ca?.() }),
+    file: files["http-tls-cert"] ?? "",
+    hosts: httpHosts,
+    log,
+  });
+  return {
+    tokens: {
+      client: read(["token-file"], parseTokens),
+      admin: read(["admin-token-file"], parseTokens),
+    },
+    http: http && (() => http.context),
+    ca,
+    tls: pair && authorities && (() => ({ ...pair(), ca: authorities() })),
+    secret: read(["secret-file"], parseSecrets),
+    async readChanged() {
+      for (const file of reloaded) void file.value;
+      await http?.check();
+    },
+    httpExpiresAt: () => http?.expiresAt,
+  };
+}
+
+/**
+ * Returns when the first certificate that a member uses expires, in milliseconds
+ * since 1970, or 0 without certificates.
+ */
+export function certificateEnd(
+  { httpExpiresAt }: Credentials,
+  { credentials }: Transport,
+): number {
+  const ends = [httpExpiresAt() || [], credentials?.expiresAt || []].flat();
+  return ends.length === 0 ? 0 : Math.min(...ends);
+}
+
+/**
+ * Parses the content of a token file. Clients send the token in the first line.
+ * Servers also accept the token in the second line.
+ *
+ * @throws {Error} If a token has a wrong form, or there are more than two.
+ */
+export function parseTokens(text = ""): readonly string[] {
+  const tokens = linesOf(text);
+  if (tokens.every((token) => /^[\x21-\x7e]{8,1000}$/.test(token))) {
+    return tokens;
+  }
+  throw new Error(
+    "A token must have 8 to 1000 visible ASCII characters without spaces",
+  );
+}
+
+/**
+ * Checks the certificates of a PEM file. If a newline between two of them is
+ * missing, adds it, because `node:tls` would ignore the second one.
+ *
+ * @throws {Error} If a certificate is damaged, or there is none.
+ */
+export function parseCertificates(text = ""): string {
+  const [, ...certificates] = text.split(BEGIN)
+    .map((rest) => `${BEGIN}${rest.trimEnd()}\n`);
+  if (certificates.length === 0) throw new Error("There is no certificate");
+  for (const certificate of certificates) void new X509Certificate(certificate);
+  return certificates.join("");
+}
+
+function parseSecrets(text = ""): readonly string[] {
+  const secrets = linesOf(text);
+  for (const secret of secrets) {
+    const { length } = new TextEncoder().encode(secret);
+    if (length >= LEAST_SECRET_BYTES) continue;
+    throw new Error(
+      `A secret has ${length} bytes, expected at least ${LEAST_SECRET_BYTES}`,
+    );
+  }
+  return secrets;
+}
+
+/** Returns the one or two lines of a file. */
+function linesOf(text: string): readonly string[] {
+  const lines = text.trim().split(/\s*\n\s*/);
+  if (text.trim() !== "" && lines.length <= 2) return lines;
+  throw new Error(
+    `The file has ${
+      text.trim() === "" ? 0 : lines.length
+    } lines, expected 1 or 2`,
+  );
+}
+
+/**
+ * Checks that a certificate belongs to a key. On Deno, `createSecureContext`
+ * accepts any texts, and then every handshake fails.
+ */
+function parsePair(certificates = "", key = ""): CertificatePair {
+  const cert = parseCertificates(certificates);
+  const own = new X509Certificate(cert);
+  if (own.checkPrivateKey(createPrivateKey(key))) return { cert, key };
+  throw new Error("The certificate and the key do not belong together");
+}

@@ -1,0 +1,160 @@
+/**
+ * Serves the clients of etcd on the first group.
+ *
+ * @module
+ */
+import { EtcdServer } from "@balsa/raft/etcd";
+import { LOCK_PREFIX } from "@balsa/raft/machines/kv";
+import { fetchWithCa } from "@balsa/raft/tools";
+import * as z from "zod";
+import { checkAccess } from "../http/access.ts";
+import { formatHostPort, SCHEME, type ServeConfig } from "./config.ts";
+import type { Credentials } from "./credentials.ts";
+import { EXIT, ExitError, messageOf } from "../cli/exit.ts";
+import { GROUP_PREFIX } from "../groups/list.ts";
+import type { RunningGroup } from "../groups/groups.ts";
+import { parseOrNull } from "../http/json.ts";
+import { askMember, clusterOf } from "../http/receiver.ts";
+
+/** The route with which members ask each other for {@linkcode etcdUrl}. */
+export const ETCD_PATH = "/etcd";
+
+/** How long another member may take to answer. */
+const ANSWER_MS = 1_000;
+/** Time until a member is asked again. */
+const KEEP_MS = 10_000;
+const MAX_ANSWER_BYTES = 10_000;
+
+const answerSchema = z.object({ url: z.string().nullable() });
+
+/** Dependencies of {@linkcode startEtcd}. */
+export interface EtcdParts extends RunningGroup {
+  /** Gets the URL at which clients of etcd reach this member. */
+  readonly app: { etcdUrl: string | null };
+  /** The address of this member for HTTP, with `https://` if it uses TLS. */
+  readonly clientAddress: string;
+  readonly credentials: Credentials;
+  readonly maxConnections: number;
+}
+
+/**
+ * Starts the server if `--etcd` is set.
+ *
+ * @throws {ExitError} Code 4, if the server cannot listen on the address.
+ */
+export async function startEtcd(
+  { deployment, etcd, etcdAdvertise, timeoutMs }: Pick<
+    ServeConfig,
+    "deployment" | "etcd" | "etcdAdvertise" | "timeoutMs"
+  >,
+  { app, clientAddress, credentials, ...parts }: EtcdParts,
+): Promise<EtcdServer | undefined> {
+  if (etcd === null) return undefined;
+  const { tokens } = credentials;
+  const urls = new MemberUrls(parts, credentials, deployment);
+  const allows = (need: "client" | "admin") => (password: string) => {
+    try {
+      checkAccess(tokens, `Bearer ${password}`, need);
+      return true;
+    } catch {
+      return false;
+    }
+  };
+  try {
+    const server = await EtcdServer.listen({
+      ...parts,
+      ...etcd,
+      timeoutMs,
+      tls: credentials.http,
+      readOnly: [LOCK_PREFIX, GROUP_PREFIX],
+      authenticate: tokens.client && allows("client"),
+      authenticateAdmin: tokens.admin && allows("admin"),
+      clientUrls: (member) => urls.get(member),
+    });
+    const { hostname, protocol } = new URL(urlOf(clientAddress));
+    // Clients of etcd need the port, even if it is the default of the protocol.
+    const address = etcdAdvertise ?? `${hostname}:${server.port}`;
+    app.etcdUrl = urls.own = `${protocol}//${address}`;
+    return server;
+  } catch (error) {
+    throw new ExitError(
+      EXIT.address,
+      `Cannot listen on ${formatHostPort(etcd)} for etcd clients: ${
+        messageOf(error)
+      }`,
+      error,
+    );
+  }
+}
+
+/** Returns the URL of a member for HTTP. */
+function urlOf(clientAddress: string): string {
+  return `${SCHEME.test(clientAddress) ? "" : "http://"}${clientAddress}`;
+}
+
+/** The URLs at which etcd clients reach the members. */
+class MemberUrls {
+  own = "";
+  readonly #group: RunningGroup["group"];
+  readonly #credentials: Credentials;
+  readonly #deployment: string;
+  readonly #known = new Map<number, {
+    /** The last known URLs. */
+    urls: string[];
+    askedAt: number;
+    /** Resolves when the member has answered or the time limit has passed. */
+    answered?: Promise<void>;
+  }>();
+
+  constructor(
+    { group }: Pick<RunningGroup, "group">,
+    credentials: Credentials,
+    deployment: string,
+  ) {
+    this.#deployment = deployment;
+    this.#group = group;
+    this.#credentials = credentials;
+  }
+
+  async get(member: number): Promise<readonly string[]> {
+    if (member === this.#group.node) return [this.own];
+    const known = this.#known.get(member) ?? { urls: [], askedAt: -Infinity };
+    const now = performance.now();
+    if (now - known.askedAt >= KEEP_MS) {
+      known.askedAt = now;
+      this.#known.set(member, known);
+      // If the member does not answer, its last URL is still the best answer.
+      known.answered = this.#ask(member).then((urls) => {
+        known.urls = urls;
+      }, () => {});
+    }
+    if (known.urls.length === 0) await known.answered;
+    return known.urls;
+  }
+
+  async #ask(member: number): Promise<string[]> {
+    const { conf, members } = this.#group.status();
+    const address = members.find(({ id }) => id === member)?.clientAddress;
+    if (address === undefined || address === null) return [];
+    const { ca, tokens } = this.#credentials;
+    const [token] = tokens.client?.() ?? [];
+    const cluster = clusterOf(conf.origin, this.#deployment);
+    const url = `${urlOf(address)}${ETCD_PATH}`;
+    const response = await askMember(
+      { id: member, cluster },
+      url,
+      (url) =>
+        fetchWithCa(url, {
+          ca: ca?.(),
+          headers: token === undefined
+            ? {}
+            : { authorization: `Bearer ${token}` },
+          signal: AbortSignal.timeout(ANSWER_MS),
+        }),
+    );
+    const { data } = answerSchema.safeParse(
+      parseOrNull((await response.text()).slice(0, MAX_ANSWER_BYTES)),
+    );
+    return data === undefined || data.url === null ? [] : [data.url];
+  }
+}

@@ -1,0 +1,247 @@
+/**
+ * Adds a new machine to a running cluster. The machine needs only the HTTP
+ * address of any member.
+ *
+ * `POST /join` adds the machine as a staging member. A staging member does not
+ * vote until it has caught up, so a machine that never returns blocks nothing.
+ * If the machine repeats its request, the cluster recognizes the machine by its
+ * address.
+ *
+ * @module
+ */
+import {
+  type Admission,
+  isRaftError,
+  type Newcomer,
+  RaftError,
+} from "@balsa/raft";
+import type { OpenedStorage, StorageIdentity } from "@balsa/raft/storage";
+import { WalStorage, type WalStorageOptions } from "@balsa/raft/storage/wal";
+import { Buffer } from "node:buffer";
+import * as z from "zod";
+import { askLeader } from "../http/admin.ts";
+import { nameSchema, peerSchema, WANTED_REACHABLE } from "./config.ts";
+import { EXIT, ExitError, messageOf } from "../cli/exit.ts";
+import { FIRST_GROUP } from "../groups/list.ts";
+import { parseOrNull } from "../http/json.ts";
+import { pause } from "./pause.ts";
+import type { ProcessIo } from "./process_io.ts";
+import { jsonResponse, Problem, type Reply } from "../http/replies.ts";
+import { jsonOf, refuseTags } from "../http/request.ts";
+import {
+  describeError,
+  jsonPost,
+  Servers,
+  type ServersOptions,
+} from "../cli/servers.ts";
+import { type Call, type KvStore, parametersOf } from "../http/store.ts";
+
+/** Time until a new machine repeats its request. */
+const RETRY_MS = 1_000;
+/**
+ * A new machine gives up after this time, so that its supervisor reports the
+ * failure.
+ */
+const JOIN_MS = 5 * 60_000;
+/** In this group, a host records which members were destroyed. */
+const TOMBSTONE_GROUP = Number.MAX_SAFE_INTEGER;
+
+/** The answer to a machine that asks to join. */
+export type Joined = Pick<Admission, "id" | "members">;
+
+const requestSchema = z.strictObject({
+  address: z.string().max(255).refine(
+    (text) => peerSchema.safeParse(text).success,
+    { error: WANTED_REACHABLE },
+  ).pipe(peerSchema),
+  incarnation: z.string().regex(/^[0-9a-f]{32}$/).optional(),
+  // Machines of earlier versions do not send it.
+  deployment: nameSchema.optional(),
+});
+const joinedSchema: z.ZodType<Joined> = z.object({
+  id: z.int(),
+  members: z.array(z.object({ id: z.int(), address: z.string() })),
+});
+
+/**
+ * The write-ahead log of a server. After it was opened, it tells which member
+ * the data belongs to.
+ */
+export class MemberStorage extends WalStorage {
+  /** Id of the data directory. Empty until the storage is open. */
+  incarnation = "";
+  /** Id of the member. `undefined` if the directory has no data of it. */
+  node: number | undefined;
+  /**
+   * True if the data contains the members of the cluster. A joining machine
+   * receives them with its first data.
+   */
+  knowsMembers = false;
+  readonly #id: number | null;
+
+  /** @param id The id that the member must have, or `null` for any id. */
+  constructor(options: WalStorageOptions, id: number | null) {
+    super(options);
+    this.#id = id;
+  }
+
+  /**
+   * Opens the log, see {@linkcode WalStorage.open}.
+   *
+   * @throws {RaftError} `identityMismatch` if the data belongs to another
+   * member. The server would otherwise listen at the address of that member.
+   * `corrupt` if only the first group is missing. The server would otherwise
+   * create an empty one, and delete the other groups because it does not list
+   * them.
+   */
+  override async open(identity: StorageIdentity): Promise<OpenedStorage> {
+    const opened = await super.open(identity);
+    this.incarnation = opened.incarnation;
+    const first = opened.groups.find(({ group }) => group === FIRST_GROUP);
+    const node = first?.node;
+    this.node = node;
+    this.knowsMembers = (first?.snapshot.conf.voters.length ?? 0) > 0;
+    const others = opened.groups.map(({ group }) => group)
+      .filter((group) => group !== FIRST_GROUP && group !== TOMBSTONE_GROUP);
+    if (first === undefined && others.length > 0) {
+      await this.close();
+      throw new RaftError(
+        "corrupt",
+        `Cannot start: the directory has lost group 1, which lists the other groups. Replace this member. If the other members have no quorum, create a new cluster from a group in this directory: kv force-new-cluster DIR --group ${
+          others[0]
+        } --node ID --deployment NAME --as-group 1`,
+      );
+    }
+    const isOwn = node === undefined || this.#id === null || node === this.#id;
+    if (isOwn) return opened;
+    await this.close();
+    throw new RaftError(
+      "identityMismatch",
+      `Cannot start member ${this.#id}: the data belongs to member ${node}`,
+    );
+  }
+}
+
+/** `POST /join` */
+export async function postJoin(
+  store: KvStore,
+  call: Call,
+): Promise<Reply> {
+  parametersOf(call, []);
+  refuseTags(call.request, call.env);
+  const body = await store.body(call, new Map());
+  const { deployment, ...newcomer } = jsonOf(
+    body,
+    requestSchema,
+    "join the cluster",
+  );
+  refuseOtherDeployment(deployment, store.deployment);
+  const { group, timeoutMs } = store;
+  // A witness cannot add members, so it forwards the request to the leader.
+  const response = group.status().conf.witnesses.includes(group.node)
+    ? await askLeader(store, call, `${Buffer.from(body)}`)
+    : undefined;
+  if (response !== undefined) return response;
+  try {
+    return jsonResponse(await group.admit(newcomer, { timeoutMs }));
+  } catch (error) {
+    if (!isRaftError(error, "changePending")) throw error;
+    // The machine repeats its request only after a status of 500 or higher.
+    throw new Problem(503, error.code, error.message);
+  }
+}
+
+/**
+ * Refuses a machine that uses another deployment name. The members could not
+ * connect to it, so it would wait forever.
+ *
+ * @throws {Problem} 409, if both names are known and differ.
+ */
+function refuseOtherDeployment(
+  given: string | undefined,
+  own: string | undefined,
+): void {
+  if (given === undefined || own === undefined || given === own) return;
+  throw new Problem(
+    409,
+    "wrongDeployment",
+    `The machine belongs to deployment "${given}", and the cluster to "${own}"; use --deployment ${own}`,
+  );
+}
+
+/** The request of a new machine. */
+interface JoinRequest extends Newcomer {
+  /** Name of the deployment that the machine uses. */
+  readonly deployment: string;
+}
+
+/** Settings of {@linkcode joinCluster}. */
+export interface JoinOptions
+  extends JoinRequest, Pick<ServersOptions, "ca" | "token"> {
+  /** HTTP addresses of members, separated by commas. */
+  readonly joinAt: string;
+  /** Resolves with the reason when this process must stop. */
+  readonly asked: Promise<string>;
+}
+
+/**
+ * Asks the cluster to add this machine. Repeats the request after temporary
+ * errors, for up to {@linkcode JOIN_MS}.
+ *
+ * @throws {ExitError} Code 1 if the cluster refuses the machine or the time is
+ * over, and 0 if the process must stop.
+ */
+export async function joinCluster(
+  { address, asked, ca, deployment, incarnation, joinAt, token }: JoinOptions,
+  io: ProcessIo,
+): Promise<Joined> {
+  const servers = new Servers({ endpoints: joinAt, token, ca });
+  const deadline = performance.now() + JOIN_MS;
+  let reported = "";
+  for (;;) {
+    const request = ask(servers, { address, deployment, incarnation });
+    const answer = await Promise.race([request, asked.then(stopped)]);
+    if (typeof answer !== "string") return answer;
+    if (performance.now() >= deadline) {
+      throw new ExitError(
+        EXIT.failed,
+        `Cannot join the cluster within ${JOIN_MS / 60_000} minutes: ${answer}`,
+      );
+    }
+    if (answer !== reported) {
+      io.log.warn(`cannot join yet, trying again: ${answer}`);
+    }
+    reported = answer;
+    await Promise.race([pause(RETRY_MS), asked]);
+  }
+}
+
+function stopped(reason: string): never {
+  throw new ExitError(
+    EXIT.ok,
+    `Stopped before the member has joined the cluster: ${reason}`,
+  );
+}
+
+/**
+ * Sends the request once. Returns the error message if the request failed and
+ * can succeed later.
+ */
+async function ask(
+  servers: Servers,
+  request: JoinRequest,
+): Promise<Joined | string> {
+  let response: Response;
+  let text: string;
+  try {
+    response = await servers.call("/join", jsonPost(request));
+    text = await response.text();
+  } catch (error) {
+    return messageOf(error);
+  }
+  const { data } = joinedSchema.safeParse(parseOrNull(text));
+  if (response.ok && data !== undefined) return data;
+  const message = describeError(response.status, text);
+  if (response.status >= 500) return message;
+  throw new ExitError(EXIT.failed, `Cannot join the cluster: ${message}`);
+}

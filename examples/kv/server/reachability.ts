@@ -1,0 +1,73 @@
+/**
+ * Finds out whether other machines can reach the addresses of a member.
+ *
+ * @module
+ */
+import { lookup } from "node:dns/promises";
+import { isExposed, refuseExposed } from "@balsa/raft/member";
+import type { AccessTokens } from "../http/access.ts";
+import {
+  formatHostPort,
+  type HostPort,
+  parseHostPort,
+  type ServeConfig,
+} from "./config.ts";
+import { messageOf } from "../cli/exit.ts";
+import { usage } from "../cli/flags.ts";
+
+/**
+ * Returns the addresses at which clients on other machines need no token, not
+ * even for the requests of operators.
+ */
+export async function findOpenAddresses(
+  { admin, client }: AccessTokens,
+  addresses: readonly HostPort[],
+): Promise<string[]> {
+  if (admin !== undefined || client !== undefined) return [];
+  const all = addresses.map(formatHostPort);
+  const areOpen = await Promise.all(all.map(isExposed));
+  return all.filter((_, at) => areOpen[at]);
+}
+
+/**
+ * Refuses to listen on an address that other machines can reach.
+ *
+ * @throws {ExitError} Code 2, if the address is not a loopback address.
+ */
+export async function refuseInsecure(address: string): Promise<void> {
+  try {
+    await refuseExposed(
+      address,
+      "Protect it with --secret-file, or with --tls-cert, --tls-key and --tls-ca. In a network that you trust, use --insecure",
+    );
+  } catch (error) {
+    throw usage(messageOf(error));
+  }
+}
+
+/**
+ * Returns true if this member listens on a loopback address while another
+ * member is on another machine. Some systems map their own host name to a
+ * loopback address.
+ */
+export async function isUnreachable(
+  { members }: Pick<ServeConfig, "members">,
+  own: string,
+): Promise<boolean> {
+  if (!await isLoopback(own)) return false;
+  const others = members.filter(({ address }) => address !== own);
+  const areLocal = await Promise.all(
+    others.map(({ address }) => isLoopback(address)),
+  );
+  return areLocal.includes(false);
+}
+
+async function isLoopback(address: string): Promise<boolean> {
+  const { host = "" } = parseHostPort(address) ?? {};
+  try {
+    const { address: ip } = await lookup(host);
+    return ip === "::1" || ip.startsWith("127.");
+  } catch {
+    return false;
+  }
+}

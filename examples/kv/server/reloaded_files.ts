@@ -1,0 +1,95 @@
+/**
+ * Files that are read again when they change.
+ *
+ * @module
+ */
+import { readFileSync, statSync } from "node:fs";
+import { messageOf } from "../cli/exit.ts";
+
+/** Shortest time between two checks of the files. */
+const CHECK_MS = 1_000;
+
+/** Options of {@linkcode ReloadedFiles}. */
+export interface ReloadedFilesOptions<T> {
+  /** Paths of the files that belong together. */
+  readonly paths: readonly string[];
+  /**
+   * Returns the value of the files' contents, which have the order of `paths`.
+   * Throws if a file is not valid.
+   */
+  readonly parse: (...texts: readonly string[]) => T;
+  /** Writes a line to the log. */
+  readonly log: (line: string, level: "info" | "warn") => void;
+  /** The verb of the log line about new content. @default {"uses"} */
+  readonly verb?: string | undefined;
+  /** Returns the time in milliseconds. @default {performance.now} */
+  readonly now?: (() => number) | undefined;
+}
+
+/**
+ * The value of one or more files. It changes when the files do, so certificates
+ * and tokens can be exchanged without a stop.
+ */
+export class ReloadedFiles<T> {
+  readonly #options: ReloadedFilesOptions<T>;
+  readonly #now: () => number;
+  #value: T;
+  /** Contents of the files that are in use. */
+  #texts: readonly string[];
+  #checkedAt: number;
+  /** Why the newest files cannot be used. Empty if they are in use. */
+  #failure = "";
+
+  /**
+   * Reads the files.
+   *
+   * @throws {Error} If a file cannot be read or is not valid.
+   */
+  constructor(options: ReloadedFilesOptions<T>) {
+    this.#options = options;
+    this.#now = options.now ?? (() => performance.now());
+    this.#checkedAt = this.#now();
+    this.#texts = options.paths.map((path) => readFileSync(path, "utf8"));
+    this.#value = options.parse(...this.#texts);
+  }
+
+  /**
+   * The value of the newest valid files. Looks for changes at most once a
+   * second. Returns the same object as long as the files stay the same.
+   */
+  get value(): T {
+    const now = this.#now();
+    if (now - this.#checkedAt >= CHECK_MS) {
+      this.#checkedAt = now;
+      this.#update();
+    }
+    return this.#value;
+  }
+
+  #update(): void {
+    const { log, parse, paths, verb = "uses" } = this.#options;
+    try {
+      const texts = paths.map((path, index) =>
+        // A pipe can be read only once.
+        statSync(path).isFile()
+          ? readFileSync(path, "utf8")
+          : this.#texts[index] ?? ""
+      );
+      const isNew = texts.some((text, index) => text !== this.#texts[index]);
+      if (isNew) this.#value = parse(...texts);
+      this.#texts = texts;
+      this.#failure = "";
+      if (isNew) log(`${verb} the new content of ${paths.join(", ")}`, "info");
+    } catch (error) {
+      const failure = messageOf(error);
+      if (failure === this.#failure) return;
+      this.#failure = failure;
+      log(
+        `cannot use the new content of ${
+          paths.join(", ")
+        } and keeps the old one: ${failure}`,
+        "warn",
+      );
+    }
+  }
+}

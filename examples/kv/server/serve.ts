@@ -1,0 +1,593 @@
+/**
+ * Runs one member from its start to its end.
+ *
+ * @module
+ */
+import { statfsSync } from "node:fs";
+import { setInterval } from "node:timers";
+import { inspect } from "node:util";
+import {
+  isRaftError,
+  RaftError,
+  type RaftErrorCode,
+  RaftHost,
+  runAutopilot,
+  type StopReason,
+} from "@balsa/raft";
+import type { Transport } from "@balsa/raft/transport";
+import { DEFAULT_CONFIG, type MemberAddress } from "@balsa/raft/core";
+import type { RaftMetrics } from "@balsa/raft/metrics";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { HttpTransport } from "@balsa/raft/transports/http";
+import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
+import { KvApp, type KvGroup } from "../http/app.ts";
+import {
+  formatHostPort,
+  lacksAddress,
+  parseHostPort,
+  type ServeConfig,
+} from "./config.ts";
+import { reservedOf } from "../http/connections.ts";
+import {
+  certificateEnd,
+  type Credentials,
+  readCredentials,
+} from "./credentials.ts";
+import { startEtcd } from "./etcd.ts";
+import { logGroupEvents, logHostEvents } from "./event_log.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../cli/exit.ts";
+import { usage } from "../cli/flags.ts";
+import { FIRST_GROUP, type Listed } from "../groups/list.ts";
+import { Groups, type RunningGroup } from "../groups/groups.ts";
+import { httpHostsOf } from "../http/certificate.ts";
+import { joinCluster, MemberStorage } from "./join.ts";
+import { type HttpServer, listen } from "../http/listen.ts";
+import type { Log } from "./log.ts";
+import { pause } from "./pause.ts";
+import { type ProcessIo, shareFiles, stopRequested } from "./process_io.ts";
+import { keepRecording } from "../http/recordings.ts";
+import {
+  findOpenAddresses,
+  isUnreachable,
+  refuseInsecure,
+} from "./reachability.ts";
+import { Throttle } from "./throttle.ts";
+
+/** Ticks without a request after which a group pauses its heartbeats. */
+const SLEEP_TICKS = 20;
+/** Time between two checks whether the files with credentials have changed. */
+const CHECK_FILES_MS = 1_000;
+/** How long a stopping leader tries to transfer the leadership. */
+const HAND_OVER_MS = 2_000;
+/** How long a member still answers other members after it was the leader. */
+const LATE_WRITES_MS = 500;
+/**
+ * How long a stopping server waits for unfinished requests, in addition to the
+ * request timeout.
+ */
+const HTTP_GRACE_MS = 1_000;
+/**
+ * How long a member may take to stop, in addition to the time for unfinished
+ * requests. After that, the process exits with an error.
+ */
+const STOP_MS = 10_000;
+
+/**
+ * How long a member that has failed still answers. Open dashboards ask for its
+ * report once per second.
+ */
+const LAST_REPORT_MS = 1_500;
+/**
+ * Share of the client connections that watches and clients that wait for a lock
+ * may use. The other connections remain free, for example for the holder of the
+ * lock. Connections for health checks do not count.
+ */
+const WATCH_SHARE = 3 / 4;
+
+/** Library errors that are caused by the data directory. */
+const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
+  "locked",
+  "identityMismatch",
+  "corrupt",
+  "unsupportedFormat",
+  "storageFailed",
+  "replacedDisk",
+  "diverged",
+]);
+
+/**
+ * After these errors, a restart of the same program with the same data
+ * directory cannot help.
+ */
+const FINAL_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
+  "corrupt",
+  "diverged",
+  "identityMismatch",
+  "removed",
+  "replacedDisk",
+  "unsupportedFormat",
+]);
+
+/** Reasons to stop whose stack helps to find a fault in a program. */
+const FAULTS: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
+  "machineFailed",
+  "invariantBroken",
+]);
+
+/** The settings of a member whose id is known. */
+interface MemberConfig extends ServeConfig {
+  readonly id: number;
+}
+
+/** The parts of the server that run before its member. */
+interface StartedHost {
+  readonly host: RaftHost;
+  readonly storage: MemberStorage;
+  readonly credentials: Credentials;
+  /** Resolves with the reason when the process must stop. */
+  readonly asked: Promise<string>;
+}
+
+/**
+ * Serves until a signal arrives or the member fails.
+ *
+ * @returns The exit code.
+ * @throws {ExitError} If the member cannot start.
+ */
+export async function serve(
+  given: ServeConfig,
+  io: ProcessIo,
+): Promise<ExitCode> {
+  const { log } = io;
+  log.settings = given.log;
+  // Listen for signals before the first await, so that an early signal does not
+  // interrupt the start.
+  const asked = stopRequested({ withStdin: given.exitWithStdin });
+  const advertised = parseHostPort(given.advertise ?? "")?.host ?? [];
+  const shares = shareFiles(given.etcd !== null);
+  const credentials = readCredentials(
+    given.files,
+    (line, level) => log[level](`the member ${line}`),
+    httpHostsOf(given),
+  );
+  await credentials.readChanged();
+  const transport = makeTransport(given, credentials, shares.peers);
+  setInterval(credentials.readChanged, CHECK_FILES_MS).unref();
+  const app = new KvApp({
+    timeoutMs: given.timeoutMs,
+    deployment: given.deployment,
+    hostNames: given.hostNames.concat(given.http.host, advertised),
+    tokens: credentials.tokens,
+    ca: credentials.ca,
+    maxWatches: Math.floor(
+      (shares.clients - reservedOf(shares.clients)) * WATCH_SHARE,
+    ),
+  });
+  // Start HTTP first, because the other members need its port for redirects. If
+  // the port is 0, the system chooses it now.
+  const server = await listen(given.http, app.reply, {
+    tls: credentials.http,
+    maxConnections: shares.clients,
+    maxWaiting: shares.waiting,
+  });
+  const { connections } = server;
+  app.metrics.add({
+    name: "balsa_kv_log_lines_dropped_total",
+    type: "counter",
+    help: "Log lines that were dropped because standard error was too slow.",
+    read: () => io.droppedLines,
+  }, {
+    name: "balsa_kv_certificate_expiry_timestamp_seconds",
+    type: "gauge",
+    help: "Time when the first certificate expires, or 0 without certificates.",
+    read: () => certificateEnd(credentials, transport) / 1000,
+  }, {
+    name: "balsa_kv_disk_free_bytes",
+    type: "gauge",
+    help: "Free space on the disk of the data directory.",
+    read: () => freeBytes(given.data),
+  }, {
+    name: "balsa_kv_http_connections",
+    type: "gauge",
+    help: "Connections of clients.",
+    read: () => connections.open,
+  }, {
+    name: "balsa_kv_http_connections_closed_for_room_total",
+    type: "counter",
+    help:
+      "Connections closed because of too many connections, requests or unread responses.",
+    read: () => connections.evictedCount,
+  });
+  const http = formatHostPort(server.address);
+  const { data: directory, id, segmentBytes } = given;
+  const storage = new MemberStorage({ directory, segmentBytes }, id);
+  const scheme = credentials.http === undefined ? "" : "https://";
+  const clientAddress = `${scheme}${given.advertise ?? http}`;
+  const host = await startHost(given, {
+    clientAddress,
+    storage,
+    transport,
+    metrics: app.metrics.raft,
+  }).catch(async (error) => {
+    await server.close(0);
+    throw error;
+  });
+  const undo = async (error: unknown) => {
+    // The caller must get the first error.
+    await host.stop().catch(() => {});
+    await server.close(0);
+    throw error;
+  };
+  const { config, group, machine, failed } = await startMember(
+    given,
+    { asked, credentials, host, storage },
+    io,
+  ).catch(undo);
+  const warn = (line: string) => log.warn(`member ${config.id}: ${line}`);
+  app.attach(group, machine);
+  const etcd = await startEtcd(config, {
+    ...{ app, clientAddress, credentials, group, machine },
+    maxConnections: shares.etcd,
+  }).catch(undo);
+  const roles = new Throttle((...line) => log.info(...line));
+  // If the disk fails, thousands of groups can stop at once.
+  const recordings = new Throttle(warn);
+  // A new voter that does not answer delays the changes of all groups.
+  const steps = new Throttle(warn);
+  let fail: (reason: StopReason) => void = () => {};
+  const otherFailed = new Promise<StopReason>((resolve) => fail = resolve);
+  const groups = new Groups({
+    host,
+    first: { group, machine },
+    start: (listed, founders) =>
+      startKvGroup(config, host, listed, founders).catch((error) => {
+        // Another attempt cannot help.
+        if (isRaftError(error, "diverged")) fail(error);
+        throw error;
+      }),
+    onStart(running, number) {
+      app.attach(running.group, running.machine, number);
+      const report = (line: string) => recordings.line(line);
+      void keepRecording(running.group, config.data, report);
+      void logGroupEvents(config.id, running.group, { log, number, roles });
+    },
+    onDelete: (deleted) => app.detach(deleted),
+    onCurrent: () => app.trustGroups(),
+    onFailure: fail,
+    log: (line) => steps.line(line),
+  });
+  void groups.run();
+  if (config.autopilot !== null) {
+    // The other groups follow the members of the first one.
+    void runAutopilot(group, {
+      ...config.autopilot,
+      onEvent: ({ message, type }) => warn(`autopilot ${type}: ${message}`),
+    });
+  }
+  if (config.raft !== null && config.raft !== host.address) {
+    warn(
+      `the cluster has recorded the address ${host.address}, not ${config.raft}; if the member has moved, use --moved`,
+    );
+  }
+  if (config.moved) {
+    log.info(
+      `member ${config.id} moved to ${host.address}; if the other members are running, also run: kv move ${config.id}=${host.address}`,
+    );
+  }
+  if (config.raftListen === null && await isUnreachable(config, host.address)) {
+    log.warn(
+      `member ${config.id} listens at ${host.address}, a loopback address that other machines cannot reach; see --raft-listen`,
+    );
+  }
+  const open = await findOpenAddresses(credentials.tokens, [
+    server.address,
+    ...config.etcd && etcd ? [{ ...config.etcd, port: etcd.port }] : [],
+  ]);
+  if (open.length > 0) {
+    warn(
+      `anyone who can reach ${
+        open.join(" or ")
+      } can change all data and remove members; see --token-file`,
+    );
+  }
+  const page = `${scheme || "http://"}${given.advertise ?? http}/`;
+  // The launcher prints the address of the dashboard itself.
+  if (!config.exitWithStdin) log.info(`the dashboard is at ${page}`);
+  const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
+  io.out(`ready id=${config.id} http=${http} raft=${host.address}${etcdPart}`);
+  const reason = await Promise.race([asked, failed, otherFailed]);
+  if (typeof reason === "string") {
+    log.info(`member ${config.id} is stopping: ${reason}`);
+  } else {
+    const { cause, code, message } = reason;
+    log.error(`member ${config.id} failed: ${code}: ${message}`, { code });
+    if (cause !== undefined && FAULTS.has(code)) log.error(inspect(cause));
+    void keepRecording(group, config.data, warn);
+  }
+  app.drain();
+  connections.drain();
+  // After a failure, wait a moment before the server closes, so that the other
+  // members can still learn the reason.
+  await pause(typeof reason === "string" ? config.drainMs : LAST_REPORT_MS);
+  if (typeof reason !== "string" && reason.code === "removed") {
+    const rest = await Promise.race([groups.removed(), asked.then(() => [])]);
+    if (rest.length > 0) {
+      log.warn(
+        `member ${config.id} stops, but these groups have not removed it yet and may need its vote: ${
+          rest.join(", ")
+        }`,
+      );
+    }
+  }
+  await handOver(config.id, group, log);
+  groups.close();
+  app.endWatches();
+  await etcd?.close();
+  const graceMs = config.timeoutMs + HTTP_GRACE_MS;
+  await bounded(stopAll(host, server, graceMs), graceMs + STOP_MS);
+  app.close();
+  if (typeof reason === "string") return EXIT.ok;
+  return FINAL_CODES.has(reason.code) ? EXIT.data : EXIT.failed;
+}
+
+/** Returns `NaN` if the directory does not exist yet. */
+function freeBytes(directory: string): number {
+  try {
+    const { bavail, bsize } = statfsSync(directory);
+    return bavail * bsize;
+  } catch {
+    return NaN;
+  }
+}
+
+async function startHost(
+  config: ServeConfig,
+  parts: {
+    readonly clientAddress: string;
+    readonly storage: MemberStorage;
+    readonly transport: Transport;
+    readonly metrics: RaftMetrics;
+  },
+): Promise<RaftHost> {
+  try {
+    return await RaftHost.start({
+      deployment: config.deployment,
+      tickMs: Math.round(config.electionMs / DEFAULT_CONFIG.electionTicks),
+      address: config.raft ?? undefined,
+      moved: config.moved,
+      ...parts,
+    });
+  } catch (error) {
+    if (error instanceof TlsCredentialsError) {
+      throw usage(`${error.message}. Check --tls-cert and --tls-ca`);
+    }
+    if (error instanceof RangeError && config.raft === null) {
+      // After `force-new-cluster`, only the log contains the new address.
+      const hasData = parts.storage.node !== undefined;
+      throw lacksAddress(config, hasData ? "withoutAddress" : "empty");
+    }
+    throw startError(error, config);
+  }
+}
+
+/**
+ * Determines the id of the member: from the settings, from the data directory,
+ * or from the cluster that this machine joins.
+ *
+ * Until a joining machine has received data, it asks the cluster for its id at
+ * each start. The stored id may be outdated, because the cluster may have
+ * removed the member, or the machine may have a new address.
+ */
+async function identify(
+  config: ServeConfig,
+  { asked, credentials, host, storage }: StartedHost,
+  io: ProcessIo,
+): Promise<MemberConfig> {
+  const id = config.id ?? (storage.knowsMembers ? storage.node : undefined);
+  if (id !== undefined) return { ...config, id };
+  const { ca, tokens: { admin, client } } = credentials;
+  const joined = await joinCluster({
+    joinAt: config.joinAt ?? "",
+    address: host.address,
+    incarnation: storage.incarnation,
+    deployment: config.deployment,
+    token: () => (admin ?? client)?.()[0],
+    ca,
+    asked,
+  }, io);
+  return { ...config, ...joined };
+}
+
+/** Starts this host's member of a group, with the settings of the server. */
+async function startKvGroup(
+  config: MemberConfig,
+  host: RaftHost,
+  { number, raftGroup }: Pick<Listed, "number" | "raftGroup">,
+  founders: { members: readonly MemberAddress[] } | { join: true },
+): Promise<RunningGroup> {
+  const machine = new KvMachine({
+    history: config.history,
+    historyBytes: config.historyBytes,
+    maxBytes: config.maxStoreBytes,
+    shareValues: true,
+  });
+  // The addresses in `founders` are as old as the group.
+  const hasMoved = config.moved && host.groups().includes(raftGroup);
+  const group = await host.startGroup({
+    group: raftGroup,
+    node: config.id,
+    ...(hasMoved ? { members: config.members } : founders),
+    machine,
+    timeoutMs: config.timeoutMs,
+    // Clients may create thousands of groups, so let the idle ones sleep.
+    quiesceTicks: number === FIRST_GROUP ? 0 : SLEEP_TICKS,
+    leaseReads: config.leaseReads,
+    snapshotEntries: config.snapshotEntries,
+    snapshotTrailing: config.snapshotTrailing,
+    recheck: config.recheck?.[number],
+  }).catch((error) => {
+    if (!isRaftError(error, "diverged")) throw error;
+    const { code, index, message } = error;
+    const advice = `add ${number}=${index} to --recheck`;
+    throw new RaftError(code, `${message}: ${advice}`, { index });
+  });
+  return { group, machine };
+}
+
+interface StartedMember extends RunningGroup {
+  readonly config: MemberConfig;
+  /** Resolves when the member stops. */
+  readonly failed: Promise<StopReason>;
+}
+
+async function startMember(
+  given: ServeConfig,
+  started: StartedHost,
+  io: ProcessIo,
+): Promise<StartedMember> {
+  const { host, storage: { node } } = started;
+  const config = await identify(given, started, io);
+  io.log.fields = { member: config.id };
+  logHostEvents(host, config.id, io.log);
+  const founders = config.join || config.joinAt !== null
+    ? { join: true } as const
+    : { members: config.members };
+  try {
+    // The cluster has given the machine a new id, because the old member was
+    // removed or has another address.
+    if (node !== undefined && node !== config.id) {
+      // With `wholeGroup`, the machine can use its old id again. The cluster
+      // assigns this id again if the machine returns to its old address.
+      await host.destroyGroup(FIRST_GROUP, { wholeGroup: true });
+      io.log.info(
+        `member ${config.id} replaces member ${node}, which had received no data; if member ${node} is still in the cluster, run: kv remove ${node}`,
+      );
+    }
+    const { group, machine } = await startKvGroup(
+      config,
+      host,
+      { number: FIRST_GROUP, raftGroup: FIRST_GROUP },
+      founders,
+    );
+    const { log } = io;
+    const roles = new Throttle((...line) => log.info(...line));
+    const number = FIRST_GROUP;
+    const failed = logGroupEvents(config.id, group, { log, number, roles });
+    return { config, group, machine, failed };
+  } catch (error) {
+    throw startError(error, config);
+  }
+}
+
+/**
+ * Creates the transport. One third of `files` remains for outbound connections.
+ */
+function makeTransport(
+  config: ServeConfig,
+  { secret, tls }: Credentials,
+  files: number,
+): Transport {
+  const options = {
+    tls,
+    ...secret && { secret },
+    insecure: config.insecure,
+    listen: config.raftListen ?? undefined,
+    maxInbound: Math.floor(files * 2 / 3),
+    maxHalfOpen: Math.min(Math.floor(files / 3), 64),
+  };
+  const transport = config.transport === "tcp"
+    ? new TcpTransport(options)
+    : new HttpTransport(options);
+  if (tls !== undefined || secret !== undefined || config.insecure) {
+    return transport;
+  }
+  // The address may come from the data directory, so it is not known earlier.
+  const start = transport.start.bind(transport);
+  transport.start = async (identity, handler) => {
+    await refuseInsecure(config.raftListen ?? identity.address);
+    await start(identity, handler);
+  };
+  return transport;
+}
+
+/**
+ * Transfers the leadership before a leader stops, so that writes do not wait
+ * for an election.
+ */
+async function handOver(
+  id: number,
+  group: KvGroup,
+  log: Log,
+): Promise<void> {
+  const { role, members, stopped } = group.status();
+  if (role !== "leader" || members.length < 2 || stopped !== null) return;
+  try {
+    await group.transferLeadership(undefined, { timeoutMs: HAND_OVER_MS });
+    log.info(
+      `member ${id} transferred the leadership to member ${group.status().leader}`,
+    );
+    // Other members may have sent writes to this member before they learned of
+    // the new leader. If this member stopped now, their outcome would be unknown.
+    await pause(LATE_WRITES_MS);
+  } catch (error) {
+    // Stop anyway. The other members then hold an election, which takes longer
+    // than a transfer.
+    log.warn(
+      `member ${id} could not transfer the leadership: ${messageOf(error)}`,
+    );
+  }
+}
+
+async function stopAll(
+  host: RaftHost,
+  server: HttpServer,
+  graceMs: number,
+): Promise<void> {
+  await server.close(graceMs);
+  await host.stop();
+}
+
+async function bounded(work: Promise<void>, limitMs: number): Promise<void> {
+  let timer: ReturnType<typeof setTimeout> | undefined;
+  const late = new Promise<void>((_, reject) => {
+    timer = setTimeout(() => {
+      reject(
+        new ExitError(EXIT.failed, `Cannot stop within ${limitMs} ms`),
+      );
+    }, limitMs);
+  });
+  try {
+    await Promise.race([work, late]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+function startError(error: unknown, config: ServeConfig): ExitError {
+  if (error instanceof ExitError) return error;
+  const message = messageOf(error);
+  if (isRaftError(error) && DATA_CODES.has(error.code)) {
+    // A restart can help: the disk may have space again.
+    const isFinal = error.code !== "storageFailed";
+    return new ExitError(
+      isFinal ? EXIT.data : EXIT.failed,
+      `Cannot use the data directory ${config.data}: ${message}${
+        error.code === "identityMismatch"
+          ? ". Check --data, --id and --deployment"
+          : ""
+      }`,
+      error,
+    );
+  }
+  if (isRaftError(error, "unreachable")) {
+    return new ExitError(
+      EXIT.address,
+      `Cannot serve other members: ${message}. To listen at another address, use --raft-listen`,
+      error,
+    );
+  }
+  if (error instanceof RangeError) {
+    return usage(`${message}. Check --members and --join`);
+  }
+  return new ExitError(EXIT.failed, `Cannot start the member: ${message}`);
+}

@@ -1,0 +1,57 @@
+/**
+ * Metrics for Prometheus, and traces for OpenTelemetry. `docs/monitoring.md` lists
+ * the metrics.
+ *
+ * @example A member with metrics
+ * ```ts
+ * import { defineMachine, RaftHost } from "@balsa/raft";
+ * import { RaftMetrics } from "@balsa/raft/metrics";
+ * import { MemoryStorage } from "@balsa/raft/storage/memory";
+ * import { MemoryNetwork } from "@balsa/raft/transports/memory";
+ * import { assertStringIncludes } from "@std/assert";
+ * import * as z from "zod";
+ *
+ * const newCounter = defineMachine({
+ *   command: z.int(),
+ *   initial: { total: 0 },
+ *   apply: (state, add) => state.total += add,
+ *   query: (state) => state.total,
+ * });
+ * const metrics = new RaftMetrics();
+ * // `startMember` has the option `metrics`, too.
+ * const host = await RaftHost.start({
+ *   deployment: "example",
+ *   address: "host-1:1",
+ *   storage: new MemoryStorage(),
+ *   transport: new MemoryNetwork().transport(),
+ *   metrics,
+ * });
+ * const group = await host.startGroup({
+ *   group: 1,
+ *   node: 1,
+ *   members: [{ id: 1, address: host.address }],
+ *   machine: newCounter(),
+ * });
+ * await group.propose(20);
+ *
+ * // Return this from the route `/metrics` of your server.
+ * const response = new Response(metrics.text(), {
+ *   headers: { "content-type": "text/plain; version=0.0.4" },
+ * });
+ * assertStringIncludes(
+ *   await response.text(),
+ *   'balsa_raft_role{group="1",role="leader"} 1',
+ * );
+ * await host.stop();
+ * ```
+ *
+ * @module
+ */
+export { RaftMetrics } from "./raft_metrics.ts";
+export type { RaftMetricsOptions } from "./raft_metrics.ts";
+export type { WriteSpan, WriteTracer } from "./write_timer.ts";
+export type {
+  HostMetrics,
+  MeasuredGroup,
+  MeasuredWrite,
+} from "../../contracts/host_metrics.ts";

@@ -1,0 +1,475 @@
+/**
+ * Collects the measurements of a host for Prometheus.
+ *
+ * @module
+ */
+import type { GroupId, Role } from "../../core/types.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import type {
+  HostMetrics,
+  MeasuredGroup,
+  MeasuredWrite,
+} from "../../contracts/host_metrics.ts";
+import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
+import type {
+  GroupEvent,
+  GroupStatus,
+  MemberStatus,
+} from "../../contracts/status.ts";
+import { formatLabels, Histogram, type Labels, MetricsText } from "./text.ts";
+import {
+  type WriteStages,
+  WriteTimer,
+  type WriteTracer,
+} from "./write_timer.ts";
+
+/** Options of {@linkcode RaftMetrics}. */
+export interface RaftMetricsOptions {
+  /**
+   * A tracer of OpenTelemetry. Each proposal then gets a span with the name
+   * `raft propose`. The events of the span are the stages of the proposal:
+   * `appended` (the leader has it in its log), `stored` (on the disk of this
+   * member) and `committed` (on the disks of a quorum).
+   *
+   * @default {none}
+   */
+  readonly tracer?: WriteTracer | undefined;
+  /**
+   * Returns the value of the label `group`. Each group needs its own value. A
+   * group with `null` has no time series of its own.
+   *
+   * @default {the number of the group}
+   */
+  readonly nameOf?: ((group: GroupId) => string | number | null) | undefined;
+}
+
+const OPTIONS: OptionTable<RaftMetricsOptions> = { tracer: null, nameOf: null };
+
+/**
+ * Largest number of groups with time series of their own. A host can have
+ * thousands of groups, and each needs about 30 series.
+ */
+const MAX_GROUPS = 100;
+/** One of this many writes is measured, so that measuring costs very little. */
+const WRITE_SAMPLE = 16;
+/**
+ * If no write was measured for this many milliseconds, the next write is always
+ * measured. Otherwise the metrics of a host with few writes would be empty.
+ */
+const WRITE_GAP_MS = 100;
+
+const ROLES: readonly Role[] = [
+  "follower",
+  "preCandidate",
+  "candidate",
+  "leader",
+];
+const STATES = ["probe", "replicate", "snapshot"] as const;
+
+/** The counters and their descriptions. */
+const COUNTERS = {
+  failed_calls_total:
+    "Writes and reads that have failed, by error code. Combined writes count once.",
+  refused_total:
+    "Connections that were refused, and messages that were ignored.",
+  elections_total: "Elections that members of this host have started.",
+  leader_changes_total: "New leaders that members of this host have noticed.",
+  snapshots_total: "Snapshots that were taken, or installed from a leader.",
+  snapshot_problems_total: "Snapshots that could not be taken, stored or read.",
+  snapshot_transfer_bytes_total:
+    "Bytes of snapshots sent or received. A continued transfer may count again.",
+  stopped_total: "Members of this host that have stopped, by error code.",
+} as const;
+
+/** The counters whose labels are known from the start. */
+const FIRST_COUNTS: readonly (readonly [keyof typeof COUNTERS, Labels])[] = [
+  ["elections_total", {}],
+  ["leader_changes_total", {}],
+  ["snapshots_total", { kind: "taken" }],
+  ["snapshots_total", { kind: "installed" }],
+  ["snapshot_problems_total", {}],
+  ["snapshot_transfer_bytes_total", { direction: "sent" }],
+  ["snapshot_transfer_bytes_total", { direction: "received" }],
+];
+
+type SnapshotProgress = Extract<
+  GroupEvent,
+  { readonly type: "snapshotProgress" }
+>;
+
+/** Time series of one group. `null` leaves a series out. */
+type Series = readonly (readonly [labels: Labels, value: number | null])[];
+
+/** A metric of a group: its name, its description and its values. */
+type Gauge = readonly [
+  name: string,
+  help: string,
+  read: (status: GroupStatus, group: MeasuredGroup) => number | null | Series,
+];
+
+const GAUGES: readonly Gauge[] = [
+  ["role", "1 for the member's role.", ({ role }) => oneOf({ role }, ROLES)],
+  ["term", "Current term.", ({ term }) => term],
+  [
+    "leader_id",
+    "Id of the leader, or 0 if none is known.",
+    ({ leader }) => leader ?? 0,
+  ],
+  [
+    "ready",
+    "1 if the member has caught up and knows a leader.",
+    ({ ready }) => ready ? 1 : 0,
+  ],
+  [
+    "stale_seconds",
+    "Maximum age of the member's state.",
+    ({ staleMs }) => secondsOf(staleMs),
+  ],
+  [
+    "pending_calls",
+    "Calls that wait for their results.",
+    (_, { pendingCount }) => pendingCount,
+  ],
+  ["first_index", "First entry in the log.", ({ firstIndex }) => firstIndex],
+  ["last_index", "Last entry in the log.", ({ lastIndex }) => lastIndex],
+  [
+    "stable_index",
+    "Last entry on the disk of this member.",
+    ({ stableIndex }) => stableIndex,
+  ],
+  [
+    "commit_index",
+    "Last entry that is known to be committed.",
+    ({ commitIndex }) => commitIndex,
+  ],
+  [
+    "applied_index",
+    "Last entry that the state machine has applied.",
+    ({ appliedIndex }) => appliedIndex,
+  ],
+  ["log_bytes", "Size of the log.", ({ logBytes }) => logBytes],
+  [
+    "snapshot_index",
+    "Last entry in the newest snapshot.",
+    ({ snapshotIndex }) => snapshotIndex,
+  ],
+  [
+    "snapshot_bytes",
+    "Size of the newest snapshot.",
+    ({ snapshotBytes }) => snapshotBytes,
+  ],
+  [
+    "member_lag_entries",
+    "On a leader: entries that the other member does not have yet.",
+    (status) =>
+      ofOthers(
+        status,
+        // A new leader does not know what a member has until it answers.
+        ({ matchIndex, state }) =>
+          matchIndex === null || matchIndex === 0 && state === "probe"
+            ? null
+            : status.lastIndex - matchIndex,
+      ),
+  ],
+  [
+    "member_last_contact_seconds",
+    "Time since the last message from the other member, if one of the two is the leader.",
+    // Two followers exchange messages only during elections, and the members of
+    // a sleeping group exchange none.
+    (status) =>
+      ofOthers(
+        status,
+        ({ id, lastContactMs }) =>
+          !status.quiesced &&
+            (status.leader === status.node || status.leader === id)
+            ? secondsOf(lastContactMs)
+            : null,
+      ),
+  ],
+  [
+    "member_lost_log",
+    "On a leader: 1 if the other member has lost its log and must be replaced.",
+    (status) =>
+      ofOthers(
+        status,
+        ({ lostLog, state }) => state === null ? null : lostLog ? 1 : 0,
+      ),
+  ],
+  [
+    "member_state",
+    "On a leader: 1 for the state of the replication to the other member.",
+    (status) =>
+      status.members.flatMap(({ id: member, state }) =>
+        state === null || member === status.node
+          ? []
+          : oneOf({ member, state }, STATES)
+      ),
+  ],
+];
+
+function secondsOf(ms: number | null): number | null {
+  return ms === null ? null : ms / 1_000;
+}
+
+/**
+ * Returns a series for each possible value of the last label: 1 for the current
+ * value, and 0 for the others.
+ */
+function oneOf(current: Labels, values: readonly string[]): Series {
+  const [name = "", own] = Object.entries(current).at(-1) ?? [];
+  return values.map((value) =>
+    [{ ...current, [name]: value }, value === own ? 1 : 0] as const
+  );
+}
+
+/** Returns a series for each other member. */
+function ofOthers(
+  { members, node }: GroupStatus,
+  read: (member: MemberStatus) => number | null,
+): Series {
+  return members.filter(({ id }) => id !== node)
+    .map((member) => [{ member: member.id }, read(member)] as const);
+}
+
+/** A running group, with what its events have reported. */
+interface TrackedGroup {
+  readonly group: MeasuredGroup;
+  role: Role;
+  hasLeader: boolean;
+  /**
+   * The bytes of each running transfer of a snapshot that were counted. Missing
+   * before the first transfer, because most groups never have one.
+   */
+  transfers?: Map<string, { index: number; bytes: number }>;
+}
+
+/**
+ * Collects metrics of a host and its groups. Pass it to the host as the option
+ * `metrics`, and return {@linkcode text} to Prometheus. Each host needs its own
+ * object.
+ *
+ * `docs/monitoring.md` lists all metrics. Only the 100 groups with the lowest
+ * numbers have time series of their own.
+ */
+export class RaftMetrics implements HostMetrics {
+  readonly #tracer: WriteTracer | undefined;
+  readonly #nameOf: (group: GroupId) => string | number | null;
+  readonly #groups = new Map<GroupId, TrackedGroup>();
+  readonly #stages: WriteStages = {
+    queue: new Histogram(),
+    disk: new Histogram(),
+    quorum: new Histogram(),
+    apply: new Histogram(),
+  };
+  readonly #diskWrites = new Histogram();
+  readonly #delays = new Histogram();
+  /** The values of each counter, by their formatted labels. */
+  readonly #counts = new Map<string, Map<string, number>>();
+  #writeCount = 0;
+  /** When a write was last measured. */
+  #measuredAt = -Infinity;
+
+  /**
+   * Creates empty metrics.
+   *
+   * @throws {TypeError} If an option does not exist.
+   */
+  constructor(options: RaftMetricsOptions = {}) {
+    checkOptions("Cannot create metrics", options, OPTIONS);
+    this.#tracer = options.tracer;
+    this.#nameOf = options.nameOf ?? ((group) => group);
+    // Prometheus notices the first event only if the counter was 0 before.
+    for (const [name, labels] of FIRST_COUNTS) this.#count(name, labels, 0);
+  }
+
+  /**
+   * Returns all metrics in the text format of Prometheus. Its content type is
+   * `text/plain; version=0.0.4`. You can append the text of another registry.
+   */
+  text(): string {
+    const text = new MetricsText();
+    this.#writeHost(text);
+    const shown = this.#named().slice(0, MAX_GROUPS)
+      .map((named) => ({ ...named, status: named.group.status() }));
+    for (const [name, help, read] of GAUGES) {
+      text.begin(`balsa_raft_${name}`, "gauge", help);
+      for (const { group, name: label, status } of shown) {
+        const found = read(status, group);
+        const series: Series = Array.isArray(found) ? found : [[{}, found]];
+        for (const [labels, value] of series) {
+          if (value === null) continue;
+          text.sample(formatLabels({ group: label, ...labels }), value);
+        }
+      }
+    }
+    return text.toString();
+  }
+
+  /**
+   * Returns the groups that have names. The lowest numbers come first. A name
+   * that is a number counts instead of the number of the group.
+   */
+  #named(): { group: MeasuredGroup; name: string | number }[] {
+    const named = [];
+    for (const [id, { group }] of this.#groups) {
+      const name = this.#nameOf(id);
+      if (name === null) continue;
+      named.push({ group, name, number: typeof name === "number" ? name : id });
+    }
+    return named.sort((left, right) => left.number - right.number);
+  }
+
+  /**
+   * Adds a group. A host does this for each of its groups. Call it only for the
+   * groups of a `WorkerHost`, which has no option `metrics`.
+   */
+  add(group: MeasuredGroup): void {
+    const tracked: TrackedGroup = { group, role: "follower", hasLeader: false };
+    this.#groups.set(group.group, tracked);
+    void this.#follow(tracked);
+  }
+
+  /** @ignore */
+  startWrite(group: GroupId): MeasuredWrite | null {
+    // On other members, the stages would include the time that the command
+    // needs to reach the leader.
+    const leads = this.#groups.get(group)?.role === "leader";
+    const stages = leads && this.#isSampled() ? this.#stages : null;
+    if (stages === null && this.#tracer === undefined) return null;
+    const attributes = { "raft.group": group };
+    const span = this.#tracer?.startSpan("raft propose", { attributes });
+    return new WriteTimer(stages, span);
+  }
+
+  /** @ignore */
+  failed(call: "write" | "read", error: unknown): void {
+    const code = isRaftError(error) ? error.code : "other";
+    this.#count("failed_calls_total", { call, code });
+  }
+
+  /** @ignore */
+  refused(
+    what: "connection" | "message" | "ownConnection",
+    reason: string,
+  ): void {
+    this.#count("refused_total", { what, reason });
+  }
+
+  /** @ignore */
+  wrote(ms: number): void {
+    this.#diskWrites.observe(ms);
+  }
+
+  /** @ignore */
+  ticked(lateMs: number): void {
+    this.#delays.observe(lateMs);
+  }
+
+  /** Counts a write. Returns true if its stages are measured. */
+  #isSampled(): boolean {
+    const now = performance.now();
+    const isSampled = this.#writeCount++ % WRITE_SAMPLE === 0 ||
+      now - this.#measuredAt >= WRITE_GAP_MS;
+    if (isSampled) this.#measuredAt = now;
+    return isSampled;
+  }
+
+  #count(name: keyof typeof COUNTERS, labels: Labels, count = 1): void {
+    const values = this.#counts.get(name) ?? new Map<string, number>();
+    this.#counts.set(name, values);
+    const key = formatLabels(labels);
+    values.set(key, (values.get(key) ?? 0) + count);
+  }
+
+  /** Handles the events of a group until its member stops. */
+  async #follow(tracked: TrackedGroup): Promise<void> {
+    const { group } = tracked;
+    for await (const event of group.events()) this.#noticed(tracked, event);
+    // The group may have been started again.
+    if (this.#groups.get(group.group) === tracked) {
+      this.#groups.delete(group.group);
+    }
+  }
+
+  #noticed(tracked: TrackedGroup, event: GroupEvent): void {
+    switch (event.type) {
+      case "role":
+        tracked.role = event.role;
+        if (event.role === "candidate") this.#count("elections_total", {});
+        break;
+      case "leader":
+        tracked.hasLeader = event.leader !== null;
+        if (tracked.hasLeader) this.#count("leader_changes_total", {});
+        break;
+      case "snapshot":
+        this.#count("snapshots_total", { kind: event.kind });
+        break;
+      case "snapshotProblem":
+        this.#count("snapshot_problems_total", {});
+        break;
+      case "snapshotProgress":
+        this.#transferred(tracked, event);
+        break;
+      case "stopped":
+        this.#count("stopped_total", { code: event.reason.code });
+    }
+  }
+
+  /** Counts the bytes of a transfer since its previous event. */
+  #transferred(tracked: TrackedGroup, event: SnapshotProgress): void {
+    const { bytes, index, kind, node, total } = event;
+    if (kind !== "sending" && kind !== "receiving") return;
+    const transfers = tracked.transfers ??= new Map();
+    const key = `${kind} ${node}`;
+    const last = transfers.get(key);
+    const before = last?.index === index ? last.bytes : 0;
+    const direction = kind === "sending" ? "sent" : "received";
+    const count = Math.max(0, bytes - before);
+    this.#count("snapshot_transfer_bytes_total", { direction }, count);
+    if (bytes === total) transfers.delete(key);
+    else transfers.set(key, { index, bytes });
+  }
+
+  /** Writes the metrics that have no time series for each group. */
+  #writeHost(text: MetricsText): void {
+    text.begin(
+      "balsa_raft_write_stage_seconds",
+      "histogram",
+      "Duration of each stage of a write on the leader. Only some writes are measured.",
+    );
+    for (const [stage, histogram] of Object.entries(this.#stages)) {
+      histogram.write(text, { stage });
+    }
+    text.begin(
+      "balsa_raft_disk_write_seconds",
+      "histogram",
+      "How long the disk of this host needs to store data durably.",
+    );
+    this.#diskWrites.write(text);
+    text.begin(
+      "balsa_raft_event_loop_delay_seconds",
+      "histogram",
+      "How late the timer of the host fires.",
+    );
+    this.#delays.write(text);
+    for (const [name, help] of Object.entries(COUNTERS)) {
+      text.begin(`balsa_raft_${name}`, "counter", help);
+      for (const [labels, value] of this.#counts.get(name) ?? []) {
+        text.sample(labels, value);
+      }
+    }
+    const groups = [...this.#groups.values()];
+    text.begin("balsa_raft_groups", "gauge", "Groups, by the member's role.");
+    for (const role of ROLES) {
+      const count = groups.filter((group) => group.role === role).length;
+      text.sample(formatLabels({ role }), count);
+    }
+    const lost = groups.filter(({ hasLeader }) => !hasLeader).length;
+    text.begin(
+      "balsa_raft_groups_without_leader",
+      "gauge",
+      "Groups whose member knows no leader.",
+    );
+    text.sample("", lost);
+  }
+}

@@ -1,0 +1,337 @@
+/**
+ * The backup format: the state of one group at one index, in a single stream
+ * with a digest.
+ *
+ * ```text
+ *  0   8  magic "BALSABAK"
+ *  8 u32  format version, big endian
+ * 12   …  frames, see `snapshot_frames.ts`
+ *  +  32  SHA-256 of everything before
+ *
+ * ["manifest", deployment, group, index, term, configuration, time,
+ *  digest algorithm]                       first
+ * ["data", offset, bytes]                  the snapshot, in order
+ * ["end", bytes]                           last
+ * ```
+ *
+ * The snapshot has the format in which members send it to each other: sessions,
+ * then the machine's own bytes. If the file is damaged, the frames show where.
+ * The digest identifies the whole file.
+ *
+ * @module
+ */
+import { sha256 } from "@noble/hashes/sha2.js";
+import * as z from "zod";
+import { confStateFromArray, confStateToArray } from "./cbor.ts";
+import type { ConfState, GroupId, LogIndex, Term } from "../core/types.ts";
+import { toHex } from "../util/describe_data.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import {
+  FrameReader,
+  FrameWriter,
+  SNAPSHOT_CHUNK_BYTES,
+} from "./snapshot_frames.ts";
+
+/** The only format version that this library writes and reads. */
+export const BACKUP_VERSION = 1;
+
+/** Length of a SHA-256 in bytes. */
+const DIGEST_BYTES = 32;
+
+const MAGIC: Uint8Array = new TextEncoder().encode("BALSABAK");
+const HEAD_BYTES = 12;
+const DIGEST_NAME = "sha-256";
+
+/** Describes the content of a backup. */
+export interface BackupManifest {
+  /** Name of the deployment from which the backup was taken. */
+  readonly deployment: string;
+  /** Number of the group from which the backup was taken. */
+  readonly group: GroupId;
+  /** Index of the last entry in the backup. */
+  readonly index: LogIndex;
+  /** Term of that entry. */
+  readonly term: Term;
+  /** The configuration in force at `index`. */
+  readonly conf: ConfState;
+  /** Time of the backup in milliseconds of the wall clock. */
+  readonly takenAtMs: number;
+}
+
+/** The latest time that a `Date` can represent. */
+const MAX_TIME_MS = 8_640_000_000_000_000;
+
+const natural = z.int().min(0);
+const manifestFrame = z.tuple([
+  z.literal("manifest"),
+  z.string().min(1).max(1_024),
+  z.int().min(1),
+  natural,
+  natural,
+  z.unknown(),
+  natural.max(MAX_TIME_MS),
+  z.literal(DIGEST_NAME),
+]);
+const bodyFrame = z.union([
+  z.tuple([z.literal("data"), natural, z.instanceof(Uint8Array)]),
+  z.tuple([z.literal("end"), natural]),
+]);
+
+/**
+ * Yields the bytes of a backup. Reads the snapshot only as fast as the caller
+ * reads the backup.
+ */
+export async function* backupChunks(
+  manifest: BackupManifest,
+  snapshot: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const hash = sha256.create();
+  const writer = new FrameWriter();
+  const hashed = (bytes: Uint8Array) => {
+    hash.update(bytes);
+    return bytes;
+  };
+  yield hashed(head());
+  yield hashed(writer.frame(manifestToArray(manifest)));
+  let offset = 0;
+  for await (const chunk of snapshot) {
+    for (let at = 0; at < chunk.length; at += SNAPSHOT_CHUNK_BYTES) {
+      const part = chunk.subarray(at, at + SNAPSHOT_CHUNK_BYTES);
+      yield hashed(writer.frame(["data", offset, part]));
+      offset += part.length;
+    }
+  }
+  yield hashed(writer.frame(["end", offset]));
+  yield hash.digest();
+}
+
+function head(): Uint8Array {
+  const bytes = new Uint8Array(HEAD_BYTES);
+  bytes.set(MAGIC);
+  new DataView(bytes.buffer).setUint32(MAGIC.length, BACKUP_VERSION);
+  return bytes;
+}
+
+function manifestToArray(manifest: BackupManifest): unknown[] {
+  const { deployment, group, index, term, conf, takenAtMs } = manifest;
+  const array = confStateToArray(conf);
+  return [
+    "manifest",
+    deployment,
+    group,
+    index,
+    term,
+    array,
+    takenAtMs,
+    DIGEST_NAME,
+  ];
+}
+
+/**
+ * Reads a backup. Do not use the content before `chunks` has ended, because the
+ * digest is verified at the end.
+ */
+export class BackupReader {
+  /** Describes the content of the backup. */
+  readonly manifest: BackupManifest;
+  readonly #frames: FrameReader;
+  readonly #hashing: HashedBytes;
+  #digest: string | null = null;
+  #bytes = 0;
+
+  private constructor(
+    manifest: BackupManifest,
+    frames: FrameReader,
+    hashing: HashedBytes,
+  ) {
+    this.manifest = manifest;
+    this.#frames = frames;
+    this.#hashing = hashing;
+  }
+
+  /**
+   * Reads the manifest at the start of a backup. The chunks may have any size.
+   *
+   * @throws {RaftError} `corrupt` if the data is not a backup or is damaged,
+   * `unsupportedFormat` if its version is unknown.
+   */
+  static async open(
+    source: AsyncIterable<Uint8Array>,
+  ): Promise<BackupReader> {
+    const hashing = new HashedBytes(source);
+    const bytes = hashing.chunks();
+    try {
+      const frames = new FrameReader(await afterHead(bytes));
+      const frame = manifestFrame.safeParse(await next(frames));
+      if (!frame.success) throw corrupt("its manifest has an invalid shape");
+      const [, deployment, group, index, term, conf, takenAtMs] = frame.data;
+      const manifest = {
+        deployment,
+        group,
+        index,
+        term,
+        conf: parseConf(conf),
+        takenAtMs,
+      };
+      return new BackupReader(manifest, frames, hashing);
+    } catch (error) {
+      await bytes.return();
+      throw error;
+    }
+  }
+
+  /** Hexadecimal digest of the backup, or `null` before its end. */
+  get digest(): string | null {
+    return this.#digest;
+  }
+
+  /** Number of bytes of the snapshot read so far. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /**
+   * Yields the bytes of the snapshot. Can be called only once. If the bytes end
+   * without an error, all frames and the digest are correct.
+   *
+   * @throws {RaftError} `corrupt` if a frame or the digest is wrong.
+   */
+  async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
+    try {
+      for (;;) {
+        const frame = bodyFrame.safeParse(await next(this.#frames));
+        if (!frame.success) throw corrupt("a frame has an invalid shape");
+        const [type, offset] = frame.data;
+        if (offset !== this.#bytes) {
+          throw corrupt(
+            `a frame has the offset ${offset}, expected ${this.#bytes}`,
+          );
+        }
+        if (type === "end") break;
+        const chunk = frame.data[2];
+        this.#bytes += chunk.length;
+        yield chunk;
+      }
+      await this.#checkDigest();
+    } finally {
+      await this.#frames.close();
+    }
+  }
+
+  /** Closes the source. Call this if you do not read to the end. */
+  close(): Promise<void> {
+    return this.#frames.close();
+  }
+
+  async #checkDigest(): Promise<void> {
+    const found = new Uint8Array(DIGEST_BYTES);
+    let length = 0;
+    for await (const part of this.#frames.rest()) {
+      if (length + part.length > found.length) {
+        throw corrupt("bytes follow its digest");
+      }
+      found.set(part, length);
+      length += part.length;
+    }
+    if (length < found.length) throw corrupt("its digest is incomplete");
+    const wanted = this.#hashing.digest();
+    if (toHex(found) !== wanted) {
+      throw corrupt(`its digest is ${toHex(found)}, expected ${wanted}`);
+    }
+    this.#digest = wanted;
+  }
+}
+
+/**
+ * Passes the bytes of a backup through. Hashes all of them except the last 32,
+ * which are the digest.
+ */
+class HashedBytes {
+  readonly #source: AsyncIterable<Uint8Array>;
+  readonly #hash: ReturnType<typeof sha256.create> = sha256.create();
+  /** The latest bytes, not hashed yet because they may be the digest. */
+  #held: Uint8Array = new Uint8Array(0);
+
+  constructor(source: AsyncIterable<Uint8Array>) {
+    this.#source = source;
+  }
+
+  async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {
+    for await (const chunk of this.#source) {
+      this.#take(chunk);
+      yield chunk;
+    }
+  }
+
+  digest(): string {
+    return toHex(this.#hash.digest());
+  }
+
+  #take(chunk: Uint8Array): void {
+    const fromChunk = Math.max(0, chunk.length - DIGEST_BYTES);
+    const kept = Math.min(
+      this.#held.length,
+      DIGEST_BYTES - (chunk.length - fromChunk),
+    );
+    const done = this.#held.length - kept;
+    this.#hash.update(this.#held.subarray(0, done));
+    this.#hash.update(chunk.subarray(0, fromChunk));
+    const held = new Uint8Array(kept + chunk.length - fromChunk);
+    held.set(this.#held.subarray(done));
+    held.set(chunk.subarray(fromChunk), kept);
+    this.#held = held;
+  }
+}
+
+/** Checks magic and version, and returns the bytes after them. */
+async function afterHead(
+  bytes: AsyncGenerator<Uint8Array, void, undefined>,
+): Promise<AsyncIterable<Uint8Array>> {
+  let start: Uint8Array = new Uint8Array(0);
+  while (start.length < HEAD_BYTES) {
+    const { done, value } = await bytes.next();
+    if (done === true) throw corrupt("it ends within its header");
+    const joined = new Uint8Array(start.length + value.length);
+    joined.set(start);
+    joined.set(value, start.length);
+    start = joined;
+  }
+  if (MAGIC.some((byte, i) => start[i] !== byte)) {
+    throw corrupt("it does not start with the magic bytes of a backup");
+  }
+  const version = new DataView(start.buffer).getUint32(MAGIC.length);
+  if (version !== BACKUP_VERSION) {
+    throw new RaftError(
+      "unsupportedFormat",
+      `Cannot read the backup: its format version is ${version}, expected ${BACKUP_VERSION}`,
+    );
+  }
+  const rest = start.subarray(HEAD_BYTES);
+  return (async function* () {
+    yield rest;
+    yield* bytes;
+  })();
+}
+
+async function next(frames: FrameReader): Promise<readonly unknown[]> {
+  try {
+    return await frames.next();
+  } catch (error) {
+    if (!isRaftError(error, "corrupt")) throw error;
+    throw corrupt(error.message, error);
+  }
+}
+
+function parseConf(conf: unknown): ConfState {
+  try {
+    return confStateFromArray(conf);
+  } catch (cause) {
+    throw corrupt("its configuration has an invalid shape", cause);
+  }
+}
+
+function corrupt(what: string, cause?: unknown): RaftError {
+  return new RaftError("corrupt", `Cannot read the backup: ${what}`, {
+    cause,
+  });
+}

@@ -1,0 +1,162 @@
+/**
+ * A backup of several groups. It wraps one backup of `backup_format.ts` for each
+ * group, so that a file that lacks a group is recognized as damaged.
+ *
+ * ```text
+ *  0   8  magic "BALSASET"
+ *  8   …  frames, see `snapshot_frames.ts`
+ *
+ * ["set", format version, number of groups]   first
+ * ["data", bytes]                             the backup of a group, in order
+ * ["end"]                                     after each group
+ * ```
+ *
+ * @module
+ */
+import { sha256 } from "@noble/hashes/sha2.js";
+import * as z from "zod";
+import { type BackupManifest, BackupReader } from "./backup_format.ts";
+import { joinBytes } from "./cbor.ts";
+import { toHex } from "../util/describe_data.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { FrameReader, FrameWriter } from "./snapshot_frames.ts";
+
+const SET_VERSION = 1;
+const MAGIC: Uint8Array = new TextEncoder().encode("BALSASET");
+
+const setFrame = z.tuple([z.literal("set"), z.int(), z.int().min(1)]);
+const bodyFrame = z.union([
+  z.tuple([z.literal("data"), z.instanceof(Uint8Array)]),
+  z.tuple([z.literal("end")]),
+]);
+
+/** What a backup of one or more groups contains. */
+export interface BackupContents {
+  /** Describes the first group. */
+  readonly manifest: BackupManifest;
+  /** Describes all groups, including the first. */
+  readonly groups: readonly BackupManifest[];
+  /** Size of the state of all groups in bytes. */
+  readonly bytes: number;
+  /**
+   * Identifies the backup, in hexadecimal. For one group, it is the SHA-256 of
+   * the file without its last 32 bytes. For several, it is the SHA-256 of the
+   * digests of the groups.
+   */
+  readonly digest: string;
+}
+
+/** Yields the bytes of a set. Reads its backups one after the other. */
+export async function* setChunks(
+  backups: readonly { chunks(): AsyncIterable<Uint8Array> }[],
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const writer = new FrameWriter();
+  yield joinBytes([MAGIC, writer.frame(["set", SET_VERSION, backups.length])]);
+  for (const backup of backups) {
+    for await (const chunk of backup.chunks()) {
+      yield writer.frame(["data", chunk]);
+    }
+    yield writer.frame(["end"]);
+  }
+}
+
+/**
+ * Reads and verifies a backup of one or more groups. Do not use what `visit` has
+ * received before the promise resolves.
+ *
+ * @param visit Must read all chunks of its group.
+ * @throws {RaftError} `corrupt` or `unsupportedFormat`.
+ */
+export async function readBackup(
+  source: AsyncIterable<Uint8Array>,
+  visit: (reader: BackupReader) => Promise<void>,
+): Promise<BackupContents> {
+  const groups = new Map<number, BackupManifest>();
+  const digests: string[] = [];
+  let first: BackupManifest | undefined;
+  let bytes = 0;
+  for await (const part of partsOf(source)) {
+    const reader = await BackupReader.open(part);
+    const { manifest } = reader;
+    first ??= manifest;
+    if (groups.has(manifest.group)) {
+      throw corrupt(`it contains group ${manifest.group} twice`);
+    }
+    groups.set(manifest.group, manifest);
+    await visit(reader);
+    digests.push(reader.digest ?? "");
+    bytes += reader.bytes;
+  }
+  if (first === undefined) throw corrupt("it contains no group");
+  const all = digests.join("");
+  const digest = groups.size === 1
+    ? all
+    : toHex(sha256(new TextEncoder().encode(all)));
+  return { manifest: first, groups: [...groups.values()], bytes, digest };
+}
+
+/** Yields the bytes of each group's backup. */
+async function* partsOf(
+  source: AsyncIterable<Uint8Array>,
+): AsyncGenerator<AsyncIterable<Uint8Array>, void, undefined> {
+  const bytes = (async function* () {
+    yield* source;
+  })();
+  async function* after(start: Uint8Array) {
+    yield start;
+    yield* bytes;
+  }
+  try {
+    let start: Uint8Array = new Uint8Array(0);
+    while (start.length < MAGIC.length) {
+      const { done, value } = await bytes.next();
+      if (done === true) break;
+      start = joinBytes([start, value]);
+    }
+    if (MAGIC.some((byte, at) => start[at] !== byte)) {
+      return yield after(start);
+    }
+    const frames = new FrameReader(after(start.subarray(MAGIC.length)));
+    const count = countOf(await checked(frames.next()));
+    for (let at = 0; at < count; at++) yield dataOf(frames);
+    await checked(frames.end());
+  } finally {
+    await bytes.return();
+  }
+}
+
+/** Returns the number of groups from the first frame. */
+function countOf(frame: readonly unknown[]): number {
+  const [name, version] = frame;
+  if (name === "set" && version !== SET_VERSION) {
+    throw new RaftError(
+      "unsupportedFormat",
+      `Cannot read the backup: its format version is ${version}, expected ${SET_VERSION}`,
+    );
+  }
+  const { data } = setFrame.safeParse(frame);
+  if (data === undefined) throw corrupt("its header has an invalid shape");
+  return data[2];
+}
+
+async function* dataOf(
+  frames: FrameReader,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  for (;;) {
+    const { data } = bodyFrame.safeParse(await frames.next());
+    if (data === undefined) throw corrupt("a frame has an invalid shape");
+    if (data[0] === "end") return;
+    yield data[1];
+  }
+}
+
+/** Says in the error of a frame that it belongs to a backup. */
+function checked<T>(reading: Promise<T>): Promise<T> {
+  return reading.catch((error) => {
+    throw isRaftError(error, "corrupt") ? corrupt(error.message, error) : error;
+  });
+}
+
+function corrupt(what: string, cause?: unknown): RaftError {
+  return new RaftError("corrupt", `Cannot read the backup: ${what}`, { cause });
+}

@@ -1,0 +1,270 @@
+/**
+ * Reads and writes CBOR. Encodes entries and configurations for the storage and
+ * the network. No other module imports cbor-x.
+ *
+ * @module
+ */
+import { addExtension, Decoder } from "cbor-x/decode";
+import { type CborLimits, scanCbor } from "./cbor_scan.ts";
+import { BIGINT_TAG, CborWriter, RAW_TEXT_TAG } from "./cbor_writer.ts";
+import { parseConfChange, parseConfState } from "./schema.ts";
+import { toHex } from "../util/describe_data.ts";
+import type { ConfChange, ConfState, Entry } from "../core/types.ts";
+
+const OPTIONS = {
+  useRecords: false,
+  mapsAsObjects: true,
+  int64AsNumber: true,
+} as const;
+
+addDecoding(RAW_TEXT_TAG, rawText);
+// cbor-x would copy the whole number for each of its bytes. A long number in a
+// command would then block every member for minutes.
+addDecoding(BIGINT_TAG, bigintOf);
+
+const decoder = new Decoder(OPTIONS);
+const copyingDecoder = new Decoder({ ...OPTIONS, copyBuffers: true });
+
+/**
+ * Changes only how cbor-x decodes a tag. The types also require `Class` and
+ * `encode`. But with them, the encoder of cbor-x would use the tag for the
+ * objects of all programs in this process.
+ */
+function addDecoding(
+  tag: number,
+  decode: (bytes: Uint8Array) => unknown,
+): void {
+  addExtension({ tag, decode } as Parameters<typeof addExtension>[0]);
+}
+
+function bigintOf(bytes: Uint8Array): bigint {
+  return BigInt(`0x0${toHex(bytes)}`);
+}
+
+/** Decodes text that was written as UTF-16 code units. */
+function rawText(bytes: Uint8Array): string {
+  const { buffer, byteLength, byteOffset } = bytes;
+  const units = new DataView(buffer, byteOffset, byteLength);
+  let text = "";
+  for (let at = 0; at + 1 < byteLength; at += 2) {
+    text += String.fromCharCode(units.getUint16(at));
+  }
+  return text;
+}
+
+/** These limits allow the largest membership change that the schema accepts. */
+const CONF_CHANGE_LIMITS: CborLimits = { maxDepth: 3, maxItems: 8_192 };
+
+const NO_BYTES = new Uint8Array(0);
+
+/** Maximum size of a buffer that is kept for the next call. */
+const MAX_KEPT_BYTES = 4 << 20;
+
+let scratch = new CborWriter(8_192);
+
+/**
+ * Encodes plain data as CBOR. See {@linkcode CborWriter.value} for what plain
+ * data is. The result has its own buffer.
+ *
+ * @throws {NotPlainError} If decoding could not return an equal value.
+ */
+export function encodeCbor(value: unknown): Uint8Array {
+  return copyBytes(encodeCborBriefly(value));
+}
+
+/**
+ * Encodes plain data like {@linkcode encodeCbor}, but returns a view of a
+ * shared buffer. The caller must copy the result immediately, because the next
+ * call of any function in this module overwrites it. This saves an allocation
+ * for each small command.
+ *
+ * @param maxBytes If the result is much longer than this, the function stops
+ * early with a `RangeError`. It may return a slightly longer result.
+ * @throws {NotPlainError} Like {@linkcode encodeCbor}.
+ */
+export function encodeCborBriefly(
+  value: unknown,
+  maxBytes: number = Infinity,
+): Uint8Array {
+  const writer = scratch;
+  // Above 0 if this call is nested: `value` may have getters that call this
+  // function.
+  const start = writer.length;
+  const outerMaxBytes = writer.maxBytes;
+  writer.maxBytes = start + maxBytes;
+  try {
+    writer.value(value);
+    return writer.writtenSince(start);
+  } finally {
+    writer.maxBytes = outerMaxBytes;
+    writer.truncate(start);
+    if (start === 0 && writer.capacity > MAX_KEPT_BYTES) {
+      scratch = new CborWriter(8_192);
+    }
+  }
+}
+
+/**
+ * Decodes CBOR. The byte fields of the result are views of `bytes`. Copy them
+ * if they must outlive `bytes` (H121).
+ *
+ * @throws {Error} If `bytes` is not exactly one CBOR item.
+ */
+export function decodeCbor(bytes: Uint8Array): unknown {
+  return decoder.decode(bytes);
+}
+
+/**
+ * Decodes CBOR like {@linkcode decodeCbor}, but each byte field has its own
+ * buffer.
+ */
+export function decodeOwnCbor(bytes: Uint8Array): unknown {
+  return copyingDecoder.decode(bytes);
+}
+
+/**
+ * Decodes untrusted CBOR. Calls {@linkcode scanCbor} first, so that depth and
+ * number of items are limited before any memory is allocated. The byte fields
+ * of the result are views of `bytes` (H121).
+ *
+ * @throws {Error} If `bytes` is not exactly one item of a supported form.
+ */
+export function decodeStrictCbor(
+  bytes: Uint8Array,
+  limits: CborLimits,
+): unknown {
+  scanCbor(bytes, limits);
+  return decoder.decode(bytes);
+}
+
+/** Returns a copy of `bytes` with its own buffer. */
+export function copyBytes(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(bytes);
+}
+
+/** Concatenates all parts into a new array. */
+export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
+  let length = 0;
+  for (const part of parts) length += part.length;
+  const joined = new Uint8Array(length);
+  let at = 0;
+  for (const part of parts) {
+    joined.set(part, at);
+    at += part.length;
+  }
+  return joined;
+}
+
+/** Type codes of stored and sent entries. They must never change. */
+export const ENTRY_CODE = {
+  command: 1,
+  noop: 2,
+  confChange: 3,
+  omitted: 4,
+} as const;
+
+/** Returns the bytes of an entry without its type, term and index. */
+export function entryPayload(entry: Entry): Uint8Array {
+  switch (entry.type) {
+    case "command":
+      return entry.data;
+    case "noop":
+    case "omitted":
+      return NO_BYTES;
+    case "confChange":
+      return encodeConfChange(entry.change);
+    default: {
+      const unreachable: never = entry;
+      return unreachable;
+    }
+  }
+}
+
+/**
+ * Creates an entry from its parts. The entry keeps a reference to `payload`.
+ *
+ * @throws {Error} If the code is unknown or the payload is invalid.
+ */
+export function entryFromPayload(
+  code: number,
+  term: number,
+  index: number,
+  payload: Uint8Array,
+): Entry {
+  switch (code) {
+    case ENTRY_CODE.command:
+      return { type: "command", term, index, data: payload };
+    case ENTRY_CODE.noop:
+    case ENTRY_CODE.omitted: {
+      const type = code === ENTRY_CODE.noop ? "noop" : "omitted";
+      if (payload.length > 0) {
+        throw new Error(`Cannot decode an entry: ${type} has a payload`);
+      }
+      return { type, term, index };
+    }
+    case ENTRY_CODE.confChange:
+      return {
+        type: "confChange",
+        term,
+        index,
+        change: decodeConfChange(payload),
+      };
+    default:
+      throw new Error(`Cannot decode an entry: unknown type code ${code}`);
+  }
+}
+
+/**
+ * Encodes a membership change as `[transition, [[type, node, text?]…]]`. The
+ * text is the incarnation for a `bind`, and otherwise the address.
+ */
+export function encodeConfChange(change: ConfChange): Uint8Array {
+  return encodeCbor([
+    change.transition,
+    change.steps.map(({ type, node, address, incarnation }) => {
+      const text = type === "bind" ? incarnation : address;
+      return text === undefined ? [type, node] : [type, node, text];
+    }),
+  ]);
+}
+
+/** The inverse of {@linkcode encodeConfChange}. Validates everything. */
+export function decodeConfChange(bytes: Uint8Array): ConfChange {
+  return parseConfChange(decodeStrictCbor(bytes, CONF_CHANGE_LIMITS));
+}
+
+/**
+ * Converts a configuration to plain arrays, for CBOR in the storage and on the
+ * network.
+ *
+ * @param hasOrigin Set this if the reader's version supports origins.
+ */
+export function confStateToArray(
+  conf: ConfState,
+  hasOrigin: boolean = true,
+): unknown[] {
+  return [
+    conf.voters,
+    conf.votersOutgoing,
+    conf.learners,
+    conf.learnersNext,
+    conf.witnesses,
+    conf.autoLeave,
+    conf.removed,
+    conf.addresses.map(({ id, address }) => [id, address]),
+    conf.version,
+    conf.staging,
+    conf.incarnations.map(({ id, incarnation }) => [id, incarnation]),
+    ...(hasOrigin ? originToArray(conf) : []),
+  ];
+}
+
+function originToArray({ origin, restoredThrough }: ConfState): number[] {
+  if (origin === 0) return [];
+  return restoredThrough === undefined ? [origin] : [origin, restoredThrough];
+}
+
+/** The inverse of {@linkcode confStateToArray}. Validates everything. */
+export function confStateFromArray(value: unknown): ConfState {
+  return parseConfState(value);
+}

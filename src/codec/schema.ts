@@ -1,0 +1,520 @@
+/**
+ * Zod schemas for all data from outside. No other module of the library imports
+ * zod. The module exports only `parse…` functions.
+ *
+ * @module
+ */
+import * as z from "zod";
+import type { ConfChange, ConfState } from "../core/types.ts";
+import { messageOf } from "../contracts/errors.ts";
+import type { Envelope, Relay } from "../contracts/transport.ts";
+
+const MAX_MEMBERS = 1_000;
+/** The highest `origin` of a configuration. */
+const MAX_ORIGIN = 2 ** 32 - 1;
+
+const id = z.int().min(1);
+const ids = z.array(id).max(MAX_MEMBERS);
+const address = z.string().min(1).max(512);
+
+const incarnation = z.string().min(1).max(128);
+
+const stepType = z.enum([
+  "addVoter",
+  "addLearner",
+  "addStaging",
+  "addWitness",
+  "remove",
+  "update",
+]);
+
+const confStep = z.union([
+  z.tuple([stepType, id]),
+  z.tuple([stepType, id, address]),
+  z.tuple([z.literal("bind"), id, incarnation]),
+]);
+
+const confChange = z.tuple([
+  z.enum(["auto", "simple", "implicit", "explicit"]),
+  z.array(confStep).max(MAX_MEMBERS),
+]);
+
+const confParts = [
+  ids,
+  ids,
+  ids,
+  ids,
+  ids,
+  z.boolean(),
+  z.array(id).max(1_000_000),
+  z.array(z.tuple([id, address])).max(2 * MAX_MEMBERS),
+] as const;
+
+const origin = z.int().min(1).max(MAX_ORIGIN);
+
+const confState = z.union([
+  z.tuple([
+    ...confParts,
+    z.int().min(0),
+    ids,
+    z.array(z.tuple([id, incarnation])).max(2 * MAX_MEMBERS),
+    // Missing if the origin is unknown.
+    origin.optional(),
+    // Only after a restore from a backup.
+    z.int().min(1).optional(),
+  ]),
+  // The format before versions, staging and incarnations were added.
+  z.tuple(confParts),
+]);
+
+/** Validates the id of a data directory. */
+export function parseIncarnation(input: unknown): string {
+  return incarnation.parse(input);
+}
+
+/** Validates a decoded membership change. */
+export function parseConfChange(input: unknown): ConfChange {
+  const [transition, steps] = confChange.parse(input);
+  return {
+    transition,
+    steps: steps.map(([type, node, text]) => {
+      if (text === undefined) return { type, node };
+      return type === "bind"
+        ? { type, node, incarnation: text }
+        : { type, node, address: text };
+    }),
+  };
+}
+
+/**
+ * All configurations share one empty list, because a host can have thousands of
+ * configurations.
+ */
+const NO_MEMBERS: readonly number[] = [];
+
+function shared(ids: readonly number[]): readonly number[] {
+  return ids.length === 0 ? NO_MEMBERS : ids;
+}
+
+/** Validates a decoded configuration. */
+export function parseConfState(input: unknown): ConfState {
+  const [
+    voters,
+    votersOutgoing,
+    learners,
+    learnersNext,
+    witnesses,
+    autoLeave,
+    removed,
+    addresses,
+    version = 0,
+    staging = [],
+    incarnations = [],
+    origin = 0,
+    restoredThrough,
+  ] = confState.parse(input);
+  return {
+    version,
+    voters,
+    votersOutgoing: shared(votersOutgoing),
+    learners: shared(learners),
+    learnersNext: shared(learnersNext),
+    staging: shared(staging),
+    witnesses: shared(witnesses),
+    autoLeave,
+    removed: shared(removed),
+    addresses: addresses.map(([node, at]) => ({ id: node, address: at })),
+    incarnations: incarnations.map(([node, text]) => ({
+      id: node,
+      incarnation: text,
+    })),
+    origin,
+    ...(restoredThrough === undefined ? {} : { restoredThrough }),
+  };
+}
+
+/** Maximum number of envelopes in a frame. */
+export const MAX_FRAME_ENVELOPES = 16_384;
+/**
+ * Maximum number of entries in one `appendEntries`. An empty entry counts as 32
+ * bytes, so this is sufficient for 8 MiB.
+ */
+export const MAX_MESSAGE_ENTRIES = 262_144;
+/** Maximum number of commands in one `propose`. */
+export const MAX_MESSAGE_COMMANDS = 65_536;
+
+/** Type code, term and payload of each entry, in a flat list. */
+export type WireEntries = readonly (number | Uint8Array)[];
+
+const natural = z.int().min(0);
+const flag = z.boolean();
+const bytes = z.instanceof(Uint8Array);
+const bytesList = z.array(bytes).max(MAX_MESSAGE_COMMANDS);
+
+/**
+ * Checks the whole list at once, which takes 0.03 µs per entry. A schema for
+ * each entry would take 0.3 µs, more than all other processing of an entry.
+ */
+const entryList = z.custom<WireEntries>(isEntryList, "not a list of entries");
+
+/** An encoded membership change, the expected version, and the `force` flag. */
+export type WireChange = readonly [Uint8Array, number | null, boolean];
+
+const proposedChange: z.ZodType<WireChange | null> = z.tuple([
+  bytes,
+  natural.nullable(),
+  flag,
+]).nullable();
+
+/** The kinds of relays in the order of their codes, which never change. */
+const RELAYS = ["to", "from", "back"] as const;
+/** Kind, address, and the data directory of the original sender. */
+const relay = z.tuple([
+  z.int().min(0).max(RELAYS.length - 1),
+  address,
+  incarnation.nullable(),
+]);
+
+/**
+ * The number and the origin of a group. Before protocol version 4, messages
+ * contain only the number.
+ */
+const groupAndOrigin = z.tuple([id, origin]);
+/** Since protocol version 6. The origin is 0 if unknown. */
+const groupAndRelay = z.tuple([id, z.int().min(0).max(MAX_ORIGIN), relay]);
+
+/**
+ * Validates an id in a message. This function and some others run for
+ * every message. So they check the value without the schema, which is ten times
+ * as fast. They use the schema only to create the error for an invalid value.
+ */
+export function parseId(input: unknown): number {
+  return isNatural(input) && input > 0 ? input : id.parse(input);
+}
+
+/** Validates an item of a message: a whole number of at least 0. */
+export function parseNatural(input: unknown): number {
+  return isNatural(input) ? input : natural.parse(input);
+}
+
+function isNatural(input: unknown): input is number {
+  return Number.isSafeInteger(input) && Number(input) >= 0;
+}
+
+/** Validates an item of a message: a boolean. */
+export function parseFlag(input: unknown): boolean {
+  return typeof input === "boolean" ? input : flag.parse(input);
+}
+
+/** Validates an item of a message: a list of commands. */
+export function parseBytesList(input: unknown): readonly Uint8Array[] {
+  return bytesList.parse(input);
+}
+
+/** Validates an item of a message: the entries of an `appendEntries`. */
+export function parseEntryList(input: unknown): WireEntries {
+  return isEntryList(input) ? input : entryList.parse(input);
+}
+
+/** Validates an item of a message: a proposed membership change. */
+export function parseProposedChange(input: unknown): WireChange | null {
+  return input === null ? null : proposedChange.parse(input);
+}
+
+/** Converts a relay to an array. */
+export function relayToArray(value: Relay): unknown[] {
+  const disk = value.type === "from" ? value.incarnation : null;
+  return [RELAYS.indexOf(value.type), value.address, disk];
+}
+
+function relayFromArray([code, at, disk]: z.infer<typeof relay>): Relay {
+  const type = RELAYS[code] ?? "to";
+  return type === "from"
+    ? { type, address: at, incarnation: disk }
+    : { type, address: at };
+}
+
+/**
+ * Validates an item of a message: the id of its group, and its origin and relay
+ * if it has them.
+ */
+export function parseGroup(input: unknown): Omit<Envelope, "message"> {
+  if (!Array.isArray(input)) return { group: parseId(input) };
+  if (input.length < 3) {
+    const [group, origin] = isGroupAndOrigin(input)
+      ? input
+      : groupAndOrigin.parse(input);
+    return { group, origin };
+  }
+  const [group, origin, way] = groupAndRelay.parse(input);
+  const relay = relayFromArray(way);
+  return origin === 0 ? { group, relay } : { group, origin, relay };
+}
+
+function isGroupAndOrigin(items: unknown[]): items is [number, number] {
+  const [group, origin] = items;
+  return isNatural(group) && group > 0 && isNatural(origin) && origin > 0 &&
+    origin <= MAX_ORIGIN;
+}
+
+const frameItems = z.custom<readonly unknown[][]>(
+  isFrameItems,
+  "not a list of messages",
+);
+
+/** Validates the outermost array of a frame of messages. */
+export function parseFrameItems(input: unknown): readonly unknown[][] {
+  return isFrameItems(input) ? input : frameItems.parse(input);
+}
+
+/** Checks only the outermost array. Its items are checked separately. */
+function isFrameItems(value: unknown): value is readonly unknown[][] {
+  return Array.isArray(value) && value.length <= MAX_FRAME_ENVELOPES &&
+    value.every(Array.isArray);
+}
+
+function isEntryList(value: unknown): value is WireEntries {
+  if (!Array.isArray(value) || value.length % 3 !== 0) return false;
+  if (value.length > 3 * MAX_MESSAGE_ENTRIES) return false;
+  let previousTerm = 1;
+  for (let i = 0; i < value.length; i += 3) {
+    const term: unknown = value[i + 1];
+    if (typeof value[i] !== "number") return false;
+    // Terms never decrease along a log (thesis §3.5).
+    if (!Number.isSafeInteger(term) || Number(term) < previousTerm) {
+      return false;
+    }
+    previousTerm = Number(term);
+    if (!(value[i + 2] instanceof Uint8Array)) return false;
+  }
+  return true;
+}
+
+/**
+ * The first frame of the host that opens a connection. Its format is the same
+ * in all versions.
+ */
+export interface Hello {
+  /** Protocol versions that the dialler supports, both ends inclusive. */
+  readonly versions: ProtocolRange;
+  readonly deployment: string;
+  /** The address at which other hosts reach the dialler. */
+  readonly address: string;
+  /** The address at which clients reach the dialler, or `null` if unknown. */
+  readonly clientAddress: string | null;
+  /** The address that the dialler wants to reach. */
+  readonly target: string;
+  /** Purpose of the connection. */
+  readonly purpose: "messages" | "snapshot";
+  /** Id of the dialler's data directory, or `null` if unknown. */
+  readonly incarnation: string | null;
+}
+
+/** A range of protocol versions, both ends inclusive. */
+export interface ProtocolRange {
+  readonly min: number;
+  readonly max: number;
+}
+
+/** The response of a host that accepts a connection. */
+export interface Accept {
+  /** The protocol version of this connection. */
+  readonly version: number;
+  readonly clientAddress: string | null;
+  /** Id of the acceptor's data directory, or `null` if unknown. */
+  readonly incarnation: string | null;
+  /** Missing if the acceptor announces no features. */
+  readonly features?: readonly string[];
+}
+
+/** The response of a host that refuses a connection. */
+export interface Refusal {
+  readonly code: string;
+  readonly message: string;
+}
+
+/** The first frame of a snapshot transfer. */
+export interface SnapshotStart {
+  readonly group: number;
+  /** The leader that sends the snapshot. */
+  readonly from: number;
+  readonly to: number;
+  /** The leader's term. */
+  readonly term: number;
+  readonly meta: {
+    readonly index: number;
+    readonly term: number;
+    readonly conf: ConfState;
+  };
+  /**
+   * Identifies the exact bytes of the snapshot. `undefined` if the sender
+   * provides no token.
+   */
+  readonly token: string | undefined;
+  /** Size of the data in bytes. `undefined` if the sender did not send it. */
+  readonly bytes: number | undefined;
+  /** Missing if the sender's host sends the snapshot directly. */
+  readonly relay?: Relay | undefined;
+}
+
+/** First item of a hello. Shows that the dialler uses Balsa's protocol. */
+export const HELLO_MAGIC = "balsa";
+
+/** A list of this size fits into a handshake frame. */
+const MAX_FEATURES = 32;
+const featureNames = z.array(z.string().regex(/^[\x21-\x7e]{1,32}$/))
+  .max(MAX_FEATURES);
+
+/** Validates a list of feature names. */
+export function parseFeatures(input: unknown): readonly string[] {
+  return featureNames.parse(input);
+}
+
+const PURPOSES = ["messages", "snapshot"] as const;
+const shortText = z.string().max(512);
+const version = z.int().min(1).max(0xffff);
+
+// Later versions may append items to these arrays. Additional items are ignored
+// (H136).
+const hello = z.tuple([
+  z.literal(HELLO_MAGIC),
+  version,
+  version,
+  z.string().min(1).max(512),
+  address,
+  address.nullable(),
+  address,
+  z.int().min(0).max(PURPOSES.length - 1),
+  incarnation.nullish(),
+], z.unknown());
+const accept = z.tuple([
+  version,
+  address.nullable(),
+  incarnation.nullish(),
+  featureNames.optional(),
+], z.unknown());
+const refusal = z.tuple([shortText, shortText], z.unknown());
+const crc = z.int().min(0).max(0xffff_ffff);
+const snapshotHead = [id, id, id, id, id, id, z.unknown()] as const;
+const snapshotToken = z.string().min(1).max(512).nullable();
+// Versions before 6 do not contain a relay, and versions before 5 do not contain
+// the size of the data. Version 2 supports neither tokens nor checksums of
+// chunks.
+const snapshotStart = z.union([
+  z.tuple([...snapshotHead, snapshotToken, natural.nullable(), relay]),
+  z.tuple([...snapshotHead, snapshotToken, natural.nullable()]),
+  z.tuple([...snapshotHead, snapshotToken]),
+  z.tuple(snapshotHead),
+]);
+const snapshotChunk = z.union([
+  z.tuple([natural, z.instanceof(Uint8Array), crc]),
+  z.tuple([natural, z.instanceof(Uint8Array)]),
+]);
+const snapshotEnd = z.tuple([natural, crc]);
+const snapshotAck = z.tuple([z.boolean(), shortText]);
+
+/** Converts a hello to an array. The inverse of {@linkcode parseHello}. */
+export function helloToArray(value: Hello): unknown[] {
+  return [
+    HELLO_MAGIC,
+    value.versions.min,
+    value.versions.max,
+    value.deployment,
+    value.address,
+    value.clientAddress,
+    value.target,
+    PURPOSES.indexOf(value.purpose),
+    value.incarnation,
+  ];
+}
+
+/** Validates a decoded hello. */
+export function parseHello(input: unknown): Hello {
+  const [
+    ,
+    min,
+    max,
+    deployment,
+    from,
+    clientAddress,
+    target,
+    purpose,
+    disk,
+  ] = hello.parse(input);
+  if (min > max) throw new Error("Cannot decode a hello: empty version range");
+  return {
+    versions: { min, max },
+    deployment,
+    address: from,
+    clientAddress,
+    target,
+    purpose: PURPOSES[purpose] ?? "messages",
+    incarnation: disk ?? null,
+  };
+}
+
+/** Validates a decoded {@linkcode Accept}. */
+export function parseAccept(input: unknown): Accept {
+  const [chosen, clientAddress, disk, features] = accept.parse(input);
+  return {
+    version: chosen,
+    clientAddress,
+    incarnation: disk ?? null,
+    ...(features === undefined ? {} : { features }),
+  };
+}
+
+/** Validates a decoded {@linkcode Refusal}. */
+export function parseRefusal(input: unknown): Refusal {
+  const [code, message] = refusal.parse(input);
+  return { code, message };
+}
+
+/** Validates the start of a snapshot transfer. */
+export function parseSnapshotStart(input: unknown): SnapshotStart {
+  const [group, from, to, term, index, snapshotTerm, conf, token, bytes, way] =
+    snapshotStart.parse(input);
+  const meta = { index, term: snapshotTerm, conf: parseConfState(conf) };
+  const data = { token: token ?? undefined, bytes: bytes ?? undefined };
+  const start = { group, from, to, term, meta, ...data };
+  return way === undefined ? start : { ...start, relay: relayFromArray(way) };
+}
+
+/** Validates the offset from which a receiver wants to get a snapshot. */
+export function parseSnapshotWanted(input: unknown): number {
+  return natural.parse(input);
+}
+
+/**
+ * Validates a chunk of a snapshot: offset, bytes, and since version 3 the
+ * CRC-32 of everything sent in this transfer, including this chunk.
+ */
+export function parseSnapshotChunk(
+  input: unknown,
+): readonly [number, Uint8Array, number?] {
+  return snapshotChunk.parse(input);
+}
+
+/** Validates the end of a snapshot: length and CRC-32 of the transfer. */
+export function parseSnapshotEnd(input: unknown): readonly [number, number] {
+  return snapshotEnd.parse(input);
+}
+
+/**
+ * Validates the response to a snapshot: whether it was accepted, and the reason
+ * if not.
+ */
+export function parseSnapshotAck(input: unknown): readonly [boolean, string] {
+  return snapshotAck.parse(input);
+}
+
+/** Describes a failed check in one short line. */
+export function describeSchemaError(error: unknown): string {
+  if (error instanceof z.ZodError) {
+    const issue = error.issues[0];
+    if (issue !== undefined) {
+      return `${issue.message} at [${issue.path.join(".")}]`;
+    }
+  }
+  return messageOf(error);
+}

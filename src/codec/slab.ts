@@ -1,0 +1,67 @@
+/**
+ * Buffers that many small byte arrays share.
+ *
+ * @module
+ */
+import { copyBytes } from "./cbor.ts";
+
+/** Sizes of slabs. */
+export interface SlabSizes {
+  /** Size of the largest slab in bytes. */
+  readonly maxBytes: number;
+  /**
+   * Length of the longest byte array that is copied into a slab. Longer arrays
+   * get their own buffer.
+   */
+  readonly maxShared: number;
+}
+
+/** Size of the first slab in bytes, unless the first array in it is longer. */
+const FIRST_BYTES = 128;
+
+/** The slab before the first use. All groups share it, to save memory. */
+const NO_SLAB = new Uint8Array(0);
+
+/**
+ * Copies many small byte arrays into few buffers, called slabs. In V8 a
+ * separate buffer costs more than encoding a small command. Entries must not be
+ * views of the encoder's buffer. This buffer also holds frames of many
+ * megabytes, and a single entry would keep the whole buffer in memory.
+ *
+ * A single array in use keeps its whole slab in memory. So use slabs only for
+ * arrays that are dropped in order, such as the entries of the log.
+ *
+ * The first slab is tiny, because a host may have thousands of groups with only
+ * one write each. Each further slab is twice as large, up to `maxBytes`.
+ */
+export class Slab {
+  readonly #sizes: SlabSizes;
+  #slab: Uint8Array = NO_SLAB;
+  /** Number of bytes of `#slab` in use. These bytes never change again. */
+  #used = 0;
+
+  /** Starts without a slab. */
+  constructor(sizes: SlabSizes) {
+    this.#sizes = sizes;
+  }
+
+  /** Returns a copy of `bytes`. */
+  copy(bytes: Uint8Array): Uint8Array {
+    if (bytes.length > this.#sizes.maxShared) {
+      return copyBytes(bytes);
+    }
+    if (this.#used + bytes.length > this.#slab.length) {
+      this.#slab = new Uint8Array(this.#nextBytes(bytes.length));
+      this.#used = 0;
+    }
+    const from = this.#used;
+    this.#used += bytes.length;
+    this.#slab.set(bytes, from);
+    return this.#slab.subarray(from, this.#used);
+  }
+
+  #nextBytes(wanted: number): number {
+    const bytes = Math.max(FIRST_BYTES, 2 * this.#slab.length, wanted);
+    return Math.min(bytes, this.#sizes.maxBytes);
+  }
+}

@@ -1,0 +1,217 @@
+/**
+ * Frames with checksums, for the library's own snapshots.
+ *
+ * A frame is `length (u32) · hash (u32) · payload`, big endian. The payload is
+ * one CBOR array that starts with a number or a name. The hash includes the
+ * frame's position in the stream and its length. So it detects lost, repeated,
+ * swapped and truncated frames as well as flipped bits (H65). A stream can be
+ * split into chunks of any size.
+ *
+ * @module
+ */
+import { hashBytes, hashInteger } from "./checksum.ts";
+import { decodeCbor, encodeCborBriefly, joinBytes } from "./cbor.ts";
+import { RaftError } from "../contracts/errors.ts";
+
+/** Size of the largest chunk that {@linkcode frameChunks} yields. */
+export const SNAPSHOT_CHUNK_BYTES: number = 256 * 1024;
+
+/** Size of the content at which a writer starts the next frame. */
+export const FRAME_TARGET_BYTES: number = 128 * 1024;
+
+/**
+ * Maximum length of a payload. It is sufficient for an almost full frame plus
+ * one item of 1 MiB.
+ */
+export const MAX_FRAME_BYTES: number = 2 * 1024 * 1024;
+
+const HEADER_BYTES = 8;
+const EMPTY_HEADER = new Uint8Array(HEADER_BYTES);
+
+function frameHash(payload: Uint8Array, ordinal: number): number {
+  return hashBytes(payload, hashInteger(ordinal, payload.length));
+}
+
+/** Writes the frames of one stream and counts them. */
+export class FrameWriter {
+  #ordinal = 0;
+
+  /** Returns the next frame with this content. */
+  frame(content: readonly unknown[]): Uint8Array {
+    return this.encodedFrame(encodeCborBriefly(content));
+  }
+
+  /**
+   * Returns the next frame for content that is already encoded. The
+   * concatenated `parts` must be one CBOR array.
+   */
+  encodedFrame(...parts: readonly Uint8Array[]): Uint8Array {
+    const frame = joinBytes([EMPTY_HEADER, ...parts]);
+    const payload = frame.subarray(HEADER_BYTES);
+    if (payload.length > MAX_FRAME_BYTES) {
+      throw new RaftError(
+        "tooLarge",
+        `Cannot write a snapshot frame: it has ${payload.length} bytes, ` +
+          `expected at most ${MAX_FRAME_BYTES}`,
+      );
+    }
+    const header = new DataView(frame.buffer);
+    header.setUint32(0, payload.length);
+    header.setUint32(4, frameHash(payload, this.#ordinal));
+    this.#ordinal += 1;
+    return frame;
+  }
+}
+
+/** Splits frames that are too long for a chunk. */
+export function* frameChunks(
+  frames: Iterable<Uint8Array>,
+): Generator<Uint8Array, void, undefined> {
+  for (const frame of frames) {
+    for (let from = 0; from < frame.length; from += SNAPSHOT_CHUNK_BYTES) {
+      yield frame.subarray(from, from + SNAPSHOT_CHUNK_BYTES);
+    }
+  }
+}
+
+/**
+ * Reads frames from chunks of any size. Holds at most one chunk and one frame
+ * in memory, whatever length a frame declares (H132).
+ */
+export class FrameReader {
+  readonly #source: AsyncIterator<Uint8Array>;
+  /** The unread part of the last chunk. */
+  #unread: Uint8Array = new Uint8Array(0);
+  #ordinal = 0;
+
+  /** Reads from `chunks`. Requests a chunk only when it needs one. */
+  constructor(chunks: AsyncIterable<Uint8Array>) {
+    this.#source = chunks[Symbol.asyncIterator]();
+  }
+
+  /**
+   * Returns the content of the next frame. Its byte fields are views of the
+   * frame.
+   *
+   * @throws {RaftError} `corrupt` if the frame is missing or damaged.
+   */
+  async next(): Promise<readonly unknown[]> {
+    const header = readHeader(await this.#take(HEADER_BYTES), this.#ordinal);
+    const payload = await this.#take(header.length);
+    const content = openFrame(payload, header.hash, this.#ordinal);
+    this.#ordinal += 1;
+    return content;
+  }
+
+  /** Yields all bytes after the frames that were read. */
+  async *rest(): AsyncGenerator<Uint8Array, void, undefined> {
+    while (this.#unread.length > 0 || await this.#pull()) {
+      const chunk = this.#unread;
+      this.#unread = new Uint8Array(0);
+      yield chunk;
+    }
+  }
+
+  /**
+   * Checks that the stream ends here.
+   *
+   * @throws {RaftError} `corrupt` if more bytes follow.
+   */
+  async end(): Promise<void> {
+    if (this.#unread.length > 0 || await this.#pull()) {
+      throw new RaftError(
+        "corrupt",
+        "Cannot read a snapshot: there are bytes after its last frame",
+      );
+    }
+  }
+
+  /** Closes the source. Call this when you have finished reading. */
+  async close(): Promise<void> {
+    await this.#source.return?.();
+  }
+
+  /** Returns exactly `length` bytes in a new buffer. */
+  async #take(length: number): Promise<Uint8Array> {
+    const taken = new Uint8Array(length);
+    let filled = 0;
+    while (filled < length) {
+      if (this.#unread.length === 0 && !await this.#pull()) {
+        throw corruptFrame(
+          this.#ordinal,
+          `the stream ends after ${filled} of ${length} bytes`,
+        );
+      }
+      const part = this.#unread.subarray(0, length - filled);
+      taken.set(part, filled);
+      filled += part.length;
+      this.#unread = this.#unread.subarray(part.length);
+    }
+    return taken;
+  }
+
+  /** Waits for a non-empty chunk. Returns `false` at the end. */
+  async #pull(): Promise<boolean> {
+    while (this.#unread.length === 0) {
+      const { done, value } = await this.#source.next();
+      if (done === true) {
+        return false;
+      }
+      this.#unread = value;
+    }
+    return true;
+  }
+}
+
+/** Returns the length and the hash of the payload that follows. */
+function readHeader(
+  header: Uint8Array,
+  ordinal: number,
+): { length: number; hash: number } {
+  const view = new DataView(header.buffer, header.byteOffset, HEADER_BYTES);
+  const length = view.getUint32(0);
+  if (length > MAX_FRAME_BYTES) {
+    throw corruptFrame(
+      ordinal,
+      `it declares ${length} bytes, expected at most ${MAX_FRAME_BYTES}`,
+    );
+  }
+  return { length, hash: view.getUint32(4) };
+}
+
+/** Checks the hash of a payload, then decodes the payload. */
+function openFrame(
+  payload: Uint8Array,
+  wanted: number,
+  ordinal: number,
+): readonly unknown[] {
+  const hash = frameHash(payload, ordinal);
+  if (hash !== wanted) {
+    throw corruptFrame(
+      ordinal,
+      `its hash is ${hash}, expected ${wanted}`,
+    );
+  }
+  let content: unknown;
+  try {
+    content = decodeCbor(payload);
+  } catch (cause) {
+    throw corruptFrame(ordinal, "it is not valid CBOR", cause);
+  }
+  if (!Array.isArray(content)) {
+    throw corruptFrame(ordinal, "it is not an array");
+  }
+  return content;
+}
+
+function corruptFrame(
+  ordinal: number,
+  what: string,
+  cause?: unknown,
+): RaftError {
+  return new RaftError(
+    "corrupt",
+    `Cannot read snapshot frame ${ordinal}: ${what}`,
+    cause === undefined ? {} : { cause },
+  );
+}

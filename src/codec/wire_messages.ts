@@ -1,0 +1,491 @@
+/**
+ * The form of messages on the network: `[tag, group, from, to, term, …]`. Since
+ * protocol version 4, `[group, origin]` can replace `group`, and since version 6
+ * `[group, origin, relay]`. {@linkcode LAYOUTS} lists the remaining items of
+ * every message.
+ *
+ * @module
+ */
+import type { CborWriter } from "./cbor_writer.ts";
+import {
+  confStateFromArray,
+  confStateToArray,
+  decodeConfChange,
+  encodeConfChange,
+  ENTRY_CODE,
+  entryFromPayload,
+  entryPayload,
+} from "./cbor.ts";
+import type { AppendEntries, Message, MessageHeader } from "../core/message.ts";
+import type {
+  ConfState,
+  Entry,
+  EntryId,
+  ProposedChange,
+  SnapshotMeta,
+} from "../core/types.ts";
+import {
+  describeSchemaError,
+  MAX_MESSAGE_COMMANDS,
+  MAX_MESSAGE_ENTRIES,
+  parseBytesList,
+  parseEntryList,
+  parseFlag,
+  parseGroup,
+  parseId,
+  parseIncarnation,
+  parseNatural,
+  parseProposedChange,
+  relayToArray,
+  type WireEntries,
+} from "./schema.ts";
+import type { Envelope } from "../contracts/transport.ts";
+
+/** How one field of a message is written and read. */
+interface Field<T> {
+  /** Number of array items that the field takes up in a message. */
+  readonly width: number;
+  /** True if protocol versions below 4 do not have the field. */
+  readonly isStamp?: boolean;
+  /** True for a last field that is left out if its value is `undefined`. */
+  readonly isRare?: boolean;
+  /**
+   * @param hasStamps Whether the receiver knows the fields with `isStamp`. They
+   *   exist since protocol version 4.
+   */
+  readonly write: (writer: CborWriter, value: T, hasStamps: boolean) => void;
+  /**
+   * @param items The whole message.
+   * @param at Position of the field's first item.
+   */
+  readonly read: (items: readonly unknown[], at: number) => T;
+}
+
+/** The tag of a message, and its fields in the order on the network. */
+type Layout<M extends Message> = readonly [
+  tag: number,
+  fields: {
+    readonly [K in Exclude<keyof M, keyof MessageHeader | "type">]-?: Field<
+      M[K]
+    >;
+  },
+];
+
+const natural: Field<number> = {
+  width: 1,
+  write: (writer, value) => writer.uint(value),
+  read: (items, at) => parseNatural(items[at]),
+};
+
+const id: Field<number> = {
+  ...natural,
+  read: (items, at) => parseId(items[at]),
+};
+
+const flag: Field<boolean> = {
+  width: 1,
+  write: (writer, value) => writer.bool(value),
+  read: (items, at) => parseFlag(items[at]),
+};
+
+const rareFlag: Field<true | undefined> = {
+  width: 1,
+  isRare: true,
+  write: (writer) => writer.bool(true),
+  read: (items, at) => at < items.length && parseFlag(items[at]) || undefined,
+};
+
+const rareIncarnation: Field<string | undefined> = {
+  width: 1,
+  isRare: true,
+  write: (writer, value) => writer.value(value),
+  read: (items, at) =>
+    at < items.length ? parseIncarnation(items[at]) : undefined,
+};
+
+/** A number that can be missing. It is then sent as 0. */
+const optional: Field<number | undefined> = {
+  width: 1,
+  write: (writer, value) => writer.uint(value ?? 0),
+  read: (items, at) => parseNatural(items[at]) || undefined,
+};
+
+const stamp: Field<number | undefined> = {
+  width: 1,
+  isStamp: true,
+  write: (writer, value) => writer.uint(value ?? 0),
+  read: (items, at) =>
+    items[at] === undefined ? undefined : parseNatural(items[at]),
+};
+
+const entryId: Field<EntryId | undefined> = {
+  width: 2,
+  write(writer, value) {
+    writer.uint(value?.index ?? 0);
+    writer.uint(value?.term ?? 0);
+  },
+  read(items, at) {
+    const index = parseNatural(items[at]);
+    const term = parseNatural(items[at + 1]);
+    return index === 0 ? undefined : { index, term };
+  },
+};
+
+/**
+ * One of several texts. It is sent as its position in `texts`, so the positions
+ * must never change.
+ */
+function choice<const Texts extends readonly string[]>(
+  texts: Texts,
+): Field<Texts[number]> {
+  return {
+    width: 1,
+    write: (writer, value) => writer.uint(texts.indexOf(value) + 1),
+    read(items, at) {
+      const text: Texts[number] | undefined = texts[parseId(items[at]) - 1];
+      return text ?? fail(`unknown reason ${items[at]}`);
+    },
+  };
+}
+
+/** A field that can be `null`. It is then sent as 0. */
+function nullable<T>(field: Field<T>): Field<T | null> {
+  return {
+    ...field,
+    write: (writer, value, hasStamps) =>
+      value === null ? writer.uint(0) : field.write(writer, value, hasStamps),
+    read: (items, at) => items[at] === 0 ? null : field.read(items, at),
+  };
+}
+
+const founding: Field<ConfState | undefined> = {
+  width: 1,
+  write(writer, conf, hasStamps) {
+    if (conf === undefined) writer.null();
+    else writer.value(confStateToArray(conf, hasStamps));
+  },
+  read: (items, at) =>
+    items[at] === null ? undefined : confStateFromArray(items[at]),
+};
+
+const snapshot: Field<SnapshotMeta> = {
+  width: 3,
+  write(writer, { conf, index, term }, hasStamps) {
+    writer.uint(index);
+    writer.uint(term);
+    writer.value(confStateToArray(conf, hasStamps));
+  },
+  read: (items, at) => ({
+    index: parseNatural(items[at]),
+    term: parseNatural(items[at + 1]),
+    conf: confStateFromArray(items[at + 2]),
+  }),
+};
+
+const commands: Field<readonly Uint8Array[]> = {
+  width: 1,
+  write(writer, list) {
+    writer.array(list.length);
+    for (const command of list) writer.bytes(command);
+  },
+  read: (items, at) => repack(parseBytesList(items[at])),
+};
+
+const change: Field<ProposedChange | null> = {
+  width: 1,
+  write(writer, proposed) {
+    if (proposed === null) return writer.null();
+    writer.array(3);
+    writer.bytes(encodeConfChange(proposed.change));
+    if (proposed.expect === undefined) writer.null();
+    else writer.uint(proposed.expect);
+    writer.bool(proposed.force ?? false);
+  },
+  read(items, at) {
+    const proposed = parseProposedChange(items[at]);
+    if (proposed === null) return null;
+    const [bytes, expect, force] = proposed;
+    const decoded = decodeConfChange(bytes);
+    return expect === null
+      ? { change: decoded, force }
+      : { change: decoded, expect, force };
+  },
+};
+
+/** Type code, term and payload of each entry, in a flat list. */
+const entries: Field<readonly Entry[]> = {
+  width: 1,
+  write(writer, list) {
+    writer.array(3 * list.length);
+    for (const entry of list) {
+      writer.uint(ENTRY_CODE[entry.type]);
+      writer.uint(entry.term);
+      writer.bytes(entryPayload(entry));
+    }
+  },
+  read: (items, at) =>
+    readEntries(repack(parseEntryList(items[at])), {
+      term: parseNatural(items[4]),
+      prevLogIndex: parseNatural(items[5]),
+      prevLogTerm: parseNatural(items[6]),
+    }),
+};
+
+/** All messages. Tags and the order of the fields must never change. */
+const LAYOUTS: {
+  readonly [T in Message["type"]]: Layout<Extract<Message, { type: T }>>;
+} = {
+  requestVote: [1, {
+    lastLogIndex: natural,
+    lastLogTerm: natural,
+    transfer: flag,
+  }],
+  requestVoteResponse: [2, { reject: flag, committed: entryId }],
+  requestPreVote: [3, { lastLogIndex: natural, lastLogTerm: natural }],
+  requestPreVoteResponse: [4, { reject: flag, committed: entryId }],
+  appendEntries: [5, {
+    prevLogIndex: natural,
+    prevLogTerm: natural,
+    commitIndex: natural,
+    entries,
+    founding,
+    recheck: rareFlag,
+  }],
+  appendEntriesResponse: [6, {
+    reject: flag,
+    index: natural,
+    hintIndex: natural,
+    hintTerm: natural,
+    recheck: rareFlag,
+  }],
+  heartbeat: [7, {
+    commitIndex: natural,
+    round: natural,
+    sentAt: natural,
+    leaderCommit: optional,
+    stamp,
+  }],
+  heartbeatResponse: [8, {
+    round: natural,
+    sentAt: natural,
+    leaseMs: natural,
+    priority: natural,
+    stamp,
+  }],
+  installSnapshot: [9, { snapshot }],
+  timeoutNow: [10, {}],
+  transferLeadership: [11, { target: id }],
+  propose: [12, { ticket: natural, commands, change }],
+  proposeResponse: [13, {
+    ticket: natural,
+    dropped: nullable(choice([
+      "noLeader",
+      "notMember",
+      "transferring",
+      "tooLarge",
+      "uncommittedLimit",
+      "changePending",
+      "forwardingDisabled",
+      "notLeader",
+      "conflict",
+      "invalidChange",
+      "quorumAtRisk",
+      "removedMember",
+      "unknownMember",
+    ])),
+    index: natural,
+    entryTerm: natural,
+  }],
+  readIndex: [14, { context: natural }],
+  readIndexResponse: [15, { context: natural, index: natural }],
+  removed: [16, {
+    reason: choice(["removed", "replacedDisk", "otherGroup", "otherMembers"]),
+    version: natural,
+    incarnation: rareIncarnation,
+  }],
+  quiesce: [17, { commitIndex: natural }],
+};
+
+/**
+ * Maximum size of the buffer that entries or commands keep in memory, as a
+ * multiple of their own size.
+ */
+const MOST_OVERHEAD = 4;
+/** A single entry or command may keep a buffer of this size in memory. */
+export const SMALL_BUFFER_BYTES = 4_096;
+
+/**
+ * Number of items at the start of every message: tag, group, from, to and term.
+ */
+const HEAD_WIDTH = 5;
+
+/**
+ * A field of any type. `write` is declared as a method, because TypeScript then
+ * accepts fields of all types.
+ */
+interface AnyField extends Omit<Field<unknown>, "write"> {
+  write(writer: CborWriter, value: unknown, hasStamps: boolean): void;
+}
+
+/** The layout of one type of message. */
+interface Form {
+  readonly type: string;
+  readonly tag: number;
+  readonly fields: readonly (readonly [name: string, field: AnyField])[];
+  /** Number of items in a message: without and with its optional last field. */
+  readonly widths: readonly [number, number];
+  /** Name of the field with `isRare`. A message with a stamp has none. */
+  readonly rare: string | undefined;
+}
+
+const FORMS: readonly Form[] = Object.entries(LAYOUTS).map(
+  ([type, [tag, layout]]) => {
+    const fields = Object.entries<AnyField>(layout);
+    let width = HEAD_WIDTH;
+    for (const [, field] of fields) width += field.width;
+    const stamps = fields.filter(([, { isStamp }]) => isStamp === true).length;
+    const rare = fields.find(([, { isRare }]) => isRare === true)?.[0];
+    const least = width - (rare === undefined ? stamps : 1);
+    return { type, tag, fields, widths: [least, width], rare };
+  },
+);
+const BY_TYPE = new Map(FORMS.map((form) => [form.type, form]));
+const BY_TAG = new Map<unknown, Form>(FORMS.map((form) => [form.tag, form]));
+
+/**
+ * Appends an envelope.
+ *
+ * @param hasStamps Whether the receiver's version supports stamps and origins.
+ * @returns False if the message has more entries or commands than allowed.
+ */
+export function writeEnvelope(
+  writer: CborWriter,
+  { group, origin = 0, message, relay }: Envelope,
+  hasStamps: boolean,
+): boolean {
+  const form = BY_TYPE.get(message.type);
+  if (form === undefined) fail(`unknown type ${message.type}`);
+  // The cast is safe, because the layout has every field of the message.
+  const values = message as unknown as Readonly<Record<string, unknown>>;
+  const { rare } = form;
+  const isFull = rare === undefined ? hasStamps : values[rare] !== undefined;
+  writer.array(form.widths[isFull ? 1 : 0]);
+  writer.uint(form.tag);
+  if (relay !== undefined) writer.value([group, origin, relayToArray(relay)]);
+  else if (hasStamps && origin !== 0) {
+    writer.array(2);
+    writer.uint(group);
+    writer.uint(origin);
+  } else writer.uint(group);
+  writer.uint(message.from);
+  writer.uint(message.to);
+  writer.uint(message.term);
+  for (const [name, field] of form.fields) {
+    if (!isFull && (field.isStamp === true || name === rare)) continue;
+    field.write(writer, values[name], hasStamps);
+  }
+  if (message.type === "appendEntries") {
+    return message.entries.length <= MAX_MESSAGE_ENTRIES;
+  }
+  return message.type !== "propose" ||
+    message.commands.length <= MAX_MESSAGE_COMMANDS;
+}
+
+/**
+ * Validates a decoded message and converts it to an envelope. The envelope can
+ * contain views of the decoded buffer.
+ *
+ * @throws {Error} If a field is invalid, or if the entries violate the rules of
+ * a log.
+ */
+export function readEnvelope(items: readonly unknown[]): Envelope {
+  const form = BY_TAG.get(items[0]);
+  if (form === undefined) fail("its tag is unknown");
+  const { fields, type, widths } = form;
+  if (!widths.includes(items.length)) {
+    fail(`${type} has ${items.length} items`);
+  }
+  const address = parseGroup(items[1]);
+  const { group, origin, relay } = address;
+  const values: Record<string, unknown> = {
+    type,
+    from: parseId(items[2]),
+    to: parseId(items[3]),
+    term: parseNatural(items[4]),
+  };
+  let at = HEAD_WIDTH;
+  for (const [name, field] of fields) {
+    try {
+      const value = field.read(items, at);
+      if (value !== undefined) values[name] = value;
+    } catch (error) {
+      fail(`${type}.${name}: ${describeSchemaError(error)}`);
+    }
+    at += field.width;
+  }
+  // The cast is safe, because the layout has every field of the message.
+  const message = values as unknown as Message;
+  if (relay !== undefined || origin === undefined) {
+    return { ...address, message };
+  }
+  // Nearly all messages have an origin and no relay. For these messages,
+  // listing the fields is much faster than the spread above.
+  return { group, origin, message };
+}
+
+function readEntries(
+  list: WireEntries,
+  { prevLogIndex, prevLogTerm, term: messageTerm }: Pick<
+    AppendEntries,
+    "prevLogIndex" | "prevLogTerm" | "term"
+  >,
+): Entry[] {
+  const entries: Entry[] = [];
+  const last = prevLogIndex + list.length / 3;
+  if (!Number.isSafeInteger(last)) fail("an index is above 2^53-1");
+  let index = prevLogIndex + 1;
+  for (let i = 0; i < list.length; i += 3) {
+    const code = list[i];
+    const term = list[i + 1];
+    const payload = list[i + 2];
+    if (
+      typeof code !== "number" || typeof term !== "number" ||
+      !(payload instanceof Uint8Array)
+    ) fail("it has no valid list of entries");
+    // No entry of a leader has a higher term than the leader (thesis §3.5).
+    if (term > messageTerm) fail("an entry has a higher term than the message");
+    // Terms never decrease. The terms within the list were checked before.
+    if (term < prevLogTerm) fail("the terms of its entries decrease");
+    entries.push(entryFromPayload(code, term, index++, payload));
+  }
+  return entries;
+}
+
+/**
+ * Copies all bytes of a list into one new buffer, if these bytes are only a
+ * small part of their current buffer. Otherwise, a small message would keep a
+ * large frame in memory.
+ */
+function repack<T>(list: readonly T[]): readonly T[] {
+  let total = 0;
+  let frameBytes = 0;
+  for (const item of list) {
+    if (!(item instanceof Uint8Array)) continue;
+    total += item.length;
+    frameBytes = item.buffer.byteLength;
+  }
+  const maxBytes = Math.max(SMALL_BUFFER_BYTES, MOST_OVERHEAD * total);
+  if (frameBytes <= maxBytes) return list;
+  const block = new Uint8Array(total);
+  let at = 0;
+  return list.map((item) => {
+    if (!(item instanceof Uint8Array)) return item;
+    block.set(item, at);
+    const view = block.subarray(at, at += item.length);
+    return view as T & Uint8Array;
+  });
+}
+
+function fail(what: string): never {
+  throw new Error(`Cannot decode a message: ${what}`);
+}

@@ -1,0 +1,80 @@
+/**
+ * Measures and copies envelopes. Queues limit the total size of their
+ * envelopes. Transports that do not encode messages copy them instead.
+ *
+ * @module
+ */
+import type { Message } from "../core/message.ts";
+import type { Entry } from "../core/types.ts";
+import type { Envelope } from "./transport.ts";
+
+/** Bytes added to the payload size of each envelope and of each entry. */
+const OVERHEAD_BYTES = 32;
+
+/** Returns the approximate size of envelopes in bytes, to limit queues. */
+export function envelopesBytes(envelopes: readonly Envelope[]): number {
+  let bytes = 0;
+  for (const { message } of envelopes) {
+    bytes += OVERHEAD_BYTES;
+    if (message.type === "appendEntries") {
+      for (const entry of message.entries) {
+        bytes += OVERHEAD_BYTES;
+        if (entry.type === "command") bytes += entry.data.length;
+      }
+    } else if (message.type === "propose") {
+      for (const command of message.commands) bytes += command.length;
+    }
+  }
+  return bytes;
+}
+
+/** Returns true if a message is a proposal or contains entries. */
+export function hasData({ message }: Envelope): boolean {
+  return message.type === "propose" ||
+    message.type === "appendEntries" && message.entries.length > 0;
+}
+
+/** Returns true if one of the messages is a proposal. */
+export function hasProposal(envelopes: readonly Envelope[]): boolean {
+  return envelopes.some(({ message }) => message.type === "propose");
+}
+
+/** Returns a copy that shares no bytes with the sender's envelope (H121). */
+export function copyEnvelope(envelope: Envelope): Envelope {
+  return { ...envelope, message: copyMessage(envelope.message) };
+}
+
+function copyMessage(message: Message): Message {
+  switch (message.type) {
+    case "appendEntries":
+      return { ...message, entries: copyEntries(message.entries) };
+    case "propose":
+      return {
+        ...message,
+        commands: message.commands.map((it) => new Uint8Array(it)),
+      };
+    case "installSnapshot":
+      return structuredClone(message);
+    default:
+      return { ...message };
+  }
+}
+
+/**
+ * Copies entries. All copied commands share one buffer, because separate
+ * buffers would cost ten times as much.
+ */
+function copyEntries(entries: readonly Entry[]): Entry[] {
+  let total = 0;
+  for (const entry of entries) {
+    if (entry.type === "command") total += entry.data.length;
+  }
+  const block = new Uint8Array(total);
+  let at = 0;
+  return entries.map((entry) => {
+    if (entry.type !== "command") return structuredClone(entry);
+    block.set(entry.data, at);
+    const data = block.subarray(at, at += entry.data.length);
+    return { ...entry, data };
+  });
+}

@@ -1,0 +1,317 @@
+/**
+ * The errors of Balsa. Each error tells the caller what happened and what to do
+ * next.
+ *
+ * @module
+ */
+import type { LogIndex, NodeId } from "../core/types.ts";
+
+/** All reasons why an operation of Balsa can fail. */
+export type RaftErrorCode =
+  // Errors of proposals, reads and membership changes.
+  /**
+   * Another member is the leader, and this member did not forward the call.
+   * Either this kind of call is never forwarded, or its option `forward` is
+   * `false`. Repeat the call on the member that `leader` names.
+   */
+  | "notLeader"
+  /** No leader was known before the deadline. Wait, then try again. */
+  | "noLeader"
+  /**
+   * The group has removed this member, or the target of a transfer cannot
+   * become leader. Ask another member, or choose another target.
+   */
+  | "notMember"
+  /**
+   * A leadership transfer is in progress. It takes one election timeout at
+   * most. Try again.
+   */
+  | "transferring"
+  /**
+   * The member was started with `recheck`, and no comparison has confirmed its
+   * state yet. Try again, or ask another member.
+   */
+  | "rechecking"
+  /**
+   * A command, a change or a write exceeds its size limit. Make it smaller, or
+   * raise the limit on all members.
+   */
+  | "tooLarge"
+  /**
+   * Too many calls or too much data are waiting on this member, or the leader
+   * has too much uncommitted data. Send less, and try again later.
+   */
+  | "overloaded"
+  /** The state machine refuses a command or query. Correct the input. */
+  | "invalidCommand"
+  /**
+   * The leader changed during the call. If `outcome` is `unknown`, the command
+   * may still commit. Repeat it only in a session, with the `sequence` of the
+   * first attempt.
+   */
+  | "leadershipLost"
+  /**
+   * The deadline passed. If `outcome` is `unknown`, the command may still
+   * commit. Repeat it only in a session, with the `sequence` of the first
+   * attempt.
+   */
+  | "timeout"
+  /**
+   * Another membership change is in progress, or the leader has not committed
+   * an entry of its term yet. Try again.
+   */
+  | "changePending"
+  /**
+   * The configuration differs from the one that a membership change expected.
+   * Read the configuration again, then decide.
+   */
+  | "conflict"
+  /**
+   * A membership change would give an invalid configuration or would change
+   * nothing. Correct the change.
+   */
+  | "invalidChange"
+  /**
+   * A machine asks to join at the address of another member. Correct the
+   * address, or remove the other member first.
+   */
+  | "addressInUse"
+  /**
+   * The leader does not hear from a quorum of the new configuration. Repair the
+   * members first, or use `force`.
+   */
+  | "quorumAtRisk"
+  /**
+   * A membership change names the id of a removed member, or a destroyed member
+   * is started again on its host. An id can never be used again. Use a new one.
+   */
+  | "removedMember"
+  /**
+   * A membership change names an id that is not in the group. Correct the id.
+   */
+  | "unknownMember"
+  /**
+   * The group no longer knows whether it has applied the command. Check the
+   * state, and open a new session.
+   */
+  | "sessionExpired"
+  /**
+   * The group has already applied a different command with this sequence
+   * number, so it did not apply this one. The other command may be an earlier
+   * attempt with slightly different values, so read the state first. If the
+   * effect is missing, propose the command with a new sequence number.
+   */
+  | "sequenceReused"
+  /**
+   * The key-value machine has reached `maxBytes`, so it refuses new locks.
+   * Delete some keys, or raise the limit.
+   */
+  | "storeFull"
+  // Lifecycle of members and hosts.
+  /**
+   * The application has stopped the member or its host. Start it again, or ask
+   * another member.
+   */
+  | "stopped"
+  /**
+   * The group has removed this member, so it has stopped permanently. Delete
+   * its data. Use a new id to add it again.
+   */
+  | "removed"
+  /**
+   * The group expects another data directory for this member, so the member has
+   * stopped. Restore the old directory, or remove the member and add a member
+   * with a new id.
+   */
+  | "replacedDisk"
+  /**
+   * The state machine threw an error. Correct the machine, and start the member
+   * again if it has stopped.
+   */
+  | "machineFailed"
+  /**
+   * An internal invariant is violated. The member has stopped to protect the
+   * data. Report the error with its message.
+   */
+  | "invariantBroken"
+  // Storage.
+  /**
+   * A write to the storage failed, so the content of the disk is uncertain. All
+   * members of the host have stopped. Repair the disk. Then call `stop()` or end
+   * the process, and start the host again.
+   */
+  | "storageFailed"
+  /**
+   * A snapshot could not be stored. The member continues with its log and tries
+   * again later. Free some space, or repair the disk.
+   */
+  | "snapshotFailed"
+  /**
+   * The state of this member differs from that of the majority, or there is no
+   * majority. The storage remembers this. Check whether the state machine is
+   * deterministic. Then start the member with the option `recheck`, or replace
+   * it if a majority has outvoted it.
+   */
+  | "diverged"
+  /**
+   * Stored data is damaged. Replace the member with a new member that has an
+   * empty disk. If the other members have no quorum, repair the data or restore
+   * a backup.
+   */
+  | "corrupt"
+  /**
+   * Another process uses the data directory. Stop that process, or choose
+   * another directory.
+   */
+  | "locked"
+  /**
+   * The data belongs to another deployment, member or address, or the storage of
+   * a worker is missing. Correct the path or the options.
+   */
+  | "identityMismatch"
+  /**
+   * Another version of the software has written the data or the command. Use a
+   * version that supports it. If the message names a feature, add this name to
+   * the option `features`.
+   */
+  | "unsupportedFormat"
+  /**
+   * A snapshot has replaced the requested entries. Read the entries after the
+   * snapshot instead.
+   */
+  | "compacted"
+  /**
+   * This member or storage does not support the operation. For example, a
+   * witness cannot answer reads. Ask another member, or use the same options on
+   * all members.
+   */
+  | "unsupported"
+  // Transport.
+  /**
+   * Data from the network is not a valid message. Check that both ends are
+   * members with the same protocol version.
+   */
+  | "malformedFrame"
+  /**
+   * A message exceeds the maximum frame size. Raise the limit on both ends, or
+   * send smaller messages.
+   */
+  | "frameTooLarge"
+  /**
+   * The other host refuses the connection. The message contains the reason.
+   * Correct the address, deployment, secret or version.
+   */
+  | "handshakeRefused"
+  /**
+   * No host responds at an address, or no voter took over the leadership. Wait,
+   * or repair the connection, then try again.
+   */
+  | "unreachable";
+
+/**
+ * The state of a failed proposal:
+ *
+ * - `notAppended`: this attempt will never be applied. You can safely propose the
+ *   command again, unless an earlier attempt may have been applied.
+ * - `unknown`: the command may still commit. Propose it again only if it is
+ *   idempotent, or in a session, with the `sequence` of the first attempt.
+ */
+export type ProposalOutcome = "notAppended" | "unknown";
+
+/** Additional data of an error. */
+export interface RaftErrorOptions {
+  /** Set if and only if the error concerns a proposal. */
+  readonly outcome?: ProposalOutcome | undefined;
+  /** The current leader, if known. */
+  readonly leader?: NodeId | null | undefined;
+  /** The file that the error is about. */
+  readonly file?: string | undefined;
+  /** Byte offset in `file`. */
+  readonly offset?: number | undefined;
+  /** Index of the command that failed, see `StopReason.index`. */
+  readonly index?: LogIndex | undefined;
+  /** The original error. */
+  readonly cause?: unknown;
+}
+
+/** The only error class of Balsa. Use `code` to distinguish errors. */
+export class RaftError extends Error {
+  /** The reason for the error. */
+  readonly code: RaftErrorCode;
+  /** The state of the proposal, if the error concerns one. */
+  readonly outcome: ProposalOutcome | undefined;
+  /** The current leader, if known and relevant. */
+  readonly leader: NodeId | null | undefined;
+  /** The damaged or locked file, for storage errors. */
+  readonly file: string | undefined;
+  /** Position in `file` in bytes. */
+  readonly offset: number | undefined;
+  /**
+   * Index of the command for which the machine threw an error in `apply`. If
+   * the call contained several commands, this is the index of the first one.
+   * `cause` is the error that the machine threw.
+   */
+  readonly index: LogIndex | undefined;
+
+  /** Creates an error with a code and a message. */
+  constructor(
+    code: RaftErrorCode,
+    message: string,
+    options: RaftErrorOptions = {},
+  ) {
+    super(
+      message,
+      options.cause === undefined ? undefined : { cause: options.cause },
+    );
+    this.name = "RaftError";
+    this.code = code;
+    this.outcome = options.outcome;
+    this.leader = options.leader;
+    this.file = options.file;
+    this.offset = options.offset;
+    this.index = options.index;
+  }
+
+  /**
+   * True if a retry can succeed. Before you repeat a proposal, check `outcome`.
+   */
+  get retryable(): boolean {
+    return RETRYABLE.has(this.code);
+  }
+}
+
+const RETRYABLE: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
+  "notLeader",
+  "noLeader",
+  "transferring",
+  "rechecking",
+  "overloaded",
+  "leadershipLost",
+  "timeout",
+  "changePending",
+  "unreachable",
+]);
+
+/**
+ * Returns true if `error` is a {@linkcode RaftError} and has the given code, if
+ * any.
+ */
+export function isRaftError<Code extends RaftErrorCode = RaftErrorCode>(
+  error: unknown,
+  code?: Code,
+): error is RaftError & { readonly code: Code } {
+  return error instanceof RaftError &&
+    (code === undefined || error.code === code);
+}
+
+/** Returns the message of any thrown value. */
+export function messageOf(thrown: unknown): string {
+  if (thrown instanceof Error) return thrown.message;
+  try {
+    return String(thrown);
+  } catch {
+    // `String` throws for some values, for example an object without a
+    // prototype.
+    return `a thrown ${typeof thrown}`;
+  }
+}

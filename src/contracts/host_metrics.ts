@@ -1,0 +1,64 @@
+/**
+ * The interface between a host and its metrics. `RaftMetrics` of
+ * `@balsa/raft/metrics` implements it.
+ *
+ * @module
+ */
+import type { GroupId } from "../core/types.ts";
+import type { GroupEvent, GroupStatus } from "./status.ts";
+
+/** A group whose state and events are measured. */
+export interface MeasuredGroup {
+  /** Number of the group. */
+  readonly group: GroupId;
+  /** Number of calls that wait for their results. */
+  readonly pendingCount: number;
+  /** Returns the current status of this host's member. */
+  status(): GroupStatus;
+  /** Returns the events of this host's member until it stops. */
+  events(): AsyncIterable<GroupEvent>;
+}
+
+/** A proposal whose progress is measured. */
+export interface MeasuredWrite {
+  /**
+   * Called when the command reaches a stage. `stored` and `committed` can come
+   * in any order, and `stored` can come after {@linkcode ended}. Stages that
+   * this member does not notice are left out.
+   *
+   * - `appended`: a leader has the command in its log. If another leader
+   *   replaces the entry, the command is proposed again, and the stages begin
+   *   again.
+   * - `stored`: the command is on the disk of this member.
+   * - `committed`: the command is on the disks of a quorum.
+   */
+  reached(stage: "appended" | "stored" | "committed"): void;
+  /** Called when the caller gets the result, or the error. */
+  ended(error?: unknown): void;
+}
+
+/**
+ * Receives what a host measures. The host calls the methods while it works, so
+ * they must be fast and must not throw.
+ */
+export interface HostMetrics {
+  /** A member of this group has started on the host. */
+  add(group: MeasuredGroup): void;
+  /** Called for each proposal. Returns `null` if it should not be measured. */
+  startWrite(group: GroupId): MeasuredWrite | null;
+  /** A proposal or a read has failed. */
+  failed(call: "write" | "read", error: unknown): void;
+  /**
+   * A connection of another host was refused, or its message was ignored. With
+   * `ownConnection`, another host has refused a connection of this host, or has
+   * no trusted certificate.
+   */
+  refused(
+    what: "connection" | "message" | "ownConnection",
+    reason: string,
+  ): void;
+  /** The storage has made a write durable. This took `ms` milliseconds. */
+  wrote(ms: number): void;
+  /** The timer of the host has fired, and was late by this time. */
+  ticked(lateMs: number): void;
+}

@@ -1,0 +1,291 @@
+/**
+ * The interface of state machines, which applications implement.
+ * {@linkcode StateMachine} contains the rules.
+ *
+ * @module
+ */
+import type { LogIndex, Term } from "../core/types.ts";
+
+/** A committed command with its position in the log. */
+export interface Applied<Command> {
+  /** Index in the log. Indexes increase, but there can be gaps. */
+  readonly index: LogIndex;
+  /** Term of the leader that appended the command. */
+  readonly term: Term;
+  /** The command as returned by `parse` of `StateMachine.command`. */
+  readonly command: Command;
+}
+
+/** The result of `due` of {@linkcode StateMachine}. */
+export interface DueCommands<Command> {
+  /** The commands that the leader proposes now. */
+  readonly commands: readonly Command[];
+  /**
+   * When to call `due` again, in milliseconds on the same clock. If this time
+   * has already passed, `due` is called again soon. Default: only after the
+   * next command.
+   */
+  readonly nextAt?: number | undefined;
+}
+
+/** A captured state that can be streamed. */
+export interface SnapshotSource {
+  /**
+   * Yields the state in chunks of at most a few hundred kilobytes. It is called
+   * at most once. The machine applies further commands while the chunks are
+   * read. A chunk must not change before the next one is requested.
+   */
+  chunks(): AsyncIterable<Uint8Array>;
+  /** Called at most once, when the chunks are no longer needed. */
+  release?(): void;
+}
+
+/**
+ * The state that a group replicates. Every member applies the same commands in
+ * log order.
+ *
+ * A correct machine follows these rules. `machineCases` of
+ * `@balsa/raft/testing` tests them:
+ *
+ * 1. The machine is deterministic. The same commands in the same order give the
+ *    same states and results on every member. The machine uses no clock, no
+ *    random numbers, no locale and no other data from outside. If a command
+ *    depends on such a value, the value is part of the command.
+ * 2. Expected errors are results. The machine throws only for errors that must
+ *    never happen.
+ * 3. `snapshot` captures the current state synchronously, before it returns.
+ *    The chunks are read later, while further commands are applied. Equal
+ *    states give snapshots with equal bytes. So sort data that has no order,
+ *    such as a set, before you write it.
+ * 4. `restore` replaces the whole state. Nothing of the old state remains.
+ * 5. Commands and results are plain data: `null`, `undefined`, booleans,
+ *    numbers, bigints, text, dates, `Uint8Array`s, and arrays and plain objects
+ *    of these. The machine and the callers get them unchanged. A command with
+ *    any other value, such as a `Map`, a `Set` or a class instance, is refused
+ *    with `invalidCommand` before it enters the log. If a result contains such
+ *    a value, the group does not store the result. If a session later repeats
+ *    the command, the group refuses the repeated command. Later commands must
+ *    not change a returned result, so return a copy of data in the state.
+ *
+ * **Order of calls.** After `open`, a new machine gets the newest snapshot
+ * through `restore`, if there is one. Then it gets every later command through
+ * `apply`. A member that is far behind may get another `restore` in between. The
+ * last call is `close`.
+ *
+ * **Concurrent calls.** While the promise of an `apply`, `skip` or `restore` is
+ * pending, the host calls no other method, but it still validates commands. The
+ * promise of a `query` may still be pending when the next `apply` begins. So a
+ * query must read its data before its first `await`. The chunks of several
+ * snapshots may be read at the same time and during all other calls.
+ *
+ * **Ownership of bytes.** The machine owns the commands that `apply` gets,
+ * including their byte fields. It may keep and change these bytes, but must not
+ * use other parts of their `buffer`. With `copiesBytes` it may only read the
+ * bytes, and only until `apply` ends. The sender owns the chunks that `restore`
+ * gets, so the machine must copy the bytes that it keeps.
+ *
+ * **Errors.** If a method throws or its promise rejects:
+ *
+ * - `command`: the proposal is refused with `invalidCommand`.
+ * - `open`: the start fails with `machineFailed`, and `close` is not called.
+ * - `close`: the stop is completed, and `stop()` rejects with `machineFailed`.
+ * - `apply`, `skip`: the member stops permanently with `machineFailed`, because
+ *   the state of the machine is unknown. A restart applies the same command
+ *   again. If the error is a `RaftError` with the code `unsupportedFormat`, the
+ *   member stops with this code.
+ * - `query`: the read rejects with `machineFailed`.
+ * - `due`: the member stops with `machineFailed`.
+ * - `snapshot`, or its chunks: the member continues. It keeps its log, which
+ *   grows. It emits the event `snapshotProblem` and tries again later. The
+ *   delay grows with each failure.
+ * - `restore`: the member does not start, or it stops with `machineFailed`. The
+ *   snapshot stays in the storage, and the next start restores it. An error with
+ *   the code `unsupportedFormat` has the same effect as in `apply`.
+ *
+ * @typeParam Command Changes the state
+ * @typeParam Result Result of a command
+ * @typeParam Query Question about the state
+ * @typeParam Answer Answer to a query
+ */
+export interface StateMachine<Command, Result, Query, Answer> {
+  /**
+   * Validates a command before it enters the log, and never afterwards. `apply`
+   * gets the value that the schema returns. This value must be plain data (rule
+   * 5). If a new release adds a field with a default to the schema, `apply` still
+   * gets the old log entries without the field.
+   */
+  readonly command: Schema<Command>;
+  /**
+   * True if the machine never changes the byte fields of a command, and copies
+   * the bytes that it keeps. The commands that `apply` gets may then share their
+   * bytes with the log. This saves memory and a copy of each command. Default:
+   * `false`.
+   */
+  readonly copiesBytes?: boolean | undefined;
+  /**
+   * Opens the machine's own files or connections. The host calls it once per
+   * start, when it has opened its storage and locked the data directory, and
+   * before it calls any other method or uses the value of `appliedIndex`. So a
+   * process that was started twice by mistake fails before it touches the files.
+   */
+  open?(): void | Promise<void>;
+  /**
+   * Closes what `open` has opened, while the data directory is still locked. The
+   * host calls it once when the member stops for any reason, or when its start
+   * fails after `open`. `stop()` and `closed` of the group wait for it, at most
+   * 10 seconds.
+   *
+   * The host first waits for a pending `apply`, `skip` or `restore`, but only for
+   * 5 seconds, because such a call may never return. It does not wait for the
+   * promises of queries.
+   */
+  close?(): void | Promise<void>;
+  /**
+   * Applies committed commands in order and returns one result for each. An
+   * error stops the member.
+   */
+  apply(entries: readonly Applied<Command>[]): Result[] | Promise<Result[]>;
+  /** Answers a query from the current state without changing it. */
+  query(query: Query): Answer | Promise<Answer>;
+  /** Captures the state synchronously. If it throws, the member continues. */
+  snapshot(): SnapshotSource;
+  /**
+   * Replaces the state with a captured one. The captured bytes arrive in chunks
+   * of any size. An error stops the member.
+   */
+  restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
+  /**
+   * Advances all counters from which the machine creates unique numbers:
+   * revisions, lease ids, fencing tokens. A machine without such numbers does
+   * not need this method.
+   *
+   * The host calls `skip` after an operator has restored a backup or created a
+   * new cluster from one survivor. The state may then lack the latest commands,
+   * so the next `count` numbers may already have been used. All members call
+   * `skip` at the same log index, `index`. The method must be as deterministic
+   * as `apply`. A machine with its own disk must then store `index` as its
+   * `appliedIndex`.
+   */
+  skip?(count: number, index: LogIndex): void | Promise<void>;
+  /**
+   * For a machine with its own disk: index of the last log entry whose effect
+   * is stored there. `open` may set it. Other machines omit it.
+   */
+  readonly appliedIndex?: LogIndex | undefined;
+  /**
+   * Returns the commands that are due because time has passed, for example to
+   * end expired leases. A machine without timeouts does not need this method.
+   *
+   * While the group has a leader, the host of every member calls `due` after it
+   * has applied commands, after a change of the leader, and at the time
+   * `nextAt`. The leader proposes the commands; the other members ignore them.
+   * Return a command in every call until the command is applied. The leader
+   * does not propose a command again while its result is pending. A command may
+   * be applied late, twice or never, and other commands may be applied before
+   * it. So the machine must check in `apply` whether the command is still
+   * correct.
+   *
+   * Do not store times in the replicated state, because each member has its own
+   * clock. Keep them in separate fields, which a snapshot does not contain.
+   * When `term` has changed, start every timeout again, because another member
+   * may have been the leader.
+   *
+   * @param now Milliseconds on this member's monotonic clock.
+   * @param term The current term.
+   * @param stalledMs Total duration of all stalls since the member started, in
+   * milliseconds. In a stall, commands are waiting, but the group applies none,
+   * for example because the disks of a quorum hang. Stalls in quick succession
+   * count only as long as the longest of them, so timeouts also end in a group
+   * that is merely slow. If clients can extend a timeout with a command, add the
+   * stalls to this timeout.
+   * @param features The features that the group has activated, see `features`
+   * of `RaftHostOptions`. If earlier releases do not know a command, return it
+   * only if this list contains the name of its feature.
+   */
+  due?(
+    now: number,
+    term: Term,
+    stalledMs: number,
+    features: readonly string[],
+  ): DueCommands<Command> | undefined;
+  /**
+   * Returns an integer of 32 bits that depends on the whole replicated state and
+   * on nothing else. The members compare these integers after writes. A member
+   * that differs from the majority stops; see the option `stateCheckMs` of the
+   * group. The member can do nothing else while this method runs.
+   *
+   * Return `undefined` if the state cannot be compared, for example because it is
+   * too large. The member reports this as `stateProblem` in its status.
+   */
+  checksum?(): number | undefined;
+  /**
+   * Returns the state as pairs of a key and a value. If the checksum of a member
+   * is wrong, the member uses these pairs to name the first key that differs.
+   * A machine without `checksum` does not need this method.
+   *
+   * Values are plain data (rule 5). Equal states give the same pairs in the same
+   * order. The pairs are read later, possibly twice, while further commands are
+   * applied. So return a copy, or references to data that never changes.
+   */
+  items?(): Iterable<readonly [key: string, value: unknown]>;
+}
+
+/**
+ * Checks an unknown value. You can use a schema of zod, valibot, arktype or any
+ * other library with the Standard Schema interface, or your own object with a
+ * `parse` method.
+ */
+export type Schema<T> =
+  | {
+    /** Returns the value as `T`, or throws. */
+    parse(input: unknown): T;
+  }
+  | {
+    /** The Standard Schema interface; `validate` must not return a promise. */
+    readonly "~standard": {
+      readonly version: 1;
+      readonly vendor: string;
+      validate(input: unknown): StandardResult<T> | Promise<StandardResult<T>>;
+    };
+  };
+
+/** What a Standard Schema returns: the value, or why it is refused. */
+export type StandardResult<T> =
+  | { readonly value: T; readonly issues?: undefined }
+  | { readonly issues: readonly StandardIssue[] };
+
+/** One reason for which a Standard Schema refuses a value. */
+export interface StandardIssue {
+  /** What is wrong. */
+  readonly message: string;
+  /** Path to the invalid part of the value. */
+  readonly path?:
+    | readonly (PropertyKey | { readonly key: PropertyKey })[]
+    | undefined;
+}
+
+/**
+ * Returns the function that checks a value with `schema`. The function returns
+ * the checked value, or throws an error that names what is wrong.
+ */
+export function parserOf<T>(schema: Schema<T>): (input: unknown) => T {
+  if ("parse" in schema) return (input) => schema.parse(input);
+  return (input) => {
+    const result = schema["~standard"].validate(input);
+    if (result instanceof Promise) {
+      result.catch(() => {});
+      throw new TypeError(
+        "Cannot check a command: its schema returned a promise",
+      );
+    }
+    if (result.issues === undefined) return result.value;
+    throw new TypeError(result.issues.map(describeIssue).join("; "));
+  };
+}
+
+function describeIssue({ message, path = [] }: StandardIssue): string {
+  const keys = path.map((part) =>
+    String(typeof part === "object" ? part.key : part)
+  );
+  return keys.length === 0 ? message : `${keys.join(".")}: ${message}`;
+}

@@ -1,0 +1,414 @@
+/**
+ * The status and the events of members and hosts. All objects are immutable.
+ *
+ * @module
+ */
+import type { RaftErrorCode } from "./errors.ts";
+import type {
+  ConfState,
+  GroupId,
+  LogIndex,
+  NodeId,
+  Role,
+  Term,
+} from "../core/types.ts";
+import type { StorageDamage, StorageRepair } from "./storage.ts";
+import type { PeerState } from "./transport.ts";
+
+/** How a leader replicates to a follower (thesis §10.2). */
+export type ProgressState = "probe" | "replicate" | "snapshot";
+
+/** One member of a group, as seen by the member that reports the status. */
+export interface MemberStatus {
+  /** Id of the member. */
+  readonly id: NodeId;
+  /** Address of the member in the configuration in force (`host:port`). */
+  readonly address: string;
+  /** Address for clients (`host:port`), or `null` if it is unknown. */
+  readonly clientAddress: string | null;
+  /** Role of the member in the configuration. */
+  readonly role: "voter" | "learner" | "staging" | "witness";
+  /**
+   * On a leader, the last index that the member is known to have stored.
+   * Otherwise `null`.
+   */
+  readonly matchIndex: LogIndex | null;
+  /** On a leader, how it replicates to the member. Otherwise `null`. */
+  readonly state: ProgressState | null;
+  /** Milliseconds since the member's last message; `null` if none arrived. */
+  readonly lastContactMs: number | null;
+  /**
+   * On a leader, `true` if the member has lost log entries that it had
+   * acknowledged. The member then no longer counts for a quorum. Bring its old
+   * data directory back, or replace the member. Otherwise `false`.
+   */
+  readonly lostLog: boolean;
+  /**
+   * On a leader, `true` if the member has been behind for two election timeouts.
+   * If it still answers, its disk hangs or is too slow, or it is catching up.
+   * Otherwise `false`.
+   */
+  readonly lagging: boolean;
+}
+
+/** The state of a member at one instant. */
+export interface GroupStatus {
+  /** Number of the group. */
+  readonly group: GroupId;
+  /** Id of the member that reports the status. */
+  readonly node: NodeId;
+  /** Role of the member in its current term. */
+  readonly role: Role;
+  /** Current term of the member. */
+  readonly term: Term;
+  /** Id of the leader, or `null` if the member knows none. */
+  readonly leader: NodeId | null;
+  /** First index in the log. */
+  readonly firstIndex: LogIndex;
+  /** Index of the newest durable snapshot, or 0 if there is none. */
+  readonly snapshotIndex: LogIndex;
+  /** Size of the newest durable snapshot in bytes, or 0 if there is none. */
+  readonly snapshotBytes: number;
+  /**
+   * Why the last snapshot failed, or `null` if it succeeded. Until a snapshot
+   * succeeds, the log grows.
+   */
+  readonly snapshotProblem: string | null;
+  /**
+   * What is wrong with the comparison of the members' states, or `null` if
+   * nothing is: a voter has reported another state than this member has, the
+   * machine returns no checksum, or the member waits for its `recheck`. A
+   * difference appears with the first report, before any majority has decided.
+   */
+  readonly stateProblem: string | null;
+  /** Last index in the log, or `firstIndex - 1` if the log is empty. */
+  readonly lastIndex: LogIndex;
+  /** Last index that is durable on this member. */
+  readonly stableIndex: LogIndex;
+  /** Last index that is known to be committed. */
+  readonly commitIndex: LogIndex;
+  /** Last index that the member's machine has applied. */
+  readonly appliedIndex: LogIndex;
+  /**
+   * Approximate size of all entries from `firstIndex` to `lastIndex` in bytes,
+   * each with 32 bytes for its metadata. After a restart, the size of older
+   * entries is an estimate. The storage needs more space, for example for
+   * entries that it has not deleted yet.
+   */
+  readonly logBytes: number;
+  /**
+   * The configuration in force. The option `expect` of a membership change
+   * refers to its `version`.
+   */
+  readonly conf: ConfState;
+  /**
+   * On a leader that transfers its leadership, the member that will take over.
+   * Otherwise `null`.
+   */
+  readonly transferTarget: NodeId | null;
+  /** True if the group is idle and has paused its heartbeats. */
+  readonly quiesced: boolean;
+  /** All members of the configuration, in ascending order of their ids. */
+  readonly members: readonly MemberStatus[];
+  /**
+   * Maximum age of the state in milliseconds. The member has applied every
+   * write that was acknowledged longer ago than this. The value is never too
+   * low, even if this process or the leader was suspended or disconnected.
+   *
+   * In normal operation it is two or three heartbeat intervals, and less than
+   * two on a leader. It is 0 for the only voter of a group. It grows while the
+   * group is quiesced. It is `null` if the age is unknown: before the first
+   * contact with a leader, and for a short time after the clock was changed.
+   */
+  readonly staleMs: number | null;
+  /**
+   * True if the member knows a leader and has applied everything that was
+   * committed when the leader sent its last message. A member that is slightly
+   * behind is also ready if its `staleMs` is below the election timeout.
+   */
+  readonly ready: boolean;
+  /**
+   * The features that the group has activated, as far as this member has applied
+   * the log. See `features` of `RaftHostOptions`.
+   */
+  readonly features: readonly string[];
+  /**
+   * Why the member stopped, or `null` while it runs. A stopped member is not
+   * `ready`. Its `role`, `leader` and `term` show the state before it stopped.
+   * For example, a leader whose disk failed still has the role `leader`.
+   */
+  readonly stopped: StopReason | null;
+}
+
+/** Why a group serves or does not serve, as one member sees it. */
+export interface Explanation {
+  /** Whether the member expects that reads and writes succeed now. */
+  readonly serving: boolean;
+  /**
+   * The problems in plain words. Also contains problems that do not stop the
+   * group. Empty if there are none.
+   */
+  readonly reasons: readonly string[];
+}
+
+/**
+ * Why a member stopped. This is a plain object, so `isRaftError` returns false
+ * for it. Compare its `code` instead.
+ */
+export interface StopReason {
+  /** The reason as a code. */
+  readonly code: RaftErrorCode;
+  /** The reason as text. */
+  readonly message: string;
+  /**
+   * The original error with its stack. If `code` is `machineFailed`, this is
+   * the error that the machine threw.
+   */
+  readonly cause?: unknown;
+  /**
+   * Index of the command, if the machine threw in `apply`. If the machine got
+   * several commands in one call, any of them may have failed. In this case,
+   * `index` is the index of the first command, and `message` contains the
+   * indexes of the first and the last command.
+   */
+  readonly index?: LogIndex | undefined;
+}
+
+/**
+ * An event of a member. A subscriber first gets the current role, leader and
+ * membership. Then it gets every change in order.
+ */
+export type GroupEvent =
+  | {
+    readonly type: "role";
+    readonly role: Role;
+    readonly term: Term;
+  }
+  | {
+    readonly type: "leader";
+    readonly leader: NodeId | null;
+    readonly term: Term;
+  }
+  | {
+    /** This member is the leader and has applied an entry of its own term. */
+    readonly type: "leading";
+    readonly term: Term;
+  }
+  | {
+    readonly type: "membership";
+    readonly conf: ConfState;
+    readonly index: LogIndex;
+  }
+  | {
+    /**
+     * The member has replayed its log and caught up with the leader for the
+     * first time since its start. Later, use `ready` of
+     * {@linkcode GroupStatus}.
+     */
+    readonly type: "ready";
+  }
+  | {
+    /**
+     * A snapshot is durable on this member. With `taken`, it contains the
+     * member's own state. With `installed`, it came from the leader and
+     * replaced the member's state and log.
+     */
+    readonly type: "snapshot";
+    readonly index: LogIndex;
+    readonly term: Term;
+    readonly kind: "taken" | "installed";
+  }
+  | {
+    /**
+     * The member has processed a part of a snapshot's data. For each snapshot,
+     * the member emits at most one event of this type per second, and a last
+     * event when all data was processed. The event `snapshot` follows when the
+     * snapshot is durable. A transfer that fails has no last event. The next
+     * transfer continues it.
+     */
+    readonly type: "snapshotProgress";
+    /**
+     * - `taking`: the member stores a snapshot of its own state.
+     * - `sending`: the member sends a snapshot to the follower `node`.
+     * - `receiving`: the member receives a snapshot from the leader `node`.
+     * - `restoring`: the machine reads the received snapshot.
+     */
+    readonly kind: "taking" | "sending" | "receiving" | "restoring";
+    /** Index of the snapshot. */
+    readonly index: LogIndex;
+    /** Id of the other member, or `null` if no other member is involved. */
+    readonly node: NodeId | null;
+    /**
+     * Number of bytes processed so far. Includes the bytes that the follower
+     * had received in an earlier transfer.
+     */
+    readonly bytes: number;
+    /**
+     * Size of the whole snapshot in bytes, or `null` if it is still unknown. It
+     * is unknown while a snapshot is being taken, and for snapshots from hosts
+     * with protocol version 4 or lower. In the last event, it equals `bytes`.
+     */
+    readonly total: number | null;
+  }
+  | {
+    /**
+     * The machine failed to provide its state (`machineFailed`), a snapshot
+     * could not be stored (`snapshotFailed`), or a stored snapshot could not be
+     * read for a follower (`corrupt`, `storageFailed`). The member continues
+     * with its log, which grows, and tries again later. This event also reports
+     * a snapshot that has stored no data for a minute (`machineFailed`).
+     */
+    readonly type: "snapshotProblem";
+    /** Index of the snapshot. */
+    readonly index: LogIndex;
+    /** The problem as a code. */
+    readonly code: RaftErrorCode;
+    /** The problem as text, with the name of the file. */
+    readonly reason: string;
+    /** The original error, for example the one that the machine threw. */
+    readonly cause?: unknown;
+  }
+  | {
+    readonly type: "peer";
+    readonly node: NodeId;
+    readonly state: "connected" | "unreachable" | "rejected";
+    readonly reason: string | null;
+  }
+  | {
+    /** `stop` was called. The member refuses new calls from now on. */
+    readonly type: "stopping";
+  }
+  | {
+    readonly type: "stopped";
+    readonly reason: StopReason;
+  }
+  | {
+    /**
+     * `count` events were dropped because the subscriber was too slow. Events
+     * of the types `role`, `leader` and `leading` are never dropped.
+     */
+    readonly type: "dropped";
+    readonly count: number;
+  };
+
+/** An event of a host. */
+export type HostEvent =
+  | {
+    /**
+     * The transport refused a connection or a frame. For each peer, the host
+     * reports the same code at most once a minute. `refusedCount` of `HostStatus`
+     * counts all refusals. With the code `ownCredentials`, the transport has
+     * refused the TLS credentials of this host itself.
+     */
+    readonly type: "refused";
+    /** Address of the socket. */
+    readonly remote: string;
+    readonly code: string;
+    readonly reason: string;
+  }
+  | {
+    /** The connection to another host changed. */
+    readonly type: "peer";
+    readonly address: string;
+    readonly state: PeerState;
+  }
+  | {
+    /**
+     * A message was ignored, for example because the sender is not a member.
+     * Between two `peer` events, the host reports the same reason only once for
+     * each sender, and `unknownGroup` only once for each address.
+     * `ignoredCount` of `HostStatus` counts all ignored messages.
+     */
+    readonly type: "ignored";
+    /** The sender's address, as verified at the handshake. */
+    readonly address: string;
+    readonly group: GroupId;
+    readonly from: NodeId;
+    readonly reason: IgnoredReason;
+  }
+  | {
+    /** The storage was repaired at its start, without loss of durable data. */
+    readonly type: "repaired";
+    readonly repair: StorageRepair;
+  }
+  | {
+    /**
+     * The storage found damaged data that the member still needs. If the group
+     * runs, the host takes a new snapshot of it. If it does not run, call
+     * `destroyGroup` or replace the member soon: the storage cannot delete old
+     * files until then, and a full disk stops all groups of the host. The host
+     * repeats this event while the files grow.
+     */
+    readonly type: "damaged";
+    readonly damage: StorageDamage;
+  }
+  | {
+    /** A member stopped. */
+    readonly type: "stopped";
+    readonly group: GroupId;
+    readonly node: NodeId;
+    readonly reason: StopReason;
+  }
+  | {
+    /**
+     * `count` events were dropped because the subscriber was too slow. Events
+     * of the types `stopped`, `repaired` and `damaged` are never dropped.
+     */
+    readonly type: "dropped";
+    readonly count: number;
+  };
+
+/** Why a message was ignored. */
+export type IgnoredReason =
+  /** No member of the group runs on this host. */
+  | "unknownGroup"
+  /** The message is for another member than the one on this host. */
+  | "wrongReceiver"
+  /** Only members may send this message, and the sender is not a member. */
+  | "unknownSender"
+  /** The configuration has another address for the sender. */
+  | "wrongAddress"
+  /** The sender belongs to another group with the same number. */
+  | "otherGroup"
+  /** The sender has no data yet, and was started with different `members`. */
+  | "otherMembers"
+  /**
+   * The sender leads a group that this member never joined. This member is the
+   * only member of its own group.
+   */
+  | "foreignLeader"
+  /** The configuration binds the sender to another data directory. */
+  | "replacedDisk"
+  /**
+   * Another process was started with the id and the address of this member. The
+   * message is for that process.
+   */
+  | "secondProcess"
+  /** The proposal was already received. */
+  | "repeated"
+  /**
+   * A snapshot arrived outside the snapshot channel, or a forwarded proposal
+   * contains an entry that the members could not apply.
+   */
+  | "unsupported";
+
+/** Counters of a host since its start. */
+export interface HostStatus {
+  /** Number of turns. Each turn handles the events since the previous turn. */
+  readonly turnCount: number;
+  /** Number of batches written to the storage, for all groups together. */
+  readonly writeCount: number;
+  /** Number of frames sent through the transport, for all groups together. */
+  readonly frameCount: number;
+  /**
+   * Number of ignored messages, for example from senders that are not members.
+   */
+  readonly ignoredCount: number;
+  /**
+   * Number of connections and frames that the transport refused, for example
+   * from hosts of another deployment.
+   */
+  readonly refusedCount: number;
+  /** Number of groups on this host that are starting, running or stopping. */
+  readonly groupCount: number;
+}

@@ -1,0 +1,366 @@
+/**
+ * The interface of storages. A host has one storage, which all its groups
+ * share. {@linkcode Storage} contains the rules.
+ *
+ * @module
+ */
+import type {
+  AppliedConf,
+  Entry,
+  GroupId,
+  HardState,
+  LogIndex,
+  NodeId,
+  SnapshotMeta,
+  Term,
+  TermRun,
+} from "../core/types.ts";
+import type { RaftError } from "./errors.ts";
+
+/** Identifies the owner of the data. */
+export interface StorageIdentity {
+  /** Name of the deployment. Data of another deployment is refused. */
+  readonly deployment: string;
+}
+
+/** The content of a storage when it is opened. */
+export interface OpenedStorage {
+  /**
+   * Id of this storage, 32 hexadecimal digits, created together with the
+   * storage. It shows whether a member runs on its original disk or on an empty
+   * or foreign one.
+   */
+  readonly incarnation: string;
+  /** All groups that were written and not destroyed. */
+  readonly groups: readonly StoredGroup[];
+  /**
+   * Destroyed groups whose data could not be deleted completely. The host calls
+   * `destroyGroup` before it creates a group with the same id.
+   */
+  readonly remaining?: readonly GroupId[] | undefined;
+  /**
+   * Repairs that were necessary to open the storage. The host reports them as
+   * events.
+   */
+  readonly repairs: readonly StorageRepair[];
+  /**
+   * Required if the storage has no lock, so that a second process can take over
+   * the data. Resolves if no other process had opened the data when the function
+   * was called. The host waits for this before it handles messages and
+   * linearizable reads, and stops its members if the promise rejects.
+   *
+   * @throws {RaftError} `locked` if another process has taken over.
+   */
+  readonly confirmOwnership?: (() => Promise<void>) | undefined;
+}
+
+/** A repair without any loss of durable data. */
+export interface StorageRepair {
+  /**
+   * - `"tornTail"`: an incomplete last write was cut off.
+   * - `"damagedSnapshot"`: a snapshot was moved aside. An older snapshot and
+   *   the log contain all its data.
+   * - `"damagedIndex"`: an index file was damaged. The storage replaces it. The
+   *   file contains no data of its own and only makes opening faster.
+   */
+  readonly type: "tornTail" | "damagedSnapshot" | "damagedIndex";
+  /** The damaged or incomplete file. */
+  readonly file: string;
+  /** New end of the file, or position of the damage, in bytes. */
+  readonly offset: number;
+  /** Number of bytes that were cut off, or size of the damaged index file. */
+  readonly bytes?: number | undefined;
+}
+
+/** The stored data of one group. */
+export interface StoredGroup {
+  /** Number of the group. */
+  readonly group: GroupId;
+  /** Id of the member. No other member can start with this data. */
+  readonly node: NodeId;
+  /** The newest hard state. */
+  readonly hardState: HardState;
+  /**
+   * The newest snapshot, which contains all entries before `firstIndex`. Before
+   * the first snapshot, it has index 0 and the initial configuration.
+   */
+  readonly snapshot: SnapshotMeta;
+  /** The newest configuration written with {@linkcode GroupWrite.conf}. */
+  readonly conf?: AppliedConf | undefined;
+  /** First index in the log. */
+  readonly firstIndex: LogIndex;
+  /** Last index in the log, or `firstIndex - 1` if the log is empty. */
+  readonly lastIndex: LogIndex;
+  /** Term of the entry before `firstIndex`. */
+  readonly prevTerm: Term;
+  /** Terms of the entries in the log. Empty if the log is empty. */
+  readonly termRuns: readonly TermRun[];
+  /**
+   * The newest entries up to `lastIndex`, limited in total size. Entries that
+   * the snapshot contains may be left out.
+   */
+  readonly tail: readonly Entry[];
+  /**
+   * Set if acknowledged data of the group is damaged or missing. The host then
+   * refuses to start the group with this error, but starts the other groups.
+   */
+  readonly damage?: RaftError | undefined;
+}
+
+/** The changes of one group in a batch. */
+export interface GroupWrite {
+  /** Number of the group. */
+  readonly group: GroupId;
+  /**
+   * Creates the group with a member id and an initial state. Required in the
+   * first write of a group. Later writes may contain `create` only while the
+   * log of a joining member is empty, because such a member learns its initial
+   * configuration later.
+   */
+  readonly create?: {
+    readonly node: NodeId;
+    readonly snapshot: SnapshotMeta;
+  } | undefined;
+  /** Replaces the stored hard state. */
+  readonly hardState?: HardState | undefined;
+  /**
+   * Replaces the log up to the snapshot's index. The snapshot's data is already
+   * stored.
+   */
+  readonly snapshot?: SnapshotMeta | undefined;
+  /**
+   * Entries without gaps. They replace all stored entries with the same or
+   * higher indexes.
+   */
+  readonly entries: readonly Entry[];
+  /** A configuration that was applied. */
+  readonly conf?: AppliedConf | undefined;
+}
+
+/** Options of {@linkcode Storage.write}. */
+export interface WriteOptions {
+  /**
+   * `false` if no message depends on this batch, because only a commit index
+   * has changed. The batch may then become durable together with the next one.
+   *
+   * @default {true}
+   */
+  readonly sync?: boolean | undefined;
+}
+
+/** A range of stored entries. */
+export interface ReadRange {
+  /** Number of the group. */
+  readonly group: GroupId;
+  /** First index, inclusive. */
+  readonly from: LogIndex;
+  /** Last index, inclusive. */
+  readonly through: LogIndex;
+  /** Maximum total size. The first entry is returned even if it is larger. */
+  readonly maxBytes: number;
+}
+
+/** Options of {@linkcode Storage.snapshotWriter}. */
+export interface SnapshotWriterOptions {
+  /**
+   * Identifies the exact bytes that will be written, see
+   * {@linkcode SnapshotReader.token}. If a suspended snapshot has the same
+   * token and the same metadata, the writer continues it, even after a restart.
+   * Suspended snapshots with another token are deleted.
+   */
+  readonly token?: string | undefined;
+}
+
+/** Stores a snapshot, which becomes visible only as a whole. */
+export interface SnapshotWriter {
+  /** Number of bytes stored so far. The next chunk belongs at this offset. */
+  readonly offset: number;
+  /**
+   * Stores a chunk that belongs at offset `at`, by default at the current
+   * `offset`. Skips the part that is already stored.
+   *
+   * @returns A promise that resolves when the writer can accept more data. The
+   * result is `false` if bytes before `at` are missing. The writer has then
+   * stored nothing. Otherwise, the result is `true`.
+   * @throws {RaftError} `snapshotFailed` if the snapshot cannot be stored. The
+   * storage then deletes the snapshot. Other data is not affected.
+   * `storageFailed` if the storage failed permanently.
+   */
+  write(chunk: Uint8Array, at?: number): Promise<boolean>;
+  /**
+   * Makes the snapshot durable and visible. It replaces older snapshots, which
+   * stay unchanged until then, even after a crash.
+   */
+  commit(): Promise<void>;
+  /** Deletes an unfinished snapshot. Otherwise does nothing. */
+  abort(): Promise<void>;
+  /**
+   * Ends this writer, but keeps the stored data. A later writer with the same
+   * token and metadata continues after this data. Without a token, the data is
+   * deleted. Does nothing after `commit`, `abort` or `suspend`.
+   */
+  suspend(): Promise<void>;
+}
+
+/** A stored snapshot. */
+export interface SnapshotReader {
+  /** Index, term and configuration of the snapshot. */
+  readonly meta: SnapshotMeta;
+  /** Length of the data in bytes. */
+  readonly bytes: number;
+  /** Identifies the exact data. Other data never has the same token. */
+  readonly token?: string | undefined;
+  /**
+   * Yields the data from an offset on, in chunks. Can be called several times.
+   *
+   * @throws {RaftError} `corrupt` when the reader reaches damaged or missing
+   * data. It never yields such data. `compacted` if the storage has deleted the
+   * snapshot. This can happen only after `release`, when a newer snapshot
+   * exists.
+   */
+  chunks(fromOffset?: number): AsyncIterable<Uint8Array>;
+  /** Allows the storage to delete the snapshot when a newer one exists. */
+  release?(): void;
+}
+
+/** A part of the stored data that cannot be read. */
+export interface StorageDamage {
+  /** The group that the damaged data belongs to. */
+  readonly group: GroupId;
+  /** The damaged file. */
+  readonly file: string;
+  /** Position of the damage in bytes. */
+  readonly offset: number;
+  /** Describes the damage for people. */
+  readonly reason: string;
+}
+
+/** Receives what a storage notices outside of any call. */
+export interface StorageObserver {
+  /**
+   * The storage has failed, for example because another process has taken its
+   * lock. All members of the host must stop.
+   */
+  failed(error: RaftError): void;
+  /**
+   * Log entries of a group are damaged. The storage still accepts all calls. If
+   * the group is running, the host takes a snapshot of it. The storage can then
+   * drop the entries. Until then, the storage may repeat the call.
+   */
+  damaged(damage: StorageDamage): void;
+}
+
+/**
+ * Stores the data of all groups of a host.
+ *
+ * A correct storage follows these rules. The contract suite in
+ * `@balsa/raft/testing` tests each of them:
+ *
+ * 1. A batch whose `write` has resolved survives every crash. After a crash, an
+ *    unresolved batch may be complete, missing, or cut off after one of its
+ *    group writes. A group write is never cut off, and no batch is present
+ *    without the batches before it.
+ * 2. The entries of a group write replace everything that is stored from the
+ *    first entry's index on. Hard state and entries become durable together.
+ * 3. Batches become durable in the order of the `write` calls, even if the
+ *    caller does not wait in between.
+ * 4. Replaced entries never reappear, not even after a crash.
+ * 5. `open` returns the content of all resolved batches, with the same terms,
+ *    types and payload bytes.
+ * 6. `write` copies or writes its arguments before it returns. The caller owns
+ *    everything that the storage returns.
+ * 7. After a failed write or flush all later calls reject with `storageFailed`.
+ *    The storage never retries a failed flush.
+ * 8. Damaged data causes an error with code `corrupt` that names the file and
+ *    the offset. An incomplete last batch is not damage. If `open` finds damage
+ *    that affects only one group, it can return the error as `damage` of this
+ *    group instead of rejecting.
+ * 9. If the data is already open, `open` rejects with `locked`. If the data
+ *    belongs to another deployment, `open` rejects with `identityMismatch`. In
+ *    both cases, the data stays unchanged. Data without groups can be opened
+ *    for every deployment.
+ * 10. `read` returns the stored entries of a range in order, with a total size
+ *     of at most `maxBytes`. It returns at least one entry, even if that entry
+ *     is larger.
+ * 11. `readGroup` returns the same data of a group as `open`, but without a
+ *     tail. Both delete a snapshot that was stored but never installed.
+ * 12. A snapshot is either complete or not present. A writer continues a
+ *     suspended snapshot after its last stored byte, and skips data that is
+ *     already stored. A crash may lose some of the stored bytes, but it never
+ *     mixes the bytes of different snapshots.
+ *
+ * **Order of calls.** `open` comes first and `close` comes last. The first
+ * write of a group creates the group.
+ *
+ * **Concurrent calls.** All calls between `open` and `close` may overlap. Each
+ * group has at most one snapshot writer and any number of snapshot readers.
+ * Snapshots may be read during all other calls.
+ *
+ * **Ownership of bytes.** See rule 6. The caller may change a chunk as soon as
+ * `write` of its {@linkcode SnapshotWriter} has resolved.
+ *
+ * **Errors.** If a call rejects:
+ *
+ * - `open`: the host does not start.
+ * - `write`: all members of the host stop.
+ * - `compact`: the member stops.
+ * - `destroyGroup`: the other groups are not affected. The host calls
+ *   `destroyGroup` again before it creates a group with the same id.
+ * - `read`: a follower does not get the entries from this member. If the member
+ *   needs the entries itself, it stops.
+ * - A snapshot writer: after `snapshotFailed` the member keeps its log and
+ *   tries again later. After `unsupported` it takes no snapshots. After any
+ *   other error it stops.
+ */
+export interface Storage {
+  /**
+   * Locks the data, checks its owner and recovers from a crash. Called once,
+   * before all other methods.
+   *
+   * @throws {RaftError} `locked`, `identityMismatch`, `corrupt`,
+   * `unsupportedFormat` or `storageFailed`.
+   */
+  open(identity: StorageIdentity): Promise<OpenedStorage>;
+  /**
+   * Sets the receiver of reports that belong to no call. Called at most once,
+   * directly after `open`. Without this method, members notice a failure of the
+   * storage only at their next write.
+   */
+  observe?(observer: StorageObserver): void;
+  /** Writes a batch. Resolves when it is durable. Calls may overlap. */
+  write(batch: readonly GroupWrite[], options?: WriteOptions): Promise<void>;
+  /**
+   * Reads entries that were passed to `write`, even if they are not durable
+   * yet.
+   *
+   * @throws {RaftError} `compacted` if `from` was removed from the log,
+   * `corrupt` if an entry is damaged.
+   */
+  read(range: ReadRange): Promise<Entry[]>;
+  /**
+   * Returns the current data of a group as {@linkcode open} does, but with an
+   * empty tail. Returns `undefined` if the group does not exist. The host calls
+   * it before it starts a group again while the storage stays open.
+   */
+  readGroup(group: GroupId): Promise<StoredGroup | undefined>;
+  /**
+   * Deletes the entries up to and including `through`, which is at most the
+   * snapshot's index.
+   */
+  compact(group: GroupId, through: LogIndex): Promise<void>;
+  /** Starts to write a snapshot. A group has only one writer at a time. */
+  snapshotWriter(
+    group: GroupId,
+    meta: SnapshotMeta,
+    options?: SnapshotWriterOptions,
+  ): Promise<SnapshotWriter>;
+  /** Returns the newest complete snapshot, or `undefined` if there is none. */
+  snapshotReader(group: GroupId): Promise<SnapshotReader | undefined>;
+  /**
+   * Deletes a group and its data. Also deletes what an earlier call could not
+   * delete.
+   */
+  destroyGroup(group: GroupId): Promise<void>;
+  /** Waits for all writes and releases the lock. Further calls do nothing. */
+  close(): Promise<void>;
+}

@@ -1,0 +1,290 @@
+/**
+ * The interface of transports, which carry messages between hosts.
+ * {@linkcode Transport} lists the rules that a transport must follow.
+ *
+ * @module
+ */
+import type { Message } from "../core/message.ts";
+import type { GroupId, NodeId, SnapshotMeta, Term } from "../core/types.ts";
+
+/**
+ * Shows that a third host passes on a message or a snapshot, because the sender
+ * cannot reach the receiver.
+ */
+export type Relay =
+  | {
+    /**
+     * The receiver must pass on the message or snapshot to the host at
+     * `address`.
+     */
+    readonly type: "to";
+    readonly address: string;
+  }
+  | {
+    /** The host at `address` is the original sender. */
+    readonly type: "from";
+    readonly address: string;
+    /** Id of the original sender's data directory, or `null` if unknown. */
+    readonly incarnation: string | null;
+  }
+  | {
+    /**
+     * The message comes back to its sender without its data, because the third
+     * host cannot reach the host at `address` either.
+     */
+    readonly type: "back";
+    readonly address: string;
+  };
+
+/** A message and the group it belongs to. */
+export interface Envelope {
+  /** Id of the group that the sender and the receiver belong to. */
+  readonly group: GroupId;
+  /** The `origin` of the sender's configuration, if known. */
+  readonly origin?: number | undefined;
+  /** Missing if the sender's host sends the message directly. */
+  readonly relay?: Relay | undefined;
+  /** The message. */
+  readonly message: Message;
+}
+
+/** The state of the connection to a peer. */
+export type PeerState =
+  | {
+    readonly type: "connected";
+    /** The peer's address for clients, or `null` if unknown. */
+    readonly clientAddress: string | null;
+    /** Id of the peer's data directory, or `null` if unknown. */
+    readonly incarnation: string | null;
+    /** `features` of the peer's {@linkcode TransportIdentity}, if any. */
+    readonly features?: readonly string[] | undefined;
+  }
+  | {
+    /** The connection failed. The transport tries again. */
+    readonly type: "unreachable";
+    /** Description of the reason: `refused`, `timed out`, … */
+    readonly reason: string;
+    /**
+     * True if no process listens at the address. The peer's process is then not
+     * running.
+     */
+    readonly refused: boolean;
+    /**
+     * True if the connection is still open, but the peer answers late. If
+     * possible, the host then sends messages through a third host. The host
+     * reports no event, because this is normal on a distant link that loses
+     * packets.
+     *
+     * @default {false}
+     */
+    readonly isOpen?: boolean | undefined;
+  }
+  | {
+    /**
+     * One of the hosts refused the connection, for example because they belong
+     * to different deployments or a certificate is not trusted.
+     */
+    readonly type: "rejected";
+    readonly reason: string;
+  };
+
+/**
+ * Receives the events of a transport. Its methods return synchronously, except
+ * `snapshot`, and must not throw.
+ */
+export interface TransportHandler {
+  /**
+   * A frame arrived from the host at `address`. `incarnation` is the id of its
+   * data directory, or `null` if the host did not send one at the handshake.
+   */
+  receive(
+    address: string,
+    envelopes: readonly Envelope[],
+    incarnation: string | null,
+  ): void;
+  /** The connection to `address` changed. */
+  peerState(address: string, state: PeerState): void;
+  /**
+   * The transport refused a connection or a frame, for example because it was
+   * malformed or from another deployment. `remote` is the socket's address, for
+   * the log. `address` is the address that the peer claims to have. It is missing
+   * if the peer was refused before it sent its address.
+   */
+  refused(
+    remote: string,
+    code: string,
+    reason: string,
+    address?: string,
+  ): void;
+  /**
+   * A snapshot arrives. The host resolves the promise when it has installed the
+   * snapshot.
+   */
+  snapshot?(
+    address: string,
+    transfer: SnapshotTransfer,
+    incarnation: string | null,
+  ): Promise<void>;
+}
+
+/** A snapshot that is being transferred. */
+export interface SnapshotTransfer {
+  /** Number of the group. */
+  readonly group: GroupId;
+  /** Id of the leader that sends the snapshot. */
+  readonly from: NodeId;
+  /** Id of the member that receives the snapshot. */
+  readonly to: NodeId;
+  /** Term of the leader. */
+  readonly term: Term;
+  /** Index, term and configuration of the snapshot. */
+  readonly meta: SnapshotMeta;
+  /**
+   * Identifies the exact bytes of the data. If the receiver has a part of the
+   * data from an earlier transfer with the same token, it requests only the
+   * missing part.
+   */
+  readonly token?: string | undefined;
+  /** Size of the whole data in bytes, if it is known. */
+  readonly bytes?: number | undefined;
+  /** Missing if the sender's host sends the snapshot directly. */
+  readonly relay?: Relay | undefined;
+  /**
+   * Yields the data from an offset on, by default from the start. Can be called
+   * only once. The reader determines the speed.
+   */
+  chunks(fromOffset?: number): AsyncIterable<Uint8Array>;
+}
+
+/** Describes the host that uses a transport. */
+export interface TransportIdentity {
+  /** Name of the deployment. Peers of another deployment are refused. */
+  readonly deployment: string;
+  /** The address at which peers reach this host. */
+  readonly address: string;
+  /**
+   * The address for clients. It is sent to peers at the handshake, so that they
+   * can redirect clients.
+   */
+  readonly clientAddress?: string | undefined;
+  /**
+   * Id of this host's data directory. It is sent to peers at the handshake, so
+   * that they can recognise an empty or old directory.
+   */
+  readonly incarnation?: string | undefined;
+  /**
+   * The features that this host knows. It sends them to peers that connect to
+   * it. See `features` of `RaftHostOptions`.
+   */
+  readonly features?: readonly string[] | undefined;
+}
+
+/** The state of the credentials with which a host proves its address. */
+export interface CredentialStatus {
+  /** When the credentials in use expire, in milliseconds since 1970. */
+  readonly expiresAt: number;
+  /**
+   * Why peers would refuse the newest credentials, or `null` if they would
+   * accept them.
+   */
+  readonly problem: string | null;
+}
+
+/**
+ * Carries messages between hosts.
+ *
+ * A correct transport follows these rules. The contract suite in
+ * `@balsa/raft/testing` tests each of them:
+ *
+ * 1. Messages may be lost, duplicated, delayed and reordered. They are never
+ *    changed, and never delivered to the wrong host. After a restart of the
+ *    sender or the receiver, no duplicate of an earlier message may arrive.
+ *    Otherwise a forwarded command could be applied twice.
+ * 2. `send` never blocks, and never throws because of a peer. If the peer's
+ *    queue is full, it drops the frame and returns `false`.
+ * 3. `receive` gets the address and the id of the data directory that the
+ *    sender sent at the handshake.
+ * 4. A peer of another deployment or without a common protocol version is
+ *    refused and reported. Other connections are not affected.
+ * 5. A malformed or oversized frame closes only its own connection.
+ * 6. When a peer becomes reachable again, the transport connects to it within
+ *    about a second. The transport limits the cost of its attempts and waits
+ *    for a random time between them.
+ * 7. The receiver owns everything that is passed to `receive`. The transport
+ *    never changes these bytes afterwards.
+ * 8. After `close` has resolved, nothing is delivered and nothing is still
+ *    running.
+ * 9. The data of a snapshot arrives in order. It starts at the offset that the
+ *    receiver requests, and it is complete. Otherwise `sendSnapshot` rejects.
+ *    An incomplete snapshot never looks complete to the receiver. All bytes
+ *    that arrive before a connection breaks are correct.
+ *
+ * **Order of calls.** `start` comes first and `close` comes last. Only
+ * `checkAddress` may be called before `start`. The transport calls the
+ * {@linkcode TransportHandler} only between `start` and `close`.
+ *
+ * **Concurrent calls.** Any number of snapshots may be transferred in both
+ * directions during calls of `send` and `disconnect`.
+ *
+ * **Ownership of bytes.** Neither the caller nor the transport changes
+ * envelopes that were passed to `send`. For received data see rule 7.
+ *
+ * **Errors.** If `start` rejects, the host does not start. If `send` returns
+ * `false`, the host sends the entries of the frame again later. If
+ * `sendSnapshot` rejects, the leader tries again later and continues at the
+ * receiver's last byte.
+ */
+export interface Transport {
+  /**
+   * Maximum size of a command in a message, in bytes. Groups refuse a higher
+   * `maxEntryBytes` or `maxAppendBytes`, because they could not replicate larger
+   * commands. If the transport lacks this property, commands may have any size.
+   */
+  readonly maxCommandBytes?: number | undefined;
+  /**
+   * The current state of the host's certificates, if the transport has any.
+   * `explain()` of each group includes its problem.
+   */
+  readonly credentials?: CredentialStatus | undefined;
+  /**
+   * Checks an address. Groups call it before they add an address to their
+   * configuration. If the transport lacks this method, groups accept every
+   * string.
+   *
+   * @throws {RangeError} If the transport cannot reach a host at this address.
+   */
+  checkAddress?(address: string): void;
+  /**
+   * Starts to listen and to deliver messages. Called once.
+   *
+   * @throws {RaftError} `unreachable` if the transport cannot listen at the
+   * address.
+   */
+  start(identity: TransportIdentity, handler: TransportHandler): Promise<void>;
+  /**
+   * Queues one frame for the host at `address`, and connects to it if
+   * necessary. The envelopes must not be changed afterwards.
+   *
+   * The list can be empty. The host sends an empty list to find out whether it
+   * can reach the peer.
+   *
+   * @returns `true` if the frame was queued, `false` if it was dropped. The
+   * proposals in a dropped frame never arrive. Its messages without entries may
+   * still arrive. The transport drops messages with `relay` if the peer's
+   * protocol version does not support them.
+   */
+  send(address: string, envelopes: readonly Envelope[]): boolean;
+  /**
+   * Sends a snapshot on a separate channel. Resolves when the receiver has
+   * installed it.
+   */
+  sendSnapshot(
+    address: string,
+    transfer: SnapshotTransfer,
+    signal: AbortSignal,
+  ): Promise<void>;
+  /** Closes the connection to a peer and drops its queue. */
+  disconnect(address: string): void;
+  /** Stops everything. Further calls do nothing. */
+  close(): Promise<void>;
+}

@@ -1,0 +1,508 @@
+/**
+ * The contract of state machines, as test cases for any test runner.
+ *
+ * @module
+ */
+import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
+import {
+  copyBytes,
+  decodeCbor,
+  encodeCbor,
+  joinBytes,
+} from "../../codec/cbor.ts";
+import { parserOf } from "../../contracts/state_machine.ts";
+import type {
+  Applied,
+  SnapshotSource,
+  StateMachine,
+} from "../../contracts/state_machine.ts";
+import { describeBoth } from "../../util/describe_data.ts";
+import { isSame } from "../../util/is_same.ts";
+
+/** The state machine under test and its commands and queries. */
+export interface MachineSuiteOptions<Command, Result, Query, Answer> {
+  /**
+   * Returns a new machine in its initial state. A case uses several machines at
+   * the same time, so each one needs its own files. The case calls `open` and
+   * `close` of the machines.
+   */
+  create(): StateMachine<Command, Result, Query, Answer>;
+  /**
+   * At least four commands, which are applied in this order. The first one has
+   * the index 1, the next one 2, and the term is 1. Use as many features of the
+   * machine as possible, also those that remove data.
+   */
+  readonly commands: readonly Command[];
+  /** Queries that together return the whole state. */
+  readonly queries: readonly Query[];
+}
+
+/** A test case for one rule of the contract. */
+export interface MachineCase {
+  /** The rule. */
+  readonly name: string;
+  /**
+   * Resolves if the machine follows the rule. Otherwise rejects with an
+   * explanation.
+   */
+  run(): Promise<void>;
+}
+
+/** Maximum length of a snapshot's chunk in bytes. */
+const MAX_CHUNK_BYTES = 1024 * 1024;
+
+/** The first argument of `skip`. */
+const SKIP_COUNT = 1_000_000;
+
+/**
+ * Returns test cases for your own state machine. They check the contract in
+ * `src/contracts/state_machine.ts`.
+ *
+ * @example Run all cases
+ * ```ts
+ * import { machineCases } from "@balsa/raft/testing";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ *
+ * const value = new Uint8Array([1]);
+ * const cases = machineCases({
+ *   create: () => new KvMachine(),
+ *   commands: [
+ *     { type: "put", key: "a", value },
+ *     { type: "put", key: "b", value },
+ *     { type: "delete", key: "a" },
+ *     { type: "put", key: "c", value },
+ *   ],
+ *   queries: [{ type: "list" }],
+ * });
+ * // With a test runner: for (const { name, run } of cases) test(name, run);
+ * for (const { run } of cases) await run();
+ * ```
+ */
+export function machineCases<Command, Result, Query, Answer>(
+  options: MachineSuiteOptions<Command, Result, Query, Answer>,
+): MachineCase[] {
+  const { commands, queries } = options;
+  if (commands.length < 4 || queries.length === 0) {
+    throw new RangeError(
+      `Cannot test the machine: expected at least 4 commands and 1 query, ` +
+        `found ${commands.length} and ${queries.length}`,
+    );
+  }
+  type Suite = MachineSuite<Command, Result, Query, Answer>;
+  const cases: Readonly<Record<string, (suite: Suite) => Promise<void>>> = {
+    "queries show the effects of commands (otherwise no case could fail)": (
+      suite,
+    ) => suite.queriesSeeCommands(),
+    "a command stays equal after its schema and the log": (suite) =>
+      suite.commandsSurviveTheLog(),
+    "a result stays equal after the session table": (suite) =>
+      suite.resultsSurviveTheSessionTable(),
+    "results depend neither on the batch nor on later commands": (suite) =>
+      suite.batchesDoNotMatter(),
+    "a query does not change the state": (suite) =>
+      suite.queriesChangeNothing(),
+    "a snapshot does not contain commands that are applied after it": (suite) =>
+      suite.snapshotStaysAsItWas(),
+    "restore replaces the whole state": (suite) => suite.restoreReplaces(),
+    "a restored machine gives the same results as the original": (suite) =>
+      suite.restoredGoesOn(),
+    "a snapshot contains the effect of `skip`, if the machine has this method":
+      (suite) => suite.skipIsRestored(),
+    "equal states give snapshots with equal bytes": (suite) =>
+      suite.snapshotsAreEqual(),
+    "restore accepts chunks of any size": (suite) =>
+      suite.chunkBordersMeanNothing(),
+    "the chunks of a snapshot have a limited size": (suite) =>
+      suite.chunksAreBounded(),
+  };
+  return Object.entries(cases).map(([name, test]) => ({
+    name,
+    run: () => new MachineSuite(options).run(test),
+  }));
+}
+
+class MachineSuite<C, R, Q, A> {
+  readonly #options: MachineSuiteOptions<C, R, Q, A>;
+  /** Number of commands before the snapshot. */
+  readonly #half: number;
+  /**
+   * The commands that the schema returned. Each command is parsed only once,
+   * because the schema may add random values.
+   */
+  #parsed: readonly C[] | undefined;
+  /** The next byte to overwrite a command with. */
+  #filler = 0;
+  readonly #opened: StateMachine<C, R, Q, A>[] = [];
+
+  constructor(options: MachineSuiteOptions<C, R, Q, A>) {
+    this.#options = options;
+    this.#half = Math.floor(options.commands.length / 2);
+  }
+
+  /** Runs one case, and then closes all machines that it has opened. */
+  async run(test: (suite: this) => Promise<void>): Promise<void> {
+    const errors: unknown[] = [];
+    const attempt = async (work: () => void | Promise<void>) => {
+      try {
+        await work();
+      } catch (error) {
+        errors.push(error);
+      }
+    };
+    await attempt(() => test(this));
+    for (const machine of this.#opened) await attempt(() => machine.close?.());
+    if (errors.length > 0) throw errors[0];
+  }
+
+  async queriesSeeCommands(): Promise<void> {
+    const initial = await this.#stateAfter(0);
+    const half = await this.#stateAfter(this.#half);
+    const all = await this.#stateAfter(this.#options.commands.length);
+    assertHolds(
+      !isSame(initial, half) && !isSame(half, all) && !isSame(initial, all),
+      "the queries do not show every change: at least one answer must change after each half of `commands`. Add commands or queries",
+    );
+  }
+
+  commandsSurviveTheLog(): Promise<void> {
+    const parse = parserOf(this.#options.create().command);
+    for (const command of this.#options.commands) {
+      const checked = parse(command);
+      assertSame(
+        throughCbor(checked),
+        checked,
+        "a command decoded from the log",
+      );
+    }
+    return Promise.resolve();
+  }
+
+  async resultsSurviveTheSessionTable(): Promise<void> {
+    const machine = await this.#open();
+    for (const result of await this.#applyRange(machine, 0)) {
+      assertSame(
+        throughCbor(result),
+        result,
+        "a result decoded from the session table",
+      );
+    }
+  }
+
+  async batchesDoNotMatter(): Promise<void> {
+    const { length: count } = this.#options.commands;
+    let wanted: { results: R[]; state: unknown } | undefined;
+    // In a batch of one command, no later command can change the result.
+    for (const size of [1, 3, count]) {
+      const machine = await this.#open();
+      const results: R[] = [];
+      for (let from = 0; from < count; from += size) {
+        const some = await this.#applyRange(machine, from, from + size);
+        results.push(...some.map(throughCbor));
+      }
+      const state = await this.#state(machine);
+      wanted ??= { results, state };
+      assertSame(results, wanted.results, `the results in batches of ${size}`);
+      assertSame(state, wanted.state, `the state after batches of ${size}`);
+    }
+  }
+
+  async queriesChangeNothing(): Promise<void> {
+    const machine = await this.#machineAfter(this.#half);
+    const checksum = machine.checksum?.();
+    const first = await this.#state(machine);
+    assertSame(
+      await this.#state(machine),
+      first,
+      "the state after the same queries",
+    );
+    assertSame(machine.checksum?.(), checksum, "the checksum after queries");
+    const untouched = await this.#machineAfter(this.#half);
+    // The answers may not show a change that affects later commands, for
+    // example of the order in which a cache removes its entries.
+    assertSame(
+      await bytesOf(machine),
+      await bytesOf(untouched),
+      "the snapshot after queries",
+    );
+    assertSame(
+      await this.#applyRange(machine, this.#half),
+      await this.#applyRange(untouched, this.#half),
+      "the results after queries",
+    );
+  }
+
+  async snapshotStaysAsItWas(): Promise<void> {
+    const machine = await this.#machineAfter(this.#half);
+    const captured = machine.snapshot();
+    let next = this.#half;
+    const chunks: Uint8Array[] = [];
+    await this.#applyRange(machine, next, next + 1);
+    next += 1;
+    const later = machine.snapshot();
+    for await (const chunk of captured.chunks()) {
+      chunks.push(copyBytes(chunk));
+      await this.#applyRange(machine, next, next + 1);
+      next += 1;
+    }
+    captured.release?.();
+    await this.#applyRange(machine, next);
+    await this.#assertRestores(chunks, this.#half);
+    await this.#assertRestores(await drain(later), this.#half + 1);
+  }
+
+  async restoreReplaces(): Promise<void> {
+    const count = this.#options.commands.length;
+    for (const [from, to] of [[count, this.#half], [this.#half, 0]] as const) {
+      const chunks = await drain((await this.#machineAfter(to)).snapshot());
+      const machine = await this.#machineAfter(from);
+      await machine.restore(stream(chunks));
+      assertSame(
+        await this.#state(machine),
+        await this.#stateAfter(to),
+        `the state after ${to} commands, restored over that after ${from},`,
+      );
+    }
+  }
+
+  async restoredGoesOn(): Promise<void> {
+    await this.#assertGoesOn(await this.#machineAfter(this.#half), this.#half);
+  }
+
+  async skipIsRestored(): Promise<void> {
+    const machine = await this.#machineAfter(this.#half);
+    if (machine.skip === undefined) return;
+    const before = await bytesOf(machine);
+    // The index of the next command, which this case leaves out.
+    const index = this.#half + 1;
+    await machine.skip(SKIP_COUNT, index);
+    assertHolds(
+      !isSame(await bytesOf(machine), before),
+      "`skip` does not change the snapshot",
+    );
+    if (machine.appliedIndex !== undefined) {
+      assertSame(machine.appliedIndex, index, "`appliedIndex` after `skip`");
+    }
+    await this.#assertGoesOn(machine, index);
+  }
+
+  async snapshotsAreEqual(): Promise<void> {
+    const count = this.#options.commands.length;
+    const half = await this.#machineAfter(this.#half);
+    const restored = await this.#open();
+    await restored.restore(stream(await drain(half.snapshot())));
+    await this.#applyRange(restored, this.#half);
+    const wanted = await bytesOf(await this.#machineAfter(count));
+    assertSame(
+      await bytesOf(await this.#machineAfter(count)),
+      wanted,
+      "the snapshot of a second machine with the same commands",
+    );
+    assertSame(
+      await bytesOf(restored),
+      wanted,
+      "the snapshot of a restored machine with the same commands",
+      "Possible causes: `restore` loses data or its order, or `apply` stores a constant object instead of a copy",
+    );
+  }
+
+  async chunkBordersMeanNothing(): Promise<void> {
+    const whole = await bytesOf(await this.#machineAfter(this.#half));
+    await this.#assertRestores([whole], this.#half);
+    for (const longest of [1, 2, 7, 1_000]) {
+      if (whole.length / longest <= 100_000) {
+        await this.#assertRestores(cut(whole, longest), this.#half);
+      }
+    }
+  }
+
+  async chunksAreBounded(): Promise<void> {
+    const machine = await this.#machineAfter(this.#options.commands.length);
+    for (const { length } of await drain(machine.snapshot())) {
+      assertHolds(
+        length <= MAX_CHUNK_BYTES,
+        `a chunk has ${length} bytes, expected at most ${MAX_CHUNK_BYTES}`,
+      );
+    }
+  }
+
+  /**
+   * Restores a snapshot of `original` in a new machine. Then applies the
+   * remaining commands, beginning at position `from`, to both machines and
+   * compares their results and states.
+   */
+  async #assertGoesOn(
+    original: StateMachine<C, R, Q, A>,
+    from: number,
+  ): Promise<void> {
+    const restored = await this.#open();
+    await restored.restore(stream(await drain(original.snapshot())));
+    for (let at = from; at < this.#options.commands.length; at++) {
+      assertSame(
+        await this.#applyRange(restored, at, at + 1),
+        await this.#applyRange(original, at, at + 1),
+        `the result of command ${at + 1} after a restore`,
+      );
+      assertSame(
+        await this.#state(restored),
+        await this.#state(original),
+        `the state after command ${at + 1}, after a restore`,
+      );
+    }
+  }
+
+  async #assertRestores(
+    chunks: readonly Uint8Array[],
+    count: number,
+  ): Promise<void> {
+    const machine = await this.#open();
+    await machine.restore(stream(chunks));
+    assertSame(
+      await this.#state(machine),
+      await this.#stateAfter(count),
+      `the state after ${count} commands, restored from ${chunks.length} chunks,`,
+    );
+  }
+
+  async #open(): Promise<StateMachine<C, R, Q, A>> {
+    const machine = this.#options.create();
+    await machine.open?.();
+    this.#opened.push(machine);
+    return machine;
+  }
+
+  async #machineAfter(count: number): Promise<StateMachine<C, R, Q, A>> {
+    const machine = await this.#open();
+    await this.#applyRange(machine, 0, count);
+    return machine;
+  }
+
+  async #stateAfter(count: number): Promise<unknown> {
+    return await this.#state(await this.#machineAfter(count));
+  }
+
+  /** All observable state of a machine. */
+  async #state(machine: StateMachine<C, R, Q, A>): Promise<unknown> {
+    const answers: A[] = [];
+    for (const query of this.#options.queries) {
+      answers.push(await machine.query(query));
+    }
+    return { answers, checksum: machine.checksum?.() };
+  }
+
+  /** Applies a range of the commands as one batch. */
+  async #applyRange(
+    machine: StateMachine<C, R, Q, A>,
+    from: number,
+    to: number = this.#options.commands.length,
+  ): Promise<R[]> {
+    this.#parsed ??= this.#options.commands.map(parserOf(machine.command));
+    const log = this.#parsed.slice(from, to).map(encodePlain);
+    const batch = log.map((data, at): Applied<C> => ({
+      index: from + at + 1,
+      term: 1,
+      // One of the cases checks whether the decoded command has the type C.
+      command: decodeCbor(data) as C,
+    }));
+    if (batch.length === 0) {
+      return [];
+    }
+    const before = log.map(copyBytes);
+    const results = await machine.apply(batch);
+    if (machine.copiesBytes === true) {
+      assertSame(log, before, "with copiesBytes, the log after apply");
+      // The machine must have copied what it keeps. Each machine gets other
+      // bytes, so that the answers of two faulty machines differ.
+      for (const data of log) data.fill(this.#filler++);
+    }
+    assertHolds(
+      results.length === batch.length,
+      `apply returned ${results.length} results for ${batch.length} commands`,
+    );
+    return results;
+  }
+}
+
+/**
+ * Encodes and decodes `value`, as the log and the session table do.
+ *
+ * @throws {Error} If `value` is not plain data.
+ */
+function throughCbor<T>(value: T): T {
+  // The cases check whether the decoded value still has the type T.
+  return decodeCbor(encodePlain(value)) as T;
+}
+
+function encodePlain(value: unknown): Uint8Array {
+  try {
+    return encodeCbor(value);
+  } catch (error) {
+    if (!(error instanceof NotPlainError)) throw error;
+    const { path, what } = error;
+    throw new Error(
+      `The machine violates its contract: in a command or result, ` +
+        `${describePlace(path)} is ${what}, expected plain data`,
+    );
+  }
+}
+
+/** Returns the whole snapshot of a machine. */
+async function bytesOf(
+  machine: { snapshot(): SnapshotSource },
+): Promise<Uint8Array> {
+  return joinBytes(await drain(machine.snapshot()));
+}
+
+async function drain(source: SnapshotSource): Promise<Uint8Array[]> {
+  const chunks: Uint8Array[] = [];
+  for await (const chunk of source.chunks()) {
+    chunks.push(copyBytes(chunk));
+  }
+  source.release?.();
+  return chunks;
+}
+
+/**
+ * Yields chunks and then overwrites them: the reader must copy what it keeps
+ * (H121).
+ */
+async function* stream(
+  chunks: readonly Uint8Array[],
+): AsyncGenerator<Uint8Array, void, undefined> {
+  for (const chunk of chunks) {
+    const lent = copyBytes(chunk);
+    yield lent;
+    lent.fill(0xaa);
+  }
+}
+
+/** Cuts bytes into pieces of 0 to `longest` bytes, in a fixed pattern. */
+function cut(whole: Uint8Array, longest: number): Uint8Array[] {
+  const pieces: Uint8Array[] = [];
+  let from = 0;
+  for (let at = 0; from < whole.length; at++) {
+    const piece = whole.subarray(from, from + (at * 5 + 1) % (longest + 1));
+    pieces.push(piece);
+    from += piece.length;
+  }
+  return pieces;
+}
+
+function assertSame(
+  found: unknown,
+  wanted: unknown,
+  what: string,
+  hint?: string,
+): void {
+  const [left, right] = describeBoth(found, wanted);
+  const difference = `${what} is ${left}, expected ${right}`;
+  assertHolds(
+    isSame(found, wanted),
+    hint === undefined ? difference : `${difference}. ${hint}`,
+  );
+}
+
+function assertHolds(condition: boolean, otherwise: string): void {
+  if (!condition) {
+    throw new Error(`The machine violates its contract: ${otherwise}`);
+  }
+}

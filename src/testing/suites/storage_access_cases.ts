@@ -1,0 +1,284 @@
+/**
+ * Storage cases about opening, reading, writing and destroying.
+ *
+ * @module
+ */
+import type { GroupWrite } from "../../contracts/storage.ts";
+import type { StorageCases } from "./storage_bench.ts";
+import {
+  append,
+  check,
+  checkRejects,
+  checkSame,
+  command,
+  commands,
+  createGroup,
+  emptyGroup,
+  rejection,
+  RICH_CONF,
+} from "./storage_samples.ts";
+
+export const ACCESS_CASES: StorageCases = {
+  async "a second opening of the same data rejects with locked and does not change the data"(
+    bench,
+  ) {
+    const storage = await bench.openGroup(3);
+    const before = await bench.data.fingerprint();
+    await checkRejects(
+      () => bench.open(),
+      "locked",
+      "a second opening",
+    );
+    const after = await bench.data.fingerprint();
+    checkSame(after, before, "the rejected opening changed the data");
+    await storage.write([append(1, [command(1, 4)])]);
+    await storage.close();
+    const [, opened] = await bench.open();
+    checkSame(opened.groups[0]?.lastIndex, 4, "the first storage lost a write");
+  },
+
+  async "an opening for another deployment rejects with identityMismatch and does not change the data"(
+    bench,
+  ) {
+    const [storage] = await bench.open();
+    await storage.write([createGroup(1)]);
+    await storage.close();
+    const before = await bench.data.fingerprint();
+    await checkRejects(
+      () => bench.open("another"),
+      "identityMismatch",
+      "an opening for another deployment",
+    );
+    const after = await bench.data.fingerprint();
+    checkSame(after, before, "the rejected opening changed the data");
+    await bench.open();
+  },
+
+  async "data without groups can be opened for every deployment"(bench) {
+    const [unused] = await bench.open("first");
+    await unused.close();
+    await bench.open("second");
+    const [storage, opened] = await bench.reopen("third");
+    checkSame(opened.groups, [], "an empty storage has groups");
+    await storage.write([createGroup(1), append(1, commands(1, 1, 3))]);
+    await storage.close();
+    for (const deployment of ["first", "second"]) {
+      await checkRejects(
+        () => bench.open(deployment),
+        "identityMismatch",
+        "an opening for a former deployment",
+      );
+    }
+    const [, again] = await bench.open("third");
+    checkSame(again.groups[0]?.lastIndex, 3, "the new owner lost a write");
+  },
+
+  async "the incarnation is created once and never changes"(bench) {
+    const [storage, first] = await bench.open();
+    check(
+      /^[0-9a-f]{32}$/.test(first.incarnation),
+      "the incarnation is not 32 hexadecimal digits",
+    );
+    await storage.close();
+    const [, second] = await bench.open();
+    checkSame(second.incarnation, first.incarnation, "the incarnation changed");
+  },
+
+  async "read returns the entries of a range in order, at least one, and otherwise at most maxBytes"(
+    bench,
+  ) {
+    const [storage] = await bench.open();
+    const size = 1000;
+    const log = [...commands(1, 1, 150, size), ...commands(3, 151, 300, size)];
+    await storage.write([createGroup(1), append(1, log.slice(0, 100))]);
+    await storage.write([createGroup(2), append(2, commands(1, 1, 50))]);
+    await storage.write([append(1, log.slice(100, 180))]);
+    for (const entry of log.slice(180)) {
+      await storage.write([append(1, [entry])]);
+    }
+    const read = (from: number, through: number, maxBytes: number) =>
+      storage.read({ group: 1, from, through, maxBytes });
+    checkSame(
+      await read(90, 210, 1 << 30),
+      log.slice(89, 210),
+      "wrong entries of the range",
+    );
+    checkSame(
+      await read(7, 7, 0),
+      log.slice(6, 7),
+      "expected one entry in spite of maxBytes",
+    );
+    for (const from of [1, 99, 150, 180, 280]) {
+      const some = await read(from, 300, 10 * size);
+      check(some.length > 1, "read returned only one entry, expected more");
+      check(some.length <= 10, "read returned more than maxBytes");
+      const wanted = log.slice(from - 1, from - 1 + some.length);
+      checkSame(some, wanted, "wrong entries of the range");
+    }
+    await rejection(() => read(301, 400, 1), "a read after the end of the log");
+    await rejection(
+      () => storage.read({ group: 9, from: 1, through: 1, maxBytes: 1 }),
+      "a read of an unknown group",
+    );
+  },
+
+  async "read returns entries that are not flushed yet"(bench) {
+    const storage = await bench.openGroup(9);
+    const writing = [
+      storage.write([append(1, commands(2, 5, 6))]),
+      storage.write([append(1, commands(2, 7, 12))]),
+    ];
+    checkSame(
+      await storage.read({ group: 1, from: 4, through: 12, maxBytes: 1e6 }),
+      [command(1, 4), ...commands(2, 5, 12)],
+      "read does not return unflushed entries",
+    );
+    await Promise.all(writing);
+  },
+
+  async "a batch with an invalid write is rejected as a whole"(bench) {
+    const [storage] = await bench.open();
+    await storage.write([createGroup(1), append(1, commands(4, 1, 5))]);
+    const fine = append(1, commands(5, 6, 6));
+    const misfits: [string, GroupWrite][] = [
+      ["a gap before the entries", append(1, commands(5, 8, 9))],
+      ["a gap between the entries", append(1, [command(5, 7), command(5, 9)])],
+      ["a lower term than the log's", append(1, [command(3, 7)])],
+      [
+        "a lower term than the entry before",
+        append(1, [command(9, 7), command(8, 8)]),
+      ],
+      ["an unknown group", append(2, commands(1, 1, 1))],
+      ["a second creation", createGroup(1)],
+      ["index 0", append(1, [command(5, 0)])],
+      ["node 0", createGroup(3, 0)],
+      ["a fractional term", append(1, [command(5.5, 7)])],
+    ];
+    for (const [what, misfit] of misfits) {
+      await rejection(
+        () => storage.write([createGroup(7), fine, misfit]),
+        what,
+      );
+      // If a part of the rejected batch had been stored, one of these writes
+      // would succeed.
+      const rest = [append(1, commands(5, 7, 7)), append(7, commands(1, 1, 1))];
+      for (const write of rest) {
+        await rejection(() => storage.write([write]), `a write after ${what}`);
+      }
+    }
+    const state = await bench.look(storage);
+    const wanted = commands(4, 1, 5);
+    checkSame(
+      state,
+      [{
+        ...emptyGroup(1, 1),
+        lastIndex: 5,
+        termRuns: [{ term: 4, firstIndex: 1 }],
+        entries: wanted,
+      }],
+      "a rejected batch changed the data",
+    );
+  },
+
+  async "readGroup returns the same data of a group as open, without the tail"(
+    bench,
+  ) {
+    const [storage] = await bench.open();
+    checkSame(
+      await storage.readGroup(1),
+      undefined,
+      "readGroup of an unknown group",
+    );
+    const conf = { index: 2, conf: RICH_CONF };
+    const hardState = { term: 3, vote: 2, commit: 4 };
+    await storage.write([createGroup(1), append(1, commands(1, 1, 5))]);
+    await storage.write([createGroup(2, 7), append(2, commands(2, 1, 1))]);
+    const lazy = { sync: false };
+    await storage.write([{ group: 1, hardState, entries: [] }], lazy);
+    // Start two writes, and read the groups before the writes are flushed.
+    const writing = [
+      storage.write([{ group: 1, entries: commands(3, 4, 9), conf }]),
+      storage.write([append(1, commands(4, 10, 10))]),
+    ];
+    const read = [await storage.readGroup(1), await storage.readGroup(2)];
+    await Promise.all(writing);
+    await storage.close();
+    const [, opened] = await bench.open();
+    const wanted = opened.groups.map((stored) => ({ ...stored, tail: [] }));
+    checkSame(read, wanted, "readGroup and open return different data");
+  },
+
+  async "a destroyed group never comes back, and its id can be used again"(
+    bench,
+  ) {
+    let [storage, opened] = await bench.open();
+    await storage.write([createGroup(1), append(1, commands(1, 1, 5))]);
+    await storage.write([createGroup(2), append(2, commands(1, 1, 5))]);
+    await storage.destroyGroup(1);
+    await rejection(
+      () => storage.write([append(1, commands(1, 6, 6))]),
+      "a write to a destroyed group",
+    );
+    await rejection(
+      () => storage.read({ group: 1, from: 1, through: 1, maxBytes: 1 }),
+      "a read of a destroyed group",
+    );
+    checkSame(await storage.readGroup(1), undefined, "the group still exists");
+    [storage, opened] = await bench.reopen();
+    checkSame(
+      opened.groups.map(({ group }) => group),
+      [2],
+      "the destroyed group came back",
+    );
+    await storage.write([createGroup(1, 8), append(1, commands(2, 1, 1))]);
+    [storage, opened] = await bench.reopen();
+    checkSame(opened.groups[0]?.node, 8, "wrong node id of the new group");
+    checkSame(
+      opened.groups[0]?.tail,
+      commands(2, 1, 1),
+      "wrong log of the new group",
+    );
+  },
+
+  async "writes to one group do not change other groups"(bench) {
+    const [storage] = await bench.open();
+    const groups = Array.from({ length: 30 }, (_, i) => 1 + i * 1000);
+    await storage.write(groups.map((group) => createGroup(group)));
+    for (let index = 1; index <= 10; index++) {
+      await storage.write(
+        groups.map((group) => append(group, [command(group, index, 200)])),
+      );
+    }
+    await storage.write([append(1, [command(2, 3)])]);
+    for (const group of groups) {
+      const through = group === 1 ? 2 : 10;
+      const range = { group, from: 1, through, maxBytes: 1 << 20 };
+      checkSame(
+        await storage.read(range),
+        commands(group, 1, through, 200),
+        `wrong log of group ${group}`,
+      );
+    }
+  },
+
+  async "close waits for pending writes and can be called twice"(bench) {
+    const [storage] = await bench.open();
+    const writing = [
+      storage.write([createGroup(1)]),
+      storage.write([append(1, commands(1, 1, 3))]),
+    ];
+    const hardState = { term: 1, vote: 1, commit: 3 };
+    const lazy = { sync: false };
+    writing.push(storage.write([{ group: 1, hardState, entries: [] }], lazy));
+    await Promise.all([storage.close(), storage.close()]);
+    await Promise.all(writing);
+    await rejection(
+      () => storage.write([append(1, [command(1, 4)])]),
+      "a write after close",
+    );
+    await storage.close();
+    const [, opened] = await bench.open();
+    checkSame(opened.groups[0]?.lastIndex, 3, "close lost a write");
+    checkSame(opened.groups[0]?.hardState, hardState, "close lost a write");
+  },
+};

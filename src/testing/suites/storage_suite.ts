@@ -1,0 +1,86 @@
+/**
+ * The contract of storages, as test cases for any test runner.
+ *
+ * @module
+ */
+import { StorageBench, type StorageUnderTest } from "./storage_bench.ts";
+import { ACCESS_CASES } from "./storage_access_cases.ts";
+import { DURABILITY_CASES } from "./storage_cases.ts";
+import { SNAPSHOT_CASES } from "./storage_snapshot_cases.ts";
+
+/** The storage under test. */
+export interface StorageSuiteOptions {
+  /** Creates empty data for one case. */
+  create(): Promise<StorageUnderTest> | StorageUnderTest;
+  /**
+   * Whether the storage supports snapshots and compaction. If so, their cases
+   * are included.
+   */
+  readonly snapshots: boolean;
+}
+
+/** A test case for one rule of the contract. */
+export interface StorageCase {
+  /** The rule. */
+  readonly name: string;
+  /**
+   * Resolves if the storage follows the rule. Otherwise rejects with an
+   * explanation.
+   */
+  run(): Promise<void>;
+}
+
+/**
+ * Returns test cases for your own storage. They check the contract in
+ * `src/contracts/storage.ts`.
+ *
+ * @example Run all cases
+ * ```ts
+ * import { storageCases } from "@balsa/raft/testing";
+ * import { MemoryStorage } from "@balsa/raft/storage/memory";
+ *
+ * const cases = storageCases({
+ *   snapshots: true,
+ *   create: () => {
+ *     let isFailing = false;
+ *     let flushes = 0;
+ *     const onFlush = () => {
+ *       flushes++;
+ *       if (!isFailing) return;
+ *       isFailing = false;
+ *       throw new Error("Cannot flush: the disk is broken");
+ *     };
+ *     let last = new MemoryStorage({ onFlush });
+ *     return {
+ *       attach: () => (last = last.attach()),
+ *       crash: () => Promise.resolve(void (last = last.crash())),
+ *       failNextFlush: () => void (isFailing = true),
+ *       damage: (group, index) =>
+ *         Promise.resolve(last.damage(group, index)),
+ *       fingerprint: () => Promise.resolve(String(flushes)),
+ *       dispose: () => Promise.resolve(),
+ *     };
+ *   },
+ * });
+ * // With a test runner: for (const { name, run } of cases) test(name, run);
+ * for (const { run } of cases) await run();
+ * ```
+ */
+export function storageCases(options: StorageSuiteOptions): StorageCase[] {
+  const cases = {
+    ...DURABILITY_CASES,
+    ...ACCESS_CASES,
+    ...options.snapshots ? SNAPSHOT_CASES : {},
+  };
+  return Object.entries(cases).map(([name, body]) => ({
+    name,
+    async run() {
+      const bench = new StorageBench(await options.create());
+      try {
+        await body(bench);
+      } finally {
+        await bench.dispose();
+      }
+    },
+  }));
+}

@@ -1,0 +1,281 @@
+/**
+ * A host that records every call that its transport makes.
+ *
+ * @module
+ */
+import type {
+  Envelope,
+  PeerState,
+  SnapshotTransfer,
+  Transport,
+  TransportHandler,
+  TransportIdentity,
+} from "../../contracts/transport.ts";
+import { joinBytes } from "../../codec/cbor.ts";
+import { SAMPLES } from "./transport_samples.ts";
+
+/** The options that a case needs for its transport. */
+export interface TransportSetup {
+  /** The supported protocol versions. Default: all. */
+  readonly protocol?: { readonly min: number; readonly max: number };
+}
+
+/**
+ * A peer that completes the handshake correctly and then sends arbitrary bytes.
+ */
+export interface RawPeer {
+  /** The address to connect to. */
+  readonly target: string;
+  /** The peer's own address in the handshake. */
+  readonly from: string;
+  /** The peer's deployment in the handshake. */
+  readonly deployment: string;
+  /** The bytes that the peer sends after the handshake. */
+  readonly bytes: Uint8Array;
+}
+
+/** The transport under test. */
+export interface TransportSuiteOptions {
+  /** Creates a transport. All transports of the suite share one network. */
+  create(setup: TransportSetup): Transport;
+  /** Returns an unused address that `start` can listen on. */
+  freeAddress(): Promise<string>;
+  /**
+   * Connects as `peer` and sends its bytes. Resolves when the transport under
+   * test has closed the connection.
+   */
+  actRaw(peer: RawPeer): Promise<void>;
+}
+
+/** Test cases by the rules that they check. */
+export type TransportCases = Readonly<
+  Record<string, (bench: TransportBench) => Promise<void>>
+>;
+
+export const DEPLOYMENT = "suite";
+export const FEATURES: readonly string[] = ["sort", "merge"];
+/** A frame without any effect. */
+export const HELLO: readonly Envelope[] = [
+  { group: 1, message: SAMPLES.timeoutNow },
+];
+
+/** How long a case waits for a condition. Correct transports need less. */
+const PATIENCE_MS = 20_000;
+const PAUSE_MS = 10;
+
+/**
+ * Repeats `condition` until it is true. The condition may resend messages that
+ * the network has lost.
+ *
+ * @throws {Error} If the condition is still false at the time limit.
+ */
+export async function eventually(
+  what: string,
+  condition: () => boolean,
+): Promise<void> {
+  const giveUpMs = performance.now() + PATIENCE_MS;
+  while (!condition()) {
+    if (performance.now() > giveUpMs) {
+      throw new Error(
+        `The transport violates its contract: timeout while waiting for: ${what}`,
+      );
+    }
+    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+  }
+}
+
+/**
+ * Checks a condition.
+ *
+ * @throws {Error} If the condition is false.
+ */
+export function check(condition: boolean, what: string): void {
+  if (!condition) {
+    throw new Error(`The transport violates its contract: ${what}`);
+  }
+}
+
+/**
+ * Checks that a task rejects.
+ *
+ * @throws {Error} If the task resolves.
+ */
+export async function rejects(
+  what: string,
+  task: Promise<unknown>,
+): Promise<void> {
+  const outcome = await task.then(() => "resolved", () => "rejected");
+  check(outcome === "rejected", what);
+}
+
+/** A snapshot that the host received completely. */
+export interface TakenSnapshot {
+  readonly address: string;
+  readonly transfer: Omit<SnapshotTransfer, "chunks">;
+  readonly bytes: Uint8Array;
+}
+
+/** One of the hosts of a test case. */
+export class Host implements TransportHandler {
+  readonly transport: Transport;
+  readonly received: {
+    readonly address: string;
+    readonly envelopes: readonly Envelope[];
+    readonly incarnation: string | null;
+  }[] = [];
+  readonly refusals: {
+    readonly code: string;
+    readonly reason: string;
+    /** The address that the peer claimed to have, if it is known. */
+    readonly address?: string;
+  }[] = [];
+  readonly snapshots: TakenSnapshot[] = [];
+  /** Bytes of a snapshot that arrived before its connection broke. */
+  kept: Uint8Array = new Uint8Array(0);
+  /** Number of snapshots that are arriving. */
+  openSnapshots = 0;
+  /** Error that the host throws after the first chunk of a snapshot. */
+  snapshotFailure: Error | undefined;
+  /** Number of snapshot bytes received, including incomplete snapshots. */
+  snapshotBytes = 0;
+  /**
+   * True if the host keeps the received part of a failed snapshot. The next
+   * transfer then starts after this part.
+   */
+  keepsParts = false;
+  /** Whether `snapshot` resolves after the first chunk and ignores the rest. */
+  skipsSnapshots = false;
+  readonly identity: TransportIdentity;
+  readonly #states: { readonly address: string; readonly state: PeerState }[] =
+    [];
+
+  constructor(transport: Transport, identity: TransportIdentity) {
+    this.transport = transport;
+    this.identity = identity;
+  }
+
+  get address(): string {
+    return this.identity.address;
+  }
+
+  start(): Promise<void> {
+    return this.transport.start(this.identity, this);
+  }
+
+  /** Sends a message repeatedly until `peer` receives it. */
+  async connect(peer: Host): Promise<void> {
+    const before = peer.received.length;
+    await eventually("the frame arrives", () => {
+      this.transport.send(peer.address, HELLO);
+      return peer.received.length > before;
+    });
+  }
+
+  /** All reported states of the peer at `address`, oldest first. */
+  states(address: string): readonly PeerState[] {
+    return this.#states.filter((it) => it.address === address)
+      .map(({ state }) => state);
+  }
+
+  /**
+   * The states of the peer at `address` from the first connection on. On a busy
+   * machine, earlier attempts to connect can time out.
+   */
+  statesSinceConnected(address: string): readonly PeerState[] {
+    const states = this.states(address);
+    return states.slice(states.findIndex(({ type }) => type === "connected"));
+  }
+
+  sendSnapshot(
+    peer: Host,
+    transfer: SnapshotTransfer,
+    signal: AbortSignal = new AbortController().signal,
+  ): Promise<void> {
+    return this.transport.sendSnapshot(peer.address, transfer, signal);
+  }
+
+  receive(
+    address: string,
+    envelopes: readonly Envelope[],
+    incarnation: string | null,
+  ): void {
+    this.received.push({ address, envelopes, incarnation });
+  }
+
+  peerState(address: string, state: PeerState): void {
+    this.#states.push({ address, state });
+  }
+
+  refused(
+    _remote: string,
+    code: string,
+    reason: string,
+    address?: string,
+  ): void {
+    const peer = address === undefined ? {} : { address };
+    this.refusals.push({ code, reason, ...peer });
+  }
+
+  async snapshot(
+    address: string,
+    { chunks, ...transfer }: SnapshotTransfer,
+  ): Promise<void> {
+    this.openSnapshots++;
+    const parts: Uint8Array[] = [this.kept];
+    try {
+      for await (const chunk of chunks(this.kept.length)) {
+        parts.push(chunk);
+        this.snapshotBytes += chunk.length;
+        if (this.snapshotFailure !== undefined) throw this.snapshotFailure;
+        if (this.skipsSnapshots) return;
+      }
+      this.snapshots.push({ address, transfer, bytes: joinBytes(parts) });
+      this.kept = new Uint8Array(0);
+    } catch (error) {
+      if (this.keepsParts) this.kept = joinBytes(parts);
+      throw error;
+    } finally {
+      this.openSnapshots--;
+    }
+  }
+}
+
+/** The hosts of a test case. */
+export class TransportBench {
+  readonly options: TransportSuiteOptions;
+  readonly #hosts: Host[] = [];
+
+  constructor(options: TransportSuiteOptions) {
+    this.options = options;
+  }
+
+  /** Starts a new host. */
+  async host(
+    clientAddress?: string,
+    options: {
+      readonly address?: string;
+      readonly deployment?: string;
+      readonly setup?: TransportSetup;
+    } = {},
+  ): Promise<Host> {
+    const host = new Host(this.options.create(options.setup ?? {}), {
+      deployment: options.deployment ?? DEPLOYMENT,
+      address: options.address ?? await this.options.freeAddress(),
+      clientAddress,
+      incarnation: `disk-${this.#hosts.length}`,
+      features: FEATURES,
+    });
+    this.#hosts.push(host);
+    await host.start();
+    return host;
+  }
+
+  /** Starts two hosts. */
+  async pair(): Promise<readonly [Host, Host]> {
+    return [await this.host(), await this.host()];
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#hosts.map(({ transport }) => transport.close()));
+  }
+}

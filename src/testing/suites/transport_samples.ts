@@ -1,0 +1,209 @@
+/**
+ * Sample data of the transport cases: all types of messages, and a snapshot.
+ *
+ * @module
+ */
+import type { Message } from "../../core/message.ts";
+import type { ConfState, Entry } from "../../core/types.ts";
+import type {
+  Envelope,
+  Relay,
+  SnapshotTransfer,
+} from "../../contracts/transport.ts";
+
+/** A joint configuration with a value in every list. */
+export const CONF: ConfState = {
+  version: 7,
+  voters: [1, 2, 3],
+  votersOutgoing: [1, 2],
+  learners: [4],
+  learnersNext: [2],
+  staging: [4],
+  witnesses: [3],
+  autoLeave: true,
+  removed: [5],
+  addresses: [{ id: 1, address: "a:1" }, { id: 2, address: "b:2" }],
+  incarnations: [{ id: 1, incarnation: "0f" }],
+  origin: 0xffff_ffff,
+};
+
+/** Entries of every type, from index 8 on. */
+export const ENTRIES: readonly Entry[] = [
+  { type: "noop", term: 2, index: 8 },
+  { type: "command", term: 2, index: 9, data: new Uint8Array([1, 2, 3]) },
+  { type: "omitted", term: 2, index: 10 },
+  {
+    type: "confChange",
+    term: 3,
+    index: 11,
+    change: {
+      transition: "auto",
+      steps: [
+        { type: "addVoter", node: 4, address: "d:4" },
+        { type: "remove", node: 1 },
+        { type: "bind", node: 2, incarnation: "0f" },
+      ],
+    },
+  },
+];
+
+const HEAD = { from: 1, to: 2, term: 3 };
+const CLIENT = { from: 1, to: 2, term: 0 };
+
+/** One message of each type. The compiler reports a missing message type. */
+export const SAMPLES: {
+  readonly [T in Message["type"]]: Extract<Message, { type: T }>;
+} = {
+  requestVote: {
+    type: "requestVote",
+    ...HEAD,
+    lastLogIndex: 100,
+    lastLogTerm: 2,
+    transfer: true,
+  },
+  requestVoteResponse: { type: "requestVoteResponse", ...HEAD, reject: false },
+  requestPreVote: {
+    type: "requestPreVote",
+    ...HEAD,
+    lastLogIndex: 300,
+    lastLogTerm: 2,
+  },
+  requestPreVoteResponse: {
+    type: "requestPreVoteResponse",
+    ...HEAD,
+    reject: true,
+    committed: { term: 2, index: 298 },
+  },
+  appendEntries: {
+    type: "appendEntries",
+    ...HEAD,
+    prevLogIndex: 7,
+    prevLogTerm: 1,
+    commitIndex: 6,
+    entries: ENTRIES,
+  },
+  appendEntriesResponse: {
+    type: "appendEntriesResponse",
+    ...HEAD,
+    reject: true,
+    index: 70_000,
+    hintIndex: 69_999,
+    hintTerm: 2,
+  },
+  heartbeat: {
+    type: "heartbeat",
+    ...HEAD,
+    commitIndex: 2 ** 32,
+    round: 9,
+    sentAt: 1_000,
+    leaderCommit: 2 ** 32 + 1,
+    stamp: 2 ** 31 + 1,
+  },
+  heartbeatResponse: {
+    type: "heartbeatResponse",
+    ...HEAD,
+    round: 2 ** 53 - 1,
+    sentAt: 1_000,
+    leaseMs: 360,
+    priority: 3,
+    stamp: 2 ** 31 + 60,
+  },
+  installSnapshot: {
+    type: "installSnapshot",
+    ...HEAD,
+    snapshot: { index: 50, term: 2, conf: CONF },
+  },
+  timeoutNow: { type: "timeoutNow", ...HEAD },
+  transferLeadership: { type: "transferLeadership", ...HEAD, target: 3 },
+  propose: {
+    type: "propose",
+    ...CLIENT,
+    ticket: 12,
+    commands: [new Uint8Array([7]), new Uint8Array(0)],
+    change: {
+      change: { transition: "auto", steps: [{ type: "remove", node: 3 }] },
+      expect: 7,
+      force: false,
+    },
+  },
+  proposeResponse: {
+    type: "proposeResponse",
+    ...CLIENT,
+    ticket: 12,
+    dropped: "transferring",
+    index: 0,
+    entryTerm: 0,
+  },
+  readIndex: { type: "readIndex", ...CLIENT, context: 44 },
+  readIndexResponse: {
+    type: "readIndexResponse",
+    ...CLIENT,
+    context: 44,
+    index: 99,
+  },
+  removed: { type: "removed", ...CLIENT, reason: "replacedDisk", version: 7 },
+  quiesce: { type: "quiesce", ...HEAD, commitIndex: 12 },
+};
+
+const RELAYS: readonly Relay[] = [
+  { type: "to", address: "a:1" },
+  { type: "from", address: "a:1", incarnation: "0f" },
+  { type: "from", address: "a:1", incarnation: null },
+  { type: "back", address: "a:1" },
+];
+
+/**
+ * Returns one frame for each message, a frame with all messages, a frame with
+ * relays, and a frame with a large entry.
+ */
+export function sampleFrames(): readonly (readonly Envelope[])[] {
+  const messages = Object.values(SAMPLES);
+  const alone = messages.map((message) => [{ group: 1, message }]);
+  const together = messages.map((message, at) => ({ group: at + 1, message }));
+  const relayed = messages.slice(0, RELAYS.length).map((message, at) => ({
+    group: at + 1,
+    origin: at + 1,
+    relay: RELAYS[at],
+    message,
+  }));
+  const data = Uint8Array.from({ length: 3_000_000 }, (_, at) => at * 31);
+  return [...alone, together, relayed, [appendOf(8, data)]];
+}
+
+/** A message with one command. */
+export function appendOf(index: number, data: Uint8Array): Envelope {
+  const entries: Entry[] = [{ type: "command", term: 1, index, data }];
+  const prevLogIndex = index - 1;
+  const message = { ...SAMPLES.appendEntries, prevLogIndex, entries };
+  return { group: 1, message };
+}
+
+/**
+ * Returns a snapshot of a few megabytes: as a transfer with chunks of irregular
+ * sizes, and as one array.
+ */
+export function sampleSnapshot(): {
+  readonly transfer: SnapshotTransfer;
+  readonly bytes: Uint8Array;
+} {
+  const bytes = Uint8Array.from({ length: 2_500_000 }, (_, at) => at * 7);
+  const transfer = {
+    group: 3,
+    from: 4,
+    to: 5,
+    term: 6,
+    meta: { index: 77, term: 5, conf: CONF },
+    token: "the bytes of the sample",
+    bytes: bytes.length,
+    chunks: (fromOffset = 0) => chunksOf(bytes.subarray(fromOffset)),
+  };
+  return { transfer, bytes };
+}
+
+async function* chunksOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+  let size = 1;
+  for (let at = 0; at < bytes.length; at += size) {
+    size = Math.min(3 * size + 1, 700_000);
+    yield bytes.slice(at, at + size);
+  }
+}

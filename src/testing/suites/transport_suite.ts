@@ -1,0 +1,320 @@
+/**
+ * The contract of transports, as test cases for any test runner.
+ *
+ * @module
+ */
+import type { Envelope } from "../../contracts/transport.ts";
+import { isSame } from "../../util/is_same.ts";
+import {
+  check,
+  DEPLOYMENT,
+  eventually,
+  FEATURES,
+  HELLO,
+  rejects,
+  TransportBench,
+  type TransportCases,
+  type TransportSetup,
+  type TransportSuiteOptions,
+} from "./transport_host.ts";
+import { appendOf, sampleFrames } from "./transport_samples.ts";
+import { SNAPSHOT_CASES } from "./transport_snapshot_cases.ts";
+
+/** A test case for one rule of the contract. */
+export interface TransportCase {
+  /** The rule. */
+  readonly name: string;
+  /**
+   * Resolves if the transport follows the rule. Otherwise rejects with an
+   * explanation.
+   */
+  run(): Promise<void>;
+}
+
+const BURST_FRAMES = 20_000;
+const BURST_ENTRY_BYTES = 64 << 10;
+/** Number of frames that arrive before the receiver restarts. */
+const RESTART_FRAMES = 5;
+
+/**
+ * Returns test cases for your own transport. They check the contract in
+ * `src/contracts/transport.ts`. Run them one after the other.
+ *
+ * @example Run all cases
+ * ```ts
+ * import { transportCases } from "@balsa/raft/testing";
+ * import { MemoryNetwork } from "@balsa/raft/transports/memory";
+ *
+ * const network = new MemoryNetwork({ wire: true });
+ * let last = 0;
+ * const cases = transportCases({
+ *   create: (setup) => network.transport(setup),
+ *   freeAddress: () => Promise.resolve(`host:${++last}`),
+ *   actRaw: (peer) => {
+ *     network.inject(peer.from, peer.target, peer.bytes);
+ *     return Promise.resolve();
+ *   },
+ * });
+ * // With a test runner: for (const { name, run } of cases) test(name, run);
+ * for (const { run } of cases) await run();
+ * ```
+ */
+export function transportCases(
+  options: TransportSuiteOptions,
+): TransportCase[] {
+  const cases = { ...MESSAGE_CASES, ...SNAPSHOT_CASES };
+  return Object.entries(cases).map(([name, body]) => ({
+    name,
+    async run() {
+      const bench = new TransportBench(options);
+      try {
+        await body(bench);
+      } finally {
+        await bench.close();
+      }
+    },
+  }));
+}
+
+const MESSAGE_CASES: TransportCases = {
+  async "messages arrive unchanged and only at the host that they were sent to"(
+    bench,
+  ) {
+    const [a, b, c] = [
+      await bench.host(),
+      await bench.host(),
+      await bench.host(),
+    ];
+    const frames = sampleFrames();
+    await a.connect(b);
+    await a.connect(c);
+    for (const frame of frames) {
+      await eventually("the frame arrives unchanged", () => {
+        a.transport.send(b.address, frame);
+        return b.received.some(({ envelopes }) => isSame(envelopes, frame));
+      });
+    }
+    const sent = [...frames, HELLO];
+    for (const { envelopes } of b.received) {
+      check(
+        sent.some((frame) => isSame(frame, envelopes)),
+        "a frame was delivered that was never sent",
+      );
+    }
+    const strays = c.received.filter(({ envelopes }) =>
+      !isSame(envelopes, HELLO)
+    );
+    check(strays.length === 0, "a frame went to the wrong host");
+  },
+
+  async "send never throws, and returns false for a frame that does not fit into the peer's queue"(
+    bench,
+  ) {
+    const [a, b] = await bench.pair();
+    await a.connect(b);
+    const frame = [appendOf(1, new Uint8Array(BURST_ENTRY_BYTES))];
+    let taken = 0;
+    while (taken < BURST_FRAMES && a.transport.send(b.address, frame)) taken++;
+    check(taken > 0, "no frame was accepted");
+    check(
+      taken < BURST_FRAMES,
+      `${taken} frames were accepted at once, expected a limit`,
+    );
+    const before = b.received.length;
+    await eventually(
+      "the queue accepts frames after it was drained",
+      () => b.received.length > before && a.transport.send(b.address, HELLO),
+    );
+  },
+
+  async "send never throws for an absent peer, and the transport reports the peer as unreachable"(
+    bench,
+  ) {
+    const a = await bench.host();
+    const nobody = await bench.options.freeAddress();
+    // On a busy machine, the first attempts to connect can time out.
+    await eventually("a connection to an unused port is refused", () => {
+      a.transport.send(nobody, HELLO);
+      return a.states(nobody).some((state) =>
+        state.type === "unreachable" && state.refused
+      );
+    });
+  },
+
+  async "receive gets the address and the incarnation from the sender's handshake"(
+    bench,
+  ) {
+    const [a, b] = [await bench.host(), await bench.host("clients:1")];
+    await a.connect(b);
+    await b.connect(a);
+    for (const [host, other] of [[a, b], [b, a]] as const) {
+      for (const { address, incarnation } of host.received) {
+        check(
+          address === other.address,
+          `a frame has the wrong sender ${address}`,
+        );
+        check(
+          incarnation === other.identity.incarnation,
+          `a frame has the wrong incarnation ${incarnation}`,
+        );
+      }
+    }
+    const [state] = a.statesSinceConnected(b.address);
+    check(
+      state?.type === "connected" && state.clientAddress === "clients:1",
+      "the peer's client address was not reported",
+    );
+    check(
+      state?.type === "connected" &&
+        state.incarnation === b.identity.incarnation,
+      "the peer's incarnation was not reported",
+    );
+    check(
+      state?.type === "connected" && isSame(state.features, FEATURES),
+      "the peer's features were not reported",
+    );
+  },
+
+  "a peer of another deployment is refused and reported without effects on other peers":
+    (bench) => refuses(bench, { deployment: "elsewhere" }),
+
+  "a peer without a common protocol version is refused and reported without effects on other peers":
+    (bench) => refuses(bench, { protocol: { min: 900, max: 901 } }),
+
+  "a malformed frame only closes its own connection": (bench) =>
+    closesOn(bench, MALFORMED),
+
+  "an oversized frame only closes its own connection": (bench) =>
+    closesOn(bench, OVERSIZED),
+
+  async "a peer that restarts is connected again, and no earlier message arrives twice"(
+    bench,
+  ) {
+    const [a, b] = await bench.pair();
+    await a.connect(b);
+    const earlier = () =>
+      b.received.filter(({ envelopes }) => !isSame(envelopes, HELLO));
+    let last = 0;
+    await eventually("some frames arrive", () => {
+      a.transport.send(b.address, [appendOf(++last, new Uint8Array(10))]);
+      return earlier().length >= RESTART_FRAMES;
+    });
+    await b.transport.close();
+    await eventually("the stopped peer is reported as unreachable", () => {
+      a.transport.send(b.address, HELLO);
+      return a.states(b.address).at(-1)?.type === "unreachable";
+    });
+    const again = await bench.host(undefined, { address: b.address });
+    await a.connect(again);
+    await eventually(
+      "the restarted peer is reported as connected",
+      () => a.states(b.address).at(-1)?.type === "connected",
+    );
+    const repeated = again.received.filter(({ envelopes }) =>
+      earlier().some((frame) => isSame(frame.envelopes, envelopes))
+    );
+    check(
+      repeated.length === 0,
+      "after a restart of the receiver, a frame arrived a second time",
+    );
+  },
+
+  async "the receiver owns the messages that it receives"(bench) {
+    const [a, b] = await bench.pair();
+    await a.connect(b);
+    const copies: Envelope[][] = [];
+    const kept: (readonly Envelope[])[] = [];
+    for (let round = 1; round <= 50; round++) {
+      const data = new Uint8Array(10 + 40 * round).fill(round);
+      const index = round;
+      const frame = [appendOf(index, data)];
+      await eventually("the frame arrives", () => {
+        a.transport.send(b.address, frame);
+        return b.received.some(({ envelopes }) => isSame(envelopes, frame));
+      });
+      const [got] = b.received.filter(({ envelopes }) =>
+        isSame(envelopes, frame)
+      );
+      if (got !== undefined) kept.push(got.envelopes);
+      copies.push([appendOf(index, data.slice())]);
+      data.fill(0xaa);
+    }
+    check(
+      isSame(kept, copies),
+      "the bytes of a message changed after its delivery",
+    );
+  },
+
+  async "after close has resolved, nothing is delivered and the address is free"(
+    bench,
+  ) {
+    const [a, b] = await bench.pair();
+    await a.connect(b);
+    for (let i = 0; i < 100; i++) a.transport.send(b.address, HELLO);
+    await Promise.all([b.transport.close(), b.transport.close()]);
+    const count = b.received.length + b.states(a.address).length;
+    check(
+      !b.transport.send(a.address, HELLO),
+      "a closed transport accepted a frame",
+    );
+    const again = await bench.host(undefined, { address: b.address });
+    await a.connect(again);
+    check(
+      b.received.length + b.states(a.address).length === count,
+      "something was delivered after close",
+    );
+    await rejects(
+      "a closed transport started again",
+      again.transport.close().then(() => again.start()),
+    );
+  },
+};
+
+async function refuses(
+  bench: TransportBench,
+  stranger: { readonly deployment?: string } & TransportSetup,
+): Promise<void> {
+  const [a, b] = await bench.pair();
+  await a.connect(b);
+  const { deployment = DEPLOYMENT, ...setup } = stranger;
+  const foreign = await bench.host(undefined, { deployment, setup });
+  await eventually("the foreign peer is refused and notified", () => {
+    foreign.transport.send(b.address, HELLO);
+    return b.refusals.length > 0 &&
+      foreign.states(b.address).some(({ type }) => type === "rejected");
+  });
+  await a.connect(b);
+  check(
+    b.received.every(({ address }) => address === a.address),
+    "a foreign peer's frame was delivered",
+  );
+}
+
+async function closesOn(
+  bench: TransportBench,
+  bytes: Uint8Array,
+): Promise<void> {
+  const [a, b] = await bench.pair();
+  await a.connect(b);
+  const from = await bench.options.freeAddress();
+  const deployment = DEPLOYMENT;
+  const peer = { target: b.address, from, deployment, bytes };
+  await bench.options.actRaw(peer);
+  await eventually(
+    "the invalid frame is reported",
+    () => b.refusals.length > 0,
+  );
+  check(
+    b.received.every(({ address }) => address !== from),
+    "an invalid frame was delivered",
+  );
+  await a.connect(b);
+  const lost = a.statesSinceConnected(b.address)
+    .filter(({ type }) => type !== "connected");
+  check(lost.length === 0, "the connection of another peer was lost");
+}
+
+/** A message frame of length 2 whose CBOR map is cut off. */
+const MALFORMED = new Uint8Array([0, 0, 0, 2, 0x11, 0xa1]);
+/** A frame that declares a length of 4 GiB - 1 and has no body. */
+const OVERSIZED = new Uint8Array([0xff, 0xff, 0xff, 0xff, 0x11]);

@@ -1,0 +1,22 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
+
+describe("isRaftError()", () => {
+  it("narrows the type of an error and of its code", () => {
+    const error: unknown = new RaftError("timeout", "Cannot read");
+    assert(isRaftError(error));
+    assertEquals(isRaftError(error, "stopped"), false);
+    if (isRaftError(error, "stopped")) return;
+    // These lines compile only if the error can still have another code.
+    assert(isRaftError(error, "timeout"));
+    const code: "timeout" = error.code;
+    assertEquals(code, "timeout");
+  });
+
+  it("refuses other values", () => {
+    for (const value of [new Error("timeout"), null, { code: "timeout" }]) {
+      assertEquals(isRaftError(value), false);
+    }
+  });
+});

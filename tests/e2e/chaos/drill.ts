@@ -1,0 +1,206 @@
+/**
+ * Runs servers as processes for disaster tests, which copy and destroy the
+ * directories of the servers.
+ *
+ * @module
+ */
+import { Buffer } from "node:buffer";
+import { cpSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+import { ServerProcess } from "../../examples/kv/server_process.ts";
+import { freePorts, sleep } from "./cluster.ts";
+
+/** Options for starting a member. */
+export interface ServeOptions {
+  readonly id: number;
+  /** The member's directory, relative to {@linkcode Drill.directory}. */
+  readonly data: string;
+  readonly deployment: string;
+  /**
+   * Ids of all members, including this one. A joining member only lists itself.
+   */
+  readonly members: readonly number[];
+  /**
+   * Maps the id of a member to the id of another member whose Raft address it
+   * uses.
+   */
+  readonly at?: Readonly<Record<number, number>> | undefined;
+  readonly join?: boolean | undefined;
+  /** Additional flags for `serve`. */
+  readonly flags?: readonly string[] | undefined;
+}
+
+/** An acknowledged write. */
+export interface Acknowledged {
+  readonly key: string;
+  readonly revision: number;
+}
+
+/** The writes of all clients. */
+export class Load {
+  readonly acknowledged: Acknowledged[] = [];
+  isOver = false;
+
+  /** Waits until `count` more writes are acknowledged. */
+  async more(count: number): Promise<void> {
+    const wanted = this.acknowledged.length + count;
+    for (let look = 0; this.acknowledged.length < wanted; look++) {
+      if (look > 3_000) {
+        throw new Error(
+          `Timeout while waiting for ${wanted} acknowledged writes`,
+        );
+      }
+      await sleep(10);
+    }
+  }
+}
+
+/** A key with its value and its revision. */
+export interface ListedItem {
+  readonly key: string;
+  readonly value: string;
+  readonly revision: number;
+}
+
+const REQUEST_MS = 30_000;
+
+/** The directories, ports and server processes of one disaster test. */
+export class Drill {
+  readonly directory: string = mkdtempSync(join(tmpdir(), "balsa-drill-"));
+  readonly #ports: readonly number[];
+  readonly #processes: ServerProcess[] = [];
+
+  private constructor(ports: readonly number[]) {
+    this.#ports = ports;
+  }
+
+  /** Reserves addresses for members 1 to `count`. */
+  static async of(count: number): Promise<Drill> {
+    return new Drill(await freePorts(2 * (count + 1)));
+  }
+
+  /** Returns the path of a file or folder in {@linkcode Drill.directory}. */
+  path(name: string): string {
+    return join(this.directory, name);
+  }
+
+  /** The address at which a member serves clients. */
+  http(id: number): string {
+    return `127.0.0.1:${this.#ports[2 * id]}`;
+  }
+
+  /** The address at which a member serves other members. */
+  raft(id: number): string {
+    return `127.0.0.1:${this.#ports[2 * id + 1]}`;
+  }
+
+  /** Copies a directory. */
+  copy(from: string, to: string): void {
+    cpSync(this.path(from), this.path(to), {
+      recursive: true,
+      // Skip the lock sockets that killed members have left behind.
+      filter: (path) => !basename(path).startsWith("lock-"),
+    });
+  }
+
+  /** Removes a directory. */
+  destroy(name: string): void {
+    rmSync(this.path(name), { recursive: true });
+  }
+
+  /** Starts a member without waiting for it. */
+  launch(options: ServeOptions): ServerProcess {
+    const { at = {}, data, deployment, flags = [], id, members, join } =
+      options;
+    const addresses = members.map((member) =>
+      `${member}=${this.raft(at[member] ?? member)}`
+    );
+    const server = new ServerProcess([
+      "serve",
+      ...["--id", `${id}`, "--http", this.http(id)],
+      ...["--data", this.path(data), "--deployment", deployment],
+      ...["--members", addresses.join(",")],
+      ...(join === true ? ["--join"] : []),
+      ...flags,
+      "--exit-with-stdin",
+    ]);
+    this.#processes.push(server);
+    return server;
+  }
+
+  /** Starts a member. Resolves when the member is ready. */
+  async serve(options: ServeOptions): Promise<ServerProcess> {
+    const server = this.launch(options);
+    await server.line(/^ready /);
+    return server;
+  }
+
+  /** Sends a request to a member and reads the whole response. */
+  async request(
+    id: number,
+    path: string,
+    init: RequestInit = {},
+  ): Promise<{ readonly status: number; readonly text: string }> {
+    const signal = AbortSignal.timeout(REQUEST_MS);
+    const url = `http://${this.http(id)}${path}`;
+    const response = await fetch(url, { ...init, signal });
+    return { status: response.status, text: await response.text() };
+  }
+
+  /** Writes unique keys until `load.isOver` is set. Ignores errors. */
+  async write(id: number, load: Load): Promise<void> {
+    for (let count = 0; !load.isOver; count++) {
+      const key = `writer-${id}-${count}.`;
+      const body = `value of ${key}`;
+      try {
+        const init = { method: "PUT", body };
+        const { status, text } = await this.request(id, `/kv/${key}`, init);
+        if (status !== 200) continue;
+        const { revision } = JSON.parse(text);
+        load.acknowledged.push({ key, revision });
+      } catch {
+        // The member was killed, so the outcome is unknown.
+      }
+    }
+  }
+
+  /** Lists all items through a member, with linearizable reads. */
+  async list(id: number): Promise<Map<string, ListedItem>> {
+    const found = new Map<string, ListedItem>();
+    for (let after = "";;) {
+      const path = `/kv?limit=1000&after=${encodeURIComponent(after)}`;
+      const { status, text } = await this.request(id, path);
+      if (status !== 200) throw new Error(`Cannot list: ${text}`);
+      const { items, next } = JSON.parse(text);
+      for (const { key, value, revision } of items) {
+        const plain = Buffer.from(value, "base64").toString();
+        found.set(key, { key, value: plain, revision });
+      }
+      if (next === null) return found;
+      after = next;
+    }
+  }
+
+  /** Kills all processes and removes all directories. */
+  async end(): Promise<void> {
+    for (const server of this.#processes) await server.signal("SIGKILL");
+    rmSync(this.directory, { recursive: true, force: true, maxRetries: 3 });
+  }
+}
+
+/**
+ * Calls `drill` with a new {@linkcode Drill}. Always ends its processes and
+ * removes its directories afterwards.
+ */
+export async function withDrill(
+  count: number,
+  drill: (site: Drill) => Promise<void>,
+): Promise<void> {
+  const site = await Drill.of(count);
+  try {
+    await drill(site);
+  } finally {
+    await site.end();
+  }
+}

@@ -1,0 +1,120 @@
+/**
+ * `deno task chaos`: kills and pauses real processes under load. With
+ * `--network`, also cuts their connections and fills their disks. Exits with 0
+ * if all checks passed and the cluster served again in time, otherwise with 1.
+ *
+ * @module
+ */
+import { parseArgs } from "node:util";
+import process from "node:process";
+import { runFaults } from "./fault_run.ts";
+import { isSandboxed, runInSandbox, sandboxProblem } from "./network.ts";
+import { buildProgram, isForm } from "./program.ts";
+
+const USAGE = `deno task chaos [--network] [--faults WORDS,WORDS]
+  [--runtime deno|bun|node|exe|mixed]
+  [--transport tcp|http] [--tls] [--seconds N] [--seed N] [--clients N] [--busy]
+
+With --runtime mixed, each member runs on another runtime. --tls turns on mutual
+TLS between the members. --busy is for a machine that also runs other programs:
+elections and slow writes do not fail the run.`;
+
+/** The runtimes of members 1 to 3 with `--runtime mixed`. */
+const MIXED = ["deno", "bun", "node"] as const;
+
+async function main(): Promise<number> {
+  const { values } = parseArgs({
+    options: {
+      runtime: { type: "string", default: "deno" },
+      transport: { type: "string", default: "tcp" },
+      tls: { type: "boolean", default: false },
+      seconds: { type: "string", default: "300" },
+      seed: { type: "string", default: `${Date.now() % 1_000_000}` },
+      clients: { type: "string", default: "8" },
+      network: { type: "boolean", default: false },
+      busy: { type: "boolean", default: false },
+      faults: { type: "string", default: "" },
+      help: { type: "boolean", default: false },
+    },
+  });
+  const { runtime, transport } = values;
+  if (
+    values.help || !(runtime === "mixed" || isForm(runtime)) ||
+    (transport !== "tcp" && transport !== "http")
+  ) {
+    console.error(USAGE);
+    return values.help ? 0 : 2;
+  }
+  // Also build the program before the sandbox starts. In the sandbox, `npx` cannot
+  // download Bun.
+  const program = runtime === "mixed"
+    ? MIXED.map((form) => buildProgram(form))
+    : buildProgram(runtime);
+  const problem = values.network && !isSandboxed ? sandboxProblem() : undefined;
+  if (values.network && !isSandboxed && problem === undefined) {
+    const args = [
+      "run",
+      "-A",
+      "tests/e2e/chaos/main.ts",
+      ...process.argv.slice(2),
+    ];
+    return await runInSandbox(args);
+  }
+  const start = performance.now();
+  const seed = count(values.seed, "seed");
+  const security = values.tls ? " with TLS" : "";
+  console.log(
+    `runtime ${runtime}, transport ${transport}${security}, seed ${seed}`,
+  );
+  if (problem !== undefined) {
+    console.log(`skipped: faults of the network and of disks: ${problem}`);
+  }
+  const { cutLogs, missed, operations, unknown, violations } = await runFaults({
+    program,
+    transport,
+    hasTls: values.tls,
+    seed,
+    clients: count(values.clients, "clients"),
+    faults: values.faults.split(","),
+    isBusy: values.busy,
+    report: (line) => console.log(line),
+    signal: endOfRun(count(values.seconds, "seconds")),
+  });
+  for (const line of violations) console.error(`violation: ${line}`);
+  for (const line of missed) console.error(`missed: ${line}`);
+  console.log(
+    `${operations} operations, ${unknown} of them with an unknown outcome; ${cutLogs} logs compacted; ${violations.length} violations, ${missed.length} missed limits`,
+  );
+  console.log(`took ${((performance.now() - start) / 1_000).toFixed(0)} s`);
+  return violations.length + missed.length === 0 ? 0 : 1;
+}
+
+/** Returns a signal that is aborted when the run must end. */
+function endOfRun(seconds: number): AbortSignal {
+  const ended = new AbortController();
+  const abort = (why: string) => ended.abort(new Error(why));
+  setTimeout(
+    () => abort(`The run did not finish within ${seconds} s`),
+    seconds * 1_000,
+  );
+  for (const signal of ["SIGINT", "SIGTERM"] as const) {
+    process.on(signal, () => abort(`The run was stopped by ${signal}`));
+  }
+  if (isSandboxed) {
+    process.stdin.on("end", () => abort("The run was stopped")).resume();
+  }
+  return ended.signal;
+}
+
+function count(text: string, name: string): number {
+  const value = Number(text);
+  if (/^\d{1,9}$/.test(text)) return value;
+  throw new Error(`Cannot parse --${name}: found "${text}", expected a number`);
+}
+
+try {
+  process.exit(await main());
+} catch (error) {
+  console.error(error instanceof Error ? error.message : error);
+  process.exit(1);
+}

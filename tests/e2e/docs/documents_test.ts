@@ -1,0 +1,170 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertExists } from "@std/assert";
+
+interface Config {
+  readonly [key: string]: unknown;
+}
+
+async function readConfig(path: string): Promise<Config> {
+  return JSON.parse(await Deno.readTextFile(path));
+}
+
+/** Returns the paths of all Markdown files that describe the project. */
+async function documents(): Promise<string[]> {
+  const paths = [
+    "README.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "examples/kv/README.md",
+  ];
+  for await (const { name } of Deno.readDir("docs")) {
+    if (name.endsWith(".md")) paths.push(`docs/${name}`);
+  }
+  return paths;
+}
+
+/** Returns the links in a Markdown text that do not lead to another site. */
+function localLinks(text: string): string[] {
+  return [...text.matchAll(/\]\((?!https?:)([^)]+)\)/g)]
+    .map((match) => match[1] ?? "");
+}
+
+/** Returns the anchors of a Markdown text, as GitHub creates them. */
+function anchorsOf(text: string): Set<string> {
+  const prose = text.replace(/^```.*?^```/gms, "");
+  const headings = [...prose.matchAll(/^#+ (.*)$/gm)].map(([, title = ""]) =>
+    title.toLowerCase().replace(/[^\p{L}\p{N}\s_-]/gu, "").replaceAll(" ", "-")
+  );
+  const ids = [...prose.matchAll(/<a id="([^"]+)">/g)].map(([, id = ""]) => id);
+  return new Set([...headings, ...ids]);
+}
+
+/**
+ * Returns true if a link in `document` leads to an existing file and heading.
+ */
+async function leadsSomewhere(
+  document: string,
+  link: string,
+): Promise<boolean> {
+  const [path = "", anchor] = link.split("#");
+  const folder = document.slice(0, document.lastIndexOf("/") + 1);
+  const target = path === "" ? document : folder + path;
+  const info = await Deno.stat(target).catch(() => null);
+  if (info === null) return false;
+  return anchor === undefined ||
+    anchorsOf(await Deno.readTextFile(target)).has(anchor);
+}
+
+describe("README.md", () => {
+  it("contains a copy of examples/counter.ts", async () => {
+    const readme = await Deno.readTextFile("README.md");
+    const block = /```ts ignore\n(?<code>.*?)```/s.exec(readme)?.groups
+      ?.["code"];
+    assertExists(block);
+    assertEquals(block, await Deno.readTextFile("examples/counter.ts"));
+  });
+
+  it("shows an example with fewer than 35 lines", async () => {
+    const text = await Deno.readTextFile("examples/counter.ts");
+    const lines = text.trimEnd().split("\n").length;
+    assert(lines < 35, `examples/counter.ts has ${lines} lines`);
+  });
+
+  it("lists exactly the exports of the package", async () => {
+    const readme = await Deno.readTextFile("README.md");
+    const named = [...readme.matchAll(/^\| `(@balsa\/raft[^`]*)`/gm)]
+      .map((match) => match[1] ?? "");
+    const { exports } = await readConfig("deno.json");
+    const wanted = Object.keys(exports ?? {})
+      .map((path) => path.replace(".", "@balsa/raft"));
+    assertEquals(named.sort(), wanted.sort());
+  });
+});
+
+describe("the documents", () => {
+  it("mention only tasks that exist", async () => {
+    const { tasks } = await readConfig("deno.json");
+    const texts = await Promise.all(
+      (await documents()).map((path) => Deno.readTextFile(path)),
+    );
+    const named = texts.flatMap((text) =>
+      [...text.matchAll(/deno(?:@[\d.]+)? task ([\w:]+)/g)]
+        .map((match) => match[1] ?? "")
+    );
+    assert(named.length > 0);
+    const unknown = named.filter((name) => !(name in Object(tasks)));
+    assertEquals(unknown, []);
+  });
+
+  it("contain only links to existing files and headings", async () => {
+    const broken: string[] = [];
+    for (const path of await documents()) {
+      for (const link of localLinks(await Deno.readTextFile(path))) {
+        if (!await leadsSomewhere(path, link)) broken.push(`${path}: ${link}`);
+      }
+    }
+    assertEquals(broken, []);
+  });
+
+  it("contain only code blocks that a test runs", async () => {
+    // The documents of the blocks with `ignore`. examples_test.ts,
+    // groups_document_test.ts and service_test.ts run the code of these blocks.
+    const runElsewhere = [
+      ...["README.md", "docs/groups.md", "docs/groups.md", "docs/service.md"],
+    ];
+    const ignored: string[] = [];
+    for (const path of await documents()) {
+      const text = await Deno.readTextFile(path);
+      const blocks = text.match(/^```(?:ts|js|typescript|javascript) ignore/gm);
+      for (const _ of blocks ?? []) ignored.push(path);
+    }
+    assertEquals(ignored.sort(), runElsewhere);
+  });
+});
+
+describe("docs/guide.md", () => {
+  it("contains a copy of docs/cluster.ts", async () => {
+    const guide = await Deno.readTextFile("docs/guide.md");
+    const code = await Deno.readTextFile("docs/cluster.ts");
+    assert(guide.includes(`\`\`\`ts\n${code}\`\`\``));
+  });
+});
+
+describe("docs/kv_machine.md", () => {
+  it("contains a copy of docs/store.ts", async () => {
+    const page = await Deno.readTextFile("docs/kv_machine.md");
+    const code = await Deno.readTextFile("docs/store.ts");
+    assert(page.includes(`\`\`\`ts\n${code}\`\`\``));
+  });
+});
+
+describe("deno.offline.json", () => {
+  it("differs from deno.json only in the links and the lock file", async () => {
+    const [online, offline] = await Promise.all([
+      readConfig("deno.json"),
+      readConfig("deno.offline.json"),
+    ]);
+    const { tasks: _tasks, lint: _lint, publish: _publish, ...shared } = online;
+    const { links, lock, ...rest } = offline;
+    assertEquals(rest, shared);
+    assertEquals(links, ["./tools/std_assert"]);
+    assertEquals(lock, "./deno.offline.lock");
+  });
+});
+
+describe("docs/errors.md", () => {
+  it("explains each error code like the source", async () => {
+    const source = await Deno.readTextFile("src/contracts/errors.ts");
+    const comments = [
+      ...source.matchAll(/\/\*\*((?:(?!\*\/).)*)\*\/\n {2}\| "(\w+)"/gs),
+    ];
+    assert(comments.length > 30, "no codes found");
+    const page = (await Deno.readTextFile("docs/errors.md"))
+      .replace(/ +/g, " ");
+    for (const [, comment = "", code] of comments) {
+      const text = comment.replace(/\s*\n\s*\*\s?/g, " ").trim();
+      assert(page.includes(`| \`${code}\` | ${text} |`), code);
+    }
+  });
+});

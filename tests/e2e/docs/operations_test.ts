@@ -1,0 +1,377 @@
+/**
+ * Runs the commands of docs/operations.md on real members, and compares their
+ * output with the output on the page. operator.sh has the shell functions.
+ *
+ * `BALSA_UPDATE=1 deno task test:deno operations_document` writes the real
+ * output into the page where it differs.
+ */
+import { after, before, describe, it } from "node:test";
+import { assertEquals, fail } from "@std/assert";
+import { sleep } from "../chaos/cluster.ts";
+import { ownProgram } from "../chaos/program.ts";
+import { freeRange } from "../../examples/kv/server_process.ts";
+
+/**
+ * The sections with commands, and the shell commands that cause the situation
+ * of each section.
+ */
+const SITUATIONS: Readonly<Record<string, string>> = {
+  "Record a fault": "cluster",
+  "Prepare for failures": "",
+  "Stopping and rolling restarts": "choose_leader 2",
+  "Moving a data directory": "mkdir new-disk",
+  // Member 1 has just restarted. The page shows how long ago it heard from the
+  // others, so it must hear from one of them before they are lost.
+  "Find the problem": "catch_up 1; lose 2 3",
+  "Disk full": `
+    full_disk 64
+    dd if=/dev/zero of=value bs=1k count=500
+    until grep -q ENOSPC "$(cat units/1)"; do
+      curl --silent --upload-file value 127.0.0.1:8002/kv/large
+      sleep 1
+    done`,
+  "The state machine failed": `
+    replace_apply 'for (const { command } of entries) {
+      if (command.key === "report") throw new TypeError("there is no printer");
+    }
+    return apply.call(this, entries);'
+    cluster
+    curl --silent --request PUT --data 1 127.0.0.1:8001/kv/report || true`,
+  "The states of the members differ": `
+    cluster
+    ssh member-2 systemctl stop kv
+    replace_apply 'for (const { command } of entries) {
+      if (command.key === "jobs/7") command.value = new Uint8Array(1);
+    }
+    return apply.call(this, entries);'
+    ssh member-2 systemctl start kv
+    call kv/jobs%2F7 --request PUT --data done`,
+  "No new snapshot": `
+    export BALSA_SNAPSHOT_ENTRIES=1
+    full_disk 700
+    dd if=/dev/zero of=value bs=1k count=500
+    call kv/large --upload-file value
+    until grep 'cannot take a snapshot' "$(cat units/1)"; do sleep 0.5; done
+    rm -r data/*.before-*`,
+  "Corruption found": `
+    cluster
+    for value in 1 2 3; do
+      call kv/key --request PUT --data $value
+      catch_up 2
+    done
+    ssh member-2 systemctl stop kv
+    LC_ALL=C sed -i 0,/hello/s//jelly/ data/member-2/0000000000000001.wal
+    ssh member-2 systemctl start kv`,
+  "Lost quorum": "cluster; lose 1 2",
+  "Restore": `
+    cluster
+    balsa backup http://127.0.0.1:8001 kv.backup
+    lose 1 2 3`,
+  "Replacing a member": "cluster; lose 2",
+  "Replace members automatically": `
+    export BALSA_AUTOPILOT=3 BALSA_AUTOPILOT_AFTER=10s BALSA_AUTOPILOT_DRY_RUN=true
+    cluster
+    kv serve --join --id 4 --members 4=127.0.0.1:9004 \\
+      --http 127.0.0.1:8004 --data data/member-4
+    kv add 4=127.0.0.1:9004 --role learner
+    lose 3`,
+  "One member moves": "cluster",
+  "All members move": `
+    cluster
+    for id in 1 2 3; do ssh member-$id systemctl stop kv; done`,
+  // Not every machine has Docker, Kubernetes and systemd. operator.sh replaces
+  // them: it starts the members with the flags in the files, and skips the
+  // commands that build, push or install something.
+  "Containers": "cp $ROOT/examples/kv/deploy/* .",
+  "Kubernetes": `
+    cluster
+    balsa backup http://127.0.0.1:8001 kv.backup
+    lose 1 2 3
+    rm logs/*
+    cp $ROOT/examples/kv/deploy/* .`,
+  "systemd": "cp $ROOT/examples/kv/deploy/* .",
+  "Renew the certificate": `
+    cp $ROOT/examples/kv/deploy/* .
+    ./make_secrets.sh kv-1`,
+};
+
+/** Sections that use the same members, one section after the other. */
+const SHARED: readonly string[] = [
+  "Record a fault",
+  "Prepare for failures",
+  "Stopping and rolling restarts",
+  "Moving a data directory",
+  "Find the problem",
+];
+
+const PAGE = "docs/operations.md";
+const ROOT = Deno.cwd();
+const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.offline.json`;
+
+/** Number of sites that run at the same time. */
+const PARALLEL_COUNT = 4;
+/**
+ * If the commands of a block run longer than this, the test assumes that they
+ * hang.
+ */
+const PATIENCE_MS = 300_000;
+/** How long the expected output may take to appear. */
+const CHANGE_MS = 30_000;
+
+/**
+ * The beginnings of all addresses on the page, without the last digit. Each
+ * site replaces them by free ports.
+ */
+const ADDRESSES = ["127.0.0.1:800", "127.0.0.1:900", "127.0.0.1:910"] as const;
+const PORT_COUNT = 10 * ADDRESSES.length;
+
+/** Commands that only read, so that the test can repeat them. */
+const READS = /^kv (explain|list|members|restart-plan)[^;]*$/;
+
+/** Values that differ between runs. */
+const VARYING: readonly RegExp[] = [
+  // Times, also in the names of files.
+  /\d{4}-\d\d-\d\dT[\d:.]+Z|\d{8}T\d{9}/g,
+  // Incarnations and checksums.
+  /\b[0-9a-f]{32,64}\b/g,
+  // Sizes, durations and counts.
+  /\b[\d.]+ (?:(?:[KM]i)?B|bytes|ms|s|frames|records|entries)\b/g,
+  // Terms, and positions in the log and in files.
+  /(?<=\b(?:term|vote|commit|entry|entries|configuration|frame|to|from|offset|at|version) +)\d+/g,
+  /(?<=\.wal:)\d+|\d{16}(?=\.wal)/g,
+  // A member does not vote if the others elect a leader before it connects.
+  /(?<=\bvote )none/g,
+];
+
+/** A code block of the page. */
+interface Block {
+  /**
+   * `sh` for commands, `text` for the output of the preceding commands, or
+   * `log` for lines in the log of a member.
+   */
+  readonly language: string;
+  /** The code without its indentation. */
+  readonly code: string;
+  readonly indent: string;
+  /** Position of the code on the page. */
+  readonly start: number;
+  readonly end: number;
+}
+
+/** Returns the blocks of each section that has any. */
+function sectionsOf(page: string): Map<string, Block[]> {
+  const sections = new Map<string, Block[]>();
+  let title = "";
+  const part = /^##+ ([^\n]*)$|^( *)```(\w*)\n(.*?)^ *```$/gms;
+  for (const match of page.matchAll(part)) {
+    const [whole, heading, indent = "", language = "", code = ""] = match;
+    if (heading !== undefined) {
+      title = heading;
+      continue;
+    }
+    const end = match.index + whole.lastIndexOf("\n") + 1;
+    sections.set(title, [...sections.get(title) ?? [], {
+      language,
+      code: code.replaceAll(new RegExp(`^${indent}`, "gm"), "").trimEnd(),
+      indent,
+      start: end - code.length,
+      end,
+    }]);
+  }
+  return sections;
+}
+
+/** Replaces all values that differ between runs. */
+function settle(text: string): string {
+  return VARYING.reduce((rest, value) => rest.replace(value, "#"), text);
+}
+
+/**
+ * Returns true if the output is as shown. `…` stands for any text. With the
+ * flag `m`, the output may contain further lines before and after the shown
+ * text.
+ */
+function isShown(shown: string, output: string, flags: "m" | "s"): boolean {
+  const parts = settle(shown).split("…")
+    .map((part) => part.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"));
+  return new RegExp(`^${parts.join(".*")}$`, flags).test(settle(output));
+}
+
+/** The machines and the members of one or several sections. */
+class Site {
+  readonly #directory = Deno.makeTempDirSync({ prefix: "balsa-page-" });
+  readonly #alive: Deno.FsFile;
+  /** The real beginnings of {@linkcode ADDRESSES}. */
+  readonly #local: readonly string[];
+
+  /** Uses {@linkcode PORT_COUNT} ports. The first one ends with 0. */
+  constructor(firstPort: number) {
+    this.#local = ADDRESSES.map((_, at) => `127.0.0.1:${firstPort / 10 + at}`);
+    const pipe = `${this.#directory}/alive`;
+    new Deno.Command("mkfifo", { args: [pipe] }).outputSync();
+    this.#alive = Deno.openSync(pipe, { read: true, write: true });
+  }
+
+  /** Runs commands. Returns the exit code and the output. */
+  async run(commands: string): Promise<readonly [number, string]> {
+    const operator = await Deno.readTextFile("tests/e2e/docs/operator.sh");
+    let code = `${operator}\n${commands}`;
+    for (const [at, address] of ADDRESSES.entries()) {
+      code = code.replaceAll(address, this.#local[at] ?? "");
+    }
+    const ended = await new Deno.Command("sh", {
+      args: ["-ec", code],
+      cwd: this.#directory,
+      env: {
+        ROOT,
+        DENO,
+        KV: `${DENO} ${ROOT}/${ownProgram().args.at(-1)}`,
+        BALSA: `${DENO} ${ROOT}/storage/tools/main.ts`,
+        SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
+        BALSA_DRAIN: "0",
+        NO_COLOR: "1",
+        no_proxy: "127.0.0.1",
+      },
+      signal: AbortSignal.timeout(PATIENCE_MS),
+    }).output();
+    // Write addresses and paths as the page does.
+    let output = new TextDecoder().decode(ended.stdout).trimEnd()
+      .replaceAll(`${this.#directory}/`, "");
+    for (const [at, address] of ADDRESSES.entries()) {
+      output = output.replaceAll(this.#local[at] ?? "", address);
+    }
+    return [ended.code, output];
+  }
+
+  /** Returns the logs of all members. */
+  async logs(): Promise<string> {
+    return (await this.run("tail -n +1 logs/*"))[1];
+  }
+
+  /** Kills all members and removes their data. */
+  async end(): Promise<void> {
+    await this.run('for log in logs/*; do end KILL "$log"; done');
+    this.#alive.close();
+    await Deno.remove(this.#directory, { recursive: true });
+  }
+}
+
+describe(PAGE, () => {
+  const page = Deno.readTextFileSync(PAGE);
+  const sections = sectionsOf(page);
+  const isUpdate = Deno.env.get("BALSA_UPDATE") === "1";
+  const updates: { readonly block: Block; readonly output: string }[] = [];
+  /** The sections of each site. */
+  const sites = [
+    SHARED,
+    ...Object.keys(SITUATIONS).filter((title) => !SHARED.includes(title))
+      .map((title) => [title]),
+  ];
+  /**
+   * One promise for each site. Each promise resolves with the error of a
+   * section, or with `undefined` if all sections succeeded.
+   */
+  const results: Promise<unknown>[] = [];
+
+  async function runSite(
+    titles: readonly string[],
+    firstPort: number,
+  ): Promise<void> {
+    const site = new Site(firstPort);
+    try {
+      for (const title of titles) await runSection(site, title);
+    } finally {
+      await site.end();
+    }
+  }
+
+  /** Causes the situation of a section, and then runs its blocks in order. */
+  async function runSection(site: Site, title: string): Promise<void> {
+    const [code, output] = await site.run(SITUATIONS[title] ?? "");
+    assertEquals(code, 0, `The situation: ${output}\n${await site.logs()}`);
+    const blocks = sections.get(title) ?? [];
+    for (const [at, block] of blocks.entries()) {
+      const next = blocks[at + 1];
+      if (block.language === "log") {
+        await findInLogs(site, block.code);
+      } else if (block.language === "sh") {
+        const shown = next?.language === "text" ? next : undefined;
+        await runCommands(site, block.code, shown);
+      } else if (blocks[at - 1]?.language !== "sh") {
+        fail(`Cannot run this block:\n${block.code}`);
+      }
+    }
+  }
+
+  /**
+   * Runs the commands of a block and compares their output. Commands without
+   * `shown` must succeed. Commands that only read are repeated until they print
+   * what the page shows.
+   */
+  async function runCommands(site: Site, commands: string, shown?: Block) {
+    const deadline = performance.now() + (READS.test(commands) ? CHANGE_MS : 0);
+    for (;;) {
+      const [code, output] = await site.run(commands);
+      if (shown === undefined ? code === 0 : isShown(shown.code, output, "s")) {
+        return;
+      }
+      if (performance.now() < deadline) {
+        // On a busy machine, another member can win an election at any time.
+        const leader = /^(\d+) +leader /m.exec(shown?.code ?? "")?.[1];
+        if (leader !== undefined) await site.run(`offer_leadership ${leader}`);
+        await sleep(500);
+        continue;
+      }
+      if (shown === undefined) {
+        fail(`${commands}\n${output}\n${await site.logs()}`);
+      }
+      if (!isUpdate) assertEquals(output, shown.code, commands);
+      return void updates.push({ block: shown, output });
+    }
+  }
+
+  /** Waits until the logs of the members contain all lines. */
+  async function findInLogs(site: Site, lines: string): Promise<void> {
+    const deadline = performance.now() + CHANGE_MS;
+    for (;;) {
+      const logs = await site.logs();
+      if (lines.split("\n").every((line) => isShown(line, logs, "m"))) return;
+      if (performance.now() > deadline) assertEquals(logs, lines);
+      await sleep(200);
+    }
+  }
+
+  before(async () => {
+    const first = await freeRange(PORT_COUNT * (sites.length + 1));
+    for (const [at, titles] of sites.entries()) {
+      const port = Math.ceil(first / 10) * 10 + at * PORT_COUNT;
+      const earlier = results[at - PARALLEL_COUNT] ?? Promise.resolve();
+      results.push(
+        earlier.then(() => runSite(titles, port))
+          .then(() => undefined, (error) => error),
+      );
+    }
+  });
+
+  after(async () => {
+    let text = page;
+    updates.sort((a, b) => b.block.start - a.block.start);
+    for (const { block: { end, indent, start }, output } of updates) {
+      const lines = output.replaceAll(/^(?=.)/gm, indent);
+      text = `${text.slice(0, start)}${lines}\n${text.slice(end)}`;
+    }
+    if (text !== page) await Deno.writeTextFile(PAGE, text);
+  });
+
+  it("has no commands without a test", () => {
+    const known = Object.keys(SITUATIONS);
+    assertEquals([...sections.keys()].sort(), known.sort());
+  });
+
+  for (const [at, titles] of sites.entries()) {
+    it(`shows what the commands print: ${titles.join(", ")}`, async () => {
+      const error = await results[at];
+      if (error !== undefined) throw error;
+    });
+  }
+});

@@ -1,0 +1,59 @@
+/** Runs the example programs. */
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { freePorts } from "./chaos/cluster.ts";
+
+/** With this configuration, the programs import the library's sources. */
+const CONFIG = Deno.realPathSync("deno.offline.json");
+
+/**
+ * Runs a program several times in the same directory, with free ports instead of
+ * its own. Checks the output of each run.
+ */
+async function runs(
+  program: string,
+  expected: readonly string[],
+  withPorts: (code: string, ports: readonly number[]) => string,
+): Promise<void> {
+  const directory = await Deno.makeTempDir();
+  try {
+    const before = await Deno.readTextFile(program);
+    const code = withPorts(before, await freePorts(3));
+    assert(code !== before);
+    await Deno.writeTextFile(`${directory}/program.ts`, code);
+    for (const output of expected) {
+      const { stdout, stderr } = await new Deno.Command(Deno.execPath(), {
+        args: ["run", "-A", "--config", CONFIG, "program.ts"],
+        cwd: directory,
+      }).output();
+      const error = new TextDecoder().decode(stderr);
+      assertEquals(new TextDecoder().decode(stdout), output, error);
+    }
+  } finally {
+    await Deno.remove(directory, { recursive: true });
+  }
+}
+
+describe("examples/counter.ts", () => {
+  it("counts to 42, and to 84 when it runs again", () =>
+    runs("examples/counter.ts", ["42\n", "84\n"], (code, ports) =>
+      code.replace(
+        /127\.0\.0\.1:700([123])/g,
+        (_, id) => `127.0.0.1:${ports[Number(id) - 1]}`,
+      )));
+});
+
+describe("examples/groups.ts", () => {
+  it("counts in a hundred groups", () => {
+    const line = (last: number) => `100 counters, the last one is at ${last}\n`;
+    return runs(
+      "examples/groups.ts",
+      [line(99), line(198)],
+      (code, ports) =>
+        code.replace(
+          "`127.0.0.1:${7010 + id}`",
+          `\`127.0.0.1:\${[${ports}][id - 1]}\``,
+        ),
+    );
+  });
+});

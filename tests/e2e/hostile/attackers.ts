@@ -1,0 +1,440 @@
+/**
+ * Attackers of a member's Raft port. Each one opens a connection, sends hostile
+ * bytes and waits until the member closes the connection.
+ *
+ * @module
+ */
+import { Buffer } from "node:buffer";
+import { connect } from "node:http2";
+import { connect as connectTls, type ConnectionOptions } from "node:tls";
+import type { Message } from "../../../src/core/message.ts";
+import { parseAddress } from "../../../transports/link/channel.ts";
+import type { Envelope } from "../../../src/contracts/transport.ts";
+import {
+  decodeFrame,
+  encodeFrame,
+  FRAME_HEADER_BYTES,
+} from "../../../src/codec/wire.ts";
+import { sleep } from "../chaos/cluster.ts";
+import { leave, openStream, PATH } from "../../transports/http/http_peer.ts";
+import { RawListener, RawSocket } from "../../support/ports.ts";
+import { SecretDialler } from "../../transports/link/secret_peer.ts";
+import { helloOf } from "../../transports/tcp/tcp_peer.ts";
+import { damage } from "../../codec/wire_fuzz.ts";
+import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
+import type { Draw } from "../../support/random.ts";
+
+/** The member under attack, and what the attackers know about its cluster. */
+export interface Target {
+  readonly transport: "tcp" | "http";
+  /** Address of the Raft port. */
+  readonly address: string;
+  /** Address of another member. */
+  readonly member: string;
+  readonly deployment: string;
+  readonly secret: string;
+  /** Set if the members use TLS. */
+  readonly tls: TlsTarget | undefined;
+}
+
+/** What the attackers need to attack a port with TLS. */
+export interface TlsTarget {
+  /** Credentials that the members accept. */
+  readonly credentials: ConnectionOptions;
+  /** The first bytes of a valid connection. */
+  readonly clientHello: Uint8Array;
+}
+
+/** Numbers of frames and handshakes. */
+export interface Sent {
+  readonly total: number;
+  /** Those that contain random damage. */
+  readonly damaged: number;
+}
+
+/** A connection that carries frames to a member. */
+type Line = Pick<RawSocket, "closed" | "read" | "write">;
+
+/** Number of frames on a connection that the member can decode. */
+const READABLE_FRAMES = 100;
+/** One of so many readable frames has no damage. */
+const INTACT_SHARE = 10;
+/** Length of the acceptor's proof. */
+const ANSWER_BYTES = 69;
+/** Longer than the time limit of members for a handshake. */
+const IDLE_MS = 5_000;
+/**
+ * Completes a frame that declares more bytes than it has, so that the member
+ * does not wait for the rest.
+ */
+const FILLER = new Uint8Array(40 << 10);
+/** The `origin` of a group in another cluster. */
+const OTHER_ORIGIN = 0xdead_beef;
+/**
+ * The lowest term of the attackers that is above the term of the cluster. No
+ * member may ever adopt it.
+ */
+export const HOSTILE_TERM = 1_000_000;
+const NUMBERS = [1, HOSTILE_TERM, 2 ** 32, Number.MAX_SAFE_INTEGER];
+/** The members of the cluster, and ids that are not members. */
+const IDS = [1, 2, 3, 4, 99, 2 ** 32];
+const MEMBERS = 3;
+
+/**
+ * Messages that have no effect if their sender is not a member. With any other
+ * message, a host that knows the secret can take over the leadership: a member
+ * must follow a new leader even if its configuration does not contain it yet.
+ */
+const HARMLESS: ReadonlySet<string> = new Set<Message["type"]>([
+  "requestVoteResponse",
+  "requestPreVote",
+  "requestPreVoteResponse",
+  "appendEntriesResponse",
+  "heartbeatResponse",
+  "propose",
+  "readIndex",
+]);
+
+/**
+ * Attacks over one connection, in a random way. Over HTTP/2, requests count as
+ * frames.
+ */
+export async function attack(target: Target, draw: Draw): Promise<Sent> {
+  if (target.tls !== undefined && draw(8) === 0) {
+    return await breakTls(target, target.tls, draw);
+  }
+  if (target.transport === "http" && draw(8) === 0) {
+    return await (draw(2) === 0 ? sendRequest : breakSession)(target, draw);
+  }
+  const line = await openLine(target);
+  const frames = await hostileFrames(line, target, draw).catch(() => null);
+  if (frames === null) {
+    // A busy member has closed the connection at its time limit.
+    await line.closed();
+    return { total: 0, damaged: 0 };
+  }
+  const { bytes, ...sent } = frames;
+  await writeInPieces(line, draw, bytes);
+  line.write(FILLER);
+  await line.closed();
+  return sent;
+}
+
+/** Sends a valid handshake slowly, until the member disconnects. */
+export async function sendSlowly(target: Target): Promise<void> {
+  const socket = await RawSocket.open(target.address);
+  let isOpen = true;
+  const closed = socket.closed().then(() => {
+    isOpen = false;
+  });
+  const { secret, tls } = target;
+  for (const byte of tls?.clientHello ?? new SecretDialler(secret).proof) {
+    if (!isOpen) break;
+    socket.write(new Uint8Array([byte]));
+    await Promise.race([closed, sleep(100)]);
+  }
+  await closed;
+}
+
+/** Completes half of a handshake, and waits until the member disconnects. */
+export async function stopHalfway(target: Target): Promise<void> {
+  const line = await openLine(target);
+  await proveSecret(line, target.secret);
+  await line.closed();
+}
+
+/**
+ * Makes a follower start an election immediately, as a leader does that hands
+ * over its task. Only a peer that knows the secret can do this.
+ */
+export async function startElection(target: Target): Promise<void> {
+  const line = await openLine(target);
+  const dialler = await proveSecret(line, target.secret);
+  const { address, deployment, member: from } = target;
+  const timeoutNow = { type: "timeoutNow", from: 2, to: 1, term: 1 } as const;
+  line.write(dialler.record(helloOf({ target: address, from, deployment })));
+  line.write(dialler.record(encodeFrame([{ group: 1, message: timeoutNow }])));
+  line.write(FILLER);
+  await line.closed();
+}
+
+/** Connects, sends nothing, and waits until the member disconnects. */
+export async function stayIdle({ address }: Target): Promise<void> {
+  const socket = await RawSocket.open(address);
+  // If the operating system has dropped the connection because too many were
+  // waiting for the member, the attacker does not notice it.
+  await Promise.race([socket.closed(), sleep(IDLE_MS)]);
+  await socket.destroy();
+}
+
+/** Connects and disconnects immediately. */
+export async function leaveQuickly({ address }: Target): Promise<void> {
+  const socket = await RawSocket.open(address);
+  await socket.destroy();
+}
+
+/** Returns the next frames of a connection. At least the last one is refused. */
+async function hostileFrames(
+  line: Line,
+  target: Target,
+  draw: Draw,
+): Promise<Sent & { readonly bytes: Uint8Array }> {
+  const kind = draw(4);
+  if (kind === 0) return firstFrame(target, draw);
+  const dialler = await proveSecret(line, target.secret);
+  const hello = helloOfStranger(target, draw);
+  if (kind === 1) {
+    const bytes = draw(2) === 0
+      ? damage(draw, dialler.record(hello))
+      : dialler.record(damage(draw, hello));
+    return { bytes, total: 1, damaged: 1 };
+  }
+  const frames: Uint8Array[] = [];
+  let damaged = 1;
+  for (let i = 0; i < READABLE_FRAMES; i++) {
+    const frame = strangeFrame(draw);
+    const isIntact = draw(INTACT_SHARE) === 0;
+    frames.push(isIntact ? frame : damageContent(draw, frame));
+    if (!isIntact) damaged++;
+  }
+  frames.push(damage(draw, strangeFrame(draw, OTHER_ORIGIN)));
+  const records = [hello, Buffer.concat(frames)].map((payload) =>
+    dialler.record(payload)
+  );
+  const total = 1 + frames.length;
+  return { bytes: Buffer.concat(records), total, damaged };
+}
+
+/** Returns the first frame of an attacker that does not know the secret. */
+function firstFrame(
+  target: Target,
+  draw: Draw,
+): Sent & { readonly bytes: Uint8Array } {
+  const { address, deployment, member, secret } = target;
+  const intact = (bytes: Uint8Array) => ({ bytes, total: 1, damaged: 0 });
+  const damaged = (bytes: Uint8Array) => (
+    { bytes: damage(draw, bytes), total: 1, damaged: 1 }
+  );
+  switch (draw(8)) {
+    case 0:
+      return intact(new SecretDialler("w".repeat(32)).proof);
+    case 1:
+      // The attacker pretends to be another member.
+      return intact(helloOf({ target: address, from: member, deployment }));
+    case 2:
+      return intact(strangeFrame(draw));
+    case 3:
+    case 4:
+      return damaged(helloOfStranger(target, draw));
+    default:
+      return damaged(new SecretDialler(secret).proof);
+  }
+}
+
+/** Returns the valid hello of a host that is not a member. */
+function helloOfStranger(
+  { address, deployment }: Target,
+  draw: Draw,
+): Uint8Array {
+  // No process listens on these ports.
+  const from = `127.0.0.1:${1 + draw(1_000)}`;
+  return helloOf({ target: address, from, deployment });
+}
+
+/**
+ * Returns a valid frame with extreme numbers. A member must ignore it, because
+ * its sender is not a member.
+ */
+function strangeFrame(draw: Draw, origin?: number): Uint8Array {
+  const sample = pick(draw, Object.values(SAMPLES));
+  const changes = Object.entries(sample).flatMap(([name, value]) =>
+    typeof value === "number" && draw(3) === 0
+      ? [[name, pick(draw, NUMBERS)]]
+      : []
+  );
+  // The numbers of an `appendEntries` depend on each other.
+  const isAppend = sample.type === "appendEntries";
+  const message: Message = {
+    ...sample,
+    ...isAppend ? {} : Object.fromEntries(changes),
+    from: pick(draw, IDS),
+    to: pick(draw, IDS),
+    term: isAppend ? HOSTILE_TERM : pick(draw, NUMBERS),
+  };
+  const group = draw(8) === 0 ? 1 + draw(1_000) : 1;
+  const envelope = { group, origin, message };
+  return encodeFrame([
+    isHarmless(envelope) ? envelope : { ...envelope, origin: OTHER_ORIGIN },
+  ]);
+}
+
+/** Returns true if a member must ignore the message. */
+function isHarmless({ message, origin = 0, relay }: Envelope): boolean {
+  const { from, type } = message;
+  return relay === undefined &&
+    (origin !== 0 || from <= MEMBERS || HARMLESS.has(type));
+}
+
+/**
+ * Returns a copy of a frame with random damage to its content. A member can
+ * still decode the copy, so it does not close the connection.
+ */
+function damageContent(draw: Draw, frame: Uint8Array): Uint8Array {
+  for (;;) {
+    const copy = frame.slice();
+    const at = FRAME_HEADER_BYTES + draw(frame.length - FRAME_HEADER_BYTES);
+    copy[at] = (copy[at] ?? 0) ^ (1 << draw(8));
+    try {
+      if (decodeFrame(copy).every(isHarmless)) return copy;
+    } catch {
+      // The member would close the connection. Try other damage.
+    }
+  }
+}
+
+function pick<T>(draw: Draw, all: readonly T[]): T {
+  const one = all[draw(all.length)];
+  if (one === undefined) throw new Error("Cannot choose from an empty list");
+  return one;
+}
+
+/** Writes bytes in pieces that are cut at random places. */
+async function writeInPieces(
+  line: Line,
+  draw: Draw,
+  bytes: Uint8Array,
+): Promise<void> {
+  for (let at = 0; at < bytes.length;) {
+    const end = at + 1 + draw(bytes.length);
+    line.write(bytes.subarray(at, end));
+    at = end;
+    await sleep(0);
+  }
+}
+
+async function proveSecret(line: Line, secret: string): Promise<SecretDialler> {
+  const dialler = new SecretDialler(secret);
+  line.write(dialler.proof);
+  dialler.finish(await line.read(ANSWER_BYTES));
+  return dialler;
+}
+
+function openLine(
+  { address, tls, transport }: Target,
+): Line | Promise<Line> {
+  if (transport === "tcp") return RawSocket.open(address, tls?.credentials);
+  const { session, stream, closed } = openStream(address, tls?.credentials);
+  let received = Buffer.alloc(0);
+  let wake = () => {};
+  stream.on("data", (chunk: Uint8Array) => {
+    received = Buffer.concat([received, chunk]);
+    wake();
+  });
+  // Otherwise, the member would wait a second for the end of the request.
+  stream.on("end", () => stream.end());
+  const left = closed.then(() => leave(session)).then(() => wake());
+  return {
+    closed: () => left,
+    write: (bytes) => void stream.write(bytes),
+    async read(count): Promise<Uint8Array> {
+      while (received.length < count && !stream.destroyed) {
+        await new Promise<void>((resolve) => {
+          wake = resolve;
+        });
+      }
+      return received.subarray(0, count);
+    },
+  };
+}
+
+/** Sends a request that is not a frame stream. */
+async function sendRequest(
+  { address, tls }: Target,
+  draw: Draw,
+): Promise<Sent> {
+  const scheme = tls === undefined ? "http" : "https";
+  const session = connect(`${scheme}://${address}`, tls?.credentials);
+  session.on("error", () => {});
+  const stream = session.request({
+    ":method": pick(draw, ["GET", "POST", "PUT", "DELETE", "OPTIONS", "x"]),
+    ":path": pick(draw, [PATH, `${PATH}/`, "/", "//[", "*", "/%ff?%"]),
+    "balsa-connection": pick(draw, ["", "0", crypto.randomUUID()]),
+    "balsa-request": pick(draw, ["0", "1", "-1", "end"]),
+  }, { endStream: false });
+  await new Promise<void>((resolve) => {
+    stream.once("end", resolve);
+    session.once("close", resolve);
+    stream.on("error", () => {});
+    stream.resume();
+    stream.end(strangeFrame(draw));
+  });
+  await leave(session);
+  return { total: 1, damaged: 0 };
+}
+
+/** The start of an HTTP/2 session: the preface and empty settings. */
+const PREFACE = Buffer.concat([
+  Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
+  Buffer.from([0, 0, 0, 4, 0, 0, 0, 0, 0]),
+]);
+
+/** Sends random HTTP/2 frames. */
+async function breakSession(
+  { address, tls }: Target,
+  draw: Draw,
+): Promise<Sent> {
+  const socket = await RawSocket.open(
+    address,
+    tls && { ...tls.credentials, ALPNProtocols: ["h2"] },
+  ).catch(() => undefined);
+  // If the member is busy, the TLS handshake can exceed its time limit. Then
+  // the member closes the connection.
+  if (socket === undefined) return { total: 0, damaged: 0 };
+  socket.write(draw(4) === 0 ? damage(draw, PREFACE) : PREFACE);
+  const frames = Array.from({ length: 1 + draw(8) }, () => {
+    const body = Uint8Array.from({ length: draw(64) }, () => draw(256));
+    const header = [0, 0, body.length, draw(12), draw(256), 0, 0, 0, draw(4)];
+    return Buffer.from([...header, ...body]);
+  });
+  await writeInPieces(socket, draw, Buffer.concat(frames));
+  await Promise.race([socket.closed(), sleep(20)]);
+  await socket.destroy();
+  return { total: frames.length, damaged: frames.length };
+}
+
+/** Sends a recorded TLS handshake with random damage. */
+async function breakTls(
+  { address }: Target,
+  { clientHello }: TlsTarget,
+  draw: Draw,
+): Promise<Sent> {
+  const socket = await RawSocket.open(address);
+  await writeInPieces(socket, draw, damage(draw, clientHello));
+  socket.write(FILLER);
+  await socket.closed();
+  return { total: 1, damaged: 1 };
+}
+
+/** Records the first message of a TLS handshake. */
+export async function recordClientHello(
+  options: ConnectionOptions,
+): Promise<Uint8Array> {
+  const listener = await RawListener.open();
+  try {
+    return await new Promise((resolve, reject) => {
+      let received = Buffer.alloc(0);
+      listener.onData = (_, bytes) => {
+        received = Buffer.concat([received, bytes]);
+        // The header of a TLS record ends with the length of the rest.
+        const length = received.length < 5
+          ? Infinity
+          : received.readUInt16BE(3);
+        if (received.length >= 5 + length) resolve(received);
+      };
+      connectTls({ ...options, ...parseAddress(listener.address) })
+        .on("error", reject);
+    });
+  } finally {
+    await listener.close();
+  }
+}

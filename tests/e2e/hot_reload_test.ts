@@ -1,0 +1,126 @@
+/** Edits a program while `bun --hot` runs it. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { createInterface } from "node:readline";
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { freePorts, sleep } from "./chaos/cluster.ts";
+import { bundle, findBun } from "../../tools/programs.ts";
+import { freeAddress } from "../support/ports.ts";
+
+const PATIENCE_MS = 60_000;
+
+/** Returns a program that adds 1 to a counter, and starts its member again. */
+function programOf(version: string, address: string): string {
+  return `
+    import { startMember } from "balsa";
+    let total = 0;
+    const start = () => startMember({
+      id: 1,
+      members: ["${address}"],
+      directory: "data",
+      tickMs: 10,
+      machine: {
+        command: { parse: (add) => add },
+        apply: (entries) => entries.map(({ command }) => total += command),
+        query: () => "${version} " + total,
+        snapshot() {},
+        restore() {},
+      },
+    });
+    try {
+      const group = await start();
+      await group.propose(1);
+      const second = await start().then(() => "started", ({ code }) => code);
+      console.log(await group.read(), second);
+    } catch (error) {
+      console.log(error.message);
+    }
+  `;
+}
+
+describe("bun --hot", () => {
+  it("restarts a member with the new code and its data, but refuses a second start by the same code", async () => {
+    const cwd = await Deno.makeTempDir({ prefix: "balsa-hot-" });
+    bundle("-o", `${cwd}/node_modules/balsa/index.js`, "src/member/mod.ts");
+    const address = await freeAddress();
+    const save = (version: string) =>
+      Deno.writeTextFile(`${cwd}/main.js`, programOf(version, address));
+    await save("first");
+    const args = ["--hot", "--no-clear-screen", "main.js"];
+    const child = spawn(findBun(), args, {
+      cwd,
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    const exited = once(child, "exit");
+    const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+    try {
+      assertEquals((await lines.next()).value, "first 1 locked");
+      await save("second");
+      assertEquals((await lines.next()).value, "second 2 locked");
+      await save("third");
+      assertEquals((await lines.next()).value, "third 3 locked");
+    } finally {
+      child.kill("SIGKILL");
+      await exited;
+      await Deno.remove(cwd, { recursive: true });
+    }
+  });
+
+  it("reloads the program in docs/service.md, which keeps its data", async () => {
+    const cwd = await Deno.makeTempDir({ prefix: "balsa-hot-" });
+    // One bundle, so that the three entry points share their classes.
+    const library = ["mod.ts", "src/member/mod.ts", "src/machines/kv/mod.ts"]
+      .map((
+        path,
+      ) => JSON.stringify(Deno.realPathSync(path)));
+    await Deno.writeTextFile(
+      `${cwd}/library.ts`,
+      `export { isRaftError } from ${library[0]};
+      export { startMember } from ${library[1]};
+      export { KvMachine } from ${library[2]};`,
+    );
+    bundle("-o", `${cwd}/node_modules/balsa/index.js`, `${cwd}/library.ts`);
+    await Deno.writeTextFile(`${cwd}/secret`, "x".repeat(40));
+    const text = await Deno.readTextFile("docs/service.md");
+    const program = (/```ts ignore\n(.*?)```/s.exec(text)?.[1] ?? "")
+      .replaceAll(/@balsa\/raft[^"]*/g, "balsa");
+    const save = (version: string) =>
+      Deno.writeTextFile(
+        `${cwd}/service.ts`,
+        program.replace("? 200 : 503)", `? 200 : 503, "${version}")`),
+      );
+    const [port, peerPort] = await freePorts(2);
+    const ask = async (path: string, init: RequestInit = {}) => {
+      const response = await fetch(`http://127.0.0.1:${port}${path}`, init);
+      return `${response.status} ${await response.text()}`;
+    };
+    const load = async (version: string) => {
+      const deadline = performance.now() + PATIENCE_MS;
+      while (await ask("/readyz").catch(() => "") !== `200 ${version}`) {
+        assert(performance.now() < deadline, `Cannot load "${version}"`);
+        await sleep(50);
+      }
+    };
+    await save("first");
+    const args = ["service.ts", "1", `${port}`, `127.0.0.1:${peerPort}`];
+    const child = spawn(findBun(), ["--hot", "--no-clear-screen", ...args], {
+      cwd,
+      stdio: ["ignore", "inherit", "inherit"],
+    });
+    const exited = once(child, "exit");
+    try {
+      await load("first");
+      assertEquals(await ask("/a", { method: "PUT", body: "kept" }), "204 ");
+      for (const version of ["second", "third"]) {
+        await save(version);
+        await load(version);
+        assertEquals(await ask("/a"), "200 kept");
+      }
+    } finally {
+      child.kill("SIGKILL");
+      await exited;
+      await Deno.remove(cwd, { recursive: true });
+    }
+  });
+});

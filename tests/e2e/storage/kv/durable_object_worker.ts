@@ -1,0 +1,154 @@
+/**
+ * A worker with a Durable Object. The object runs a member and the cases of the
+ * storage contract. `durable_object_test.ts` bundles and starts this file.
+ *
+ * @module
+ */
+import { startNode } from "../../../../src/member/start_node.ts";
+import { KvMachine } from "../../../../src/machines/kv/mod.ts";
+import {
+  storageCases,
+  type StorageUnderTest,
+} from "../../../../src/testing/mod.ts";
+import {
+  type DurableObjectStorage,
+  useDurableObjectKv,
+} from "../../../../storage/kv/durable_object.ts";
+import { KvStorage, type OrderedKv } from "../../../../storage/kv/mod.ts";
+import { MemoryNetwork } from "../../../../transports/memory.ts";
+import { damageEntry, Fault, faulty } from "../../../storage/kv/kv_bench.ts";
+
+/** The state that the platform passes to a Durable Object. */
+interface ObjectState {
+  readonly storage: DurableObjectStorage;
+}
+
+interface Environment {
+  readonly MEMBER: {
+    idFromName(name: string): unknown;
+    get(id: unknown): { fetch(request: Request): Promise<Response> };
+  };
+}
+
+/** A storage under test that keeps its data in its own table. */
+class TableUnderTest implements StorageUnderTest {
+  readonly #storage: DurableObjectStorage;
+  readonly #table: string;
+  readonly #fault = new Fault();
+  #last: OrderedKv | undefined;
+
+  constructor(storage: DurableObjectStorage, table: string) {
+    this.#storage = storage;
+    this.#table = table;
+  }
+
+  attach(): KvStorage {
+    return new KvStorage({
+      open: async () => {
+        this.#last = await this.#open();
+        return faulty(this.#last, this.#fault);
+      },
+    });
+  }
+
+  async crash(): Promise<void> {
+    await this.#last?.close();
+  }
+
+  failNextFlush(): void {
+    this.#fault.arm();
+  }
+
+  async damage(group: number, index: number): Promise<void> {
+    const kv = await this.#open();
+    await damageEntry(kv, group, index);
+    await kv.close();
+  }
+
+  fingerprint(): Promise<string> {
+    const query = `SELECT hex(k) AS k, hex(v) AS v FROM ${this.#table}`;
+    const rows = this.#storage.sql.exec(`${query} ORDER BY k`).toArray();
+    return Promise.resolve(JSON.stringify(rows));
+  }
+
+  dispose(): Promise<void> {
+    this.#storage.sql.exec(`DROP TABLE ${this.#table}`).toArray();
+    return Promise.resolve();
+  }
+
+  #open(): Promise<OrderedKv> {
+    return useDurableObjectKv(this.#storage, { table: this.#table });
+  }
+}
+
+/** A Durable Object with one Raft member. */
+export class Member {
+  readonly #storage: DurableObjectStorage;
+
+  constructor(state: ObjectState) {
+    this.#storage = state.storage;
+  }
+
+  async fetch(request: Request): Promise<Response> {
+    const { pathname, searchParams } = new URL(request.url);
+    if (pathname === "/suite") return Response.json(await this.#runSuite());
+    const key = searchParams.get("key") ?? "";
+    const value = searchParams.get("value");
+    return Response.json(await this.#serve(key, value));
+  }
+
+  /** Runs each case of the storage contract and returns the results. */
+  async #runSuite(): Promise<(readonly [string, string])[]> {
+    let tables = 0;
+    const cases = storageCases({
+      snapshots: true,
+      create: () => new TableUnderTest(this.#storage, `case_${++tables}`),
+    });
+    const results: (readonly [string, string])[] = [];
+    for (const { name, run } of cases) {
+      const result = await run().then(() => "ok", (error) => `${error}`);
+      results.push([name, result]);
+    }
+    return results;
+  }
+
+  /**
+   * Starts the member, writes `value` unless it is `null`, reads the key and
+   * stops the member.
+   */
+  async #serve(key: string, value: string | null): Promise<unknown> {
+    const group = await startNode({
+      deployment: "edge",
+      address: "edge:1",
+      storage: new KvStorage({ open: () => useDurableObjectKv(this.#storage) }),
+      transport: new MemoryNetwork().transport(),
+      tickMs: 10,
+      group: 1,
+      node: 1,
+      members: [{ id: 1, address: "edge:1" }],
+      machine: new KvMachine(),
+    });
+    try {
+      if (value !== null) {
+        const bytes = new TextEncoder().encode(value);
+        await group.propose({ type: "put", key, value: bytes });
+      }
+      const answer = await group.read({ type: "get", key });
+      const found = answer.type === "get" ? answer.item?.value : undefined;
+      const { lastIndex } = group.status();
+      return { value: found && new TextDecoder().decode(found), lastIndex };
+    } finally {
+      await group.stop();
+    }
+  }
+}
+
+/** Passes every request to the same object. */
+const worker = {
+  fetch(request: Request, environment: Environment): Promise<Response> {
+    const { MEMBER } = environment;
+    return MEMBER.get(MEMBER.idFromName("one")).fetch(request);
+  },
+};
+
+export default worker;

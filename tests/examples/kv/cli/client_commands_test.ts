@@ -1,0 +1,583 @@
+/** Tests the client commands against real members. */
+import {
+  assertEquals,
+  assertMatch,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer, type IncomingHttpHeaders, type Server } from "node:http";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import process from "node:process";
+import {
+  after,
+  afterEach,
+  before,
+  beforeEach,
+  describe,
+  it,
+  mock,
+} from "node:test";
+import { freePorts, ProcessCluster } from "../../../e2e/chaos/cluster.ts";
+import { ownProgram } from "../../../e2e/chaos/program.ts";
+import { run, runOn } from "../run_client.ts";
+import { ServerProcess } from "../server_process.ts";
+
+const READY = `{"ready":true}`;
+
+describe("the requests of the client commands", () => {
+  let server: Server;
+  let endpoint = "";
+  let directory = "";
+  /** Method, path and body of the last request. */
+  let seen = "";
+  let headers: IncomingHttpHeaders = {};
+  /** Returns the next response. */
+  let respond: () => readonly [
+    status: number,
+    text: string,
+    headers?: Readonly<Record<string, string>>,
+  ];
+
+  before(async () => {
+    directory = mkdtempSync(join(tmpdir(), "balsa-client-"));
+    server = createServer(async (request, response) => {
+      let body = "";
+      for await (const chunk of request) body += chunk;
+      seen = `${request.method} ${request.url} ${body}`.trim();
+      headers = request.headers;
+      const [status, text, fields] = respond();
+      response.writeHead(status, fields).end(text);
+    });
+    const [port = 0] = await freePorts(1);
+    endpoint = `127.0.0.1:${port}`;
+    await new Promise<void>((resolve) => {
+      server.listen(port, "127.0.0.1", () => resolve());
+    });
+  });
+  beforeEach(() => {
+    respond = () => [200, READY];
+  });
+  after(() => {
+    server.closeAllConnections();
+    server.close();
+    rmSync(directory, { recursive: true, force: true });
+  });
+
+  const requests: readonly (readonly [string, string])[] = [
+    ["get a --revision 7", "GET /kv/a?revision=7"],
+    ["get a --consistency stale", "GET /kv/a?consistency=stale"],
+    ["put a/b x --lease 7", "PUT /kv/a%2Fb?lease=7 x"],
+    ["delete a", "DELETE /kv/a"],
+    ["lease grant", 'POST /leases {"ttlMs":10000}'],
+    ["lease grant 1m", 'POST /leases {"ttlMs":60000}'],
+    ["lease grant --ttl 1500", 'POST /leases {"ttlMs":1500}'],
+    ["lease keepalive 7", "POST /leases/7/keepalive"],
+    ["lease revoke 7", "DELETE /leases/7"],
+    ["lease list", "GET /leases"],
+    ["lease list 7", "GET /leases/7"],
+    ["locks", "GET /kv?prefix=%2Flocks%2F&limit=1000"],
+    ["locks a/b", "GET /locks/a%2Fb"],
+    ["unlock a 21", "DELETE /locks/a?token=21"],
+    ["delete a --group 7", "DELETE /groups/7/kv/a"],
+    ["members --group 7", "GET /groups/7/members"],
+    ["status", "GET /status"],
+    ["explain", "GET /explain"],
+    ["ready", "GET /readyz?groups=all"],
+    ["metrics", "GET /metrics"],
+    ["groups", "GET /groups"],
+    ["groups create 7", 'POST /groups {"group":7}'],
+    ["groups delete 7", "DELETE /groups/7"],
+    ["clear-client till-4", "DELETE /clients/till-4"],
+    ["members", "GET /members"],
+    ["add 4=h:1", 'POST /members {"add":[{"id":4,"address":"h:1"}]}'],
+    [
+      "add 4=h:1 5=h:2 --role learner --expect 3",
+      'POST /members {"add":[{"id":4,"address":"h:1","role":"learner"},{"id":5,"address":"h:2","role":"learner"}],"expect":3}',
+    ],
+    ["move 4=h:1", 'POST /members {"update":[{"id":4,"address":"h:1"}]}'],
+    ["remove 1 2", 'POST /members {"remove":[1,2]}'],
+    ["promote 5", 'POST /members {"promote":[5]}'],
+    ["demote 2", 'POST /members {"demote":[2]}'],
+    ["transfer 2", 'POST /leader {"to":2}'],
+    ["transfer", "POST /leader {}"],
+    ["snapshot", "POST /snapshot"],
+  ];
+  for (const [words, request] of requests) {
+    it(`${words} sends ${request}`, async () => {
+      const args = [...words.split(" "), "--endpoint", endpoint];
+      if (words === "metrics") respond = () => [200, "# HELP"];
+      if (words.startsWith("get")) {
+        respond = () => [200, READY, { etag: '"7"' }];
+      }
+      const { code, err } = await run(...args);
+      assertEquals(seen, request);
+      assertEquals([code, err], [0, ""]);
+      assertEquals(headers.authorization, undefined);
+      if (/^(get|metrics)/.test(words)) return;
+      // With `--json`, the commands print the response of the server unchanged.
+      assertEquals((await run(...args, "--json")).out, READY);
+    });
+  }
+
+  it("refuse the response of another program", async () => {
+    const page = "<html>Log in</html>";
+    respond = () => [200, page];
+    const at = ["--endpoint", endpoint];
+    const commands = [
+      ...["put a x", "status", "metrics", "ready"],
+      ...["get a", "list", "delete --prefix a"],
+    ];
+    for (const words of commands) {
+      const { code, err, out } = await run(...words.split(" "), ...at);
+      assertEquals([code, out], [1, ""], words);
+      assertStringIncludes(err, page);
+    }
+    respond = () => [200, page, { etag: '"6650a2f1-264"' }];
+    assertEquals((await run("get", "a", ...at)).code, 1);
+    respond = () => [200, `{"up":true}`];
+    assertEquals((await run("ready", ...at)).code, 1);
+    const list = await run("list", "--json", ...at);
+    assertEquals(JSON.parse(list.err).error.code, "foreignResponse");
+    respond = () => [502, page];
+    const { err } = await run("put", "a", "x", "--json", ...at);
+    assertEquals(JSON.parse(err).error.code, "foreignResponse");
+  });
+
+  it("contain the administrator's token", async () => {
+    const file = join(directory, "token");
+    writeFileSync(file, "secret-token\n");
+    const flags = ["--endpoint", endpoint, "--admin-token-file", file];
+    await run("members", ...flags);
+    assertEquals(headers.authorization, "Bearer secret-token");
+    const backup = join(directory, "backup");
+    // The command fails, because this server does not return a backup.
+    await run("backup", backup, ...flags).catch(() => {});
+    assertEquals(headers.authorization, "Bearer secret-token");
+    assertEquals(seen, "GET /backup?consistency=linearizable");
+  });
+
+  it("use the new token after the token file has changed", async () => {
+    const file = join(directory, "changing-token");
+    writeFileSync(file, "old-token");
+    const now = performance.now();
+    const clock = mock.method(performance, "now", () => now);
+    const tokens: unknown[] = [];
+    respond = () => {
+      tokens.push(headers.authorization);
+      if (tokens.length === 2) return [200, READY];
+      writeFileSync(file, "next-token");
+      clock.mock.mockImplementation(() => now + 2_000);
+      const error = { code: "notReady", message: "no leader" };
+      return [503, JSON.stringify({ error })];
+    };
+    try {
+      const at = ["--endpoint", endpoint, "--token-file", file];
+      const { err } = await run("ready", "--wait", "1m", ...at);
+      assertEquals(tokens, ["Bearer old-token", "Bearer next-token"]);
+      assertEquals(err, `This command uses the new content of ${file}`);
+    } finally {
+      clock.mock.restore();
+    }
+  });
+
+  it("contain the conditions of a write", async () => {
+    const at = ["--endpoint", endpoint, "--idempotency-key", "till-4/17"];
+    await run("put", "a", "x", "--if-revision", "0", ...at);
+    assertEquals(headers["if-none-match"], "*");
+    assertEquals(headers["idempotency-key"], "till-4/17");
+    await run("delete", "a", "--if-revision", "7", ...at);
+    assertEquals(headers["if-match"], '"7"');
+  });
+
+  const answers: readonly (readonly [string, unknown, string])[] = [
+    ["put a x", { revision: 7 }, "written at revision 7"],
+    ["delete a", { revision: 7, deleted: false }, "the key did not exist"],
+    [
+      "explain",
+      { serving: false, reasons: ["no quorum"] },
+      "this member cannot serve\n- no quorum",
+    ],
+    [
+      "groups",
+      { groups: [{ group: 10, leader: null, members: [1, 2] }] },
+      "GROUP  LEADER  MEMBERS\n10     none    1, 2",
+    ],
+    [
+      "txn package.json",
+      {
+        succeeded: false,
+        revision: 7,
+        results: [{ deleted: true }, { key: "a", value: "aGk=", revision: 3 }],
+      },
+      "the conditions did not hold: ran else, at revision 7\n1. deleted\n2. a is hi",
+    ],
+  ];
+  for (const [words, body, text] of answers) {
+    it(`${words.split(" ")[0]} describes the response for people`, async () => {
+      const file = join(directory, "package.json");
+      writeFileSync(file, "{}");
+      respond = () => [200, JSON.stringify(body)];
+      const args = words.replace("package.json", file).split(" ");
+      const result = await run(...args, "--endpoint", endpoint);
+      assertEquals(result, { code: 0, out: text, err: "" });
+    });
+  }
+
+  it("warn if only one voter is left", async () => {
+    respond = () => [200, '{"version":2,"voters":[3],"addresses":[]}'];
+    const { err } = await run("remove", "1", "2", "--endpoint", endpoint);
+    assertStringIncludes(err, "member 3 is the only voter");
+  });
+
+  it("print an error with advice, and as JSON with --json", async () => {
+    const message = "Cannot write: no leader";
+    const text = JSON.stringify({
+      error: { code: "timeout", message, outcome: "unknown" },
+    });
+    respond = () => [503, text];
+    const args = ["put", "a", "x", "--endpoint", endpoint];
+    assertEquals(await run(...args), {
+      code: 1,
+      out: "",
+      err:
+        `${message}; the change may still take effect, so look before you repeat it`,
+    });
+    assertEquals((await run(...args, "--json")).err, text);
+  });
+
+  it("read lists in pages, up to --limit", async () => {
+    const paths: string[] = [];
+    respond = () => {
+      paths.push(seen.replace(/.*&limit/, "limit"));
+      const items = Array.from({ length: 1_000 }, (_, i) => (
+        { key: `${paths.length}-${i}`, value: "", revision: 1 }
+      ));
+      return [200, JSON.stringify({ items, next: `${paths.length}` })];
+    };
+    const at = ["--endpoint", endpoint, "--limit", "2000", "--json"];
+    const { items, next } = JSON.parse((await run("list", ...at)).out);
+    assertEquals([items.length, next], [2_000, "2"]);
+    assertEquals(paths, ["limit=1000", "limit=1000"]);
+  });
+
+  it("stop when the reader closes standard output", async () => {
+    let requests = 0;
+    const items = [{ key: "a", value: "", revision: 1 }];
+    respond = () => {
+      requests++;
+      const next = requests < 5 ? "a" : null;
+      return [200, JSON.stringify({ items, next }), { etag: '"1"' }];
+    };
+    const write = () =>
+      Promise.reject(
+        Object.assign(new Error("Broken pipe"), { code: "EPIPE" }),
+      );
+    for (const words of [["list"], ["get", "a"]]) {
+      requests = 0;
+      const result = await runOn({ write }, ...words, "--endpoint", endpoint);
+      assertEquals([result, requests], [{ code: 0, out: "", err: "" }, 1]);
+    }
+  });
+
+  it("name --history if a list takes longer than the history lasts", async () => {
+    const error = { code: "compacted", message: "Cannot read the revision" };
+    respond = () => [410, JSON.stringify({ error })];
+    const { code, err } = await run("list", "--endpoint", endpoint);
+    assertEquals(code, 1);
+    assertStringIncludes(err, "--history");
+  });
+
+  it("use the settings in environment variables unless flags override them", async () => {
+    const file = (token: string) => {
+      const path = join(directory, token);
+      writeFileSync(path, token);
+      return path;
+    };
+    const variables = {
+      BALSA_ENDPOINT: endpoint,
+      BALSA_ADMIN_TOKEN_FILE: file("operator-token"),
+      BALSA_TOKEN_FILE: "",
+    };
+    Object.assign(process.env, variables);
+    try {
+      assertEquals((await run("status")).code, 0);
+      assertEquals(headers.authorization, "Bearer operator-token");
+      await run("status", "--token-file", file("client-token"));
+      assertEquals(headers.authorization, "Bearer client-token");
+      seen = "";
+      const [free = 0] = await freePorts(1);
+      const elsewhere = ["--endpoint", `127.0.0.1:${free}`];
+      await assertRejects(() => run("status", ...elsewhere), Error, "reach");
+      assertEquals(seen, "");
+    } finally {
+      for (const name of Object.keys(variables)) delete process.env[name];
+    }
+  });
+
+  it("refuse a file without a valid token", async () => {
+    const file = join(directory, "no-token");
+    for (const text of ["", "a token with spaces", "pässword"]) {
+      writeFileSync(file, text);
+      const args = ["status", "--endpoint", endpoint, "--token-file", file];
+      await assertRejects(() => run(...args), Error, `--token-file ${file}`);
+    }
+  });
+
+  it("escape keys and values in lists, and align lists only on a terminal", async () => {
+    const odd = [
+      { key: "b\t", value: "CVwAwpA=", revision: 18 },
+      { key: "c", value: "YVz/gA==", revision: 19 },
+    ];
+    respond = () => [200, JSON.stringify({ items: odd, next: null })];
+    assertEquals(
+      (await run("list", "--endpoint", endpoint)).out,
+      "18\tb\\t\t\\t\\\\\\u0000\\u0090\n19\tc\ta\\\\\\xff\\x80",
+    );
+    const items = [{ key: "a", value: "aGkKaG8=", revision: 17 }];
+    respond = () => [200, JSON.stringify({ items, next: null })];
+    const args = ["list", "--endpoint", endpoint];
+    assertEquals((await run(...args)).out, "17\ta\thi\\nho");
+    assertEquals(
+      (await runOn({ isTerminal: true }, ...args)).out,
+      "REVISION  KEY  VALUE\n17        a    hi\\nho",
+    );
+  });
+
+  it("wait until a member is ready, and show why on a terminal (ready)", async () => {
+    const shown: string[] = [];
+    const bar = (text: string) => void shown.push(text);
+    respond = () => {
+      if (shown.some((text) => text.includes("no leader"))) return [200, READY];
+      const message = "no leader";
+      return [503, JSON.stringify({ error: { code: "notReady", message } })];
+    };
+    const args = ["ready", "--endpoint", endpoint];
+    assertEquals((await run(...args)).code, 1);
+    assertEquals(
+      await runOn({ bar }, ...args, "--wait", "1m"),
+      { code: 0, out: "ready", err: "" },
+    );
+    assertEquals(shown.at(-1), "");
+  });
+});
+
+describe("the client commands", () => {
+  let cluster: ProcessCluster;
+  let directory = "";
+  let at: string[] = [];
+  let running: ServerProcess[] = [];
+  let lastSequence = 0;
+
+  function start(...args: string[]): ServerProcess {
+    const started = new ServerProcess(args);
+    running.push(started);
+    return started;
+  }
+
+  before(async () => {
+    directory = mkdtempSync(join(tmpdir(), "balsa-client-"));
+    const file = join(directory, "token");
+    writeFileSync(file, "secret-token");
+    const flags = ["--admin-token-file", file];
+    cluster = await ProcessCluster.create({
+      program: ownProgram(),
+      size: 3,
+      transport: "tcp",
+      flags,
+    });
+    await cluster.startAll();
+    await cluster.caughtUp();
+    const hosts = cluster.ids.map((id) => new URL(cluster.url(id)).host);
+    at = ["--endpoint", hosts.join(), ...flags];
+  });
+  afterEach(async () => {
+    await Promise.all(running.map((each) => each.signal("SIGKILL")));
+    running = [];
+  });
+  after(async () => {
+    await cluster.remove();
+    rmSync(directory, { recursive: true, force: true });
+  });
+
+  it("run a transaction from a file", async () => {
+    const file = join(directory, "txn.json");
+    writeFileSync(file, '{"then":[{"put":"txn","value":"aGk="}]}');
+    const once = ["--idempotency-key", "txn/1"];
+    const { code, out } = await start("txn", file, "--json", ...once, ...at)
+      .end();
+    assertEquals(code, 0);
+    assertStringIncludes(out, '{"succeeded":true,');
+    assertEquals((await run("get", "txn", ...at)).out, "hi");
+    assertMatch(
+      (await run("get", "txn", "--json", ...at)).out,
+      /^\{"key":"txn","value":"aGk=","revision":\d+\}$/,
+    );
+  });
+
+  it("change the members and the leader", async () => {
+    const [http = 0, raft = 0] = await freePorts(2);
+    const joining = start(
+      ...["serve", "--join", "--id", "4", "--members", `4=127.0.0.1:${raft}`],
+      ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "four")],
+    );
+    await joining.line(/^ready/);
+    await succeed("add", `4=127.0.0.1:${raft}`, "--role", "learner");
+    assertEquals(await roles(), "1 voter, 2 voter, 3 voter, 4 learner");
+    await succeed("promote", "4");
+    await succeed("demote", "3");
+    assertEquals(await roles(), "1 voter, 2 voter, 3 learner, 4 voter");
+    await succeed("remove", "4");
+    await succeed("promote", "3");
+    assertEquals(await roles(), "1 voter, 2 voter, 3 voter");
+    const to = await cluster.leader() === 1 ? 2 : 1;
+    // A transfer fails if it takes longer than an election timeout.
+    let transferred = await run("transfer", `${to}`, ...at);
+    while (transferred.code !== 0) {
+      transferred = await run("transfer", `${to}`, ...at);
+    }
+    assertStringIncludes(transferred.out, `member ${to} leads now`);
+    assertMatch(await succeed("snapshot"), /^stored a snapshot of /);
+    // After a pause, the leader may not have heard from the other members yet.
+    while (await succeed("explain") !== "this member can serve");
+    assertMatch(await succeed("status"), /^log size +[\d.]+ (bytes|KiB)$/m);
+    assertMatch(await succeed("groups"), /^GROUP .*\n1 +\d +1, 2, 3$/);
+    assertMatch(
+      await succeed("members"),
+      /^MEMBER .*(\n\d .*){3}\nversion \d+$/,
+    );
+    assertMatch(await succeed("events"), /is the leader of term \d+$/m);
+  });
+
+  it("report that a witness votes, but cannot serve clients", async () => {
+    const [http = 0, raft = 0] = await freePorts(2);
+    const address = `5=127.0.0.1:${raft}`;
+    await start(
+      ...["serve", "--join", "--id", "5", "--members", address],
+      ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "five")],
+    ).line(/^ready/);
+    await succeed("add", address, "--role", "witness");
+    const witness = ["--endpoint", `127.0.0.1:${http}`];
+    let ready = await run("ready", ...witness);
+    while (!ready.err.includes("a witness keeps no data")) {
+      ready = await run("ready", ...witness);
+    }
+    assertEquals(ready.code, 1);
+    assertMatch((await run("explain", ...witness)).out, /^this member cannot/);
+    // The other members first have to learn the HTTP address of the witness.
+    let plan = "";
+    while (!/^5 +witness +yes +yes$/m.test(plan)) {
+      plan = (await run("restart-plan", ...at)).out;
+    }
+    await succeed("remove", "5");
+  });
+
+  it("restore a backup into a new cluster", async () => {
+    await succeed("groups", "create", "7");
+    await succeed("put", "kept", "value", "--group", "7");
+    const file = join(directory, "backup");
+    assertMatch(
+      await succeed("backup", file),
+      /^wrote and verified .* of "kv"/,
+    );
+    const again = await start("backup", file, ...at).end();
+    assertEquals(again.code, 3, again.err);
+    const checked = await start("verify-backup", file).end();
+    assertEquals(checked.code, 0, checked.err);
+    assertMatch(checked.out, /deployment "kv", group /);
+
+    const [http = 0, raft = 0] = await freePorts(2);
+    const member = [
+      ...["--id", "9", "--members", `9=127.0.0.1:${raft}`],
+      ...["--data", join(directory, "restored")],
+    ];
+    const same = await start("restore", file, ...member, "--deployment", "kv")
+      .end();
+    assertEquals(same.code, 3, same.err);
+    assertStringIncludes(same.err, "--same-deployment");
+    const flags = [...member, "--deployment", "new"];
+    const { code, err, out } = await start("restore", file, "--json", ...flags)
+      .end();
+    assertEquals(code, 0, err);
+    assertMatch(out, /"voters":\[9\]/);
+    // The restored directory contains the members.
+    const own = flags.filter((flag) => !/^(--members|9=.*)$/.test(flag));
+    await start("serve", ...own, "--http", `127.0.0.1:${http}`)
+      .line(/^ready/);
+    const endpoint = `127.0.0.1:${http}`;
+    assertEquals(
+      (await run("get", "kept", "--group", "7", "--endpoint", endpoint)).out,
+      "value",
+    );
+  });
+
+  it("print each change exactly once, even if a member crashes (watch)", async () => {
+    const watching = start("watch", "w/", ...at);
+    // The watch begins with the next change, so write until it has begun.
+    let hasBegun = false;
+    const first = watching.line(/\tput\tw\/0\tbegin$/);
+    first.then(() => hasBegun = true, () => hasBegun = true);
+    while (!hasBegun) await succeed("put", "w/0", "begin");
+    await first;
+    await succeed("put", "w/1", "two\nlines");
+    await watching.line(/^\d+\tput\tw\/1\ttwo\\nlines$/);
+    // The watch is connected to the first member in `--endpoint`.
+    await cluster.signal([1], "SIGKILL");
+    // The outcome of a write is unknown if the leader has just failed.
+    while ((await run("put", "other", "x", ...at)).code !== 0);
+    await succeed("put", "w/2", "x");
+    await succeed("delete", "w/1");
+    await watching.line(/^\d+\tdelete\tw\/1$/);
+    await cluster.start(1);
+    const { out } = await watching.signal("SIGTERM");
+    const lines = out.split("\n").filter((line) => !line.includes("w/0"));
+    assertEquals(lines.map((line) => line.replace(/^\d+\t/, "")), [
+      "put\tw/1\ttwo\\nlines",
+      "put\tw/2\tx",
+      "delete\tw/1",
+    ]);
+  });
+
+  it("print errors of the server as JSON with --json", async () => {
+    const [first = ""] = at.slice(1);
+    const words = ["restart-plan", "--json", "--endpoint", first];
+    const { code, err } = await start(...words).end();
+    assertEquals([code, JSON.parse(err).error.code], [1, "unauthorized"]);
+  });
+
+  it("fail if no member answers, and name all of them", async () => {
+    const [one = 0, two = 0] = await freePorts(2);
+    const endpoint = `127.0.0.1:${one},127.0.0.1:${two}`;
+    for (const words of [["get", "a"], ["watch"], ["lock", "a", "true"]]) {
+      const { code, err } = await start(...words, "--endpoint", endpoint).end();
+      assertEquals(code, 1);
+      assertStringIncludes(
+        err,
+        `Cannot reach 127.0.0.1:${one}, 127.0.0.1:${two}: `,
+      );
+    }
+  });
+
+  /** Runs a command that must succeed, and returns its output. */
+  async function succeed(command: string, ...args: string[]): Promise<string> {
+    // With this key, the members repeat a write if the leader changes.
+    const once = ["put", "delete"].includes(command)
+      ? ["--idempotency-key", `client-test/${++lastSequence}`]
+      : [];
+    for (;;) {
+      const { code, err, out } = await run(command, ...args, ...once, ...at);
+      // The leader refuses a change while it does not hear from a quorum.
+      if (err.includes("does not hear from a quorum")) continue;
+      assertEquals(code, 0, err);
+      return out;
+    }
+  }
+
+  async function roles(): Promise<string> {
+    const { members } = JSON.parse(await succeed("members", "--json"));
+    return members.map(({ id, role }: { id: number; role: string }) =>
+      `${id} ${role}`
+    ).join(", ");
+  }
+});

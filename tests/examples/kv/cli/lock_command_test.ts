@@ -1,0 +1,417 @@
+/** Tests `kv lock` with real processes. */
+import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
+import { spawnSync } from "node:child_process";
+import {
+  closeSync,
+  constants,
+  mkdtempSync,
+  openSync,
+  readSync,
+  rmSync,
+} from "node:fs";
+import { connect, createServer, type Server, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import process from "node:process";
+import { after, afterEach, before, beforeEach, describe, it } from "node:test";
+import {
+  freePorts,
+  ProcessCluster,
+  sleep,
+} from "../../../e2e/chaos/cluster.ts";
+import { ownProgram } from "../../../e2e/chaos/program.ts";
+import { containerScript, ServerProcess } from "../server_process.ts";
+
+const POLL_MS = 25;
+
+let directory = "";
+let port = 0;
+let member: ServerProcess;
+/** The processes of the current test. They are killed after it. */
+let running: ServerProcess[] = [];
+let count = 0;
+/** Name of the lock of the current test. */
+let name = "";
+
+interface LockSettings {
+  readonly endpoint?: string;
+  readonly flags?: readonly string[];
+  /** Script that starts the program, see {@linkcode ServerProcess}. */
+  readonly shell?: string;
+}
+
+/** Starts `kv lock NAME -- sh -c SCRIPT`. */
+function lock(script: string, settings: LockSettings = {}): ServerProcess {
+  const { endpoint = `127.0.0.1:${port}`, flags = [], shell } = settings;
+  const args = ["lock", name, "--endpoint", endpoint, ...flags];
+  const command = ["--", "sh", "-c", script];
+  const started = new ServerProcess([...args, ...command], {}, shell);
+  running.push(started);
+  return started;
+}
+
+/** Starts `kv lock`, and returns when it waits for the lock. */
+async function waitingLock(
+  script: string,
+  settings: LockSettings = {},
+): Promise<ServerProcess> {
+  const host = settings.endpoint?.split(",")[0];
+  const before = await newestLease(host);
+  const started = lock(script, settings);
+  // Each client in the queue of a lock has a lease.
+  while (await newestLease(host) === before) await sleep(POLL_MS);
+  return started;
+}
+
+async function newestLease(host?: string): Promise<number> {
+  const { leases } = JSON.parse((await read("/leases", host)).text);
+  return Math.max(0, ...leases);
+}
+
+async function read(
+  path: string,
+  host = `127.0.0.1:${port}`,
+): Promise<{ status: number; text: string }> {
+  const response = await fetch(`http://${host}${path}`);
+  return { status: response.status, text: await response.text() };
+}
+
+/**
+ * Shows when all processes of a command have ended. The script of the command
+ * must begin with `open`.
+ */
+class Tracker {
+  readonly open: string;
+  readonly #pipe: number;
+  #hasEnded = false;
+
+  constructor() {
+    const path = join(directory, `pipe-${count++}`);
+    assertEquals(spawnSync("mkfifo", [path]).status, 0);
+    this.open = `exec 9> ${path}`;
+    this.#pipe = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK);
+  }
+
+  /**
+   * True if all processes of the command have ended. Read this property only
+   * after the command has started.
+   */
+  get hasEnded(): boolean {
+    if (this.#hasEnded) return true;
+    // All processes of the command inherit the pipe. When the last of them has
+    // ended, the system reports the end of the pipe at once.
+    try {
+      this.#hasEnded = readSync(this.#pipe, new Uint8Array(1)) === 0;
+    } catch {
+      // EAGAIN: a process can still write.
+    }
+    if (this.#hasEnded) closeSync(this.#pipe);
+    return this.#hasEnded;
+  }
+}
+
+/** A proxy for the member. The test can interrupt its connections. */
+class Cable {
+  readonly #server: Server;
+  readonly #sockets = new Set<Socket>();
+  #isCut = false;
+
+  constructor() {
+    this.#server = createServer((inbound) => {
+      const outbound = connect(port, "127.0.0.1");
+      this.#join(inbound, outbound);
+      this.#join(outbound, inbound);
+    });
+  }
+
+  async listen(): Promise<string> {
+    const [own = 0] = await freePorts(1);
+    await new Promise<void>((resolve) => {
+      this.#server.listen(own, "127.0.0.1", () => resolve());
+    });
+    return `127.0.0.1:${own}`;
+  }
+
+  /** Drops all data from now on, as a broken network does. */
+  cut(): void {
+    this.#isCut = true;
+  }
+
+  async close(): Promise<void> {
+    for (const socket of this.#sockets) socket.destroy();
+    await new Promise<void>((resolve) => this.#server.close(() => resolve()));
+  }
+
+  #join(from: Socket, to: Socket): void {
+    this.#sockets.add(from);
+    from.on("error", () => {});
+    from.on("close", () => to.destroy());
+    from.on("data", (bytes) => {
+      if (!this.#isCut) to.write(bytes);
+    });
+  }
+}
+
+describe("kv lock", () => {
+  before(async () => {
+    directory = mkdtempSync(join(tmpdir(), "balsa-lock-"));
+    const [http = 0, raft = 0] = await freePorts(2);
+    port = http;
+    member = new ServerProcess([
+      "serve",
+      ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
+      ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
+    ]);
+    await member.line(/^ready/);
+  });
+  beforeEach(() => {
+    name = `job ${count++}/a`;
+  });
+  afterEach(async () => {
+    for (const each of running) each.send("SIGCONT");
+    await Promise.all(running.map((each) => each.signal("SIGKILL")));
+    running = [];
+  });
+  after(async () => {
+    await member.signal("SIGKILL");
+    rmSync(directory, { recursive: true, force: true });
+  });
+
+  it("sets BALSA_LOCK_TOKEN, and releases the lock when the command ends", async () => {
+    const holder = lock('echo "token $BALSA_LOCK_TOKEN"; sleep 600');
+    const [, token] = await holder.line(/^token (\d+)$/);
+    const path = `/locks/${encodeURIComponent(name)}`;
+    assertStringIncludes((await read(path)).text, `"token":${token},`);
+    assertEquals((await holder.signal("SIGTERM")).code, 143);
+    assertEquals((await read(path)).status, 404);
+  });
+
+  it("gives the command its standard streams and returns its exit code", async () => {
+    const shell = 'printf hello | "$@"';
+    const holder = lock("cat; echo problem >&2; exit 9", { shell });
+    const { code, err, out } = await holder.end();
+    assertEquals([code, err, out], [9, "problem", "hello"]);
+  });
+
+  it("does not change the environment of the command", async () => {
+    const { out } = await lock('echo "no_proxy=$no_proxy"').end();
+    assertEquals(out, `no_proxy=${process.env["no_proxy"] ?? ""}`);
+  });
+
+  it("exits with 127 if the command does not exist", async () => {
+    const args = ["lock", name, "--endpoint", `127.0.0.1:${port}`];
+    const started = new ServerProcess([...args, "--", "/no/such/program"]);
+    running.push(started);
+    const { code, err } = await started.end();
+    assertEquals(code, 127);
+    assertStringIncludes(err, "/no/such/program");
+  });
+
+  for (const signal of ["SIGINT", "SIGTERM"] as const) {
+    it(`passes ${signal} on to the command`, async () => {
+      const trap = `trap "echo caught; exit 7" ${signal.slice(3)}`;
+      // Use short sleeps. A `sleep` that is just starting can lose the signal,
+      // and the shell runs the trap only after the `sleep` has ended.
+      const holder = lock(`${trap}; echo running; while :; do sleep 0.1; done`);
+      await holder.line(/^running$/);
+      const { code, out } = await holder.signal(signal);
+      assertEquals([code, out], [7, "running\ncaught"]);
+    });
+  }
+
+  it("returns the exit code of the command if its own parent ignores SIGCHLD", async () => {
+    // Unlike dash, bash passes this setting on.
+    const shell = `exec bash -c 'trap "" CHLD; exec "$@"' bash "$@"`;
+    const { code, err } = await lock("exit 7", { shell }).end();
+    assertEquals([code, err], [7, ""]);
+  });
+
+  it("passes SIGHUP on after nohup only if the runtime does not ignore it", async () => {
+    const traps = `trap "exit 1" HUP; trap "exit 15" TERM`;
+    const holder = lock(`${traps}; echo running; while :; do sleep 0.1; done`, {
+      shell: `trap "" HUP; exec "$@"`,
+    });
+    await holder.line(/^running$/);
+    holder.send("SIGHUP");
+    // Node discards the setting when it starts. Other systems do not report it.
+    const ignores = process.platform === "linux" &&
+      ("Deno" in globalThis || "Bun" in globalThis);
+    const ended = ignores ? holder.signal("SIGTERM") : holder.end();
+    assertEquals((await ended).code, ignores ? 15 : 1);
+  });
+
+  it("leaves no zombies as the first process of a container", async () => {
+    // Each renewal replaces a timer, whose `sleep` ends within the 2 s.
+    const zombies = "grep -sl '(sleep) Z 1 ' /proc/[0-9]*/stat";
+    const holder = lock(`sleep 4; [ $PPID != 1 ] || ${zombies}; true`, {
+      flags: ["--ttl", "2s"],
+      shell: containerScript(),
+    });
+    assertEquals((await holder.end()).out, "");
+  });
+
+  it("ends the processes that the command leaves behind", async () => {
+    const tracker = new Tracker();
+    const holder = lock(`${tracker.open}; sleep 600 & exit 3`);
+    assertEquals((await holder.end()).code, 3);
+    while (!tracker.hasEnded) await sleep(POLL_MS);
+  });
+
+  /** Prefixes that take a job out of the process group of the command. */
+  const escapes = process.platform !== "linux" ? {} : {
+    "process group": "env -i timeout 60",
+    "session and environment": "env -i setsid",
+    "session and no parent": "setsid --fork",
+  };
+  for (const [own, prefix] of Object.entries(escapes)) {
+    for (const signal of ["SIGTERM", "SIGKILL"] as const) {
+      it(`ends a job with its own ${own} before another client gets the lock, after ${signal}`, async () => {
+        const tracker = new Tracker();
+        const job = `${prefix} sh -c 'trap "" TERM; echo running; sleep 60'`;
+        // Only its parent leads to a job without the session and the
+        // environment, so that parent has to outlast SIGTERM.
+        const parent = prefix === "env -i setsid"
+          ? `env -i timeout 60 sh -c 'trap "" TERM; "$@" & wait' sh`
+          : "";
+        const script = `${tracker.open}; ${parent} ${job}; sleep 60`;
+        const first = lock(script, { flags: ["--ttl", "5s"] });
+        await first.line(/^running$/);
+        const second = await waitingLock("echo running");
+        first.send(signal);
+        await second.line(/^running$/);
+        assertEquals(tracker.hasEnded, true);
+      });
+    }
+  }
+
+  it("passes a signal on to a job with its own process group", async () => {
+    const job =
+      'trap "echo caught; exit" USR1; echo running; for _ in $(seq 300); do sleep 0.1; done';
+    // With job control, bash creates a process group for each job.
+    const script = `trap : USR1; set -m; sh -c "$0" & wait; wait`;
+    const holder = lock(`exec bash -c '${script}' '${job}'`);
+    await holder.line(/^running$/);
+    assertEquals((await holder.signal("SIGUSR1")).out, "running\ncaught");
+  });
+
+  it("starts a waiting command when the command of the lock holder has ended", async () => {
+    const tracker = new Tracker();
+    const first = lock(`${tracker.open}; echo running; read -r _`);
+    await first.line(/^running$/);
+    const second = await waitingLock("echo running");
+    assertEquals(tracker.hasEnded, false);
+    first.closeStdin();
+    await second.line(/^running$/);
+    assertEquals(tracker.hasEnded, true);
+  });
+
+  const stubborn = 'trap "" TERM; echo running; while :; do sleep 0.1; done';
+  // If the lock expired sooner, a busy machine could end the command too late.
+  const flags = ["--ttl", "5s"];
+
+  for (const signal of ["SIGKILL", "SIGSTOP"] as const) {
+    it(`ends the command before another client gets the lock, even after ${signal}`, async () => {
+      const tracker = new Tracker();
+      const first = lock(`${tracker.open}; ${stubborn}`, { flags });
+      await first.line(/^running$/);
+      const second = await waitingLock("echo running");
+      first.send(signal);
+      await second.line(/^running$/);
+      assertEquals(tracker.hasEnded, true);
+    });
+  }
+
+  it("ends the command before another client gets the lock, even if the network breaks", async () => {
+    const tracker = new Tracker();
+    const cable = new Cable();
+    try {
+      const endpoint = await cable.listen();
+      const script = `${tracker.open}; ${stubborn}`;
+      const first = lock(script, { endpoint, flags });
+      await first.line(/^running$/);
+      const second = await waitingLock("echo running");
+      cable.cut();
+      await second.line(/^running$/);
+      assertEquals(tracker.hasEnded, true);
+      const { code, err } = await first.end();
+      assertEquals(code, 137);
+      assertStringIncludes(err, "The command was stopped");
+    } finally {
+      await cable.close();
+    }
+  });
+
+  for (const [own, expected] of [[7, 7], [0, 1]]) {
+    it(`sends SIGTERM to the command if the server has ended the lock, and exits with ${expected} if the command exits with ${own}`, async () => {
+      const trap = `trap "echo caught; exit ${own}" TERM`;
+      const holder = lock(`${trap}; echo "$BALSA_LOCK_TOKEN"; sleep 600`);
+      const [token] = await holder.line(/^\d+$/);
+      const path = `/locks/${encodeURIComponent(name)}?token=${token}`;
+      const url = `http://127.0.0.1:${port}${path}`;
+      assertEquals((await fetch(url, { method: "DELETE" })).status, 200);
+      const { code, err, out } = await holder.end();
+      assertEquals([code, out], [expected, `${token}\ncaught`]);
+      assertStringIncludes(err, "The command was stopped");
+    });
+  }
+
+  it("exits with 1 and names the holder if it does not get the lock within --wait", async () => {
+    const first = lock("echo running; sleep 600");
+    await first.line(/^running$/);
+    const second = lock("echo running", { flags: ["--wait", "0"] });
+    const { code, err, out } = await second.end();
+    assertEquals([code, out], [1, ""]);
+    assertMatch(err, /^Cannot take the lock .*:\d+:.* holds it$/);
+  });
+
+  it("gets a free lock with --wait 0 even if the group has forgotten its session", async () => {
+    const session = `:locks:${encodeURIComponent(name)}`;
+    const path = `/clients/${encodeURIComponent(session)}`;
+    const url = `http://127.0.0.1:${port}${path}`;
+    assertEquals((await fetch(url, { method: "DELETE" })).status, 200);
+    const { code, err } = await lock("exit 7", { flags: ["--wait", "0"] })
+      .end();
+    assertEquals([code, err], [7, ""]);
+  });
+
+  it("leaves the queue if a signal arrives while it waits", async () => {
+    const first = lock("echo running; read -r _");
+    await first.line(/^running$/);
+    const second = await waitingLock("echo running");
+    const third = await waitingLock("echo running");
+    const { code, out } = await second.signal("SIGINT");
+    assertEquals([code, out], [130, ""]);
+    first.closeStdin();
+    await third.line(/^running$/);
+  });
+
+  it("keeps the lock or its place in the queue if the member that it is connected to gets SIGKILL or SIGSTOP", async () => {
+    const loseLeader = async (signal: "SIGKILL" | "SIGSTOP") => {
+      const program = ownProgram();
+      const options = { program, size: 3, transport: "tcp" } as const;
+      const cluster = await ProcessCluster.create(options);
+      try {
+        await cluster.startAll();
+        await cluster.caughtUp();
+        const leader = await cluster.leader();
+        const ids = [leader, ...cluster.ids.filter((id) => id !== leader)];
+        const endpoint = ids.map((id) => new URL(cluster.url(id)).host).join();
+        // The command runs for longer than the lock lasts without a renewal.
+        const script = "echo running; read -r _; sleep 11; echo done";
+        const first = lock(script, { endpoint });
+        await first.line(/^running$/);
+        const second = await waitingLock("echo running", { endpoint });
+        if (signal === "SIGSTOP") cluster.pause(leader);
+        else await cluster.signal([leader], signal);
+        first.closeStdin();
+        const { code, err, out } = await first.end();
+        assertEquals([code, err, out], [0, "", "running\ndone"], signal);
+        await second.line(/^running$/);
+      } finally {
+        await cluster.remove();
+      }
+    };
+    // Both clusters run at the same time, because the test mostly waits.
+    await Promise.all([loseLeader("SIGKILL"), loseLeader("SIGSTOP")]);
+  });
+});

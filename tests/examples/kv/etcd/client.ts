@@ -1,0 +1,220 @@
+/** A small client of etcd's API for tests. It also works with a real etcd. */
+import {
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  connect,
+  constants,
+} from "node:http2";
+import { joinBytes } from "../../../../src/codec/cbor.ts";
+import type {
+  Message,
+  MessageName,
+  Reply,
+} from "../../../../examples/kv/etcd/messages.ts";
+import { decode, encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
+
+/** Length of the header before each answer. */
+const HEADER_BYTES = 5;
+
+/** An answer with an error. */
+export class CallError extends Error {
+  readonly code: number;
+
+  constructor(code: number, message: string) {
+    super(message);
+    this.code = code;
+  }
+}
+
+/** The names of a method and its messages. */
+export interface Rpc<Q extends MessageName, A extends MessageName> {
+  readonly path: string;
+  readonly request: Q;
+  readonly answer: A;
+}
+
+/** The names of the methods, as in the names of their messages. */
+type MethodName = {
+  readonly [M in MessageName]: M extends `${infer N}Request`
+    ? `${N}Response` extends MessageName ? N : never
+    : never;
+}[MessageName];
+type Method<N extends MethodName> = Rpc<`${N}Request`, `${N}Response`>;
+
+function method<N extends MethodName>(
+  service: string,
+  name: N,
+  path: string = name,
+): Method<N> {
+  return {
+    path: `/etcdserverpb.${service}/${path}`,
+    request: `${name}Request`,
+    answer: `${name}Response`,
+  };
+}
+
+export const range: Method<"Range"> = method("KV", "Range");
+export const put: Method<"Put"> = method("KV", "Put");
+export const deleteRange: Method<"DeleteRange"> = method("KV", "DeleteRange");
+export const txn: Method<"Txn"> = method("KV", "Txn");
+export const compact: Method<"Compaction"> = method(
+  "KV",
+  "Compaction",
+  "Compact",
+);
+export const watch: Method<"Watch"> = method("Watch", "Watch");
+export const leaseGrant: Method<"LeaseGrant"> = method("Lease", "LeaseGrant");
+export const leaseRevoke: Method<"LeaseRevoke"> = method(
+  "Lease",
+  "LeaseRevoke",
+);
+export const leaseKeepAlive: Method<"LeaseKeepAlive"> = method(
+  "Lease",
+  "LeaseKeepAlive",
+);
+export const leaseTimeToLive: Method<"LeaseTimeToLive"> = method(
+  "Lease",
+  "LeaseTimeToLive",
+);
+export const leaseLeases: Method<"LeaseLeases"> = method(
+  "Lease",
+  "LeaseLeases",
+);
+export const status: Method<"Status"> = method("Maintenance", "Status");
+export const authenticate: Method<"Authenticate"> = method(
+  "Auth",
+  "Authenticate",
+);
+export const alarm: Method<"Alarm"> = method("Maintenance", "Alarm");
+export const snapshot: Method<"Snapshot"> = method("Maintenance", "Snapshot");
+
+/** A stream of requests and answers. */
+export interface OpenStream<Q extends MessageName, A extends MessageName> {
+  /** All answers so far. */
+  readonly answers: readonly Message<A>[];
+  send(request: Reply<Q>): void;
+  /** Waits until the answers pass a test. Rejects if the stream ends before. */
+  until(test: (answers: readonly Message<A>[]) => boolean): Promise<void>;
+  /** Resolves with the error of the stream, if it has one. */
+  readonly ended: Promise<CallError | undefined>;
+  close(): void;
+  /** Ends the requests, but not the answers. */
+  endRequests(): void;
+  /** Stops reading answers until {@linkcode OpenStream.resume}. */
+  pause(): void;
+  resume(): void;
+}
+
+/** A connection to one server. */
+export class TestClient {
+  readonly #session: ClientHttp2Session;
+
+  constructor(port: number) {
+    this.#session = connect(`http://127.0.0.1:${port}`);
+    this.#session.on("error", () => {});
+  }
+
+  /** Calls a method with one request and one answer. */
+  async call<Q extends MessageName, A extends MessageName>(
+    rpc: Rpc<Q, A>,
+    request: Reply<Q>,
+    headers: Readonly<Record<string, string>> = {},
+  ): Promise<Message<A>> {
+    const stream = this.stream(rpc, headers);
+    stream.send(request);
+    stream.endRequests();
+    const error = await stream.ended;
+    if (error !== undefined) throw error;
+    const [answer] = stream.answers;
+    if (answer === undefined) {
+      throw new Error(`${rpc.path} has no answer: ${JSON.stringify(request)}`);
+    }
+    return answer;
+  }
+
+  stream<Q extends MessageName, A extends MessageName>(
+    rpc: Rpc<Q, A>,
+    headers: Readonly<Record<string, string>> = {},
+  ): OpenStream<Q, A> {
+    const stream = this.#session.request({
+      ":method": "POST",
+      ":path": rpc.path,
+      "content-type": "application/grpc",
+      "te": "trailers",
+      ...headers,
+    });
+    const answers: Message<A>[] = [];
+    const waiting = new Set<() => void>();
+    const ended = statusOf(stream);
+    let isOver = false;
+    void ended.then(() => {
+      isOver = true;
+      for (const check of waiting) check();
+    });
+    let parts: Uint8Array[] = [];
+    /** Number of bytes until the end of the next answer. */
+    let missing = HEADER_BYTES;
+    stream.on("data", (chunk: Uint8Array) => {
+      parts.push(chunk);
+      missing -= chunk.length;
+      // Join the parts only once, because an answer can have thousands of
+      // parts.
+      if (missing > 0) return;
+      let rest = joinBytes(parts);
+      for (;;) {
+        let end = HEADER_BYTES;
+        if (rest.length >= HEADER_BYTES) {
+          end += new DataView(rest.buffer, rest.byteOffset).getUint32(1);
+        }
+        missing = end - rest.length;
+        if (missing > 0) break;
+        answers.push(decode(rpc.answer, rest.subarray(HEADER_BYTES, end)));
+        rest = rest.subarray(end);
+      }
+      parts = [rest];
+      for (const check of waiting) check();
+    });
+    return {
+      answers,
+      ended,
+      send: (request) => void stream.write(encodeFrame(rpc.request, request)),
+      endRequests: () => void stream.end(),
+      pause: () => void stream.pause(),
+      resume: () => void stream.resume(),
+      close: () => stream.close(constants.NGHTTP2_CANCEL),
+      until: (test) =>
+        new Promise((resolve, reject) => {
+          const check = () => {
+            const isDone = test(answers);
+            if (!isDone && !isOver) return;
+            waiting.delete(check);
+            if (isDone) resolve();
+            else reject(new Error("The stream has ended"));
+          };
+          waiting.add(check);
+          check();
+        }),
+    };
+  }
+
+  close(): void {
+    this.#session.destroy();
+  }
+}
+
+function statusOf(stream: ClientHttp2Stream): Promise<CallError | undefined> {
+  return new Promise((resolve) => {
+    let found: CallError | undefined = new CallError(14, "no status");
+    const read = (headers: Readonly<Record<string, unknown>>) => {
+      const { "grpc-message": message = "", "grpc-status": status } = headers;
+      if (status === undefined) return;
+      found = status === "0"
+        ? undefined
+        : new CallError(Number(status), decodeURIComponent(`${message}`));
+    };
+    stream.on("response", read);
+    stream.on("trailers", read);
+    stream.on("error", () => {});
+    stream.on("close", () => resolve(found));
+  });
+}

@@ -1,0 +1,170 @@
+/** Tests the limits that all clients of a server share. */
+import { assert, assertEquals } from "@std/assert";
+import { connect, createServer, type Server } from "node:net";
+import { describe, it } from "node:test";
+import { Api } from "../../../../examples/kv/etcd/api.ts";
+import { Clients } from "../../../../examples/kv/etcd/clients.ts";
+import { createGateway } from "../../../../examples/kv/etcd/gateway.ts";
+import { serveGrpc } from "../../../../examples/kv/etcd/grpc.ts";
+import { Http2Connection } from "../../../../transports/http/http2/connection.ts";
+import { HeldData } from "../../../../transports/http/http2/held_data.ts";
+import { encodeHeaders } from "../../../../transports/http/http2/hpack.ts";
+import {
+  frame,
+  repeatCall,
+  START,
+} from "../../../transports/http/http2/raw_client.ts";
+import { put, TestClient, watch } from "./client.ts";
+import { onOneMember } from "./cluster.ts";
+
+const LENGTH = 100_000;
+const key = new TextEncoder().encode("k");
+
+/** Returns a test that serves gRPC and the gateway on separate ports. */
+function onServer(
+  clients: Clients,
+  work: (ports: {
+    readonly grpc: number;
+    readonly gateway: number;
+  }) => Promise<void>,
+): () => Promise<void> {
+  return onOneMember(async ({ group, machine }) => {
+    const api = new Api({ group, machine });
+    const grpc = createServer((socket) => {
+      socket.on("error", () => {});
+      serveGrpc(api, socket, clients);
+    });
+    const servers = [grpc, createGateway(api, clients)];
+    const [grpcPort = 0, gateway = 0] = await Promise.all(servers.map(listen));
+    try {
+      await work({ grpc: grpcPort, gateway });
+    } finally {
+      api.close();
+      for (const server of servers) server.close();
+    }
+  });
+}
+
+async function listen(server: Server): Promise<number> {
+  await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
+  const address = server.address();
+  assert(typeof address === "object" && address !== null);
+  return address.port;
+}
+
+async function until(test: () => boolean): Promise<void> {
+  while (!test()) await new Promise((resolve) => setTimeout(resolve, 1));
+}
+
+/** Sends a part of a request to the gateway. Resolves when the server closes. */
+function sendPart(port: number, body: string): Promise<void> {
+  const socket = connect(port, "127.0.0.1");
+  socket.on("error", () => {});
+  socket.resume();
+  socket.write(
+    `POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 999999\r\n\r\n${body}`,
+  );
+  return new Promise((resolve) => socket.once("close", () => resolve()));
+}
+
+describe("Clients", () => {
+  const few = new HeldData(2.5 * LENGTH);
+  it(
+    "ends the oldest unfinished request if all clients together send too much",
+    onServer(new Clients({ unfinished: few }), async (ports) => {
+      const clients = [1, 2, 3].map(() => new TestClient(ports.grpc));
+      const send = (client: TestClient | undefined) => {
+        assert(client !== undefined);
+        const call = client.stream(put);
+        call.send({ key, value: new Uint8Array(LENGTH) });
+        return call;
+      };
+      const first = send(clients[0]);
+      await until(() => few.bytes > LENGTH);
+      const second = sendPart(ports.gateway, " ".repeat(LENGTH));
+      await until(() => few.bytes > 2 * LENGTH);
+      const third = send(clients[1]);
+      assertEquals((await first.ended)?.code, 8);
+      const fourth = send(clients[2]);
+      await second;
+      for (const call of [third, fourth]) {
+        call.endRequests();
+        assertEquals(await call.ended, undefined);
+      }
+      assertEquals(few.bytes, 0);
+      for (const client of clients) client.close();
+    }),
+  );
+
+  const brief = new HeldData(LENGTH, 1);
+  it(
+    "ends a request that does not arrive in time",
+    onServer(new Clients({ unfinished: brief }), async (ports) => {
+      const client = new TestClient(ports.grpc);
+      assertEquals((await client.stream(put).ended)?.code, 8);
+      await sendPart(ports.gateway, "{");
+      assertEquals(brief.bytes, 0);
+      client.close();
+    }),
+  );
+
+  const held = new HeldData(2.5 * LENGTH);
+  it(
+    "ends the oldest stream if the incomplete messages of all streams are too long",
+    onServer(new Clients({ held }), async (ports) => {
+      const message = new Uint8Array(5 + LENGTH);
+      new DataView(message.buffer).setUint32(1, LENGTH + 1);
+      const headers = encodeHeaders({ ":method": "POST", ":path": watch.path });
+      const ended: number[] = [];
+      const sockets = [1, 2, 3].map(() => connect(ports.grpc, "127.0.0.1"));
+      for (const [at, socket] of sockets.entries()) {
+        const client = new Http2Connection(socket, {
+          maxCalls: 1,
+          window: LENGTH,
+          maxReceived: LENGTH,
+        });
+        const call = client.request(headers);
+        call.handler = { data() {}, end() {}, close: () => ended.push(at) };
+        void call.sendData(message);
+        if (at < 2) await until(() => held.bytes > (at + 1) * LENGTH);
+      }
+      await until(() => ended.length > 0);
+      assertEquals(ended, [0]);
+      for (const socket of sockets) socket.destroy();
+      await until(() => held.bytes === 0);
+    }),
+  );
+
+  it(
+    "closes a connection that does not complete its headers in time",
+    onServer(
+      new Clients({ waiting: new HeldData(undefined, 1) }),
+      async (ports) => {
+        const socket = connect(ports.grpc, "127.0.0.1");
+        socket.resume();
+        socket.write(START);
+        socket.write(frame(1, encodeHeaders({ ":path": "/" })));
+        await new Promise((resolve) => socket.once("close", resolve));
+      },
+    ),
+  );
+
+  it(
+    "sends no error messages after 100 refused calls, and shortens a long path in a message",
+    onServer(new Clients(), async (ports) => {
+      const socket = connect(ports.grpc, "127.0.0.1");
+      const received: number[] = [];
+      socket.on("data", (chunk: Uint8Array) => received.push(...chunk));
+      socket.write(START);
+      socket.write(repeatCall({ ":path": "ÿ".repeat(1_000) }, 1_000));
+      const ping = new TextEncoder().encode("the last");
+      socket.write(frame(6, ping, { id: 0 }));
+      const end = new TextDecoder();
+      await until(() =>
+        end.decode(Uint8Array.from(received.slice(-8))) === "the last"
+      );
+      assert(received.length < 250_000, `${received.length} bytes`);
+      socket.destroy();
+    }),
+  );
+});

@@ -1,0 +1,174 @@
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { describe, it } from "node:test";
+import { Refusal, refusal } from "../../../../examples/kv/etcd/errors.ts";
+import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
+import { lockServices } from "../../../../examples/kv/etcd/locks.ts";
+import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
+import { deleteRange, leaseGrant, put, range, type Rpc } from "./client.ts";
+import { onOneMember } from "./cluster.ts";
+
+const encoder = new TextEncoder();
+const bytes = (text: string) => encoder.encode(text);
+const name = bytes("a");
+/** The keys of the clients that hold the lock or wait for it. */
+const keys = { key: bytes("a/"), rangeEnd: bytes("a0") };
+
+const lock: Rpc<"LockRequest", "LockResponse"> = {
+  path: "/v3lockpb.Lock/Lock",
+  request: "LockRequest",
+  answer: "LockResponse",
+};
+const observe: Rpc<"LeaderRequest", "LeaderResponse"> = {
+  path: "/v3electionpb.Election/Observe",
+  request: "LeaderRequest",
+  answer: "LeaderResponse",
+};
+
+/**
+ * Lets lease 1 hold a lock and lease 2 wait for it. Then ends lease 1. Returns a
+ * function that returns the answer to the waiting client.
+ */
+async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
+  const { group, machine } = store;
+  const method = lockServices(store)["v3lockpb.Lock"]?.Lock;
+  assert(method?.type === "unary");
+  const { signal } = new AbortController();
+  const acquire = async (lease: number) => {
+    await group.propose({ type: "grant", ttlMs: 60_000, lease });
+    const request = { name: btoa("a"), lease: `${lease}` };
+    return method.answer(JSON_FORMAT, request, signal);
+  };
+  await acquire(1);
+  const second = acquire(2);
+  // The caller handles the error.
+  second.catch(() => {});
+  while (machine.size < 2) await machine.changed();
+  await group.propose({ type: "revoke", lease: 1 });
+  return () => second;
+}
+
+describe("locks of EtcdServer", () => {
+  it(
+    "keep the place of a client that repeats its request",
+    onOneMember(async ({ client }) => {
+      const { id: lease } = await client.call(leaseGrant, { ttl: 60 });
+      const { key } = await client.call(lock, { name });
+      const [first, second] = [client.stream(lock), client.stream(lock)];
+      for (const [at, call] of [first, second].entries()) {
+        call.send({ name, lease });
+        call.endRequests();
+        const isWaiting = async () => {
+          const { kvs } = await client.call(range, keys);
+          const own = kvs.find((kv) => kv.lease === lease);
+          return own?.version === at + 1;
+        };
+        while (!await isWaiting());
+      }
+      first.close();
+      // The server handles the end of the first call before the last write.
+      await client.call(range, keys);
+      await client.call(put, { key: bytes("b") });
+      await client.call(deleteRange, { key });
+      assertEquals(await second.ended, undefined);
+    }),
+  );
+
+  it(
+    "pass to the next client in the queue, even if a client before it has left",
+    onOneMember(async ({ client }) => {
+      const { key } = await client.call(lock, { name });
+      const countIs = async (wanted: number) => {
+        while ((await client.call(range, keys)).count !== wanted);
+      };
+      const [second, third] = [client.stream(lock), client.stream(lock)];
+      for (const [at, call] of [second, third].entries()) {
+        call.send({ name });
+        call.endRequests();
+        await countIs(at + 2);
+      }
+      second.close();
+      await countIs(2);
+      assertEquals(third.answers, []);
+      await client.call(deleteRange, { key });
+      assertEquals(await third.ended, undefined);
+    }),
+  );
+
+  it(
+    "need no reads after a write to another key while many clients wait",
+    onOneMember(async ({ client, machine }) => {
+      await client.call(lock, { name });
+      const observer = client.stream(observe);
+      observer.send({ name });
+      await observer.until((answers) => answers.length === 1);
+      const waiting = Array.from({ length: 20 }, () => client.stream(lock));
+      for (const call of waiting) {
+        call.send({ name });
+        call.endRequests();
+      }
+      while ((await client.call(range, keys)).count !== 21);
+      await client.call(put, { key: bytes("b") });
+      let read = 0;
+      const query = machine.query.bind(machine);
+      machine.query = (one) => {
+        const answer = query(one);
+        if (answer.type === "range") read += answer.items.length;
+        return answer;
+      };
+      await client.call(put, { key: bytes("b") });
+      assertEquals(read, 0);
+      for (const call of [observer, ...waiting]) call.close();
+    }),
+  );
+
+  it(
+    "stay with their holder if it cancels a repeated request",
+    onOneMember(async ({ group, machine }) => {
+      const services = lockServices(new EtcdStore({ group, machine }));
+      const method = services["v3lockpb.Lock"]?.Lock;
+      assert(method?.type === "unary");
+      await group.propose({ type: "grant", ttlMs: 60_000, lease: 7 });
+      const acquire = (name: string, { signal }: AbortController) =>
+        method.answer(JSON_FORMAT, { name: btoa(name), lease: "7" }, signal);
+      await acquire("held", new AbortController());
+      for (const name of ["held", "new"]) {
+        const closing = new AbortController();
+        const call = acquire(name, closing);
+        closing.abort();
+        await call.catch(() => {});
+      }
+      const left = [...machine.entries()].map(({ key }) => key);
+      assertEquals(left, ["held/7"]);
+    }),
+  );
+
+  it(
+    "refuse a client whose lease has ended, even if its member does not know this yet",
+    onOneMember(async ({ group, machine }) => {
+      /** Applies the end of lease 2 only when it catches up with the group. */
+      class LateStore extends EtcdStore {
+        override async catchUp(): Promise<void> {
+          await this.propose({ type: "revoke", lease: 2 });
+          await super.catchUp();
+        }
+      }
+      const second = await nextHolder(new LateStore({ group, machine }));
+      const error = await assertRejects(second, Refusal);
+      assertEquals(error.message, refusal("leaseNotFound").message);
+    }),
+  );
+
+  it(
+    "do not pass to a client that got an error while it waited",
+    onOneMember(async ({ group, machine }) => {
+      class SeparatedStore extends EtcdStore {
+        override catchUp(): Promise<void> {
+          return Promise.reject(new Error("no leader"));
+        }
+      }
+      const second = await nextHolder(new SeparatedStore({ group, machine }));
+      await assertRejects(second, Error, "no leader");
+      while (machine.size > 0) await machine.changed();
+    }),
+  );
+});

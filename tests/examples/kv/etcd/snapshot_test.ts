@@ -1,0 +1,147 @@
+import { createHash } from "node:crypto";
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { clusterServices } from "../../../../examples/kv/etcd/cluster.ts";
+import { Refusal } from "../../../../examples/kv/etcd/errors.ts";
+import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
+import { decode } from "../../../../examples/kv/etcd/protobuf.ts";
+import { snapshotPieces } from "../../../../examples/kv/etcd/snapshot.ts";
+import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
+import { onOneMember, withMembers } from "./cluster.ts";
+
+const PAGE_BYTES = 4_096;
+const decoder = new TextDecoder();
+
+/**
+ * Reads a database of bbolt. Supports only the features that snapshots of etcd
+ * use.
+ */
+class Database {
+  readonly #bytes: Uint8Array;
+  readonly #view: DataView;
+
+  constructor(bytes: Uint8Array) {
+    this.#bytes = bytes;
+    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  }
+
+  /** Returns the rows of a bucket in the order of the file. */
+  bucket(name: string): (readonly [key: Uint8Array, value: Uint8Array])[] {
+    const root = this.#view.getUint32(16 + 16, true);
+    const found = this.#rows(root).find(([key]) =>
+      decoder.decode(key) === name
+    );
+    assert(found !== undefined, `The database has no bucket ${name}`);
+    const [, value] = found;
+    return this.#rows(
+      new DataView(value.buffer, value.byteOffset).getUint32(0, true),
+    );
+  }
+
+  #rows(page: number): (readonly [key: Uint8Array, value: Uint8Array])[] {
+    const start = page * PAGE_BYTES;
+    const read = (at: number) => this.#view.getUint32(at, true);
+    const cut = (at: number, length: number) =>
+      this.#bytes.subarray(at, at + length);
+    assertEquals(read(start), page);
+    const isLeaf = this.#view.getUint16(start + 8, true) === 2;
+    const count = this.#view.getUint16(start + 10, true);
+    return Array.from({ length: count }, (_, at) => start + 16 * (at + 1))
+      .flatMap((at) => {
+        if (!isLeaf) return this.#rows(read(at + 8));
+        const [offset, keyLength] = [read(at + 4), read(at + 8)];
+        const key = cut(at + offset, keyLength);
+        return [[key, cut(at + offset + keyLength, read(at + 12))] as const];
+      });
+  }
+}
+
+describe("A snapshot for etcdctl", () => {
+  it(
+    "ends with an error if its client does not read, so that other clients can get a snapshot",
+    onOneMember(async ({ group, machine }) => {
+      const store = new EtcdStore({ group, machine });
+      const options = { snapshotStallMs: 1 };
+      const services = clusterServices(store, options);
+      const method = services["etcdserverpb.Maintenance"]?.["Snapshot"];
+      assert(method?.type === "stream");
+      const request = (send: () => Promise<void>) =>
+        method.open(JSON_FORMAT, { send, end() {} }).receive({});
+      const stalled = [1, 2].map(() => request(() => new Promise(() => {})));
+      for (const call of stalled) {
+        await assertRejects(() => call, Refusal, "timed out");
+      }
+      let count = 0;
+      await request(() => Promise.resolve(void count++));
+      assert(count > 0);
+    }),
+  );
+
+  it("contains all keys in the order of their revisions, and the leases", () =>
+    withMembers(1, async ({ group, machine }) => {
+      const value = new Uint8Array(50);
+      const keys = Array.from({ length: 10_000 }, (_, at) => `key ${at}`);
+      const writes = keys.map((key) => ({ type: "put", key, value }) as const);
+      for (let at = 0; at < writes.length; at += 1_000) {
+        const commands = writes.slice(at, at + 1_000);
+        await group.propose({ type: "batch", commands });
+      }
+      await group.propose({ type: "grant", ttlMs: 90_500 });
+      const large = new Uint8Array(100_000).fill(7);
+      await group.propose({
+        type: "txn",
+        then: [
+          { type: "put", key: "large", value: large },
+          { type: "put", key: "key 0", value, lease: 1 },
+        ],
+      });
+      await group.propose({ type: "delete", key: "key 1" });
+      const parts: Uint8Array[] = [];
+      const left: number[] = [];
+      const store = new EtcdStore({ group, machine });
+      for await (const piece of snapshotPieces(store)) {
+        parts.push(piece.bytes);
+        left.push(piece.remainingBytes);
+      }
+      const hash = parts.pop();
+      const file = new Uint8Array(
+        await new Blob(parts.map((part) => new Uint8Array(part))).arrayBuffer(),
+      );
+      assertEquals(left[0], file.length - (parts[0]?.length ?? 0));
+      assertEquals(left.slice(-2), [0, 0]);
+      assertEquals(
+        new Uint8Array(createHash("sha256").update(file).digest()),
+        hash,
+      );
+
+      const database = new Database(file);
+      const rows = database.bucket("key");
+      const items = rows.map(([, value]) => decode("KeyValue", value));
+      assertEquals(
+        items.map(({ key }) => decoder.decode(key)),
+        [...keys.slice(2), "key 0", "large"],
+      );
+      const revisions = rows.map(([key]) => {
+        const view = new DataView(key.buffer, key.byteOffset);
+        return [Number(view.getBigUint64(0)), Number(view.getBigUint64(9))];
+      });
+      assertEquals(revisions.slice(-3), [[10_000, 0], [10_001, 0], [
+        10_001,
+        1,
+      ]]);
+      const [first, last] = [items.at(-2), items.at(-1)];
+      assertEquals([first?.version, first?.lease, first?.createRevision], [
+        2,
+        1,
+        1,
+      ]);
+      assertEquals(last?.value, large);
+      const leases = database.bucket("lease");
+      assertEquals(leases.map(([, value]) => decode("Lease", value)), [{
+        id: 1,
+        ttl: 91,
+      }]);
+      const compacted = database.bucket("meta").at(-1)?.[0];
+      assertEquals(decoder.decode(compacted), "finishedCompactRev");
+    }));
+});

@@ -1,0 +1,262 @@
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { describe, it, mock } from "node:test";
+import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
+import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
+import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
+import { watchMethods } from "../../../../examples/kv/etcd/watch.ts";
+import { watch } from "./client.ts";
+import { onOneMember, withMembers } from "./cluster.ts";
+
+const ALL = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
+const put = (key: string) =>
+  ({ type: "put", key, value: new Uint8Array() }) as const;
+/** Removes all keys that begin with `k`. */
+const removal = {
+  type: "txn",
+  then: [{ type: "deleteRange", key: "k", end: "l" }],
+} as const;
+
+describe("watches of EtcdServer", () => {
+  it(
+    "tell quiet watches how far they have come before the server stops",
+    onOneMember(async ({ client, group, server }) => {
+      const stream = client.stream(watch);
+      const [quiet, busy] = ["quiet", "busy"].map((key) =>
+        new TextEncoder().encode(key)
+      );
+      stream.send({ createRequest: { key: quiet } });
+      stream.send({ createRequest: { key: busy } });
+      stream.send({ createRequest: { key: quiet, startRevision: 100 } });
+      await stream.until((answers) => answers.length === 3);
+      await group.propose(put("busy"));
+      await stream.until((answers) => answers.length === 4);
+      void server.close();
+      assertEquals((await stream.ended)?.code, 14);
+      const [event, ...rest] = stream.answers.slice(3);
+      assertEquals(
+        rest.map((
+          { events, header, watchId },
+        ) => [watchId, header?.revision, events]),
+        [[0, event?.header?.revision, []]],
+      );
+    }),
+  );
+
+  it(
+    "end their stream when no watch is left and the client sends no more requests",
+    onOneMember(async ({ client, group }) => {
+      const createRequest = { key: new TextEncoder().encode("a") };
+      const [open, closed] = [client.stream(watch), client.stream(watch)];
+      for (const stream of [open, closed]) {
+        stream.send({ createRequest });
+        stream.send({ createRequest });
+        stream.send({ cancelRequest: { watchId: 0 } });
+      }
+      open.endRequests();
+      closed.send({ cancelRequest: { watchId: 1 } });
+      closed.endRequests();
+      assertEquals(await closed.ended, undefined);
+      await group.propose(put("a"));
+      await open.until((answers) => answers.at(-1)?.events.length === 1);
+      open.close();
+    }),
+  );
+
+  it(
+    "report changes that the member applies together with their compaction",
+    onOneMember(async ({ client, group }) => {
+      const stream = client.stream(watch);
+      stream.send({ createRequest: ALL });
+      await stream.until((answers) => answers.length === 1);
+      const compact = { type: "compact", revision: 2 } as const;
+      const commands = [put("a"), put("b"), compact, put("c")];
+      await group.propose({ type: "batch", commands });
+      await stream.until((answers) =>
+        answers.at(-1)?.canceled === true ||
+        answers.at(-1)?.header?.revision === 4
+      );
+      const events = stream.answers.flatMap(({ events }) => events);
+      assertEquals(events.map(({ kv }) => kv?.modRevision), [2, 3, 4]);
+      stream.close();
+    }),
+  );
+
+  it(
+    "end as compacted if they begin at the newest revision and the history lacks its changes",
+    onOneMember(async ({ client, group }) => {
+      await group.propose(put("a"));
+      await group.propose({ type: "delete", key: "a" });
+      await group.propose({ type: "compact", revision: 2 });
+      const stream = client.stream(watch);
+      for (const startRevision of [2, 3]) {
+        stream.send({ createRequest: { ...ALL, startRevision } });
+      }
+      await stream.until((answers) => answers.length >= 2);
+      await group.propose(put("b"));
+      await stream.until((answers) => answers.at(-1)?.events.length === 1);
+      const ended = stream.answers.filter(({ canceled }) => canceled);
+      assertEquals(
+        ended.map(({ compactRevision, watchId }) => [watchId, compactRevision]),
+        [[0, 3]],
+      );
+      assertEquals(stream.answers.at(-1)?.watchId, 1);
+      stream.close();
+    }),
+  );
+
+  it(
+    "report changes that the member applies together with a deletion of more keys than the history contains",
+    onOneMember(async ({ client, group }) => {
+      const then = Array.from({ length: 30 }, (_, at) => put(`k${at}`));
+      await group.propose({ type: "txn", then });
+      const stream = client.stream(watch);
+      stream.send({ createRequest: ALL });
+      await stream.until((answers) => answers.length === 1);
+      const commands = [put("a"), removal, put("b"), put("c")];
+      await group.propose({ type: "batch", commands });
+      await stream.until((answers) =>
+        answers.at(-1)?.canceled === true ||
+        answers.at(-1)?.header?.revision === 5
+      );
+      const events = stream.answers.flatMap(({ events }) => events);
+      assertEquals(
+        events.map(({ kv }) => kv?.modRevision),
+        [2, ...Array(30).fill(3), 4, 5],
+      );
+      stream.close();
+    }, { history: 10 }),
+  );
+
+  it(
+    "do not report the first change of a new store, even if two members make it",
+    onOneMember(async ({ client, group }) => {
+      const stream = client.stream(watch);
+      stream.send({ createRequest: ALL });
+      await stream.until((answers) => answers.length === 1);
+      // The machine of the other member has not applied the first change yet.
+      const machine = new KvMachine();
+      await new EtcdStore({ group, machine }).catchUp();
+      await group.propose(put("a"));
+      await stream.until((answers) => answers.at(-1)?.header?.revision === 3);
+      const events = stream.answers.flatMap(({ events }) => events);
+      assertEquals(events.map(({ kv }) => kv?.modRevision), [3]);
+      stream.close();
+    }),
+  );
+
+  it("report no progress before the revision from which a client watches", () =>
+    withMembers(1, async (member) => {
+      assert(member !== undefined);
+      const { group, machine } = member;
+      await group.propose(put("a"));
+      const method = watchMethods(new EtcdStore({ group, machine })).Watch;
+      assert(method?.type === "stream");
+      /** The names of the fields of each answer. */
+      const answers: string[][] = [];
+      mock.timers.enable({ apis: ["setInterval"] });
+      const receiver = method.open(JSON_FORMAT, {
+        send(answer) {
+          answers.push(Object.keys(answer ?? {}));
+          return Promise.resolve();
+        },
+        end: (error) => assertEquals(error, undefined),
+      });
+      const askForProgress = async () => {
+        // The interval of the notifications for watches with `progress_notify`.
+        mock.timers.tick(600_000);
+        await receiver.receive({ progress_request: {} });
+        return answers.splice(0);
+      };
+      const key = btoa("b");
+      await receiver.receive({
+        create_request: { key, start_revision: 3, progress_notify: true },
+      });
+      const before = await askForProgress();
+      await group.propose(put("a"));
+      const after = await askForProgress();
+      receiver.close();
+      mock.timers.reset();
+      assertEquals(before, [["header", "created"]]);
+      assertEquals(after, [["header"], ["header", "watch_id"]]);
+    }));
+
+  it("let timers run while they compare many changes with many watches", () =>
+    withMembers(1, async (member) => {
+      assert(member !== undefined);
+      const { group, machine } = member;
+      const method = watchMethods(new EtcdStore({ group, machine })).Watch;
+      assert(method?.type === "stream");
+      let tick = 0;
+      const timer = setInterval(() => tick += 1, 0);
+      let reported = -1;
+      const receiver = method.open(JSON_FORMAT, {
+        send(answer) {
+          if (JSON.stringify(answer).includes("events")) reported = tick;
+          return Promise.resolve();
+        },
+        end: (error) => assertEquals(error, undefined),
+      });
+      await group.propose(put("a"));
+      for (let count = 0; count < 500; count++) {
+        await receiver.receive({ create_request: { key: btoa("999") } });
+      }
+      const commands = Array.from({ length: 1_000 }, (_, at) => put(`${at}`));
+      let applied = -1;
+      void machine.changed().then(() => applied = tick);
+      await group.propose({ type: "batch", commands });
+      while (reported === -1) await new Promise((next) => setTimeout(next));
+      receiver.close();
+      clearInterval(timer);
+      assert(reported > applied, `${reported} > ${applied}`);
+    }));
+
+  for (const isFirst of [true, false]) {
+    const moment = isFirst ? "before" : "after";
+    it(`end as compacted if the history loses their changes ${moment} they have read the first ones`, () =>
+      withMembers(1, async (member) => {
+        assert(member !== undefined);
+        const { group } = member;
+        // The watches read at most 50,000 changes before they let timers run.
+        const count = 50_001;
+        const machine = new KvMachine({ history: count });
+        const apply = (...commands: readonly KvCommand[]) =>
+          machine.apply(
+            commands.map((command) => ({ index: 1, term: 1, command })),
+          );
+        apply(
+          put("a"),
+          { type: "delete", key: "a" },
+          ...Array.from({ length: count - 2 }, () => put("a")),
+        );
+        const method = watchMethods(new EtcdStore({ group, machine })).Watch;
+        assert(method?.type === "stream");
+        const answers: string[] = [];
+        const receiver = method.open(JSON_FORMAT, {
+          send(answer) {
+            answers.push(JSON.stringify(answer));
+            return Promise.resolve();
+          },
+          end: (error) => assertEquals(error, undefined),
+        });
+        const create = (key: string) =>
+          receiver.receive({
+            create_request: {
+              key: btoa(key),
+              start_revision: 1,
+              filters: ["NOPUT"],
+            },
+          });
+        // This watch uses up the changes of the current turn.
+        if (isFirst) await create("other");
+        // This timer runs before the one of the watch, because it is older.
+        setTimeout(() =>
+          apply({ type: "compact", revision: count - 1 }, put("a"))
+        );
+        await create("a");
+        receiver.close();
+        const events = answers.filter((answer) => answer.includes("DELETE"));
+        assertEquals(events.length, isFirst ? 0 : 1);
+        assertMatch(answers.at(-1) ?? "", /"compact_revision":"50001"/);
+      }));
+  }
+});

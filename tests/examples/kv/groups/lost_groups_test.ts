@@ -1,0 +1,127 @@
+/** Tests data directories that have lost a group. */
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { inspect } from "@balsa/raft/tools";
+import { WalStorage } from "@balsa/raft/storage/wal";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { it } from "node:test";
+import { EMPTY_CONF } from "../../../../src/core/types.ts";
+import { newestConf } from "../../../../src/codec/storage_checks.ts";
+import { freePorts, sleep } from "../../../e2e/chaos/cluster.ts";
+import { run } from "../run_client.ts";
+import { ServerProcess } from "../server_process.ts";
+
+async function request(url: string, init?: RequestInit): Promise<string> {
+  const response = await fetch(url, init);
+  const text = await response.text();
+  assertEquals(response.ok, true, text);
+  return text;
+}
+
+/** The stopped server, whose group 7 has the key `a`. */
+interface Stopped {
+  readonly data: string;
+  readonly url: string;
+  /** Starts the server again. It ends with the test. */
+  readonly start: (id: number, deployment: string) => ServerProcess;
+  /** Returns the numbers of the groups in the data directory. */
+  readonly groups: () => Promise<readonly number[]>;
+}
+
+/** Starts a server, creates group 7, stops the server and calls `test`. */
+async function withStopped(
+  test: (stopped: Stopped) => Promise<void>,
+): Promise<void> {
+  const directory = mkdtempSync(join(tmpdir(), "balsa-lost-groups-"));
+  const data = join(directory, "member");
+  const [http = 0, raft = 0] = await freePorts(2);
+  const url = `http://127.0.0.1:${http}`;
+  const servers: ServerProcess[] = [];
+  const start = (id: number, deployment: string) => {
+    const server = new ServerProcess([
+      ...["serve", "--id", `${id}`, "--members", `${id}=127.0.0.1:${raft}`],
+      ...["--http", `127.0.0.1:${http}`, "--data", data],
+      ...["--deployment", deployment],
+    ]);
+    servers.push(server);
+    return server;
+  };
+  const groups = async () =>
+    (await inspect(data)).groups.map(({ group }) => group);
+  try {
+    const first = start(1, "old");
+    await first.line(/^ready/);
+    await request(`${url}/groups`, { method: "POST", body: '{"group":7}' });
+    await request(`${url}/groups/7/kv/a`, { method: "PUT", body: "kept" });
+    await first.signal("SIGTERM");
+    await test({ data, groups, start, url });
+  } finally {
+    await Promise.all(servers.map((server) => server.signal("SIGKILL")));
+    rmSync(directory, { recursive: true });
+  }
+}
+
+/** Changes the log of a stopped server. */
+async function change(
+  data: string,
+  work: (storage: WalStorage) => Promise<void>,
+): Promise<void> {
+  const storage = new WalStorage({ directory: data });
+  await storage.open({ deployment: "old" });
+  await work(storage);
+  await storage.close();
+}
+
+it("a server without group 1 does not delete the other groups, and their data becomes group 1 of a new cluster", () =>
+  withStopped(async ({ data, groups, start, url }) => {
+    await change(data, (storage) => storage.destroyGroup(1));
+    const [rest = 0] = await groups();
+    const { code, err } = await start(1, "old").end();
+    assertEquals(code, 3, err);
+    assertMatch(err, /lost group 1.*force-new-cluster .* --as-group 1/);
+    assertEquals(await groups(), [rest]);
+
+    const forced = await run(
+      ...["force-new-cluster", data, "--group", `${rest}`, "--node", "4"],
+      ...["--deployment", "new", "--as-group", "1", "--yes"],
+    );
+    assertEquals(forced.code, 0, forced.err);
+    await start(4, "new").line(/^ready/);
+    assertEquals(await request(`${url}/kv/a`), "kept");
+  }));
+
+it("force-new-cluster names the command that deletes a group without data, and the server is ready after this command", () =>
+  withStopped(async ({ data, groups, start, url }) => {
+    const [, lost = 0] = await groups();
+    await change(data, async (storage) => {
+      await storage.destroyGroup(lost);
+      const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
+      const create = { node: 1, snapshot };
+      await storage.write([{ group: lost, create, entries: [] }]);
+      // With a second voter, member 1 alone is no quorum.
+      const first = await storage.readGroup(1);
+      assert(first !== undefined);
+      const conf = { ...newestConf(first).conf, voters: [1, 2] };
+      const applied = { index: first.lastIndex, conf };
+      await storage.write([{ group: 1, entries: [], conf: applied }]);
+    });
+    const { err, out } = await run(
+      ...["force-new-cluster", data, "--group", "1", "--node", "4"],
+      ...["--deployment", "new", "--yes"],
+    );
+    assertMatch(out, /^group \d+ is dropped: .*kv groups delete N/m, err);
+    await start(4, "new").line(/^ready/);
+    const untilAnswer = async (pattern: RegExp) => {
+      for (;;) {
+        const response = await fetch(`${url}/readyz?groups=all`);
+        if (pattern.test(await response.text())) return;
+        await sleep(20);
+      }
+    };
+    await untilAnswer(/Cannot serve group 7: it is not ready/);
+    const endpoint = ["--endpoint", url.slice("http://".length)];
+    const deleted = await run("groups", "delete", "7", ...endpoint);
+    assertEquals(deleted.code, 0, deleted.err);
+    await untilAnswer(/"ready":true/);
+  }));

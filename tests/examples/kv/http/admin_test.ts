@@ -1,0 +1,269 @@
+/** Tests the requests of operators: backups and membership changes. */
+import { after, before, describe, it } from "node:test";
+import {
+  assert,
+  assertEquals,
+  assertNotEquals,
+  assertStringIncludes,
+} from "@std/assert";
+import { RaftHost } from "@balsa/raft";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { MemoryStorage } from "@balsa/raft/storage/memory";
+import { BackupReader } from "../../../../src/codec/backup_format.ts";
+import { type Answer, assertError, Trio } from "../trio.ts";
+
+let trio: Trio;
+
+before(async () => {
+  trio = await Trio.start({ timeoutMs: 20_000 });
+});
+
+after(async () => {
+  await trio.stop();
+});
+
+async function* whole(
+  bytes: Uint8Array,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  await Promise.resolve();
+  yield bytes;
+}
+
+describe("GET /backup", () => {
+  it("streams a backup of all acknowledged writes from any member", async () => {
+    for (let i = 0; i < 20; i++) {
+      const path = `/kv/key${i}`;
+      await trio.call(path, { method: "PUT", body: "v".repeat(10_000) });
+    }
+    for (const member of [1, 2, 3]) {
+      const answer = await trio.call("/backup", { member });
+      assertEquals(answer.status, 200);
+      const reader = await BackupReader.open(whole(answer.bytes));
+      for await (const _ of reader.chunks());
+      assert(reader.digest !== null && reader.bytes > 200_000);
+      const { index, deployment } = reader.manifest;
+      assertEquals(deployment, "trio");
+      assertEquals(answer.headers.get("balsa-applied"), `${index}`);
+    }
+  });
+
+  it("releases the captured state when the client disconnects", async () => {
+    const member = trio.members[0];
+    assert(member !== undefined);
+    const request = new Request("http://127.0.0.1:8001/backup");
+    const response = await member.app.fetch(request);
+    await response.body?.cancel();
+    const again = await trio.call("/backup");
+    assertEquals(again.status, 200);
+  });
+
+  it("refuses other methods and invalid parameters", async () => {
+    const posted = await trio.call("/backup", { method: "POST" });
+    assertError(posted, 405, "wrongMethod");
+    assertEquals(posted.headers.get("allow"), "GET, HEAD");
+    assertError(await trio.call("/backup?x=1"), 400, "badRequest");
+    const lease = await trio.call("/backup?consistency=lease");
+    assertError(lease, 400, "badRequest");
+  });
+
+  it("answers HEAD without creating a backup", async () => {
+    const head = await trio.call("/backup", { method: "HEAD" });
+    assertEquals(head.status, 200);
+    const type = head.headers.get("content-type");
+    assertEquals(type, "application/octet-stream");
+  });
+});
+
+describe("DELETE /clients/{client}", () => {
+  it("makes the store refuse further writes of this client only", async () => {
+    const put = (key: string, body: string) =>
+      trio.call("/kv/cleared", {
+        method: "PUT",
+        body,
+        headers: { "idempotency-key": key },
+      });
+    assertEquals((await put("till 4/1", "1")).status, 400);
+    assertEquals((await put("till~4/1", "1")).status, 200);
+    for (const member of [1, 2]) {
+      const path = "/clients/till%7E4";
+      const cleared = await trio.call(path, { method: "DELETE", member });
+      assertEquals(cleared.json, { client: "till~4", cleared: true });
+    }
+    assertError(await put("till~4/1", "1"), 409, "sessionExpired");
+    assertError(await put("till~4/2", "2"), 409, "sessionExpired");
+    assertEquals((await put("till~5/1", "1")).status, 200);
+    const wrong = await trio.call("/clients/%C3%A9", { method: "DELETE" });
+    assertError(wrong, 400, "invalidCommand");
+  });
+});
+
+describe("POST /leader", () => {
+  it("says why a member cannot become the leader", async () => {
+    const lead = (to: number, member: number) =>
+      trio.call("/leader", { method: "POST", body: `{"to":${to}}`, member });
+    for (const member of [1, 2, 3]) {
+      assertError(await lead(9, member), 400, "unknownMember");
+    }
+    const [first] = trio.members;
+    await first?.group.changeMembership({
+      add: [{ id: 9, address: "member-9:1", role: "learner" }],
+    });
+    for (const member of [1, 2, 3]) {
+      assertError(await lead(9, member), 409, "notVoter");
+    }
+    await first?.group.changeMembership({ remove: [9] });
+  });
+
+  it("accepts an empty body, and refuses a condition", async () => {
+    let before = trio.leader;
+    const lead = (headers = {}) =>
+      trio.call("/leader", { method: "POST", headers, member: before });
+    assertError(await lead({ "if-match": '"3"' }), 412, "preconditionFailed");
+    assertEquals(trio.leader, before);
+    let answer = await lead();
+    // If this process pauses, a transfer can time out. So repeat the transfer
+    // until it succeeds.
+    while (answer.status === 503) {
+      // This read waits until the group has a leader.
+      await trio.call("/kv/any");
+      before = trio.leader;
+      answer = await lead();
+    }
+    assertEquals(answer.status, 200, answer.text);
+    assertNotEquals(Object(answer.json).leader, before);
+  });
+});
+
+describe("POST /members", () => {
+  const post = (body: string, member: number) =>
+    trio.call("/members", { method: "POST", body, member });
+
+  /**
+   * Sends a change to the leader. Repeats it if another member has become
+   * leader.
+   */
+  async function change(body: string): Promise<Answer> {
+    for (;;) {
+      const answer = await post(body, trio.leader);
+      if (answer.status !== 307) return answer;
+    }
+  }
+
+  it("adds and removes members on the leader and on followers", async () => {
+    const address = "member-4:1";
+    const host = await RaftHost.start({
+      deployment: "trio",
+      address,
+      storage: new MemoryStorage(),
+      transport: trio.network.transport(),
+      tickMs: 10,
+    });
+    const machine = new KvMachine();
+    await host.startGroup({ group: 1, node: 4, join: true, machine });
+    const add = JSON.stringify({ add: [{ id: 4, address }] });
+    const added = await post(add, trio.follower);
+    assertEquals(added.status, 200, added.text);
+    const { json } = added;
+    assert(typeof json === "object" && json !== null && "voters" in json);
+    assertEquals(json.voters, [1, 2, 3, 4]);
+    const removed = await change('{"remove":[4]}');
+    assertEquals(removed.status, 200, removed.text);
+    const back = await change(add);
+    assertError(back, 409, "removedMember");
+    await host.stop();
+  });
+
+  it("does not wait for a group that was deleted after the removal", async () => {
+    const { leader } = trio;
+    const { group, machine } = trio.members[leader - 1] ?? {};
+    assert(group !== undefined && machine !== undefined);
+    const address = "member-7:1";
+    const add = [{ id: 7, address, role: "learner" } as const];
+    await group.changeMembership({ add });
+    // No member runs this group, so nobody knows whether it contains member 7.
+    const key = "/groups/7";
+    const value = new TextEncoder().encode('{"members":[]}');
+    await group.propose({ type: "put", key, value });
+    const query = machine.query.bind(machine);
+    const listed = new Promise<void>((resolve) => {
+      machine.query = (request) => {
+        if (request.type === "list") resolve();
+        return query(request);
+      };
+    });
+    const removed = post('{"remove":[7]}', leader);
+    await listed;
+    await group.propose({ type: "delete", key });
+    assertEquals((await removed).status, 200);
+    machine.query = query;
+  });
+
+  it("refuses a change while another one waits for a new voter", async () => {
+    const { leader } = trio;
+    const add = (id: number) =>
+      post(`{"add":[{"id":${id},"address":"member-${id}:1"}]}`, leader);
+    const waiting = add(5);
+    const group = trio.members[leader - 1]?.group;
+    for await (const event of group?.events() ?? []) {
+      if (event.type === "membership" && event.conf.learners.includes(5)) break;
+    }
+    assertError(await add(6), 409, "changePending");
+    assertEquals((await post('{"remove":[5]}', leader)).status, 200);
+    assertError(await waiting, 409, "conflict");
+  });
+
+  it("refuses a change if its If-Match or If-None-Match condition does not hold", async () => {
+    for (const name of ["If-Match", "If-None-Match"]) {
+      const answer = await trio.call("/members", {
+        method: "POST",
+        body: '{"remove":[1]}',
+        headers: { [name]: name === "If-Match" ? '"4"' : "*" },
+        member: trio.leader,
+      });
+      assertError(answer, 412, "preconditionFailed");
+    }
+  });
+
+  it("reports the name of an unknown field", async () => {
+    const bodies = [
+      '{"remove":[1],"drop":[1]}',
+      '{"add":[{"id":4,"address":"a:1","drop":1}]}',
+    ];
+    for (const body of bodies) {
+      const answer = await change(body);
+      assertError(answer, 400, "badRequest");
+      assertStringIncludes(answer.text, `unknown field \\"drop\\"`);
+    }
+  });
+
+  it("refuses impossible changes with 409", async () => {
+    assertError(await change('{"remove":[99]}'), 409, "unknownMember");
+    assertError(await change('{"remove":[1,2,3]}'), 409, "invalidChange");
+  });
+
+  it("refuses malformed changes", async () => {
+    const add = (id: unknown, address: unknown) =>
+      JSON.stringify({ add: [{ id, address }] });
+    const bodies = [
+      ...["", "{", "[]", "{}", "null", '{"remove":["1"]}'],
+      ...['{"add":[],"remove":[]}', '{"add":[{"id":0}]}'],
+      ...[0, -1, 1.5, 2 ** 60, "4", null].map((id) => add(id, "a:1")),
+      ...[
+        "",
+        "abc",
+        "a:b",
+        "a:0",
+        "a:70000",
+        "a b:1",
+        "a\nb:1",
+        "x".repeat(999),
+      ]
+        .map((address) => add(4, address)),
+      JSON.stringify({ remove: Array.from({ length: 101 }, (_, i) => i + 1) }),
+      "[".repeat(100_000),
+    ];
+    for (const body of bodies) {
+      assertError(await change(body), 400, "badChange");
+    }
+  });
+});

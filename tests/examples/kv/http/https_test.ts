@@ -1,0 +1,226 @@
+/** Tests the HTTP server with TLS, and the client that trusts its authority. */
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { fetchWithCa } from "@balsa/raft/tools";
+import { once } from "node:events";
+import { connect, createServer } from "node:net";
+import { after, before, describe, it } from "node:test";
+import {
+  connect as connectTls,
+  createSecureContext,
+  type SecureContext,
+} from "node:tls";
+import {
+  type HttpServer,
+  listen,
+} from "../../../../examples/kv/http/listen.ts";
+import { Servers } from "../../../../examples/kv/cli/servers.ts";
+import {
+  CA,
+  HOSTS,
+  INTERMEDIATE,
+  OTHER_CA,
+} from "../../../support/certificates.ts";
+import { RawClient } from "../raw_client.ts";
+
+const LOCAL = { host: "127.0.0.1", port: 0 };
+
+const ca = CA;
+/** The certificate of the server. */
+let context: SecureContext = createSecureContext(HOSTS.host);
+let server: HttpServer;
+/** Number of connections that the server has accepted. */
+let connections = 0;
+let url = "";
+/** Resolves when a client has cancelled the response to `/endless`. */
+let cancelled: Promise<void>;
+
+/** Answers with the method and the body. `/endless` never ends. */
+async function answer(request: Request): Promise<Response> {
+  const { method } = request;
+  if (new URL(request.url).pathname !== "/endless") {
+    const body = method === "GET" ? "" : await request.text();
+    return new Response(`${method} ${body}`, { headers: { "x-a": "b" } });
+  }
+  let cancel = () => {};
+  cancelled = new Promise((resolve) => cancel = resolve);
+  return new Response(
+    new ReadableStream({
+      pull: (controller) => controller.enqueue(new Uint8Array(1 << 16)),
+      cancel,
+    }),
+  );
+}
+
+before(async () => {
+  const tls = () => {
+    connections++;
+    return context;
+  };
+  server = await listen(LOCAL, answer, { tls });
+  url = `https://127.0.0.1:${server.address.port}`;
+});
+after(() => server.close(0));
+
+/** Returns the name in the certificate that the server shows now. */
+function shownName(): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const socket = connectTls({ ...server.address, ca }, () => {
+      resolve(String(socket.getPeerCertificate().subject.CN));
+      socket.destroy();
+    });
+    socket.on("error", reject);
+  });
+}
+
+describe("fetchWithCa()", () => {
+  it("sends a method, a body and headers, and returns the response", async () => {
+    const body = "x".repeat(1 << 20);
+    const response = await fetchWithCa(url, { ca, method: "PUT", body });
+    assertEquals([response.status, response.headers.get("x-a")], [200, "b"]);
+    assertEquals(await response.text(), `PUT ${body}`);
+  });
+
+  it("uses the same connection for several requests with the same authority", async () => {
+    const send = async (ca: string) => {
+      await (await fetchWithCa(url, { ca, method: "POST", body: "a" })).text();
+      return connections;
+    };
+    const first = await send(ca);
+    assertEquals(await send(ca), first);
+    assertEquals(await send(OTHER_CA + ca), first + 1);
+  });
+
+  it("closes an idle connection even if nobody has read the last response", async () => {
+    assertEquals((await fetchWithCa(url, { ca })).status, 200);
+    while (server.connections.open > 0) {
+      await new Promise((resolve) => setTimeout(resolve, 50));
+    }
+  });
+
+  it("refuses a server of another authority", async () => {
+    await (await fetchWithCa(url, { ca })).text();
+    await assertRejects(() => fetchWithCa(url, { ca: OTHER_CA }));
+  });
+
+  it("refuses a server whose certificate has another name, has expired or is forged", async () => {
+    for (const wrong of [HOSTS.elsewhere, HOSTS.expired, HOSTS.forged]) {
+      const context = createSecureContext({ cert: wrong.cert, key: wrong.key });
+      const tls = () => context;
+      const other = await listen(LOCAL, answer, { tls });
+      const { port } = other.address;
+      // The second request may resume the TLS session of the first one.
+      for (let times = 0; times < 2; times++) {
+        await assertRejects(() =>
+          fetchWithCa(`https://127.0.0.1:${port}`, { ca })
+        );
+      }
+      await other.close(0);
+    }
+  });
+
+  it("trusts a chain by its root or by its intermediate authority", async () => {
+    const { cert, key } = HOSTS.chained;
+    const tls = () => createSecureContext({ cert, key });
+    const other = await listen(LOCAL, answer, { tls });
+    for (const ca of [OTHER_CA + CA, INTERMEDIATE]) {
+      const at = `https://127.0.0.1:${other.address.port}`;
+      const response = await fetchWithCa(at, { ca });
+      assertEquals(response.status, 200, await response.text());
+    }
+    await other.close(0);
+  });
+
+  it("ends the response when its reader cancels it", async () => {
+    const response = await fetchWithCa(`${url}/endless`, { ca });
+    const reader = response.body?.getReader();
+    assert((await reader?.read())?.done === false);
+    await reader?.cancel();
+    await cancelled;
+  });
+
+  it("ends the response when its signal aborts", async () => {
+    const end = new AbortController();
+    const { signal } = end;
+    const response = await fetchWithCa(`${url}/endless`, { ca, signal });
+    const reader = response.body?.getReader();
+    await reader?.read();
+    end.abort();
+    await assertRejects(async () => await reader?.read());
+    await cancelled;
+    await assertRejects(() => fetchWithCa(url, { ca, signal }));
+  });
+});
+
+describe("Servers", () => {
+  const get = (endpoints: string, ca?: string) =>
+    new Servers({ endpoints, ca: ca === undefined ? ca : () => ca }).call("/");
+
+  it("advises to use --ca if the authority of the server is unknown", async () => {
+    for (const trusted of [undefined, OTHER_CA]) {
+      const { message } = await assertRejects(() => get(url, trusted), Error);
+      assertMatch(message, /; use --ca with the authority of the server$/);
+    }
+    assertEquals((await get(url, ca)).status, 200);
+  });
+
+  it("advises to write https:// if a server closes a connection without TLS", async () => {
+    const silent = createServer((socket) => socket.end());
+    silent.listen(0, "127.0.0.1");
+    await once(silent, "listening");
+    const address = silent.address();
+    assert(typeof address === "object" && address !== null);
+    for (const { port } of [server.address, address]) {
+      const { message } = await assertRejects(
+        () => get(`127.0.0.1:${port}`),
+        Error,
+      );
+      assertMatch(message, /; if it uses HTTPS, write https:\/\/$/);
+      assert(!message.includes("verbose"), message);
+    }
+    silent.close();
+  });
+});
+
+describe("the HTTP server with TLS", () => {
+  it("uses a new certificate for new connections", async () => {
+    assertEquals(await shownName(), "host");
+    context = createSecureContext(HOSTS.renewed);
+    assertEquals(await shownName(), "renewed");
+  });
+
+  it("refuses requests without TLS", async () => {
+    await assertRejects(() => fetch(url.replace("https:", "http:")));
+  });
+
+  it("closes a connection without a handshake at the time limit", async () => {
+    const strict = await listen(LOCAL, answer, {
+      tls: () => context,
+      headMs: 50,
+    });
+    await new Promise<void>((resolve) => {
+      const socket = connect(strict.address);
+      socket.on("error", () => {});
+      socket.on("close", () => resolve());
+      socket.resume();
+    });
+    await strict.close(0);
+  });
+
+  it("closes a connection that is idle for too long", async () => {
+    const strict = await listen(LOCAL, answer, {
+      tls: () => context,
+      idleMs: 1_000,
+    });
+    // On a busy machine, the time can pass before the server has read the
+    // request.
+    let text = "";
+    while (text === "") {
+      const client = new RawClient({ ...strict, ca })
+        .send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+      await client.closed;
+      text = client.text;
+    }
+    assertMatch(text, /^HTTP\/1.1 200 /);
+    await strict.close(0);
+  });
+});

@@ -1,0 +1,407 @@
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { connect } from "node:net";
+import { after, before, describe, it } from "node:test";
+import { createSecureContext } from "node:tls";
+import { EXIT, ExitError } from "../../../../examples/kv/cli/exit.ts";
+import {
+  type HttpServer,
+  listen,
+  type RequestEnv,
+} from "../../../../examples/kv/http/listen.ts";
+import {
+  failureResponse,
+  type Reply,
+} from "../../../../examples/kv/http/replies.ts";
+import { BodyReader } from "../../../../examples/kv/http/body.ts";
+import {
+  keyOf,
+  pathOf,
+  targetOf,
+} from "../../../../examples/kv/http/request.ts";
+import { CA, HOSTS } from "../../../support/certificates.ts";
+import { exchange, RawClient, type RawTarget } from "../raw_client.ts";
+
+const LIMIT = 1 << 20;
+const bodies = new BodyReader();
+
+/** Answers with the key and the length of the body. */
+async function echo(request: Request, env?: RequestEnv): Promise<Reply> {
+  if (request.method === "HEAD") {
+    return new Response(null, { headers: { "content-length": "5" } });
+  }
+  try {
+    const key = keyOf(pathOf(targetOf(request, env)));
+    const body = request.method === "PUT"
+      ? await bodies.read(request, env)
+      : "";
+    return Response.json({ key, bytes: body.length });
+  } catch (error) {
+    return failureResponse(error, request.method);
+  }
+}
+
+/**
+ * Returns a response without the headers that concern only the connection. The
+ * order of the headers does not matter.
+ */
+function contentOf(answer: string): readonly string[] {
+  const [head = "", ...body] = answer.split("\r\n\r\n");
+  const fields = head.split("\r\n")
+    .filter((line) => !/^(date|connection|keep-alive):/i.test(line))
+    .map((line) => line.replace(/^[^:]+:/, (name) => name.toLowerCase()));
+  return [...fields.sort(), ...body];
+}
+
+const context = createSecureContext(HOSTS.host);
+
+for (const isTls of [false, true]) {
+  describe(`the HTTP server on this runtime, ${isTls ? "with" : "without"} TLS`, () => {
+    let server: HttpServer & RawTarget;
+    before(async () => {
+      const options = isTls ? { tls: () => context } : {};
+      server = {
+        ...await listen({ host: "127.0.0.1", port: 0 }, echo, options),
+        ca: isTls ? CA : undefined,
+      };
+    });
+    after(() => {
+      bodies.close();
+      return server.close(0);
+    });
+
+    const raw = (...parts: readonly (string | Uint8Array)[]) =>
+      exchange(server, ...parts);
+
+    const head = "Host: x\r\nConnection: close\r\n";
+
+    const targets: readonly [string, string][] = [
+      ["/kv/plain", "plain"],
+      ["/kv/a/../b", "a/../b"],
+      ["/kv/..", ".."],
+      ["/kv/%2e%2e/x", "../x"],
+      ["/kv/a//b", "a//b"],
+      ["http://x/kv/absolute", "absolute"],
+    ];
+    for (const [target, key] of targets) {
+      it(`passes the request target ${target} to the handler unchanged`, async () => {
+        const answer = await raw(`GET ${target} HTTP/1.1\r\n${head}\r\n`);
+        assertStringIncludes(
+          answer,
+          `{"key":${JSON.stringify(key)},"bytes":0}`,
+        );
+      });
+    }
+
+    it("answers a request in the same way, however it arrives", async () => {
+      const fields = "Host: x\r\nContent-Type: text/plain\r\n";
+      for (
+        const [start, body] of [
+          ["GET /kv/a/../b?x=1", ""],
+          ["GET /kv/", ""],
+          ["PUT /groups/7/kv/a", "abc"],
+          ["PUT /kv/%ff", "abc"],
+          ["DELETE /kv/a", ""],
+        ] as const
+      ) {
+        const length = `Content-Length: ${body.length}\r\n`;
+        const head = `${start} HTTP/1.1\r\n${fields}${length}`;
+        // Only `node:http` answers requests with the header Trailer.
+        const expected = contentOf(
+          await raw(`${head}Trailer: y\r\n\r\n${body}`),
+        );
+        const request = `${head}\r\n${body}`;
+        assertEquals(contentOf(await raw(request)), expected);
+        for (const at of [1, 20, head.length + 1, request.length - 1]) {
+          const client = new RawClient(server).send(request.slice(0, at));
+          await raw(request);
+          client.send(request.slice(at));
+          assertEquals(contentOf(await client.answer), expected, `at ${at}`);
+          await client.end();
+        }
+      }
+    });
+
+    it("answers pipelined requests of all kinds in order", async () => {
+      const starts = ["GET /kv/1", "PUT /kv/2", "GET /abc/3", "GET /kv/4"];
+      const client = new RawClient(server).send(
+        starts.map((start) => `${start} HTTP/1.1\r\nHost: x\r\n\r\n`).join(""),
+      );
+      client.finish();
+      await client.closed;
+      const keys = client.text.match(/"key":"[^"]*"/g);
+      assertEquals(keys, ["1", "2", "/3", "4"].map((key) => `"key":"${key}"`));
+    });
+
+    it("reads the headers of each request on a connection", async () => {
+      const bodies = ["abc", "abcde", "abc", ""];
+      const client = new RawClient(server).send(
+        bodies.map((body) =>
+          `PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: ${body.length}\r\n\r\n${body}`
+        ).join(""),
+      );
+      client.finish();
+      await client.closed;
+      const lengths = client.text.match(/"bytes":\d+/g);
+      assertEquals(lengths, bodies.map((body) => `"bytes":${body.length}`));
+    });
+
+    it("reads the path only from the request line, not from the Host header", async () => {
+      for (const host of ["x/kv/b?", "x/kv/b#", "x\\kv\\b?", "/kv/b?"]) {
+        const answer = await raw(
+          `GET /kv/a HTTP/1.1\r\nHost: ${host}\r\nConnection: close\r\n\r\n`,
+        );
+        assert(!answer.includes(`"key":"b"`), `${host}: ${answer}`);
+      }
+    });
+
+    it("answers HEAD with the given content length and without a body", async () => {
+      const answer = await raw(`HEAD /kv/a HTTP/1.1\r\n${head}\r\n`);
+      assertMatch(answer, /^content-length: 5\r$/im);
+      assertMatch(answer, /\r\n\r\n$/);
+    });
+
+    it("reads a body in several parts, with and without a content length", async () => {
+      const half = "x".repeat(LIMIT / 2);
+      const whole = await raw(
+        `PUT /kv/a HTTP/1.1\r\n${head}Content-Length: ${LIMIT}\r\n\r\n`,
+        half,
+        half,
+      );
+      assertStringIncludes(whole, `"bytes":${LIMIT}}`);
+      const size = half.length.toString(16);
+      const chunked = await raw(
+        `PUT /kv/a HTTP/1.1\r\n${head}Transfer-Encoding: chunked\r\n\r\n`,
+        `${size}\r\n${half}\r\n`,
+        `${size}\r\n${half}\r\n0\r\n\r\n`,
+      );
+      assertStringIncludes(chunked, `"bytes":${LIMIT}}`);
+    });
+
+    it("answers 413 to a Content-Length above the limit before the body is sent", async () => {
+      const answer = await raw(
+        `PUT /kv/a HTTP/1.1\r\n${head}Content-Length: ${LIMIT + 1}\r\n\r\n`,
+      );
+      assertStringIncludes(answer, "HTTP/1.1 413 ");
+      assertStringIncludes(answer, `"code":"tooLarge"`);
+    });
+
+    it("answers 413 to a chunked body as soon as it exceeds the limit", async () => {
+      const chunk = new Uint8Array(LIMIT);
+      const answer = await raw(
+        `PUT /kv/a HTTP/1.1\r\n${head}Transfer-Encoding: chunked\r\n\r\n`,
+        `${LIMIT.toString(16)}\r\n`,
+        chunk,
+        `\r\n1\r\nx\r\n`,
+      );
+      assertStringIncludes(answer, "HTTP/1.1 413 ");
+    });
+
+    it("delivers a refusal to a client that reads only after it has sent its whole body", async () => {
+      const bytes = new Uint8Array(16 * LIMIT);
+      const length = `Content-Length: ${bytes.length}\r\n\r\n`;
+      const requests = [
+        `PUT /kv/a HTTP/1.1\r\nHost: x\r\n${length}`,
+        `PUT /kv/a HTTP/1.1\r\n${head}${length}`,
+        `PUT /kv/%FF HTTP/1.1\r\nHost: x\r\n${length}`,
+        `PUT /kv/%FF HTTP/1.0\r\n${length}`,
+      ];
+      for (const request of requests) {
+        const client = new RawClient(server);
+        await client.sendAll(request, bytes);
+        const answer = await client.answer;
+        assertMatch(answer, /^HTTP\/1.1 4(00|13) /);
+        assertMatch(answer, /^connection: close\r$/im);
+        await client.closed;
+      }
+    });
+
+    it("sends 100 Continue only if it reads the body", async () => {
+      const expecting = (length: number) =>
+        new RawClient(server).send(
+          `PUT /kv/a HTTP/1.1\r\n${head}Expect: 100-continue\r\n`,
+          `Content-Length: ${length}\r\n\r\n`,
+        );
+      const refused = expecting(LIMIT + 1);
+      assertMatch(await refused.answer, /^HTTP\/1.1 413 /);
+      await refused.end();
+      const taken = expecting(3);
+      await taken.received("HTTP/1.1 100 Continue\r\n\r\n");
+      assertStringIncludes(await taken.send("abc").answer, `"bytes":3}`);
+      await taken.end();
+    });
+
+    it("answers 417 to an unknown expectation", async () => {
+      const answer = await raw(
+        `PUT /kv/a HTTP/1.1\r\n${head}Expect: a-miracle\r\n`,
+        "Content-Length: 3\r\n\r\nabc",
+      );
+      assertMatch(answer, /^HTTP\/1.1 417 /);
+      assertStringIncludes(answer, `"code":"unsupportedBody"`);
+    });
+
+    it("ignores upgrade offers, with and without a body", async () => {
+      const offer = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\n" +
+        "HTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\n";
+      const answers = [
+        await raw(`GET /kv/a HTTP/1.1\r\nHost: x\r\n${offer}\r\n`),
+        await raw(
+          `PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n${offer}\r\nabc`,
+        ),
+      ];
+      assertMatch(answers[0] ?? "", /^HTTP\/1.1 200 [^]*"bytes":0}$/);
+      assertMatch(answers[1] ?? "", /^HTTP\/1.1 200 [^]*"bytes":3}$/);
+    });
+
+    it("serves HTTP/1.0 requests without a Host header", async () => {
+      const answer = await raw("GET /kv/old HTTP/1.0\r\n\r\n");
+      assertMatch(answer, /^HTTP\/1.[01] 200 /);
+      assertStringIncludes(answer, `{"key":"old","bytes":0}`);
+    });
+
+    it("answers clients that have closed their sending side", async () => {
+      const client = new RawClient(server)
+        .send(`PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc`)
+        .finish();
+      assertStringIncludes(await client.answer, `"bytes":3}`);
+      await client.closed;
+    });
+
+    it("does not wait for the rest of a body after the client has closed its sending side", async () => {
+      const client = new RawClient(server)
+        .send(`PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc`)
+        .finish();
+      const answer = await client.answer;
+      assert(!answer.includes("408"), answer);
+      await client.closed;
+    });
+
+    it("serves other clients after a client has disconnected in the middle of a body", async () => {
+      await new Promise<void>((resolve) => {
+        const socket = connect(server.address.port, "127.0.0.1", () => {
+          socket.write(
+            `PUT /kv/a HTTP/1.1\r\n${head}Content-Length: 100\r\n\r\nhalf`,
+            () => socket.destroy(),
+          );
+        });
+        socket.on("close", () => resolve());
+      });
+      const answer = await raw(`GET /kv/after HTTP/1.1\r\n${head}\r\n`);
+      assertStringIncludes(answer, `{"key":"after","bytes":0}`);
+    });
+
+    it("refuses an address that is in use, with exit code 4", async () => {
+      const error = await assertRejects(
+        () => listen(server.address, echo),
+        ExitError,
+        `Cannot listen on 127.0.0.1:${server.address.port} for HTTP`,
+      );
+      assertEquals(error.exitCode, EXIT.address);
+    });
+  });
+}
+
+describe("pipelined requests", () => {
+  it("run one after another", async () => {
+    const events: string[] = [];
+    let release: () => void = () => {};
+    const released = new Promise<void>((resolve) => release = resolve);
+    const server = await listen({ host: "127.0.0.1", port: 0 }, async (
+      request,
+    ) => {
+      const { pathname } = new URL(request.url);
+      events.push(`${pathname} begins`);
+      if (pathname === "/first") await released;
+      events.push(`${pathname} ends`);
+      return new Response("");
+    });
+    const request = (path: string) => `GET ${path} HTTP/1.1\r\nHost: x\r\n\r\n`;
+    const client = new RawClient(server)
+      .send(request("/first") + request("/second"));
+    // When the server has answered these requests, it has also received the
+    // request for `/second`.
+    for (let i = 0; i < 3; i += 1) await exchange(server, request("/other"));
+    release();
+    while (!events.includes("/second ends")) {
+      await exchange(server, request("/other"));
+    }
+    assertEquals(
+      events.filter((event) => !event.startsWith("/other")),
+      ["/first begins", "/first ends", "/second begins", "/second ends"],
+    );
+    await client.end();
+    await server.close(0);
+  });
+});
+
+describe("a client that disconnects before the response", () => {
+  it("ends the body of the response", async () => {
+    let respond: (response: Response) => void = () => {};
+    let begun: () => void = () => {};
+    const running = new Promise<void>((resolve) => begun = resolve);
+    const server = await listen({ host: "127.0.0.1", port: 0 }, () => {
+      begun();
+      return new Promise<Response>((resolve) => respond = resolve);
+    });
+    const socket = connect(server.address.port, "127.0.0.1");
+    socket.on("error", () => {});
+    socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    await running;
+    // Unlike a normal disconnect, a reset is visible to the server at once.
+    socket.resetAndDestroy();
+    while (server.connections.open > 0) {
+      await new Promise((resolve) => setTimeout(resolve, 5));
+    }
+    await new Promise<void>((cancel) => {
+      respond(new Response(new ReadableStream({ cancel: () => cancel() })));
+    });
+    await server.close(0);
+  });
+});
+
+describe("HttpServer.close()", () => {
+  it("waits for a running request, then refuses connections", async () => {
+    let release: () => void = () => {};
+    const released = new Promise<void>((resolve) => release = resolve);
+    let begun: () => void = () => {};
+    const running = new Promise<void>((resolve) => begun = resolve);
+    const server = await listen({ host: "127.0.0.1", port: 0 }, async () => {
+      begun();
+      await released;
+      return new Response("late");
+    });
+    const url = `http://127.0.0.1:${server.address.port}/`;
+    const answer = fetch(url);
+    await running;
+    const closed = server.close(20_000);
+    release();
+    assertEquals(await (await answer).text(), "late");
+    await closed;
+    await assertRejects(() => fetch(url));
+  });
+
+  it("does not wait longer than its grace period", async () => {
+    let begun: () => void = () => {};
+    const running = new Promise<void>((resolve) => begun = resolve);
+    let release: () => void = () => {};
+    const released = new Promise<void>((resolve) => release = resolve);
+    const server = await listen({ host: "127.0.0.1", port: 0 }, async () => {
+      begun();
+      await released;
+      return new Response("too late");
+    });
+    const answer = fetch(`http://127.0.0.1:${server.address.port}/`)
+      .then((response) => response.text(), () => "cut off");
+    await running;
+    // The request runs until `release()` is called. So `close` can resolve only
+    // because its grace period ends.
+    await server.close(10);
+    release();
+    await answer;
+  });
+});

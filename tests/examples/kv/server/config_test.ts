@@ -1,0 +1,451 @@
+import { assertEquals, assertNotEquals, assertThrows } from "@std/assert";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, describe, it } from "node:test";
+import { SECTIONS } from "../../../../examples/kv/cli/commands.ts";
+import {
+  formatHostPort,
+  parseHostPort,
+  readClusterConfig,
+  readServeConfig,
+} from "../../../../examples/kv/server/config.ts";
+import { EXIT, ExitError } from "../../../../examples/kv/cli/exit.ts";
+import type { ConfigSources } from "../../../../examples/kv/server/settings.ts";
+
+const MEMBERS = "1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003";
+
+function sources(
+  flags: Record<string, string>,
+  env: Record<string, string> = {},
+): ConfigSources {
+  return { flags: new Map(Object.entries(flags)), env };
+}
+
+function assertUsage(read: () => unknown, message: string): void {
+  const error = assertThrows(read, ExitError, message);
+  assertEquals(error.exitCode, EXIT.usage);
+}
+
+describe("readServeConfig()", () => {
+  it("accepts the examples in the help", () => {
+    for (const example of SECTIONS["Servers"]?.["serve"]?.examples ?? []) {
+      const words = example.split(" ");
+      const flags = words.flatMap((word, at) =>
+        at % 2 === 0 ? [[word.replace("--", ""), words[at + 1] ?? ""]] : []
+      );
+      assertNotEquals(flags.length, 0);
+      readServeConfig(sources(Object.fromEntries(flags)));
+    }
+  });
+
+  it("derives all defaults from the id and the members", () => {
+    assertEquals(readServeConfig(sources({ id: "2", members: MEMBERS })), {
+      id: 2,
+      members: [
+        { id: 1, address: "127.0.0.1:9001" },
+        { id: 2, address: "127.0.0.1:9002" },
+        { id: 3, address: "127.0.0.1:9003" },
+      ],
+      http: { host: "127.0.0.1", port: 8002 },
+      etcd: null,
+      etcdAdvertise: null,
+      advertise: null,
+      hostNames: [],
+      raft: "127.0.0.1:9002",
+      raftListen: null,
+      insecure: false,
+      moved: false,
+      recheck: undefined,
+      data: join("data", "member-2"),
+      transport: "tcp",
+      timeoutMs: 5_000,
+      electionMs: 500,
+      deployment: "kv",
+      leaseReads: false,
+      snapshotEntries: 100_000,
+      snapshotTrailing: 10_000,
+      history: 10_000,
+      historyBytes: 2 ** 28,
+      maxStoreBytes: 2 ** 31,
+      files: {},
+      segmentBytes: 64 << 20,
+      log: { format: "text", level: "info" },
+      join: false,
+      joinAt: null,
+      autopilot: null,
+      drainMs: 1_000,
+      exitWithStdin: false,
+    });
+  });
+
+  it("reads every setting from the environment", () => {
+    const config = readServeConfig(sources({}, {
+      BALSA_ID: "7",
+      BALSA_MEMBERS: "7=[::1]:9007,3=node-3.example:9003",
+      BALSA_HTTP: "0.0.0.0:0",
+      BALSA_ADVERTISE: "node-7.example:80",
+      BALSA_HOST_NAMES: "kv.example,other",
+      BALSA_RAFT: "[::1]:9007",
+      BALSA_RAFT_LISTEN: "0.0.0.0:9001",
+      BALSA_MOVED: "true",
+      BALSA_RECHECK: "57,7=12",
+      BALSA_DATA: "/srv/kv",
+      BALSA_TRANSPORT: "http",
+      BALSA_TIMEOUT: "250ms",
+      BALSA_DEPLOYMENT: "orders",
+      BALSA_LEASE_READS: "true",
+      BALSA_SNAPSHOT_ENTRIES: "500",
+      BALSA_SNAPSHOT_TRAILING: "0",
+      BALSA_SEGMENT_BYTES: "65536",
+      BALSA_LOG_FORMAT: "json",
+      BALSA_LOG_LEVEL: "warn",
+      BALSA_JOIN: "true",
+      BALSA_AUTOPILOT: "5",
+      BALSA_AUTOPILOT_AFTER: "90m",
+      BALSA_AUTOPILOT_KEEP: "6,7",
+      BALSA_AUTOPILOT_DRY_RUN: "true",
+      BALSA_DRAIN: "0",
+      BALSA_ETCD: "[::1]:2379",
+      BALSA_ETCD_ADVERTISE: "node-7.example:12379",
+      BALSA_EXIT_WITH_STDIN: "true",
+    }));
+    assertEquals(config, {
+      id: 7,
+      members: [
+        { id: 3, address: "node-3.example:9003" },
+        { id: 7, address: "[::1]:9007" },
+      ],
+      http: { host: "0.0.0.0", port: 0 },
+      etcd: { host: "::1", port: 2379 },
+      etcdAdvertise: "node-7.example:12379",
+      advertise: "node-7.example:80",
+      hostNames: ["kv.example", "other"],
+      raft: "[::1]:9007",
+      raftListen: "0.0.0.0:9001",
+      insecure: false,
+      moved: true,
+      recheck: { 1: 57, 7: 12 },
+      data: "/srv/kv",
+      transport: "http",
+      timeoutMs: 250,
+      electionMs: 500,
+      deployment: "orders",
+      leaseReads: true,
+      snapshotEntries: 500,
+      snapshotTrailing: 0,
+      history: 10_000,
+      historyBytes: 2 ** 28,
+      maxStoreBytes: 2 ** 31,
+      files: {},
+      segmentBytes: 65_536,
+      log: { format: "json", level: "warn" },
+      join: true,
+      joinAt: null,
+      autopilot: { voters: 5, goneMs: 5_400_000, keep: [6, 7], dryRun: true },
+      drainMs: 0,
+      exitWithStdin: true,
+    });
+  });
+
+  it("treats an empty variable as unset", () => {
+    const config = readServeConfig(
+      sources({ id: "1", members: MEMBERS }, { BALSA_TIMEOUT: "" }),
+    );
+    assertEquals(config.timeoutMs, 5_000);
+  });
+
+  const times: readonly [string, number][] = [
+    ["2s", 2_000],
+    ["750ms", 750],
+    ["1m", 60_000],
+    ["1500", 1_500],
+  ];
+  for (const [text, timeoutMs] of times) {
+    it(`reads --timeout ${text} as ${timeoutMs} ms`, () => {
+      const flags = { id: "1", members: MEMBERS, timeout: text };
+      assertEquals(readServeConfig(sources(flags)).timeoutMs, timeoutMs);
+    });
+  }
+
+  const missing: readonly [Record<string, string>, string][] = [
+    [{ members: MEMBERS }, "--id is missing; it can also be set by BALSA_ID"],
+    [{ id: "1" }, "--members (or BALSA_MEMBERS) is missing"],
+    [{ id: "4", members: MEMBERS }, "does not contain this member (--id 4)"],
+  ];
+  for (const [flags, message] of missing) {
+    it(`reports: ${message}`, () => {
+      const all = { data: join(tmpdir(), "balsa-absent"), ...flags };
+      assertUsage(() => readServeConfig(sources(all)), message);
+    });
+  }
+
+  it("does not require --members if the member has data", () => {
+    const config = readServeConfig(sources({ id: "1", data: tmpdir() }));
+    assertEquals(config.raft, null);
+    assertEquals(config.members, []);
+  });
+
+  it("needs no --id and no --members with --join-at", () => {
+    const flags = {
+      "join-at": "10.0.0.1:8001,10.0.0.2:8001",
+      raft: "10.0.0.4:9001",
+      http: "10.0.0.4:8001",
+      data: "four",
+    };
+    const { id, joinAt, members, raft } = readServeConfig(sources(flags));
+    assertEquals(
+      [id, joinAt, members, raft],
+      [null, flags["join-at"], [], flags.raft],
+    );
+    for (const name of ["raft", "http", "data"] as const) {
+      const { [name]: _, ...others } = flags;
+      const message = `Cannot use --join-at without --${name}`;
+      assertUsage(() => readServeConfig(sources(others)), message);
+    }
+    for (const other of [{ id: "4" }, { members: MEMBERS }]) {
+      const read = () => readServeConfig(sources({ ...flags, ...other }));
+      assertUsage(read, "the cluster chooses the id");
+    }
+    const wrong = { ...flags, "join-at": "10.0.0.1:8001," };
+    assertUsage(() => readServeConfig(sources(wrong)), "Cannot use --join-at:");
+  });
+
+  for (const host of ["0.0.0.0", "[::]", "0", "[::ffff:0.0.0.0]"]) {
+    it(`requires a reachable address in --advertise for --http ${host}:8001`, () => {
+      const flags = { id: "1", members: MEMBERS, http: `${host}:8001` };
+      assertUsage(
+        () => readServeConfig(sources(flags)),
+        `Cannot use --http ${host}:8001 without --advertise`,
+      );
+      assertUsage(
+        () => readServeConfig(sources({ ...flags, advertise: flags.http })),
+        "Cannot use --advertise",
+      );
+      const advertise = "kv-1.example:80";
+      const config = readServeConfig(sources({ ...flags, advertise }));
+      assertEquals(config.advertise, advertise);
+    });
+
+    it(`refuses ${host} as the address of a member`, () => {
+      const members = `1=${host}:9001`;
+      assertUsage(
+        () => readServeConfig(sources({ id: "1", members })),
+        "Cannot use --members",
+      );
+    });
+  }
+
+  const wrong: readonly [Record<string, string>, string][] = [
+    [{ id: "0" }, `Cannot use --id: it is "0", expected`],
+    [{ id: "-1" }, `Cannot use --id: it is "-1"`],
+    [{ id: "1.5" }, `Cannot use --id: it is "1.5"`],
+    [{ id: "one" }, `Cannot use --id: it is "one"`],
+    [{ id: "9007199254740993" }, "Cannot use --id"],
+    [{ recheck: "7=" }, "Cannot use --recheck"],
+    [{ recheck: "7=1=2" }, "Cannot use --recheck"],
+    [{ recheck: "5,1=6" }, "with each group once"],
+    [{ members: "" }, "Cannot use --members"],
+    [{ members: "1" }, "Cannot use --members"],
+    [{ members: "1=127.0.0.1" }, "Cannot use --members"],
+    [{ members: "1=127.0.0.1:0" }, "Cannot use --members"],
+    [{ members: "1=127.0.0.1:65536" }, "Cannot use --members"],
+    [{ members: "0=127.0.0.1:9001" }, "Cannot use --members"],
+    [{ members: `${MEMBERS},` }, "Cannot use --members"],
+    [{ members: `${MEMBERS},1=h:1` }, "id 1 appears twice"],
+    [
+      { members: `${MEMBERS},4=127.0.0.1:9001` },
+      `members 1 and 4 share the address "127.0.0.1:9001"`,
+    ],
+    [{ raft: "127.0.0.1:9002" }, `--members has member 1 at`],
+    [{ raft: "9001" }, "Cannot use --raft"],
+    [{ "raft-listen": "9001" }, "Cannot use --raft-listen"],
+    [{ "http-tls-cert": "a" }, "--http-tls-cert without --http-tls-key"],
+    [{ "tls-ca": "a", "tls-key": "a" }, "--tls-key without --tls-cert"],
+    [{ "autopilot-keep": "4" }, "--autopilot-keep without --autopilot"],
+    [{ "autopilot-after": "10m" }, "--autopilot-after without --autopilot"],
+    [
+      { "autopilot-dry-run": "true" },
+      "--autopilot-dry-run without --autopilot",
+    ],
+    [{ "raft-listen": "0.0.0.0:0" }, "Cannot use --raft-listen"],
+    [{ http: "8001" }, `Cannot use --http: it is "8001", expected HOST:PORT`],
+    [{ http: "http://127.0.0.1:8001" }, "Cannot use --http"],
+    [{ http: "127.0.0.1:99999" }, "Cannot use --http"],
+    [{ http: "::1:8001" }, "Cannot use --http"],
+    [{ advertise: "h:0" }, "Cannot use --advertise"],
+    [{ advertise: "\ud800:80" }, "Cannot use --advertise"],
+    [{ advertise: "10.0.0.400:80" }, "Cannot use --advertise"],
+    [{ advertise: "kv?a:80" }, "Cannot use --advertise"],
+    [{ raft: "%:9001" }, "Cannot use --raft"],
+    [{ "host-names": "a:80" }, "Cannot use --host-names"],
+    [{ data: "" }, "Cannot use --data"],
+    [{ transport: "udp" }, `--transport: it is "udp", expected tcp or http`],
+    [{ timeout: "soon" }, `Cannot use --timeout: it is "soon"`],
+    [{ timeout: "5" }, `Cannot use --timeout: it is "5", expected a time`],
+    [{ timeout: "11m" }, "Cannot use --timeout"],
+    [{ "election-timeout": "50ms" }, "expected a time from 100ms to 5s"],
+    [{ "snapshot-entries": "0" }, "Cannot use --snapshot-entries"],
+    [{ "snapshot-trailing": "-1" }, "Cannot use --snapshot-trailing"],
+    [{ "segment-bytes": "100" }, "expected a whole number from 4096"],
+    [{ "log-format": "xml" }, "expected text or json"],
+    [{ "log-level": "debug" }, "expected one of error, warn, info"],
+    [{ deployment: "two words" }, "Cannot use --deployment"],
+    [{ "exit-with-stdin": "perhaps" }, "Cannot use --exit-with-stdin"],
+  ];
+  for (const [flags, message] of wrong) {
+    it(`refuses ${JSON.stringify(flags)} and names the flag`, () => {
+      const all = { id: "1", members: MEMBERS, ...flags };
+      assertUsage(() => readServeConfig(sources(all)), message);
+    });
+  }
+
+  it("names the variable that contains a wrong setting", () => {
+    assertUsage(
+      () =>
+        readServeConfig(
+          sources({ id: "1", members: MEMBERS }, { BALSA_HTTP: "nowhere" }),
+        ),
+      `Cannot use --http from BALSA_HTTP: it is "nowhere", expected HOST:PORT`,
+    );
+  });
+});
+
+describe("the configuration file", () => {
+  let directory = "";
+  before(() => {
+    directory = mkdtempSync(join(tmpdir(), "balsa-config-"));
+  });
+  after(() => rmSync(directory, { recursive: true }));
+
+  function file(contents: unknown): string {
+    const path = join(directory, "kv.json");
+    const text = typeof contents === "string"
+      ? contents
+      : JSON.stringify(contents);
+    writeFileSync(path, text);
+    return path;
+  }
+
+  it("accepts JSON numbers, booleans and member objects", () => {
+    const config = file({
+      id: 3,
+      members: { 1: "a:1", 3: "c:3" },
+      timeout: 400,
+      "exit-with-stdin": true,
+    });
+    const read = readServeConfig(sources({ config }));
+    assertEquals(read.id, 3);
+    assertEquals(read.members, [
+      { id: 1, address: "a:1" },
+      { id: 3, address: "c:3" },
+    ]);
+    assertEquals(read.timeoutMs, 400);
+    assertEquals(read.exitWithStdin, true);
+  });
+
+  it("is overridden by environment variables, and both are overridden by flags", () => {
+    const config = file({
+      id: 1,
+      members: MEMBERS,
+      data: "file",
+      timeout: "1s",
+      deployment: "file",
+    });
+    const read = readServeConfig(
+      sources(
+        { data: "flag" },
+        { BALSA_CONFIG: config, BALSA_DATA: "env", BALSA_TIMEOUT: "2s" },
+      ),
+    );
+    assertEquals(read.data, "flag");
+    assertEquals(read.timeoutMs, 2_000);
+    assertEquals(read.deployment, "file");
+  });
+
+  const wrong: readonly [string, unknown, string][] = [
+    ["is not JSON", "{", "Cannot read the configuration file"],
+    ["is not an object", [1], "expected one JSON object"],
+    ["has an unknown setting", { idd: 1 }, `unknown setting "idd"`],
+    [
+      "names another configuration file",
+      { config: "x" },
+      `unknown setting "config"`,
+    ],
+    ["has a wrong value", { id: true }, "kv.json: it is true, expected"],
+    ["has hostile keys", `{"__proto__": 1}`, `unknown setting "__proto__"`],
+  ];
+  for (const [what, contents, message] of wrong) {
+    it(`is refused if it ${what}`, () => {
+      const config = file(contents);
+      assertUsage(
+        () => readServeConfig(sources({ members: MEMBERS, config })),
+        message,
+      );
+    });
+  }
+
+  it("is refused if it does not exist", () => {
+    assertUsage(
+      () => readServeConfig(sources({ config: join(directory, "absent") })),
+      "Cannot read the configuration file",
+    );
+  });
+});
+
+describe("readClusterConfig()", () => {
+  it("uses the ports 8001 and 9001 and the directory `data` by default", () => {
+    assertEquals(readClusterConfig(sources({})), {
+      data: "data",
+      httpPort: 8001,
+      etcdPort: 8101,
+      raftPort: 9001,
+      transport: "tcp",
+      timeoutMs: 5_000,
+      electionMs: 500,
+      deployment: "kv",
+      leaseReads: false,
+      snapshotEntries: 100_000,
+      snapshotTrailing: 10_000,
+      history: 10_000,
+      historyBytes: 2 ** 28,
+      maxStoreBytes: 2 ** 31,
+      files: {},
+      segmentBytes: 64 << 20,
+      log: { format: "text", level: "info" },
+    });
+  });
+
+  const wrong: readonly [Record<string, string>, string][] = [
+    [{ "http-port": "0" }, "Cannot use --http-port"],
+    [{ "http-port": "65534" }, "expected a port from 1 to 65533"],
+    [{ "raft-port": "9001x" }, "Cannot use --raft-port"],
+    [
+      { "http-port": "9000", "raft-port": "9002" },
+      "their ranges of 3 ports overlap",
+    ],
+    [{ "raft-port": "8101" }, "with --etcd-port 8101"],
+    [{ "etcd-port": "8002" }, "Cannot use --http-port 8001 with --etcd-port"],
+  ];
+  for (const [flags, message] of wrong) {
+    it(`refuses ${JSON.stringify(flags)} and names the flag`, () => {
+      assertUsage(() => readClusterConfig(sources(flags)), message);
+    });
+  }
+});
+
+describe("parseHostPort()", () => {
+  for (const text of ["127.0.0.1:1", "name:65535", "[::1]:0", "a-b.c:80"]) {
+    it(`round-trips ${text}`, () => {
+      const parsed = parseHostPort(text);
+      assertEquals(parsed && formatHostPort(parsed), text);
+    });
+  }
+  for (
+    const text of ["", ":1", "h:", "h", "h:65536", "h:-1", "a b:1", "h:1/"]
+  ) {
+    it(`refuses ${JSON.stringify(text)}`, () => {
+      assertEquals(parseHostPort(text), undefined);
+    });
+  }
+});

@@ -1,0 +1,78 @@
+import { assert, assertEquals } from "@std/assert";
+import { describe, it } from "node:test";
+import { startEtcd } from "../../../../examples/kv/server/etcd.ts";
+import { listen } from "../../../../examples/kv/http/listen.ts";
+import { type Rpc, status, TestClient } from "../etcd/client.ts";
+import { onOneMember } from "../etcd/cluster.ts";
+
+const memberList: Rpc<"MemberListRequest", "MemberListResponse"> = {
+  path: "/etcdserverpb.Cluster/MemberList",
+  request: "MemberListRequest",
+  answer: "MemberListResponse",
+};
+
+describe("The list of members for etcd clients", () => {
+  it(
+    "contains the URL of a member even if an earlier request still waits for it",
+    onOneMember(async ({ group, machine }) => {
+      const url = "http://member-2:2379";
+      let answer = () => {};
+      const answered = new Promise<void>((resolve) => answer = resolve);
+      const at = { host: "127.0.0.1", port: 0 };
+      const other = await listen(at, async () => {
+        await answered;
+        return Response.json({ url }, {
+          headers: { "balsa-sender": "2.0.kv" },
+        });
+      });
+      const clientAddress = `127.0.0.1:${other.address.port}`;
+      const two = new Proxy(group, {
+        get(target, name) {
+          const value: unknown = Reflect.get(target, name, target);
+          if (typeof value !== "function") return value;
+          if (name !== "status") return value.bind(target);
+          return () => {
+            const status = target.status();
+            const [own] = status.members;
+            assert(own !== undefined);
+            const members = [own, { ...own, id: 2, clientAddress }];
+            return { ...status, members };
+          };
+        },
+      });
+      const server = await startEtcd({
+        deployment: "kv",
+        etcd: at,
+        etcdAdvertise: null,
+        timeoutMs: 10_000,
+      }, {
+        app: { etcdUrl: null },
+        clientAddress: "127.0.0.1:1",
+        credentials: {
+          tokens: {},
+          http: undefined,
+          ca: undefined,
+          tls: undefined,
+          secret: undefined,
+          readChanged: () => Promise.resolve(),
+          httpExpiresAt: () => undefined,
+        },
+        group: two,
+        machine,
+        maxConnections: 10,
+      });
+      assert(server !== undefined);
+      const client = new TestClient(server.port);
+      const lists = [1, 2].map(() => client.call(memberList, {}));
+      // The server handles the requests of a connection in their order.
+      await client.call(status, {});
+      answer();
+      for (const { members } of await Promise.all(lists)) {
+        assertEquals(members[1]?.clientUrls, [url]);
+      }
+      client.close();
+      await server.close();
+      await other.close(0);
+    }),
+  );
+});

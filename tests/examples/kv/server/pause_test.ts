@@ -1,0 +1,35 @@
+import { assertEquals } from "@std/assert";
+import { describe, it } from "node:test";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import { withLimit } from "../../../../examples/kv/server/pause.ts";
+
+const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
+
+/** Resolves when the signal aborts. */
+function abortOf(signal: AbortSignal): Promise<string> {
+  return new Promise((resolve) => {
+    signal.addEventListener("abort", () => resolve(`${signal.reason}`));
+  });
+}
+
+describe("withLimit()", () => {
+  it("aborts after the time limit, even if memory is cleaned up before", async () => {
+    const reason = await withLimit(10, new AbortController().signal, (end) => {
+      const aborted = abortOf(end);
+      if (isNode) {
+        setFlagsFromString("--expose-gc");
+        runInNewContext("gc")();
+      }
+      return aborted;
+    });
+    assertEquals(reason, "Error: The time limit has passed");
+  });
+
+  it("aborts with the signal", async () => {
+    const leaving = new AbortController();
+    const aborted = withLimit(60_000, leaving.signal, abortOf);
+    leaving.abort("enough");
+    assertEquals(await aborted, "enough");
+  });
+});

@@ -1,0 +1,167 @@
+import { describe, it } from "node:test";
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { EMPTY_CONF } from "../../../src/core/types.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import { placeOf } from "../../../src/host/calls/admission.ts";
+import type { MemberStatus } from "../../../src/contracts/status.ts";
+import { Journal } from "../support/machines.ts";
+import {
+  addressOf,
+  FOUNDERS,
+  memberAt,
+  type TestGroup,
+  watch,
+  withWorld,
+  type World,
+  write,
+} from "../support/world.ts";
+import { tell } from "../support/outcomes.ts";
+
+const JOINING = { join: true, members: [] } as const;
+
+/** Admits a machine and returns its id. */
+async function admit(
+  world: World,
+  member: TestGroup,
+  host: number,
+): Promise<number> {
+  const address = addressOf(host);
+  return (await world.value(member.admit({ address }))).id;
+}
+
+describe("admit()", () => {
+  it("gives an address the same id through every member, and never reuses the id of a removed member", () =>
+    withWorld(5, async (world) => {
+      const { follower, leader } = await world.ledGroup({ members: FOUNDERS });
+      assertEquals(await admit(world, follower, 4), 4);
+      assertEquals(await admit(world, leader, 4), 4);
+      await world.value(leader.changeMembership({ remove: [4] }));
+      const address = addressOf(5);
+      const both = [
+        watch(leader.admit({ address })),
+        watch(follower.admit({
+          address: addressOf(4),
+        })),
+      ];
+      const ids = [];
+      for (const one of both) ids.push((await world.value(one)).id);
+      assertEquals(ids.sort(), [5, 6]);
+    }));
+
+  it("returns all members, and the new member votes after it has caught up", () =>
+    withWorld(4, async (world) => {
+      const { follower, leader } = await world.ledGroup({ members: FOUNDERS });
+      await write(world, leader, ["a"]);
+      const address = addressOf(4);
+      const { id, members, version } = await world.value(
+        follower.admit({ address }),
+      );
+      assertEquals(members, [...FOUNDERS, memberAt(4)]);
+      assertEquals(version, follower.status().conf.version);
+      assertEquals(leader.status().conf.voters, [1, 2, 3]);
+      const joined = await world.member(id, new Journal(), JOINING);
+      await world.until(
+        "the new member votes",
+        () => leader.status().conf.voters.includes(id),
+      );
+      assertEquals(await world.value(joined.read(null)), ["a"]);
+      assertEquals(
+        tell(await world.error(leader.admit({ address }))),
+        ["addressInUse", "notAppended"],
+      );
+    }));
+
+  it("admits the machine that the caller named at the time of the call", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const newcomer = { address: addressOf(4) };
+      const admitting = leader.admit(newcomer);
+      newcomer.address = addressOf(5);
+      const { members } = await world.value(admitting);
+      assertEquals(members, [...FOUNDERS, memberAt(4)]);
+    }));
+
+  it("waits while another membership change is in progress", () =>
+    withWorld(5, async (world) => {
+      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const changing = watch(leader.changeMembership({ add: [memberAt(4)] }));
+      await world.settle();
+      const newcomer = { address: addressOf(5) };
+      const short = leader.admit(newcomer, { timeoutMs: 500 });
+      assertEquals(tell(await world.error(short)), [
+        "changePending",
+        "notAppended",
+      ]);
+      const admitting = watch(leader.admit(newcomer));
+      await world.advance(1_000);
+      assertEquals(admitting().type, "pending");
+      await world.member(4, new Journal(), JOINING);
+      assertEquals((await world.value(admitting)).id, 5);
+      assertEquals(changing().type, "resolved");
+    }));
+
+  it("rejects on a follower that must not ask the leader, even if the machine was added before", () =>
+    withWorld(4, async (world) => {
+      const { follower, leader } = await world.ledGroup({ members: FOUNDERS });
+      await admit(world, leader, 4);
+      const newcomer = { address: addressOf(4) };
+      const admitting = follower.admit(newcomer, { forward: false });
+      const error = await world.error(admitting);
+      assertEquals(tell(error), ["notLeader", "notAppended"]);
+    }));
+
+  it("rejects if its signal aborts or the address is empty", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      watch(leader.changeMembership({ add: [memberAt(4)] }));
+      await world.settle();
+      const controller = new AbortController();
+      const { signal } = controller;
+      const admitting = leader.admit({ address: "host-5:1" }, { signal });
+      const fate = watch(admitting);
+      await world.advance(200);
+      controller.abort("enough");
+      assertEquals(await world.error(fate), "enough");
+      await assertRejects(() => leader.admit({ address: "" }), TypeError);
+    }));
+});
+
+describe("the id of a machine that asks to join", () => {
+  const address = "four:1";
+  const [firstDisk, otherDisk] = ["0".repeat(32), "1".repeat(32)];
+  const newcomer = { address, incarnation: firstDisk };
+
+  /** Returns the status of a group with member 4 at `four:1`. */
+  function statusWith(role: MemberStatus["role"], disk: string | undefined) {
+    const incarnations = disk === undefined
+      ? []
+      : [{ id: 4, incarnation: disk }];
+    return {
+      conf: { ...EMPTY_CONF, removed: [5], incarnations },
+      members: [
+        ...FOUNDERS.map((one) => ({ ...one, role: "voter" } as const)),
+        { id: 4, address, role },
+      ],
+    };
+  }
+
+  it("stays the same if the machine repeats its request", () => {
+    for (const disk of [undefined, firstDisk]) {
+      assertEquals(placeOf(statusWith("staging", disk), newcomer), { id: 4 });
+    }
+  });
+
+  it("is new if the machine has lost its data before it could vote", () => {
+    assertEquals(placeOf(statusWith("staging", otherDisk), newcomer), {
+      id: 6,
+      change: { add: [{ id: 6, address, role: "staging" }], remove: [4] },
+    });
+  });
+
+  it("is not assigned if a voter, a learner or a witness already has the address", () => {
+    for (const role of ["voter", "learner", "witness"] as const) {
+      const status = statusWith(role, otherDisk);
+      assertThrows(() => placeOf(status, newcomer), RaftError, "remove it");
+    }
+  });
+});

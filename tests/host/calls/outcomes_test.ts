@@ -1,0 +1,461 @@
+import { describe, it } from "node:test";
+import {
+  assert,
+  assertEquals,
+  assertInstanceOf,
+  assertMatch,
+  assertStrictEquals,
+  assertStringIncludes,
+} from "@std/assert";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import type { Envelope } from "../../../src/contracts/transport.ts";
+import { Journal } from "../support/machines.ts";
+import {
+  addressOf,
+  lines,
+  watch,
+  withGroup,
+  withWorld,
+} from "../support/world.ts";
+import { isolate, lose, tell } from "../support/outcomes.ts";
+
+describe("propose() errors with the outcome notAppended (H104)", () => {
+  it("invalidCommand: the machine's schema refuses the command", () =>
+    withWorld(1, async (world) => {
+      const member = await world.member(1);
+      const wrong: unknown = 7;
+      const error = await world.error(member.propose(wrong as string));
+      assertEquals(tell(error), ["invalidCommand", "notAppended"]);
+      assertEquals(member.pendingCount, 0);
+    }));
+
+  it("tooLarge: the command exceeds the maximum entry size", () =>
+    withWorld(1, async (world) => {
+      const member = await world.member(1, new Journal(), {
+        maxEntryBytes: 100,
+      });
+      const error = await world.error(member.propose("x".repeat(200)));
+      assertEquals(tell(error), ["tooLarge", "notAppended"]);
+      assertMatch(
+        `${error}`,
+        /: the command has 2\d\d bytes, expected at most 100 \(maxEntryBytes\)$/,
+      );
+    }));
+
+  it("overloaded: too many proposals are waiting (H36)", () =>
+    withWorld(1, async (world) => {
+      const member = await world.member(1, new Journal(), {
+        maxPendingCount: 3,
+      });
+      const taken = ["a", "b", "c"].map((line) => member.propose(line));
+      const error = await world.error(member.propose("d"));
+      assertEquals(tell(error), ["overloaded", "notAppended"]);
+      await world.value(Promise.all(taken));
+      assertEquals((await world.value(member.propose("e"))).result, 4);
+    }));
+
+  it("overloaded: too many bytes are waiting (H36)", () =>
+    withWorld(1, async (world) => {
+      const member = await world.member(1, new Journal(), {
+        maxPendingBytes: 150,
+      });
+      const taken = member.propose("x".repeat(100));
+      const error = await world.error(member.propose("y".repeat(100)));
+      assertEquals(tell(error), ["overloaded", "notAppended"]);
+      await world.value(taken);
+      // The bytes of settled proposals no longer count toward the limit.
+      const two = ["x", "y"].map((line) => member.propose(line.repeat(50)));
+      await world.value(Promise.all(two));
+    }));
+
+  it("noLeader: the group has no leader before the deadline, and the error names failing connections", () =>
+    withWorld(3, async (world) => {
+      const member = await world.member(1);
+      const reason = "the deployment is shop, expected bank";
+      const state = { type: "rejected", reason } as const;
+      world.network.peerState(addressOf(1), addressOf(2), state);
+      const error = await world.error(member.propose("a", { timeoutMs: 900 }));
+      assertEquals(tell(error), ["noLeader", "notAppended"]);
+      assertStringIncludes(String(error), `${addressOf(2)}: ${reason}`);
+    }));
+
+  it("notLeader: `forward` is false on a follower, and the error names the leader", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      const error = await world.error(
+        follower.propose("a", { forward: false }),
+      );
+      assertEquals(tell(error), ["notLeader", "notAppended"]);
+      assertInstanceOf(error, RaftError);
+      assertEquals(error.leader, leader.node);
+    }));
+
+  it("notLeader: the group has `forwardProposals: false`, and the error names the leader", () =>
+    withWorld(3, async (world) => {
+      const { leader, follower } = await world.ledGroup({
+        forwardProposals: false,
+      });
+      const error = await world.error(follower.propose("a"));
+      assertEquals(tell(error), ["notLeader", "notAppended"]);
+      assertInstanceOf(error, RaftError);
+      assertEquals(error.leader, leader.node);
+    }));
+
+  it("leadershipLost: a new leader has replaced the entries of a batch (H105)", () =>
+    withGroup(3, async ({ world, members, leader: old }) => {
+      isolate(world, old);
+      const lost = watch(old.proposeAll(["lost", "also lost"]));
+      const repeated = watch(old.propose("repeated"));
+      await world.advance(100);
+      const rest = members.filter((member) => member !== old);
+      const next = await world.leader(rest);
+      // The first entry of the new leader has the same index as the command
+      // "lost".
+      assertEquals(next.status().lastIndex, 2);
+      world.network.heal();
+      await world.leader(members);
+      await world.value(repeated);
+      const fate = lost();
+      assert(fate.type === "rejected");
+      assertEquals(tell(fate.error), ["leadershipLost", "notAppended"]);
+      assertEquals(await world.value(old.read(null)), ["repeated"]);
+    }));
+
+  it("stopped: the member stops while the proposal is queued", () =>
+    withWorld(3, async (world) => {
+      const member = await world.member(1);
+      const proposal = watch(member.propose("a"));
+      await world.value(member.stop());
+      const fate = proposal();
+      assert(fate.type === "rejected");
+      assertEquals(tell(fate.error), ["stopped", "notAppended"]);
+    }));
+
+  it("stopped: the member has already stopped", () =>
+    withWorld(1, async (world) => {
+      const member = await world.member(1);
+      await world.value(member.stop());
+      assertEquals(
+        tell(await world.error(member.propose("a"))),
+        ["stopped", "notAppended"],
+      );
+    }));
+});
+
+describe("propose()", () => {
+  it("retries if the queue to the leader is full", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      const { address } = world.place(leader.node);
+      world.network.full.add(address);
+      const proposal = follower.propose("a");
+      await world.advance(100);
+      world.network.full.delete(address);
+      assertEquals((await world.value(proposal)).result, 1);
+      await world.advance(200);
+      assertEquals(await world.value(leader.read(null)), ["a"]);
+    }));
+
+  it("rejects with a RangeError if the timeout is invalid", () =>
+    withWorld(1, async (world) => {
+      const member = await world.member(1);
+      for (const timeoutMs of [0, -1, NaN]) {
+        const error = await world.error(member.propose("a", { timeoutMs }));
+        assertInstanceOf(error, RangeError);
+      }
+      assertEquals(member.pendingCount, 0);
+    }));
+});
+
+describe("propose() errors with the outcome unknown (H104)", () => {
+  it("timeout: the leader has appended the command but reaches no other member", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await world.ledGroup({ checkQuorum: false });
+      isolate(world, leader);
+      const error = await world.error(
+        leader.propose("maybe", { timeoutMs: 300 }),
+      );
+      assertEquals(tell(error), ["timeout", "unknown"]);
+      assertEquals(leader.pendingCount, 0);
+    }));
+
+  it("timeout: the command is applied after the call was rejected", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await world.ledGroup({ checkQuorum: false });
+      isolate(world, leader);
+      await world.error(leader.propose("maybe", { timeoutMs: 300 }));
+      world.network.heal();
+      await world.advance(1_000);
+      assertEquals(await world.value(leader.read(null)), ["maybe"]);
+    }));
+
+  it("timeout: the response to a forwarded command is lost, and the follower does not send the command again (H102)", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      lose(world, leader, "proposeResponse");
+      const error = await world.error(
+        follower.propose("once", { timeoutMs: 2_000 }),
+      );
+      assertEquals(tell(error), ["timeout", "unknown"]);
+      world.network.heal();
+      await world.advance(2_000);
+      assertEquals(await world.value(leader.read(null)), ["once"]);
+    }));
+
+  it("leadershipLost: the leader is replaced before it responds, and the call does not wait for its deadline", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      isolate(world, leader);
+      const before = world.clock.now();
+      const error = await world.error(
+        follower.propose("a", { timeoutMs: 60_000 }),
+      );
+      assertEquals(tell(error), ["leadershipLost", "unknown"]);
+      assert(world.clock.now() - before < 10_000);
+    }));
+
+  it("leadershipLost: the leader's process ends before it responds, and the call ends at the same time", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      isolate(world, leader);
+      const fate = watch(follower.propose("a"));
+      await world.settle();
+      assertEquals(fate().type, "pending");
+      const [from, to] = [follower.node, leader.node].map(addressOf);
+      const reason = "refused";
+      const state = { type: "unreachable", reason, refused: true } as const;
+      world.network.peerState(from ?? "", to ?? "", state);
+      await world.settle();
+      const ended = fate();
+      assert(ended.type === "rejected");
+      assertEquals(tell(ended.error), ["leadershipLost", "unknown"]);
+    }));
+
+  it("stopped: the member stops after it has appended the command", () =>
+    withGroup(3, async ({ world, leader }) => {
+      isolate(world, leader);
+      const proposal = watch(leader.propose("a"));
+      await world.advance(100);
+      await world.value(leader.stop());
+      const fate = proposal();
+      assert(fate.type === "rejected");
+      assertEquals(tell(fate.error), ["stopped", "unknown"]);
+    }));
+});
+
+describe("a forwarded proposal", () => {
+  it("is not applied again if a duplicate arrives after a restart of the group (H102)", () =>
+    withWorld(3, async (world) => {
+      const { members, leader, follower } = await world.ledGroup();
+      const forwarded: Envelope[] = [];
+      world.network.onSend = ({ envelopes }) => {
+        const proposals = envelopes.filter(({ message }) =>
+          message.type === "propose"
+        );
+        forwarded.push(...proposals);
+      };
+      await world.value(follower.propose("once"));
+      const { node } = leader;
+      await world.value(leader.stop());
+      const again = await world.member(node, new Journal());
+      const others = members.filter((member) => member !== leader);
+      const next = await world.leader([again, ...others]);
+      if (next !== again) await world.value(next.transferLeadership(node));
+      const [from, to] = [follower.node, node].map(addressOf);
+      world.network.inject(from ?? "", to ?? "", forwarded);
+      await world.advance(1_000);
+      assertEquals(forwarded.length, 1);
+      assertEquals(again.status().role, "leader");
+      assertEquals(await world.value(again.read(null)), ["once"]);
+    }));
+
+  it("gets its result even if the response arrives after the entry was applied", () =>
+    withGroup(3, async ({ world, members, leader, follower }) => {
+      const from = world.place(leader.node).address;
+      const to = world.place(follower.node).address;
+      lose(world, leader, "proposeResponse");
+      const late = watch(follower.propose("late"));
+      await world.settle();
+      world.network.heal();
+      // The network dropped this response. The test delivers it at the end.
+      const answers = world.network.sent.filter((frame) => frame.to === to)
+        .flatMap(({ envelopes }) => envelopes)
+        .filter(({ message }) => message.type === "proposeResponse");
+      assertEquals(answers.length, 1);
+      await world.leader(members);
+      await world.value(leader.propose("more"));
+      await world.advance(3_000);
+      assertEquals(late().type, "pending");
+      world.network.inject(from, to, answers);
+      await world.settle();
+      const fate = late();
+      assert(fate.type === "resolved");
+      assertEquals([fate.value.result, fate.value.index], [1, 2]);
+    }));
+
+  it("gets the response again if the connection to the leader was lost", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      const [from, to] = [leader, follower].map(({ node }) => addressOf(node));
+      lose(world, leader, "proposeResponse");
+      const late = watch(follower.propose("late"));
+      await world.settle();
+      world.network.heal();
+      await world.advance(1_000);
+      assertEquals(late().type, "pending");
+      world.network.breakLink(from ?? "", to ?? "");
+      world.network.mendLink(from ?? "", to ?? "");
+      await world.advance(1_000);
+      assertEquals(late().type, "resolved");
+    }));
+
+  it("is appended even if it arrives after a later proposal, but only once", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      const [from, to] = [follower, leader].map(({ node }) =>
+        world.place(node).address
+      );
+      lose(world, follower, "propose");
+      const slow = watch(follower.propose("slow"));
+      await world.settle();
+      world.network.heal();
+      await world.value(follower.propose("fast"));
+      // The network dropped this proposal. The test delivers it now, twice.
+      const late = world.network.sent.flatMap(({ envelopes }) => envelopes)
+        .filter(({ message }) => message.type === "propose").slice(0, 1);
+      for (let time = 0; time < 2; time++) {
+        world.network.inject(from ?? "", to ?? "", late);
+        await world.settle();
+      }
+      assertEquals(slow().type, "resolved");
+      assertEquals(await world.value(leader.read(null)), ["fast", "slow"]);
+    }));
+
+  it("is appended once even if the network duplicates all messages", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      let count = 0;
+      world.network.drop = (frame) => {
+        const twice = frame.envelopes.filter(({ message }) =>
+          message.type === "propose" || message.type === "proposeResponse"
+        );
+        if (twice.length > 0 && count++ < 20) {
+          world.network.inject(frame.from, frame.to, twice);
+        }
+        return false;
+      };
+      assertEquals((await world.value(follower.propose("a"))).result, 1);
+      assertEquals((await world.value(follower.propose("b"))).result, 2);
+      assertEquals(await world.value(leader.read(null)), ["a", "b"]);
+    }));
+});
+
+describe("AbortSignal", () => {
+  it("ends the wait with the signal's reason, but does not cancel the proposal", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await world.ledGroup({ checkQuorum: false });
+      isolate(world, leader);
+      const controller = new AbortController();
+      const proposal = watch(
+        leader.propose("a", { signal: controller.signal }),
+      );
+      await world.advance(100);
+      const reason = new Error("changed my mind");
+      controller.abort(reason);
+      await world.settle();
+      const fate = proposal();
+      assert(fate.type === "rejected");
+      assertStrictEquals(fate.error, reason);
+      assertEquals(leader.pendingCount, 0);
+      world.network.heal();
+      await world.advance(1_000);
+      assertEquals(await world.value(leader.read(null)), ["a"]);
+    }));
+
+  it("removes a proposal that is still queued", () =>
+    withWorld(3, async (world) => {
+      const first = await world.member(1);
+      const controller = new AbortController();
+      const proposal = watch(first.propose("a", { signal: controller.signal }));
+      await world.advance(100);
+      controller.abort();
+      await world.settle();
+      assertEquals(proposal().type, "rejected");
+      const members = [first, await world.member(2), await world.member(3)];
+      await world.leader(members);
+      assertEquals(await world.value(first.read(null)), []);
+    }));
+
+  it("rejects immediately if already aborted, and has no effect after the call is settled", () =>
+    withGroup(1, async ({ world, leader: member }) => {
+      const gone = AbortSignal.abort(new Error("gone"));
+      const error = await world.error(member.propose("a", { signal: gone }));
+      assertStrictEquals(error, gone.reason);
+      await world.error(member.read(null, { signal: gone }));
+      const controller = new AbortController();
+      const { signal } = controller;
+      await world.value(member.propose("b", { signal }));
+      await world.value(member.read(null, { signal }));
+      controller.abort();
+      await world.settle();
+      assertEquals(await world.value(member.read(null)), ["b"]);
+    }));
+
+  it("has one listener for all calls that share the signal, until the last call ends", () =>
+    withWorld(3, async (world) => {
+      const member = await world.member(1);
+      const controller = new AbortController();
+      const { signal } = controller;
+      const count = countListeners(signal);
+      const commands = lines("a", 100);
+      const fates = [
+        ...commands.map((line) => watch(member.propose(line, { signal }))),
+        watch(member.proposeAll(commands, { signal, timeoutMs: 60_000 })),
+        watch(member.read(null, { signal, timeoutMs: 60_000 })),
+      ];
+      const stream = member.events({ signal })[Symbol.asyncIterator]();
+      assertEquals(count(), { added: 1, removed: 0 });
+      const others = [await world.member(2), await world.member(3)];
+      await world.leader([member, ...others]);
+      await world.value(member.read(null));
+      for (const fate of fates) assertEquals(fate().type, "resolved");
+      assertEquals(count(), { added: 1, removed: 0 });
+      await stream.return?.();
+      assertEquals(count(), { added: 1, removed: 1 });
+      const proposal = watch(member.propose("b", { signal }));
+      controller.abort("enough");
+      await world.settle();
+      assertEquals(proposal(), { type: "rejected", error: "enough" });
+      assertEquals(count(), { added: 2, removed: 2 });
+    }));
+
+  it("also ends reads and leadership transfers", () =>
+    withWorld(3, async (world) => {
+      const member = await world.member(1);
+      const controller = new AbortController();
+      const { signal } = controller;
+      const fates = [
+        watch(member.read(null, { signal })),
+        watch(member.transferLeadership(2, { signal })),
+      ];
+      await world.advance(100);
+      const reason = new Error("enough");
+      controller.abort(reason);
+      await world.settle();
+      for (const fate of fates) {
+        assertEquals(fate(), { type: "rejected", error: reason });
+      }
+      assertEquals(member.pendingCount, 0);
+    }));
+});
+
+/** Counts the calls that add and remove listeners of a signal. */
+function countListeners(
+  signal: AbortSignal,
+): () => { readonly added: number; readonly removed: number } {
+  let added = 0;
+  let removed = 0;
+  const add = signal.addEventListener.bind(signal);
+  const remove = signal.removeEventListener.bind(signal);
+  signal.addEventListener = (...args: Parameters<typeof add>) => {
+    added++;
+    add(...args);
+  };
+  signal.removeEventListener = (...args: Parameters<typeof remove>) => {
+    removed++;
+    remove(...args);
+  };
+  return () => ({ added, removed });
+}

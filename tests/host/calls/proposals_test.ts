@@ -1,0 +1,600 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertInstanceOf } from "@std/assert";
+import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
+import type { Entry, NodeId, Role } from "../../../src/core/types.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import type { Committed } from "../../../src/host/options.ts";
+import type {
+  ProposalCore,
+  ProposalWait,
+} from "../../../src/host/calls/proposal.ts";
+import { Proposals } from "../../../src/host/calls/proposals.ts";
+import type { ApplyOutcome } from "../../../src/rsm/machine_runner.ts";
+import { type Fate, microtasks, watch } from "../support/world.ts";
+
+const BYTES = new Uint8Array(10);
+
+/** A core with outcomes that the test chooses. */
+class FakeCore implements ProposalCore {
+  role: Role = "leader";
+  leader: NodeId | null = 1;
+  term = 1;
+  readonly appliedIndex = 0;
+  readonly commitIndex = 0;
+  readonly stableIndex = 0;
+  next: ProposeOutcome = { type: "appended", term: 1, index: 1 };
+  readonly calls: number[] = [];
+  lastTicket = 0;
+  /** Sizes of the commands in the last call. */
+  lastSizes: readonly number[] = [];
+  answers: ProposeAnswer[] = [];
+
+  propose(commands: readonly Uint8Array[], ticket = 0): ProposeOutcome {
+    this.calls.push(commands.length);
+    this.lastTicket = ticket;
+    this.lastSizes = commands.map(({ length }) => length);
+    return this.next;
+  }
+
+  takeAnswers(): ProposeAnswer[] {
+    return this.answers.splice(0);
+  }
+
+  lead(term: number, index: number): void {
+    this.role = "leader";
+    this.term = term;
+    this.next = { type: "appended", term, index };
+  }
+
+  follow(term: number): void {
+    this.role = "follower";
+    this.leader = 2;
+    this.term = term;
+    this.next = { type: "forwarded", to: 2 };
+  }
+
+  wake(): void {}
+}
+
+function registry(core: FakeCore): Proposals<string> {
+  let write = 0;
+  return new Proposals<string>({
+    maxPendingCount: 10_000,
+    maxPendingBytes: 1 << 30,
+    maxEntryBytes: 1 << 20,
+    maxMessageBytes: Infinity,
+    firstTicket: 100,
+    core,
+    pipeline: {
+      maxCommands: Infinity,
+      get writeCount() {
+        return ++write;
+      },
+    },
+  });
+}
+
+function add(
+  proposals: Proposals<string>,
+  data: Uint8Array = BYTES,
+  options: Partial<ProposalWait> = {},
+): () => Fate<Committed<string>> {
+  const wait = { deadline: 1_000, forward: true, signal: undefined };
+  return watch(proposals.add(data, { ...wait, ...options }));
+}
+
+function entry(term: number, index: number): Entry {
+  return { type: "command", term, index, data: BYTES };
+}
+
+function result(text: string): ApplyOutcome<string> {
+  return { type: "result", result: text };
+}
+
+function rejection(fate: Fate<unknown>): readonly [string, string | undefined] {
+  assert(fate.type === "rejected");
+  assertInstanceOf(fate.error, RaftError);
+  return [fate.error.code, fate.error.outcome];
+}
+
+describe("Proposals.applied()", () => {
+  it("settles proposals by index and term, not by index alone (H105)", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.lead(1, 5);
+    const old = add(proposals);
+    proposals.flush();
+    core.lead(3, 5);
+    const current = add(proposals);
+    proposals.flush();
+    core.lead(7, 5);
+    const future = add(proposals);
+    proposals.flush();
+    proposals.applied([entry(3, 5)], [result("mine")]);
+    await microtasks();
+    assertEquals(current(), {
+      type: "resolved",
+      value: { result: "mine", index: 5, term: 3 },
+    });
+    // Each proposal was appended at index 5, in a different term. The committed
+    // entry has term 3, so the proposals of terms 1 and 7 are not in the log.
+    assertEquals([old().type, future().type], ["pending", "pending"]);
+    core.lead(8, 6);
+    proposals.flush();
+    assertEquals(core.calls.at(-1), 2, "both are proposed again");
+    proposals.applied([entry(8, 6), entry(8, 7)], [result("a"), result("b")]);
+    await microtasks();
+    assertEquals([old().type, future().type], ["resolved", "resolved"]);
+    assertEquals(proposals.pendingCount, 0);
+  });
+
+  it("proposes unapplied commands again when an entry of a later term is applied", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.lead(1, 5);
+    const far = [add(proposals), add(proposals), add(proposals)];
+    proposals.flush();
+    proposals.applied([{ type: "noop", term: 2, index: 5 }], [{
+      type: "none",
+    }]);
+    await microtasks();
+    assertEquals(far.map((fate) => fate().type), [
+      "pending",
+      "pending",
+      "pending",
+    ]);
+    proposals.flush();
+    assertEquals(core.calls, [3, 3]);
+  });
+
+  it("does not settle waiting proposals of the current term", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.lead(2, 6);
+    const waiting = add(proposals);
+    proposals.flush();
+    proposals.applied([{ type: "noop", term: 2, index: 5 }], [{
+      type: "none",
+    }]);
+    await microtasks();
+    assertEquals(waiting().type, "pending");
+    proposals.applied([entry(2, 6)], [result("yes")]);
+    await microtasks();
+    assertEquals(waiting().type, "resolved");
+  });
+
+  it("rejects with the reason for which a session command was refused", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    const fate = add(proposals);
+    proposals.flush();
+    const error = new RaftError("sessionExpired", "Too old", {
+      outcome: "notAppended",
+    });
+    proposals.applied([entry(1, 1)], [{ type: "refused", error }]);
+    await microtasks();
+    assertEquals(rejection(fate()), ["sessionExpired", "notAppended"]);
+  });
+});
+
+describe("Proposals.answered()", () => {
+  function forward(): {
+    readonly proposals: Proposals<string>;
+    readonly core: FakeCore;
+    readonly fates: (() => Fate<Committed<string>>)[];
+  } {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    const fates = [add(proposals), add(proposals)];
+    proposals.flush();
+    return { proposals, core, fates };
+  }
+
+  function answer(
+    core: FakeCore,
+    proposals: Proposals<string>,
+    outcome: ProposeAnswer["outcome"],
+  ): void {
+    core.answers.push({ ticket: core.lastTicket, outcome });
+    for (const answer of core.takeAnswers()) proposals.answered(answer);
+  }
+
+  it("returns the results of commands that were applied before the response arrived", async () => {
+    const { proposals, core, fates } = forward();
+    proposals.applied([entry(1, 1)], [result("other")]);
+    proposals.applied([entry(1, 2), entry(1, 3)], [result("a"), result("b")]);
+    answer(core, proposals, { type: "appended", term: 1, index: 2 });
+    await microtasks();
+    assertEquals(
+      fates.map((fate) => fate()),
+      [
+        { type: "resolved", value: { result: "a", index: 2, term: 1 } },
+        { type: "resolved", value: { result: "b", index: 3, term: 1 } },
+      ],
+    );
+  });
+
+  it("returns the results of applied commands even if their batch began with an entry of an earlier term", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(2);
+    const fates = [add(proposals), add(proposals)];
+    proposals.flush();
+    proposals.applied(
+      [entry(1, 1), entry(2, 2), entry(2, 3)],
+      [result("other"), result("a"), result("b")],
+    );
+    answer(core, proposals, { type: "appended", term: 2, index: 2 });
+    await microtasks();
+    assertEquals(
+      fates.map((fate) => fate()),
+      [
+        { type: "resolved", value: { result: "a", index: 2, term: 2 } },
+        { type: "resolved", value: { result: "b", index: 3, term: 2 } },
+      ],
+    );
+  });
+
+  it("returns the results even if the response arrives after an entry of the next leader was applied", async () => {
+    const { proposals, core, fates } = forward();
+    proposals.applied(
+      [entry(1, 1), entry(1, 2), entry(1, 3), entry(2, 4)],
+      [result("other"), result("a"), result("b"), result("next")],
+    );
+    proposals.expire(1);
+    answer(core, proposals, { type: "appended", term: 1, index: 2 });
+    await microtasks();
+    assertEquals(
+      fates.map((fate) => fate()),
+      [
+        { type: "resolved", value: { result: "a", index: 2, term: 1 } },
+        { type: "resolved", value: { result: "b", index: 3, term: 1 } },
+      ],
+    );
+  });
+
+  it("rejects with leadershipLost if the response arrives too late", async () => {
+    const { proposals, core, fates } = forward();
+    core.follow(2);
+    proposals.applied([entry(1, 1)], [result("other")]);
+    const third = add(proposals);
+    proposals.flush();
+    proposals.applied([entry(2, 2)], [result("theirs")]);
+    // The first two proposals were sent to the leader of term 1, which was
+    // replaced. They are rejected after half a second without a response.
+    proposals.expire(1);
+    proposals.expire(501);
+    answer(core, proposals, { type: "appended", term: 1, index: 2 });
+    await microtasks();
+    for (const fate of fates) {
+      assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+    }
+    assertEquals(third().type, "pending", "it is proposed again");
+  });
+
+  it("rejects with leadershipLost half a second after the connection to the leader was lost", async () => {
+    const { fates, proposals } = forward();
+    proposals.peerLost(2, 0, false);
+    proposals.expire(499);
+    await microtasks();
+    assertEquals(fates.map((fate) => fate().type), ["pending", "pending"]);
+    proposals.expire(500);
+    await microtasks();
+    for (const fate of fates) {
+      assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+    }
+  });
+
+  it("rejects with leadershipLost as soon as the leader's process has ended", async () => {
+    const { proposals, core, fates } = forward();
+    proposals.peerLost(3, 0, true);
+    await microtasks();
+    assertEquals(fates.map((fate) => fate().type), ["pending", "pending"]);
+    proposals.peerLost(2, 0, true);
+    answer(core, proposals, { type: "appended", term: 1, index: 1 });
+    await microtasks();
+    for (const fate of fates) {
+      assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+    }
+    proposals.flush();
+    assertEquals(core.calls, [2], "no command is sent again");
+  });
+
+  it("rejects with outcome unknown if the result is no longer stored", async () => {
+    const { proposals, core, fates } = forward();
+    for (let index = 1; index <= 33_000; index++) {
+      proposals.applied([entry(1, index)], [result(`${index}`)]);
+    }
+    answer(core, proposals, { type: "appended", term: 1, index: 10 });
+    await microtasks();
+    for (const fate of fates) {
+      assertEquals(rejection(fate()), ["timeout", "unknown"]);
+    }
+  });
+
+  it("retries proposals in order after a temporary refusal, but only after a tick", async () => {
+    const { proposals, core } = forward();
+    answer(core, proposals, { type: "dropped", reason: "noLeader" });
+    assertEquals(proposals.canFlush, false);
+    proposals.flush();
+    assertEquals(core.calls, [2]);
+    proposals.unblock();
+    add(proposals);
+    proposals.flush();
+    assertEquals(core.calls, [2, 3]);
+    await microtasks();
+    assertEquals(proposals.pendingCount, 3);
+  });
+
+  for (
+    const [reason, code] of [
+      ["uncommittedLimit", "overloaded"],
+      ["notMember", "notMember"],
+      ["forwardingDisabled", "notLeader"],
+    ] as const
+  ) {
+    it(`rejects proposals after a permanent refusal: ${reason}`, async () => {
+      const { proposals, core, fates } = forward();
+      answer(core, proposals, { type: "dropped", reason });
+      await microtasks();
+      for (const fate of fates) {
+        assertEquals(rejection(fate()), [code, "notAppended"]);
+      }
+    });
+  }
+
+  it("sends each command alone if one of them is too large for the leader", async () => {
+    const { proposals, core, fates } = forward();
+    answer(core, proposals, { type: "dropped", reason: "tooLarge" });
+    assertEquals(core.calls, [2, 1, 1]);
+    answer(core, proposals, { type: "dropped", reason: "tooLarge" });
+    core.lastTicket--;
+    answer(core, proposals, { type: "appended", term: 1, index: 1 });
+    proposals.applied([entry(1, 1)], [result("a")]);
+    await microtasks();
+    const [first, second] = fates.map((fate) => fate());
+    assertEquals(first?.type, "resolved");
+    assert(second !== undefined);
+    assertEquals(rejection(second), ["tooLarge", "notAppended"]);
+  });
+
+  it("sends the last unsettled command of a message again if the message was too large", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    const controller = new AbortController();
+    add(proposals, BYTES, { signal: controller.signal });
+    const small = add(proposals);
+    proposals.flush();
+    controller.abort();
+    answer(core, proposals, { type: "dropped", reason: "tooLarge" });
+    assertEquals(core.calls, [2, 1]);
+    answer(core, proposals, { type: "appended", term: 1, index: 1 });
+    proposals.applied([entry(1, 1)], [result("a")]);
+    await microtasks();
+    assertEquals(small().type, "resolved");
+  });
+
+  it("keeps the order of commands that were sent alone and refused one by one", () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    for (const size of [1, 2]) add(proposals, new Uint8Array(size));
+    proposals.flush();
+    answer(core, proposals, { type: "dropped", reason: "tooLarge" });
+    const last = core.lastTicket;
+    for (const ticket of [last - 1, last]) {
+      const outcome = { type: "dropped", reason: "noLeader" } as const;
+      proposals.answered({ ticket, outcome });
+    }
+    proposals.unblock();
+    proposals.flush();
+    assertEquals(core.lastSizes, [1, 2]);
+  });
+
+  it("does not store results that no forwarded command can need", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    const early = add(proposals);
+    proposals.flush();
+    proposals.applied([entry(1, 1)], [result("other")]);
+    const late = add(proposals);
+    proposals.flush();
+    proposals.expire(1);
+    core.lastTicket--;
+    answer(core, proposals, { type: "appended", term: 1, index: 3 });
+    proposals.expire(2);
+    // No leader gives a command the index of an entry that was applied before.
+    // The test does so to find out whether the result is still stored.
+    core.lastTicket++;
+    answer(core, proposals, { type: "appended", term: 1, index: 1 });
+    await microtasks();
+    assertEquals(early().type, "pending");
+    assertEquals(rejection(late()), ["timeout", "unknown"]);
+  });
+
+  it("stores results until the deadline if the response is missing", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    const calls = [1_999, 8_999].map((answeredAt) => {
+      const fate = add(proposals, BYTES, { deadline: 9_000 });
+      proposals.flush();
+      return { answeredAt, fate, ticket: core.lastTicket };
+    });
+    proposals.expire(0);
+    proposals.applied([entry(1, 1), entry(1, 2)], [result("a"), result("b")]);
+    for (const [at, { answeredAt, ticket }] of calls.entries()) {
+      proposals.expire(answeredAt);
+      core.lastTicket = ticket;
+      answer(core, proposals, { type: "appended", term: 1, index: at + 1 });
+    }
+    await microtasks();
+    assertEquals(calls.map(({ fate }) => fate().type), [
+      "resolved",
+      "resolved",
+    ]);
+  });
+
+  it("ignores unknown tickets and duplicate responses", async () => {
+    const { proposals, core, fates } = forward();
+    core.answers.push({
+      ticket: 7,
+      outcome: { type: "dropped", reason: "tooLarge" },
+    });
+    const appended = { type: "appended", term: 1, index: 1 } as const;
+    answer(core, proposals, appended);
+    answer(core, proposals, { type: "dropped", reason: "tooLarge" });
+    proposals.applied([entry(1, 1), entry(1, 2)], [result("a"), result("b")]);
+    await microtasks();
+    assertEquals(fates.map((fate) => fate().type), ["resolved", "resolved"]);
+  });
+});
+
+describe("Proposals.flush()", () => {
+  it("passes at most 1 024 commands or 1 MiB per call, but at least one command", () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    for (let count = 0; count < 1_500; count++) add(proposals);
+    proposals.flush();
+    assertEquals(core.calls.splice(0), [1_024, 476]);
+    for (let count = 0; count < 3; count++) {
+      add(proposals, new Uint8Array(700_000));
+    }
+    proposals.flush();
+    assertEquals(core.calls, [1, 1, 1]);
+  });
+
+  it("keeps the remaining commands in order if the core refuses a chunk", () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    for (let count = 0; count < 3_000; count++) add(proposals);
+    core.next = { type: "dropped", reason: "transferring" };
+    proposals.flush();
+    assertEquals(core.calls.splice(0), [1_024]);
+    assertEquals(proposals.pendingCount, 3_000);
+    core.lead(1, 1);
+    proposals.unblock();
+    proposals.flush();
+    assertEquals(core.calls, [1_024, 1_024, 952]);
+  });
+});
+
+describe("Proposals.expire()", () => {
+  it("distinguishes queued proposals from sent ones", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    const appended = add(proposals);
+    proposals.flush();
+    core.follow(1);
+    const forwarded = add(proposals);
+    proposals.flush();
+    core.next = { type: "dropped", reason: "noLeader" };
+    const queued = add(proposals);
+    proposals.flush();
+    core.leader = null;
+    proposals.expire(999);
+    await microtasks();
+    assertEquals(proposals.pendingCount, 3);
+    proposals.expire(1_000);
+    await microtasks();
+    assertEquals(rejection(appended()), ["timeout", "unknown"]);
+    assertEquals(rejection(forwarded()), ["timeout", "unknown"]);
+    assertEquals(rejection(queued()), ["noLeader", "notAppended"]);
+    assertEquals(proposals.pendingCount, 0);
+  });
+});
+
+describe("Proposals.stop()", () => {
+  it("settles all proposals, and ignores later responses (H124)", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    const fate = add(proposals);
+    proposals.flush();
+    proposals.stop((outcome) =>
+      new RaftError("stopped", "The member stopped", { outcome })
+    );
+    core.answers.push({
+      ticket: core.lastTicket,
+      outcome: { type: "appended", term: 1, index: 1 },
+    });
+    for (const answer of core.takeAnswers()) proposals.answered(answer);
+    proposals.applied([entry(1, 1)], [result("late")]);
+    await microtasks();
+    assertEquals(rejection(fate()), ["stopped", "unknown"]);
+    assertEquals(proposals.pendingCount, 0);
+  });
+});
+
+describe("a repeatable proposal", () => {
+  function forward(): {
+    readonly core: FakeCore;
+    readonly proposals: Proposals<string>;
+    readonly fate: () => Fate<Committed<string>>;
+  } {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    const options = { deadline: 60_000, isRepeatable: true };
+    const fate = add(proposals, BYTES, options);
+    proposals.flush();
+    proposals.expire(0);
+    return { core, proposals, fate };
+  }
+
+  it("is sent again if the leader does not respond, after pauses that double", () => {
+    const { core, proposals } = forward();
+    const sentAt: number[] = [];
+    for (let now = 0; now < 60_000; now += 500) {
+      const before = core.calls.length;
+      proposals.expire(now);
+      proposals.flush();
+      if (core.calls.length > before) sentAt.push(now);
+    }
+    assertEquals(sentAt, [2_000, 4_000, 8_000, 16_000, 32_000]);
+  });
+
+  it("is sent again as soon as the leader's process has ended", () => {
+    const { core, proposals } = forward();
+    proposals.peerLost(2, 0, true);
+    proposals.flush();
+    assertEquals(core.calls, [1, 1]);
+  });
+
+  it("accepts a late response to its first copy, and ignores the other responses", async () => {
+    const { core, proposals, fate } = forward();
+    const first = core.lastTicket;
+    proposals.expire(2_000);
+    proposals.flush();
+    for (const [ticket, index] of [[first, 4], [core.lastTicket, 7]] as const) {
+      const outcome = { type: "appended", term: 1, index } as const;
+      proposals.answered({ ticket, outcome });
+    }
+    proposals.applied([entry(1, 4)], [result("a")]);
+    await microtasks();
+    assertEquals(fate(), {
+      type: "resolved",
+      value: { result: "a", index: 4, term: 1 },
+    });
+  });
+
+  it("is rejected with outcome unknown if only its last copy was certainly not appended (H104)", async () => {
+    const refused = forward();
+    const expired = forward();
+    for (const { core, proposals } of [refused, expired]) {
+      proposals.expire(2_000);
+      core.next = { type: "dropped", reason: "notMember" };
+      if (expired.core === core) {
+        core.next = { type: "dropped", reason: "noLeader" };
+      }
+      proposals.flush();
+      proposals.expire(60_000);
+    }
+    await microtasks();
+    assertEquals(rejection(refused.fate()), ["notMember", "unknown"]);
+    assertEquals(rejection(expired.fate()), ["timeout", "unknown"]);
+  });
+});

@@ -1,0 +1,130 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { describe, it } from "node:test";
+import { assertEquals, assertRejects } from "@std/assert";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import type { RaftGroup } from "../../../src/host/raft_group.ts";
+import { startNode } from "../../../src/member/start_node.ts";
+import type {
+  Applied,
+  SnapshotSource,
+  StateMachine,
+} from "../../../src/contracts/state_machine.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
+import { MemoryNetwork } from "../../../transports/memory.ts";
+
+type Node = RaftGroup<number, number, null, number>;
+
+/** Adds numbers. */
+class Sum implements StateMachine<number, number, null, number> {
+  readonly command = { parse: Number };
+  protected total = 0;
+
+  apply(entries: readonly Applied<number>[]): number[] {
+    return entries.map(({ command }) => this.total += command);
+  }
+
+  query(): number {
+    return this.total;
+  }
+
+  snapshot(): SnapshotSource {
+    throw new Error("No test takes a snapshot");
+  }
+
+  restore(): Promise<void> {
+    throw new Error("No test restores a snapshot");
+  }
+}
+
+/** A machine that stores its sum and applied index in its own file. */
+class FileSum extends Sum {
+  appliedIndex = 0;
+  readonly #path: string;
+
+  constructor(path: string) {
+    super();
+    this.#path = path;
+    try {
+      const stored = JSON.parse(readFileSync(path, "utf8"));
+      [this.appliedIndex, this.total] = stored;
+    } catch {
+      // The file does not exist yet.
+    }
+  }
+
+  override apply(entries: readonly Applied<number>[]): number[] {
+    const results = super.apply(entries);
+    this.appliedIndex = entries.at(-1)?.index ?? this.appliedIndex;
+    const state = [this.appliedIndex, this.total];
+    writeFileSync(this.#path, JSON.stringify(state));
+    return results;
+  }
+}
+
+/** Starts the member once for each function in `lives`, with the same files. */
+async function inLives(
+  machineIn: (directory: string) => Sum,
+  lives: readonly ((node: Node) => Promise<void>)[],
+): Promise<void> {
+  const directory = mkdtempSync(join(tmpdir(), "balsa-sessions-"));
+  const address = "host-1:1";
+  try {
+    for (const live of lives) {
+      const node = await startNode({
+        deployment: "sessions",
+        address,
+        group: 1,
+        node: 1,
+        members: [{ id: 1, address }],
+        machine: machineIn(directory),
+        storage: new WalStorage({ directory: join(directory, "wal") }),
+        transport: new MemoryNetwork().transport(),
+        tickMs: 10,
+      });
+      try {
+        await live(node);
+      } finally {
+        await node.stop();
+      }
+    }
+  } finally {
+    rmSync(directory, { recursive: true });
+  }
+}
+
+describe("sessions of a member with a log in files", () => {
+  it("continue after a restart, and never return the result of another command", () =>
+    inLives(() => new Sum(), [
+      async (node) => {
+        const first = await node.session("till").propose(100);
+        const second = await node.session("till").propose(7);
+        assertEquals([first.result, second.result], [100, 107]);
+      },
+      async (node) => {
+        const third = await node.session("till").propose(7);
+        assertEquals(third.result, 114);
+        const reused = () => node.session("till").propose(8, { sequence: 0 });
+        const error = await assertRejects(reused, RaftError);
+        assertEquals(error.code, "sequenceReused");
+        assertEquals(await node.read(null), 114);
+      },
+    ]));
+
+  it("return the first result of a repeated command after a restart, if the machine has its own disk", () => {
+    const repeat = async (node: Node) => {
+      const { result } = await node.session("till").propose(7, { sequence: 3 });
+      assertEquals(result, 107);
+      assertEquals(await node.read(null), 107);
+    };
+    return inLives((directory) => new FileSum(join(directory, "sum")), [
+      async (node) => {
+        await node.propose(100);
+        await repeat(node);
+      },
+      repeat,
+      repeat,
+    ]);
+  });
+});

@@ -1,0 +1,259 @@
+/**
+ * Values from applications arrive unchanged, or are refused before they enter
+ * the log.
+ *
+ * @module
+ */
+import { Buffer } from "node:buffer";
+import { describe, it } from "node:test";
+import { inspect, isDeepStrictEqual } from "node:util";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import fc from "fast-check";
+import * as z from "zod";
+import { RaftError, type RaftGroup } from "../../../mod.ts";
+import { startNode } from "../../../src/member/start_node.ts";
+import type { Applied, Schema, SnapshotSource } from "../../../mod.ts";
+import { MemoryStorage } from "../../../storage/memory.ts";
+import { MemoryNetwork } from "../../../transports/memory.ts";
+
+const RUNS = { seed: 20_261_218, numRuns: 1_000 };
+
+/** A state machine that returns every command as its result. */
+class Echo {
+  readonly command: Schema<unknown>;
+  readonly applied: unknown[] = [];
+
+  constructor(command: Schema<unknown>) {
+    this.command = command;
+  }
+
+  apply(entries: readonly Applied<unknown>[]): unknown[] {
+    return entries.map(({ command }) => {
+      this.applied.push(command);
+      return command;
+    });
+  }
+
+  query(query: unknown): unknown {
+    return query;
+  }
+
+  snapshot(): SnapshotSource {
+    return { chunks: () => new Blob([]).stream() };
+  }
+
+  restore(): Promise<void> {
+    return Promise.resolve();
+  }
+}
+
+type EchoGroup = RaftGroup<unknown, unknown, unknown, unknown>;
+
+/** Runs `work` with a group of one member. */
+async function withEcho(
+  machine: Echo,
+  work: (group: EchoGroup) => Promise<void>,
+): Promise<void> {
+  const group = await startNode({
+    deployment: "values",
+    address: "host:1",
+    storage: new MemoryStorage(),
+    transport: new MemoryNetwork().transport(),
+    group: 1,
+    node: 1,
+    members: [{ id: 1, address: "host:1" }],
+    machine,
+  });
+  try {
+    await work(group);
+  } finally {
+    await group.stop();
+  }
+}
+
+const anyCommand: Schema<unknown> = { parse: (input) => input };
+
+const anything = fc.anything({
+  withBigInt: true,
+  withDate: true,
+  withMap: true,
+  withSet: true,
+  withSparseArray: true,
+  withTypedArray: true,
+  withBoxedValues: true,
+  withObjectString: true,
+});
+
+/** Values that are difficult to encode. */
+const SUSPECTS: readonly unknown[] = [
+  5n,
+  -(2n ** 64n),
+  2 ** 53,
+  -(2 ** 32),
+  -(2 ** 32) - 1,
+  Number.MIN_SAFE_INTEGER,
+  -0,
+  NaN,
+  -Infinity,
+  5e-324,
+  new Date(1_700_000_000_123),
+  new Date(-1),
+  new Date(8.64e15),
+  new Date(NaN),
+  new Map([["a", 1]]),
+  new Set([1]),
+  new Float32Array(2),
+  new ArrayBuffer(3),
+  new Error("none"),
+  /a/g,
+  new URL("https://example.org/"),
+  { optional: undefined },
+  [undefined],
+  [, 1], // deno-lint-ignore-line no-sparse-arrays
+  JSON.parse('{"__proto__":{"a":1}}'),
+  { constructor: 1, toString: 2 },
+  { [Symbol("key")]: 1 },
+  { toJSON: () => 1 },
+  Symbol("value"),
+  "\ud800",
+  "\ufeffbegins with a byte order mark".repeat(4),
+  "ä€😀".repeat(30),
+  "x".repeat(100_000),
+  Promise.resolve(1),
+  new (class Point {
+    x = 1;
+  })(),
+  new (class Items extends Array<number> {})(),
+  new Uint8Array(70_000).fill(3),
+];
+
+/** Proposes a value. Returns true if the machine received it. */
+async function arrives(
+  value: unknown,
+  group: EchoGroup,
+  { applied }: Echo,
+): Promise<boolean> {
+  const count = applied.length;
+  try {
+    const { result } = await group.propose(value);
+    assertEquals(applied.length, count + 1);
+    assertSame(applied.at(-1), value);
+    assertSame(result, value);
+    return true;
+  } catch (error) {
+    assertRefused(error);
+    assertEquals(applied.length, count);
+    return false;
+  }
+}
+
+describe("commands, queries and results", () => {
+  it("arrive unchanged, or are refused before they enter the log", () => {
+    const machine = new Echo(anyCommand);
+    return withEcho(machine, async (group) => {
+      const found = new Set<boolean>();
+      for (const value of SUSPECTS) {
+        found.add(await arrives(value, group, machine));
+      }
+      await fc.assert(
+        fc.asyncProperty(anything, async (value) => {
+          found.add(await arrives(value, group, machine));
+        }),
+        RUNS,
+      );
+      assertEquals(found.size, 2);
+      assert(await arrives("the group still works", group, machine));
+    });
+  });
+
+  it("are refused with the position of the invalid value", () =>
+    withEcho(new Echo(anyCommand), async (group) => {
+      const command = { items: [{ price: 1 }, { price: new Map() }] };
+      const error = await assertRejects(
+        () => group.propose(command),
+        RaftError,
+      );
+      assertEquals(
+        error.message,
+        "Cannot propose a command: items.1.price is an instance of Map, " +
+          "expected plain data",
+      );
+    }));
+
+  it("are all refused by proposeAll() if one command is invalid", () => {
+    const machine = new Echo(anyCommand);
+    return withEcho(machine, async (group) => {
+      assertRefused(
+        await assertRejects(() => group.proposeAll([1, new Set(), 2])),
+      );
+      const values = [5n, { date: new Date(7) }];
+      const committed = await group.proposeAll(values);
+      assertSame(committed.map(({ result }) => result), values);
+      assertSame(machine.applied, values);
+    });
+  });
+
+  it("are neither copied nor checked by read()", () =>
+    withEcho(new Echo(anyCommand), async (group) => {
+      for (const value of SUSPECTS) {
+        const query = [value];
+        assert(await group.read(query) === query);
+        assertSame(query, [value]);
+      }
+    }));
+
+  it("contain a Uint8Array instead of a Buffer, and a plain object instead of one without a prototype", () =>
+    withEcho(new Echo(anyCommand), async (group) => {
+      const value = Object.assign(Object.create(null), { a: 1 });
+      assertSame((await group.propose(value)).result, { a: 1 });
+      const bytes = Buffer.from([1, 2]);
+      assertSame((await group.propose(bytes)).result, new Uint8Array([1, 2]));
+    }));
+});
+
+describe("values that a schema has changed", () => {
+  it("are checked and delivered in their changed form", () => {
+    const machine = new Echo(
+      z.string().transform((text) => text === "map" ? new Map() : BigInt(text)),
+    );
+    return withEcho(machine, async (group) => {
+      assertEquals((await group.propose("5")).result, 5n);
+      assertRefused(await assertRejects(() => group.propose("map")));
+      assertEquals((await group.propose("6")).result, 6n);
+      assertEquals(machine.applied, [5n, 6n]);
+    });
+  });
+});
+
+describe("results that a session cannot store", () => {
+  it("are returned to the first caller, but a repeated command is refused", () => {
+    const machine = new Echo(anyCommand);
+    machine.apply = (entries) =>
+      entries.map(({ command }) => new Set([command]));
+    return withEcho(machine, async (group) => {
+      const session = group.session("client");
+      const first = await session.propose(1, { sequence: 0 });
+      assertEquals(first.result, new Set([1]));
+      const error = await assertRejects(
+        () => session.propose(1, { sequence: 0 }),
+        RaftError,
+      );
+      assertEquals(error.code, "sessionExpired");
+      const next = await session.propose(2, { sequence: 1 });
+      assertEquals(next.result, new Set([2]));
+    });
+  });
+});
+
+function assertRefused(error: unknown): void {
+  if (!(error instanceof RaftError)) throw error;
+  assertEquals(error.code, "invalidCommand");
+  assertEquals(error.outcome, "notAppended");
+}
+
+function assertSame(actual: unknown, expected: unknown): void {
+  assert(
+    isDeepStrictEqual(actual, expected),
+    `${inspect(actual)} is not ${inspect(expected)}`,
+  );
+}

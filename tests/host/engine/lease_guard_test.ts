@@ -1,0 +1,39 @@
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import { LeaseGuard } from "../../../src/host/engine/clock.ts";
+
+/**
+ * Compares the clocks every 50 ms while the wall clock gains `gain` ms each
+ * time. Returns the number of the first comparison that fails, or `null`.
+ */
+function firstDoubt(gain: number, looks: number): number | null {
+  const guard = new LeaseGuard(0, 1_000_000);
+  for (let look = 1; look <= looks; look++) {
+    const now = 50 * look;
+    if (!guard.look(now, 1_000_000 + now + gain * look)) return look;
+  }
+  return null;
+}
+
+describe("LeaseGuard", () => {
+  it("rejects a clock that was suspended, and accepts it again later (H117)", () => {
+    const guard = new LeaseGuard(0, 500);
+    assertEquals(guard.look(50, 550), true);
+    assertEquals(guard.look(60, 660), false);
+    assertEquals(guard.look(110, 710), true);
+  });
+
+  it("rejects a wall clock that was set back (H118)", () => {
+    const guard = new LeaseGuard(0, 500);
+    assertEquals(guard.look(50, 449), false);
+  });
+
+  it("adds up suspensions that are too short to be detected alone", () => {
+    assertEquals(firstDoubt(15, 100), 2);
+    assertEquals(firstDoubt(3, 100), 7);
+  });
+
+  it("tolerates slow corrections of the wall clock", () => {
+    assertEquals(firstDoubt(0.5, 2_000), null);
+  });
+});

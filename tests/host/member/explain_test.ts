@@ -1,0 +1,89 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { addressOf, withGroup, withWorld } from "../support/world.ts";
+
+describe("explain() on a follower", () => {
+  it("says why the follower cannot connect to the leader", () =>
+    withGroup(3, async ({ world, members, leader }) => {
+      const follower = members.find((member) => member !== leader);
+      assert(follower !== undefined);
+      const [from, to] = [addressOf(follower.node), addressOf(leader.node)];
+      world.network.breakLink(from, to);
+      await world.advance(100);
+      assertEquals(follower.explain().reasons, [
+        `member ${follower.node} cannot connect to the leader, member ${leader.node} at "${to}": timed out`,
+      ]);
+      const reason = "Cannot connect: wrongSecret";
+      world.network.peerState(from, to, { type: "rejected", reason });
+      assertMatch(
+        follower.explain().reasons.join(),
+        /^the connection to member \d at "host-\d:1" is refused \(wrongSecret\)/,
+      );
+    }));
+
+  it("reports an election until the other members have had time to answer", () =>
+    withGroup(3, async ({ world, members, leader }) => {
+      const follower = members.find((member) => member !== leader);
+      assert(follower !== undefined);
+      world.network.drop = () => true;
+      while (follower.status().leader !== null) await world.advance(10);
+      assertEquals(follower.explain(), {
+        serving: false,
+        reasons: ["no member is leader: an election is in progress"],
+      });
+      await world.advance(3_000);
+      assertMatch(follower.explain().reasons.join(), / s: no quorum$/);
+    }));
+
+  it("says that the follower lacks entries if there is no other reason", () =>
+    withGroup(3, async ({ world, members, leader }) => {
+      const follower = members.find((member) => member !== leader);
+      assert(follower !== undefined);
+      world.network.drop = ({ to, envelopes }) =>
+        to === addressOf(follower.node) &&
+        envelopes.some(({ message }) => message.type === "appendEntries");
+      await world.value(leader.propose("a"));
+      await world.advance(3_000);
+      assertEquals(follower.explain(), {
+        serving: false,
+        reasons: [
+          `member ${follower.node} lacks entries that the leader has committed`,
+        ],
+      });
+    }));
+});
+
+describe("explain() without a leader", () => {
+  it("says why the member cannot connect to the others", () =>
+    withWorld(3, async (world) => {
+      const member = await world.member(1);
+      const reason = "ENOENT: no such file or directory, open 'secret'";
+      for (const id of [2, 3]) {
+        world.network.peerState(addressOf(1), addressOf(id), {
+          type: "unreachable",
+          reason: `Cannot connect: ${reason}`,
+          refused: false,
+        });
+      }
+      assertEquals(member.explain().reasons.slice(1), [
+        `member 1 cannot connect to member 2 at "host-2:1": ${reason}`,
+        `member 1 cannot connect to member 3 at "host-3:1": ${reason}`,
+      ]);
+    }));
+});
+
+describe("explain() on a leader", () => {
+  it("names a member to which the leader cannot connect, although messages of this member arrive", () =>
+    withGroup(3, async ({ world, leader }) => {
+      const other = 1 + leader.node % 3;
+      const [from, to] = [addressOf(leader.node), addressOf(other)];
+      world.network.breakLink(from, to);
+      await world.advance(100);
+      assertEquals(leader.explain(), {
+        serving: true,
+        reasons: [
+          `member ${leader.node} cannot connect to member ${other} at "${to}": timed out`,
+        ],
+      });
+    }));
+});

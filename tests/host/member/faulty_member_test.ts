@@ -1,0 +1,91 @@
+/**
+ * Messages that no correct member sends. A member with broken memory or a bug
+ * can send them. They must not stop the healthy members.
+ */
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import { encodeCbor } from "../../../src/codec/cbor.ts";
+import type { Message } from "../../../src/core/message.ts";
+import { ReceivedTickets } from "../../../src/host/member/tickets.ts";
+import { encodeNote } from "../../../src/rsm/command_codec.ts";
+import { addressOf, type LedGroup, withGroup } from "../support/world.ts";
+
+/** Sends a message as if `from` had sent it to `to`. */
+async function inject(
+  { world }: LedGroup,
+  message: Message,
+): Promise<void> {
+  const { from, to } = message;
+  const envelopes = [{ group: 1, message }];
+  world.network.inject(addressOf(from), addressOf(to), envelopes);
+  await world.settle();
+}
+
+describe("a proposal of a faulty member", () => {
+  const entries: readonly (readonly [string, Uint8Array])[] = [
+    ["no array", new Uint8Array([0])],
+    ["no CBOR", new Uint8Array([0xff, 0xff])],
+    ["an unknown form", encodeCbor(["c", 1, 0, "a", 5])],
+    ["an unknown note", encodeCbor([11, 0])],
+    ["an unknown feature", encodeNote({ type: "features", names: ["new"] })],
+  ];
+  for (const [what, data] of entries) {
+    it(`is not appended if it contains an entry that stops all members: ${what}`, () =>
+      withGroup(3, async (group) => {
+        const { follower, leader, members, world } = group;
+        const { lastIndex } = leader.status();
+        await inject(group, {
+          type: "propose",
+          from: follower.node,
+          to: leader.node,
+          term: 0,
+          ticket: 1,
+          commands: [encodeCbor(["a"]), data],
+          change: null,
+        });
+        assertEquals(leader.status().lastIndex, lastIndex);
+        await world.value(follower.propose("b"));
+        assertEquals(members.map((one) => one.status().stopped), [
+          null,
+          null,
+          null,
+        ]);
+      }));
+  }
+
+  it("cannot report the checksums of other members", () =>
+    withGroup(3, async (group) => {
+      const { follower, leader } = group;
+      const { lastIndex } = leader.status();
+      const report = async (member: number, ticket: number) => {
+        const note = { index: 1, member, checksum: 7 };
+        await inject(group, {
+          type: "propose",
+          from: follower.node,
+          to: leader.node,
+          term: 0,
+          ticket,
+          commands: [encodeNote({ type: "checksum", copiedFrom: [], ...note })],
+          change: null,
+        });
+        return leader.status().lastIndex - lastIndex;
+      };
+      assertEquals(await report(leader.node, 1), 0);
+      assertEquals(await report(follower.node, 2), 1);
+    }));
+});
+
+describe("the tickets of received proposals", () => {
+  it("need limited memory, even if a faulty member invents sender ids", () => {
+    const tickets = new ReceivedTickets();
+    const [active, silent] = [1, 2];
+    tickets.take(silent, 5);
+    for (let id = 3; id < 1_000; id++) {
+      tickets.take(active, id);
+      tickets.take(id, 1);
+    }
+    // A repeated ticket is recognised only if the sender is still known.
+    assertEquals(tickets.take(active, 999), false);
+    assertEquals(tickets.take(silent, 5), true);
+  });
+});

@@ -1,0 +1,230 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import * as z from "zod";
+import { EMPTY_CONF } from "../../../src/core/types.ts";
+import { defineMachine } from "../../../src/machines/define_machine.ts";
+import { StateChecks } from "../../../src/host/member/state_checks.ts";
+import { Journal } from "../support/machines.ts";
+import { ManualClock } from "../support/manual_clock.ts";
+import { leaderAndFollower } from "../support/outcomes.ts";
+import { type TestGroup, withWorld, type World } from "../support/world.ts";
+
+const INTERVAL_MS = 1_000;
+
+/** A machine whose checksum depends on the commands and on `fault`. */
+class Checked extends Journal {
+  readonly #fault: number;
+
+  constructor(fault: number) {
+    super();
+    this.#fault = fault;
+  }
+
+  checksum(): number {
+    return this.lines.length + this.#fault;
+  }
+}
+
+/**
+ * Starts three members whose checksums differ by `faults`, and writes until all
+ * of them have compared their states.
+ */
+async function compared(
+  world: World,
+  faults: readonly [number, number, number],
+): Promise<readonly TestGroup[]> {
+  const { leader, members } = await world.ledGroup({
+    machines: faults.map((fault) => new Checked(fault)),
+    stateCheckMs: INTERVAL_MS,
+  });
+  await world.value(leader.propose("a"));
+  await world.advance(2 * INTERVAL_MS);
+  return members;
+}
+
+function codes(members: readonly TestGroup[]): (string | undefined)[] {
+  return members.map((member) => member.status().stopped?.code);
+}
+
+describe("members that compare their states", () => {
+  it("continue if the states are equal, and do not compare them again until there are new commands", () =>
+    withWorld(3, async (world) => {
+      const members = await compared(world, [0, 0, 0]);
+      assertEquals(codes(members), [undefined, undefined, undefined]);
+      const { lastIndex } = members[0]?.status() ?? { lastIndex: 0 };
+      // The log contains the leader's empty entry, the command, the check and
+      // three checksums.
+      assert(lastIndex >= 6, `${lastIndex}`);
+      await world.advance(5 * INTERVAL_MS);
+      assertEquals(members[0]?.status().lastIndex, lastIndex);
+    }));
+
+  it("compare their states although all of them restart before the check", () =>
+    withWorld(3, async (world) => {
+      const options = { stateCheckMs: 5 * INTERVAL_MS };
+      const machines = [0, 0, 0].map((fault) => new Checked(fault));
+      const { leader } = await world.ledGroup({ machines, ...options });
+      await world.value(leader.propose("a"));
+      for (const id of [1, 2, 3]) await world.restartHost(id);
+      const again = await world.group({
+        machines: [0, 5, 0].map((fault) => new Checked(fault)),
+        ...options,
+      });
+      await world.advance(10 * INTERVAL_MS);
+      assertEquals(codes(again), [undefined, "diverged", undefined]);
+    }));
+
+  it("compare their states although they forward no proposals", () =>
+    withWorld(3, async (world) => {
+      const { leader, members } = await world.ledGroup({
+        machines: [0, 5, 0].map((fault) => new Checked(fault)),
+        stateCheckMs: INTERVAL_MS,
+        forwardProposals: false,
+      });
+      await world.value(leader.propose("a"));
+      await world.advance(2 * INTERVAL_MS);
+      assertEquals(codes(members), [undefined, "diverged", undefined]);
+    }));
+
+  for (const wrong of [1, 2, 3]) {
+    it(`stop member ${wrong} if only its state differs`, () =>
+      withWorld(3, async (world) => {
+        const faults = [0, 0, 0] as [number, number, number];
+        faults[wrong - 1] = 5;
+        const members = await compared(world, faults);
+        const expected = [1, 2, 3].map((id) =>
+          id === wrong ? "diverged" : undefined
+        );
+        assertEquals(codes(members), expected);
+        const message = members[wrong - 1]?.status().stopped?.message ?? "";
+        assertStringIncludes(message, `The state of member ${wrong} differs`);
+        const others = members.filter(({ node }) => node !== wrong);
+        const [leader] = await leaderAndFollower(world, others);
+        await world.value(leader.propose("b"));
+      }));
+  }
+
+  it("stop if all states differ, even if the group then has no quorum", () =>
+    withWorld(3, async (world) => {
+      const members = await compared(world, [1, 2, 3]);
+      assertEquals(codes(members), ["diverged", "diverged", "diverged"]);
+    }));
+});
+
+describe("members whose machines come from defineMachine()", () => {
+  /** @param isWrong Whether `apply` adds a random number to the state. */
+  function newMachine(isWrong: boolean) {
+    return defineMachine({
+      command: z.string(),
+      initial: { lines: [] as string[], sum: 0 },
+      apply(state, line) {
+        if (isWrong) state.sum += Math.random();
+        return state.lines.push(line);
+      },
+      query: (state, _: null) => state.lines,
+    })();
+  }
+
+  it("compare their states without extra code, even after a restart from a snapshot", () =>
+    withWorld(3, async (world) => {
+      const machines = [false, false, false].map(newMachine);
+      const { leader, members } = await world.ledGroup({ machines });
+      await world.value(leader.propose("a"));
+      await world.value(leader.snapshot());
+      const before = leader.status().lastIndex;
+      await world.advance(15_000);
+      // The log has four new entries: the check and one checksum from each
+      // member.
+      assertEquals(leader.status().lastIndex, before + 4);
+      const again = await world.restart(leader.node, newMachine(false));
+      const current = members.map((one) => one === leader ? again : one);
+      const next = await world.leader(current);
+      await world.value(next.propose("b"));
+      await world.advance(15_000);
+      assertEquals(codes(current), [undefined, undefined, undefined]);
+    }));
+
+  it("stop a restarted member whose new release has another initial state", () =>
+    withWorld(3, async (world) => {
+      const machines = [false, false, false].map(newMachine);
+      const { leader } = await world.ledGroup({ machines });
+      await world.value(leader.propose("a"));
+      await world.advance(15_000);
+      const newRelease = defineMachine({
+        command: z.string(),
+        initial: { lines: [] as string[], sum: 0, added: true },
+        apply: ({ lines }, line) => lines.push(line),
+        query: ({ lines }, _: null) => lines,
+      });
+      const again = await world.restart(leader.node, newRelease());
+      await world.until("it stops", () => again.status().stopped !== null);
+      const { code, message = "" } = again.status().stopped ?? {};
+      assertEquals(code, "diverged");
+      assertStringIncludes(message, "differs from its state before a restart");
+    }));
+
+  it("report a state that is too large to be compared", () =>
+    withWorld(1, async (world) => {
+      const machines = [newMachine(false)];
+      const { leader } = await world.ledGroup({ machines });
+      for (let count = 0; count < 4; count++) {
+        await world.value(leader.propose("a".repeat(900_000)));
+      }
+      assertEquals(leader.explain().reasons, []);
+      await world.advance(15_000);
+      const { reasons, serving } = leader.explain();
+      assertStringIncludes(reasons.join(), "is not compared with the others");
+      assertEquals(serving, true);
+    }));
+
+  it("stop a member whose apply is not deterministic", () =>
+    withWorld(3, async (world) => {
+      const machines = [false, true, false].map(newMachine);
+      const { leader, members } = await world.ledGroup({ machines });
+      await world.value(leader.propose("a"));
+      await world.advance(15_000);
+      assertEquals(codes(members), [undefined, "diverged", undefined]);
+    }));
+});
+
+describe("StateChecks", () => {
+  it("propose nothing if the machine applies a check after the member has stopped", () => {
+    let count = 0;
+    const checks = new StateChecks({
+      clock: new ManualClock(),
+      core: {
+        id: 1,
+        role: "leader",
+        lastIndex: 1,
+        liveLeader: 1,
+        term: 1,
+        conf: { ...EMPTY_CONF, voters: [1] },
+      },
+      runner: { checkableIndex: 1, computedBy: [], hasStateOnDisk: false },
+      proposals: {
+        add() {
+          count++;
+          return new Promise<never>(() => {});
+        },
+      },
+      settings: {
+        recheck: 0,
+        stateCheckMs: INTERVAL_MS,
+        timeoutMs: INTERVAL_MS,
+      },
+      electionMs: INTERVAL_MS,
+      tasks: { start: () => {} },
+      verdict: {
+        stored: { index: 0, message: null },
+        save: () => Promise.resolve(),
+      },
+      inTurn: (work) => work(),
+      onWrong: () => {},
+      onFailure: () => {},
+    });
+    checks.noted({ type: "check" }, { index: 5, term: 1 }, new Checked(0));
+    checks.stop();
+    checks.noted({ type: "check" }, { index: 6, term: 1 }, new Checked(0));
+    assertEquals(count, 1);
+  });
+});

@@ -1,0 +1,405 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import type { Entry, LogIndex } from "../../../src/core/types.ts";
+import { defineMachine } from "../../../src/machines/define_machine.ts";
+import { RaftError } from "../../../src/contracts/errors.ts";
+import { nameWithBeginning } from "../../../src/rsm/forgotten_clients.ts";
+import { Sessions } from "../../../src/rsm/sessions.ts";
+import { CommandCodec, encodeNote } from "../../../src/rsm/command_codec.ts";
+import { parseLimits } from "../../../src/rsm/limits.ts";
+import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
+import type { EntryEffect } from "../../../src/testing/sim/machine.ts";
+import { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import {
+  drawOptions,
+  type Mark,
+  type MarkCounts,
+  MARKS,
+  type SessionOptions,
+  type SimOverrides,
+  SimRandom,
+  simulate,
+} from "../../../src/testing/sim/mod.ts";
+import type { MemberView } from "../../../src/testing/sim/oracle.ts";
+import {
+  SessionChecks,
+  SessionModel,
+} from "../../../src/testing/sim/session_checks.ts";
+import {
+  type AdderHistory,
+  adding,
+} from "../../verification/simulator/adder.ts";
+import {
+  assertViolation,
+  reachMarks,
+} from "../../verification/simulator/bench.ts";
+
+const OPTIONS: SessionOptions = {
+  clientPermille: 1000,
+  sendCount: 20,
+  renewPermille: 20,
+  reopenPermille: 20,
+  forgetPermille: 300,
+  maxClients: 2,
+  maxRetiredClients: 1_000,
+  maxResultsPerClient: 2,
+  maxResults: 3,
+};
+
+const AMPLE = { maxClients: 20, maxResultsPerClient: 100, maxResults: 1_000 };
+
+const SNAPSHOTS = {
+  everyCount: 5,
+  trailingCount: 0,
+  sendMs: 100,
+};
+
+describe("SessionModel", () => {
+  it("makes the same decisions as the real session table for all limits (H103, H106)", () => {
+    const random = new SimRandom(1);
+    const seen = new Set<string>();
+    for (let round = 0; round < 200; round++) {
+      const maxResultsPerClient = random.between(1, 4);
+      const limits = {
+        maxClients: random.between(1, 4),
+        maxRetiredClients: random.below(4),
+        maxResultsPerClient,
+        maxResults: maxResultsPerClient + random.below(6),
+      };
+      const model = new SessionModel(limits);
+      const table = new Sessions(
+        parseLimits({ ...limits, maxForgottenClients: 1 }),
+      );
+      const indexOf = new Map<object, LogIndex>();
+      for (let index = 1; index <= 60; index++) {
+        const client = random.pick([
+          `${random.below(6) + Math.floor(index / 10)}`,
+          nameWithBeginning("a", Math.max(0, index - random.between(1, 20))),
+        ]);
+        const origin = random.between(1, 2);
+        const ref = { client, sequence: random.below(8), origin };
+        const digest = random.chance(100) ? 2 : 1;
+        const admission = table.admit({ ...ref, index, digest });
+        const verdict = model.next(ref, index, digest);
+        assertEquals(verdict.type, admission.type);
+        seen.add(verdict.type);
+        if (admission.type === "apply") indexOf.set(admission.slot, index);
+        if (admission.type === "repeat" && verdict.type === "repeat") {
+          assertEquals(verdict.first, indexOf.get(admission.slot));
+        }
+      }
+    }
+    assertEquals([...seen].sort(), [
+      "apply",
+      "expired",
+      "forgotten",
+      "repeat",
+      "reused",
+    ]);
+  });
+});
+
+describe("SessionChecks", () => {
+  const codec = new CommandCodec<unknown>({ parse: (input) => input });
+  // The checks read only the id of a member.
+  const member = { id: 1 } as unknown as MemberView;
+  const view = { member, restoredThrough: 0 };
+  const expired = new RaftError(
+    "sessionExpired",
+    "Cannot apply the command: the session has expired",
+    {
+      outcome: "unknown",
+    },
+  );
+
+  function checks(isDurable = false): SessionChecks {
+    return new SessionChecks(parseLimits({}), isDurable, new MarkCounter());
+  }
+
+  function command(index: LogIndex, name?: string): Entry {
+    const [client = "", sequence] = name?.split("/") ?? [];
+    const data = codec.encode(
+      name ?? index,
+      name === undefined ? undefined : { client, sequence: Number(sequence) },
+    );
+    return { type: "command", term: 1, index, data };
+  }
+
+  function applied(result: unknown): EntryEffect {
+    return { type: "applied", result };
+  }
+
+  function assertFails(work: () => void, message: string): void {
+    const { check } = assertViolation(work, message);
+    assert(check === "exactlyOnce" || check === "sessionAgreement", check);
+  }
+
+  it("rejects a command that takes effect at two indexes (H102)", () => {
+    const session = checks();
+    session.applied(view, command(1, "a/1"), applied("x"));
+    session.applied(view, command(1, "a/1"), applied("x"));
+    assertFails(
+      () => session.applied(view, command(2, "a/1"), applied("x")),
+      "applies command a/1 at index 2, but it already took effect at 1",
+    );
+  });
+
+  it("rejects a repeated command whose result differs from the first result", () => {
+    const session = checks();
+    session.applied(view, command(1, "a/1"), applied({ sum: 1 }));
+    const repeat = (result: unknown) =>
+      session.applied(view, command(2, "a/1"), { type: "repeated", result });
+    repeat({ sum: 1 });
+    assertFails(() => repeat({ sum: 2 }), "differs from the result at index 1");
+    assertFails(
+      () =>
+        session.applied(view, command(2, "a/1"), {
+          type: "refused",
+          error: expired,
+        }),
+      "expected repeat",
+    );
+  });
+
+  it("accepts that a durable machine no longer has the result of a repeated command (H57)", () => {
+    const session = checks(true);
+    session.applied(view, command(1, "a/1"), applied(1));
+    session.applied(view, command(1, "a/1"), { type: "held" });
+    session.applied(view, command(2, "a/1"), {
+      type: "refused",
+      error: expired,
+    });
+  });
+
+  it("accepts that the result of a repeated command was too large to store", () => {
+    const large = "a".repeat(MAX_RESULT_BYTES);
+    const cases: [results: string[], maxResultBytes: number, isOk: boolean][] =
+      [
+        [["a"], 100, false],
+        [[large], 2 * MAX_RESULT_BYTES, true],
+        // The session table removes the oldest results.
+        [["a".repeat(60), "b".repeat(60)], 100, true],
+        [["a".repeat(60), "b".repeat(30)], 100, false],
+      ];
+    for (const [results, maxResultBytes, isOk] of cases) {
+      const limits = parseLimits({ maxResultBytes });
+      const session = new SessionChecks(limits, false, new MarkCounter());
+      for (const [at, result] of results.entries()) {
+        session.applied(view, command(at + 1, `a/${at}`), applied(result));
+      }
+      const repeat = () =>
+        session.applied(view, command(results.length + 1, "a/0"), {
+          type: "refused",
+          error: expired,
+        });
+      if (isOk) repeat();
+      else assertFails(repeat, "expected repeat");
+    }
+  });
+
+  it("requires the right error for expired commands (H103)", () => {
+    const session = checks();
+    for (const index of [1, 2, 3]) {
+      session.applied(view, command(index, `a/${index}`), applied(index));
+    }
+    const limits = parseLimits({ maxResultsPerClient: 2 });
+    const data = encodeNote({ type: "limits", limits });
+    const note: Entry = { type: "command", term: 1, index: 4, data };
+    session.applied(view, note, { type: "none" });
+    const late = command(5, "a/1");
+    session.applied(view, late, { type: "refused", error: expired });
+    assertFails(
+      () => session.applied(view, late, applied(1)),
+      "it already took effect at 1",
+    );
+    const wrong = new RaftError("timeout", "Cannot wait", {
+      outcome: "unknown",
+    });
+    assertFails(
+      () => session.applied(view, late, { type: "refused", error: wrong }),
+      "with timeout and outcome unknown",
+    );
+    assertFails(
+      () =>
+        session.applied(view, command(3, "a/3"), {
+          type: "refused",
+          error: expired,
+        }),
+      "expected apply",
+    );
+  });
+
+  it("requires that commands without a sequence number are always applied", () => {
+    const session = checks();
+    session.applied(view, command(1), applied(1));
+    session.applied(view, command(2), applied(1));
+    assertFails(
+      () => session.applied(view, command(2), { type: "repeated", result: 1 }),
+      "treated a command without a sequence number",
+    );
+  });
+
+  it("rejects different session tables at the same index (H70)", () => {
+    const session = checks();
+    session.tableAt(member, 5, 77);
+    session.tableAt(member, 6, 78);
+    session.tableAt(member, 5, 77);
+    assertFails(() => session.tableAt(member, 5, 78), "another member had 77");
+  });
+
+  it("rejects an acknowledgement if the command had no effect or returned a different result (H104)", () => {
+    const session = checks();
+    assertFails(() => session.acknowledged(1, 1, 7), "never took effect");
+    session.applied(view, command(1, "a/1"), applied(7));
+    session.applied(view, command(2, "a/1"), { type: "repeated", result: 7 });
+    assertEquals(session.acknowledged(1, 1, 7), 1);
+    assertEquals(session.acknowledged(1, 2, 7), 1);
+    assertFails(() => session.acknowledged(1, 2, 8), "another result");
+  });
+});
+
+/**
+ * Checks the highest sum that a command returned. It must be at least the total
+ * of the acknowledged commands and at most the total of all commands. No sum
+ * may be returned twice (H102, H104).
+ */
+function checkSums(history: AdderHistory): void {
+  const results: number[] = [];
+  let known = 0;
+  let asked = 0;
+  for (const { operation, outcome, result } of history) {
+    if (operation.type !== "command") continue;
+    asked += operation.command;
+    if (outcome !== "ok") continue;
+    known += operation.command;
+    results.push(result ?? 0);
+  }
+  const highest = Math.max(0, ...results);
+  assert(
+    highest >= known,
+    `${known} was acknowledged, but the sum is ${highest}`,
+  );
+  assert(highest <= asked, `${asked} was requested, but the sum is ${highest}`);
+  assertEquals(new Set(results).size, results.length);
+}
+
+/** Simulates clients with sessions until all `wanted` situations occurred. */
+function marksOf(
+  sessions: Partial<SessionOptions>,
+  wanted: readonly Mark[],
+  more: SimOverrides = {},
+): Promise<MarkCounts> {
+  const overrides = {
+    ticks: 500,
+    members: 3,
+    groups: 1,
+    ...more,
+    clients: { count: 4, thinkMs: 200 },
+    protocol: { snapshots: SNAPSHOTS },
+    sessions: { ...OPTIONS, ...sessions },
+  };
+  return reachMarks(12, wanted, (seed) => simulate({ seed, overrides }));
+}
+
+describe("Simulated clients with sessions", () => {
+  it("repeat commands with an unknown outcome, and each command takes effect only once (H102)", async () => {
+    let repeated = 0;
+    let resent = 0;
+    for (let seed = 1; seed <= 12 && repeated * resent === 0; seed++) {
+      const { failure, marks } = await simulate({
+        ...adding(),
+        checkHistory: checkSums,
+        seed,
+        overrides: {
+          ticks: 500,
+          members: 3,
+          groups: 1,
+          clients: { thinkMs: 200, leaderPermille: 0 },
+          network: { duplicateProposals: true, duplicatePermille: 300 },
+          sessions: OPTIONS,
+        },
+      });
+      assertEquals(failure, undefined, `seed ${seed}`);
+      repeated += marks.proposalRepeated;
+      resent += marks.sessionResent;
+    }
+    assert(repeated > 0 && resent > 0, `${repeated}, ${resent}`);
+  });
+
+  it("get the result of a repeated command from a member that restored a snapshot (H70)", async () => {
+    const marks = await marksOf(AMPLE, [
+      "sessionAnsweredElsewhere",
+      "sessionAnswerFromSnapshot",
+      "sessionRestored",
+    ]);
+    assertEquals([marks.sessionRetired, marks.sessionExpired], [0, 0]);
+  });
+
+  it("accept that the group does not store the result of a command if it is too large", async () => {
+    const text = "a".repeat(MAX_RESULT_BYTES);
+    const newTexts = defineMachine({
+      command: { parse: Number },
+      initial: { count: 0 },
+      apply: (state, _: number) => `${state.count++} ${text}`,
+      query: (state) => state.count,
+    });
+    await reachMarks(12, ["sessionResultNotKept"], (seed) =>
+      simulate({
+        machine: newTexts,
+        next: (_, serial) => ({ type: "command", command: serial }),
+        seed,
+        overrides: {
+          ticks: 200,
+          members: 3,
+          groups: 1,
+          host: { durableMachine: false },
+          sessions: OPTIONS,
+        },
+      }));
+  });
+
+  it("lose their sessions if the limits are small (H103, H106)", async () => {
+    await marksOf({ maxClients: 1, maxResultsPerClient: 1 }, [
+      "sessionRetired",
+      "sessionExpired",
+      "sessionReturned",
+    ]);
+  });
+
+  it("are refused if the session table no longer contains their sessions", async () => {
+    const limits = { maxClients: 1, maxRetiredClients: 0, renewPermille: 200 };
+    await marksOf(limits, ["sessionForgotten"]);
+  });
+
+  it("never receive another command's result if they reuse a sequence number", async () => {
+    const sessions = { ...AMPLE, reopenPermille: 200 };
+    await marksOf(sessions, ["sessionSequenceReused"]);
+  });
+
+  it("keep their sessions when a restarted member replays the log (H57)", async () => {
+    const wanted = ["sessionReplayed", "sessionResultNotKept"] as const;
+    await marksOf(AMPLE, wanted, {
+      host: { durableMachine: true },
+      faults: { kinds: ["bounce"], gapMs: 1_000 },
+    });
+  });
+
+  it("do not exist in runs with `clientPermille: 0`", async () => {
+    const marks = await marksOf({ clientPermille: 0 }, []);
+    const own = MARKS.filter((mark) => mark.startsWith("session"));
+    assertEquals(own.map((mark) => marks[mark]), own.map(() => 0));
+  });
+
+  it("are enabled for some seeds, with large and small limits", () => {
+    const shares = new Set<number>();
+    const limits = new Set<number>();
+    for (let seed = 0; seed < 60; seed++) {
+      const { sessions } = drawOptions(seed);
+      shares.add(sessions.clientPermille);
+      limits.add(sessions.maxClients);
+      assert(sessions.maxResults >= sessions.maxResultsPerClient);
+    }
+    assertEquals([...shares].sort(), [0, 1000, 300]);
+    assert(limits.has(1) && limits.has(10_000));
+  });
+});

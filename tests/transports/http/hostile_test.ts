@@ -1,0 +1,498 @@
+/**
+ * Tests attacks on the HTTP port. Each attacker gets an error status or is
+ * disconnected, and is reported. Other peers are not affected (H128,
+ * H132-H136).
+ */
+import { connect, createServer, type ServerHttp2Stream } from "node:http2";
+import { after, before, describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { helloToArray } from "../../../src/codec/schema.ts";
+import {
+  eventually,
+  Host,
+} from "../../../src/testing/suites/transport_host.ts";
+import {
+  encodeControlFrame,
+  encodeFrame,
+  FRAME_KIND,
+  PROTOCOL_VERSIONS,
+} from "../../../src/codec/wire.ts";
+import { HttpTransport } from "../../../transports/http/mod.ts";
+import type { HttpTransportOptions } from "../../../transports/http/mod.ts";
+import { damagedFrame } from "../../codec/wire_fuzz.ts";
+import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
+import { repeatCall, START } from "./http2/raw_client.ts";
+import { leave, openStream, PATH } from "./http_peer.ts";
+import {
+  freeAddress,
+  PATIENT,
+  RawListener,
+  RawSocket,
+} from "../../support/ports.ts";
+import { helloOf } from "../tcp/tcp_peer.ts";
+import { drawFrom } from "../../support/random.ts";
+
+const DEPLOYMENT = "d";
+const CONTENT_TYPE = "application/vnd.balsa.frames";
+const MAX_FRAME_BYTES = 4_096;
+const FROM = "attacker:1";
+const BEAT = [{ group: 1, message: SAMPLES.heartbeat }];
+
+async function host(options: HttpTransportOptions = {}): Promise<Host> {
+  const address = await freeAddress();
+  const made = new Host(new HttpTransport({ ...PATIENT, ...options }), {
+    deployment: DEPLOYMENT,
+    address,
+    clientAddress: undefined,
+  });
+  await made.start();
+  return made;
+}
+
+let target: Host;
+let good: Host;
+
+/** Starts a target and a correct peer before the tests of a `describe`. */
+function startHosts(options: HttpTransportOptions = {}): void {
+  before(async () => {
+    const limits = { maxHalfOpen: 8, maxFrameBytes: MAX_FRAME_BYTES };
+    target = await host({ ...limits, ...options });
+    // On a busy machine, answers to pings can be late.
+    good = await host({ keepaliveMs: 2_000 });
+    await good.connect(target);
+  });
+  after(() => Promise.all([target.transport.close(), good.transport.close()]));
+}
+
+async function unharmed(): Promise<void> {
+  await good.connect(target);
+  const states = good.statesSinceConnected(target.address);
+  assertEquals(states.map(({ type }) => type), ["connected"]);
+}
+
+function codesSince(count: number): string[] {
+  return target.refusals.slice(count).map(({ code }) => code);
+}
+
+describe("the HTTP port", () => {
+  startHosts();
+
+  /**
+   * Sends only `bytes` on a new connection. Returns the response status and the
+   * error code that the host reported.
+   */
+  async function post(
+    bytes: Uint8Array,
+  ): Promise<{ status: number; code: string | undefined }> {
+    const count = target.refusals.length;
+    const { session, stream, status, closed } = openStream(target.address);
+    stream.write(bytes);
+    const answered = await status;
+    await eventually("a refusal", () => target.refusals.length > count);
+    await closed;
+    await leave(session);
+    return { status: answered, code: codesSince(count)[0] };
+  }
+
+  it("answers a refused handshake with a status that shows the reason", async () => {
+    const hello = {
+      versions: PROTOCOL_VERSIONS,
+      deployment: DEPLOYMENT,
+      address: FROM,
+      clientAddress: null,
+      incarnation: null,
+      target: target.address,
+      purpose: "messages",
+    } as const;
+    const frame = (value: Parameters<typeof helloToArray>[0]) =>
+      encodeControlFrame(FRAME_KIND.hello, helloToArray(value));
+    const forged = new Uint8Array([255, 255, 255, 255, FRAME_KIND.hello]);
+    const cases = [
+      [frame({ ...hello, deployment: "D" }), 403, "wrongDeployment"],
+      [
+        frame({ ...hello, versions: { min: 90, max: 91 } }),
+        409,
+        "wrongVersion",
+      ],
+      [frame({ ...hello, target: "elsewhere:1" }), 421, "wrongTarget"],
+      [encodeFrame(BEAT), 400, "malformedFrame"],
+      [forged, 413, "frameTooLarge"],
+    ] as const;
+    for (const [bytes, status, code] of cases) {
+      assertEquals(await post(bytes), { status, code });
+    }
+    await unharmed();
+  });
+
+  it("disconnects a client that does not use HTTP/2", async () => {
+    const draw = drawFrom(5);
+    for (let i = 0; i < 20; i++) {
+      const count = target.refusals.length;
+      const socket = await RawSocket.open(target.address);
+      socket.write(Uint8Array.from({ length: 100 }, () => draw(256)));
+      await socket.closed();
+      await eventually("a report", () => target.refusals.length > count);
+    }
+    await unharmed();
+  });
+
+  it("answers requests for other routes or methods with an error status", async () => {
+    const cases = [
+      [{ ":method": "GET", ":path": "/" }, [404]],
+      [{ ":method": "GET", ":path": "//[" }, [404]],
+      [{ ":method": "GET", ":path": PATH }, [405]],
+      [{ ":method": "TRACE", ":path": "/" }, [400, 404]],
+      [{ ":method": "POST", ":path": "/else" }, [404]],
+      [
+        { ":method": "POST", ":path": PATH, "balsa-connection": "single" },
+        [404],
+      ],
+    ] as const;
+    for (const [headers, statuses] of cases) {
+      const session = connect(`http://${target.address}`);
+      const stream = session.request(headers);
+      const answered = await new Promise<number>((resolve) => {
+        stream.once("response", (it) => resolve(it[":status"] ?? 0));
+        stream.once("close", () => resolve(0));
+        stream.on("error", () => {});
+        stream.resume();
+        stream.end();
+      });
+      await leave(session);
+      const wanted: readonly number[] = statuses;
+      assert(wanted.includes(answered), `${headers[":path"]}: ${answered}`);
+    }
+    await unharmed();
+  });
+
+  it("answers requests with HTTP/1.1 for other routes and for frame streams with an error status", async () => {
+    const id = "balsa-connection: single\r\n";
+    const cases = [
+      ["GET /", "", "404"],
+      [`GET ${PATH}`, "", "405"],
+      [`POST ${PATH}`, "", "505"],
+      [`POST ${PATH}`, id, "404"],
+    ];
+    for (const [route, headers, status] of cases) {
+      const socket = await RawSocket.open(target.address);
+      const text =
+        `${route} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n${headers}\r\n`;
+      socket.write(new TextEncoder().encode(text));
+      await socket.closed();
+      const answer = new TextDecoder().decode(await socket.read(12));
+      assertEquals([route, answer], [route, `HTTP/1.1 ${status}`]);
+    }
+    await unharmed();
+  });
+
+  it("disconnects a client that repeats requests without a hello, or sends long headers", async () => {
+    const stream = { ":path": PATH, ":method": "POST" };
+    const single = { ...stream, "balsa-connection": "" };
+    const cases = [
+      [11, repeatCall({ ":path": "/" }, 17)],
+      [11, repeatCall(stream, 17)],
+      [11, repeatCall(single, 17)],
+      [9, repeatCall({ ...single, name: "x".repeat(16_230) }, 1)],
+    ] as const;
+    for (const [code, bytes] of cases) {
+      const socket = await RawSocket.open(target.address);
+      socket.write(START);
+      socket.write(bytes);
+      const answer = await socket.read(Infinity);
+      // GOAWAY with an error code.
+      assertEquals([answer.at(-14), answer.at(-1)], [7, code]);
+    }
+    await unharmed();
+  });
+
+  it("disconnects a client with HTTP/1.1 that does not wait for each response", async () => {
+    const socket = await RawSocket.open(target.address);
+    const request = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
+    socket.write(new TextEncoder().encode(request.repeat(3)));
+    assertEquals((await socket.read(Infinity)).length, 0);
+    await unharmed();
+  });
+
+  it("keeps the connection of a host that uses `fetch` when many silent connections arrive", async () => {
+    const { address, transport } = await host({ maxHalfOpen: 8 });
+    const socket = await RawSocket.open(address);
+    const id = crypto.randomUUID();
+    const post = (headers: string, body: Uint8Array) => {
+      const head = `POST ${PATH} HTTP/1.1\r\nhost: a\r\n` +
+        `balsa-connection: ${id}\r\ncontent-length: ${body.length}\r\n`;
+      socket.write(new TextEncoder().encode(`${head}${headers}\r\n\r\n`));
+      socket.write(body);
+    };
+    const hello = { target: address, from: FROM, deployment: DEPLOYMENT };
+    post("balsa-request: 0", helloOf(hello));
+    await socket.read(1);
+    const silent: RawSocket[] = [];
+    for (let i = 0; i < 60; i++) silent.push(await RawSocket.open(address));
+    post("balsa-request: 1\r\nconnection: close", new Uint8Array());
+    const answers = new TextDecoder().decode(await socket.read(Infinity));
+    assertEquals(answers.match(/HTTP\/1.1 200/g)?.length, 2);
+    for (const socket of silent) await socket.destroy();
+    await transport.close();
+  });
+
+  it("closes silent connections to make room for new ones", async () => {
+    const silent: RawSocket[] = [];
+    for (let i = 0; i < 30; i++) {
+      silent.push(await RawSocket.open(target.address));
+    }
+    const late = await host();
+    await late.connect(target);
+    await late.transport.close();
+    for (const socket of silent) await socket.destroy();
+    await unharmed();
+  });
+
+  it("survives 2 000 damaged frames, several per stream", async () => {
+    const draw = drawFrom(99);
+    const count = target.refusals.length;
+    for (let sent = 0; sent < 2_000;) {
+      const peer = { target: target.address, from: FROM, deployment: "d" };
+      const { session, stream, status, closed } = openStream(target.address);
+      stream.write(helloOf(peer));
+      const answered = await status;
+      if (answered === 0 || answered === 408) {
+        // On a busy machine, a handshake can exceed the time limit.
+        await leave(session);
+        continue;
+      }
+      assertEquals(answered, 200);
+      for (let i = 0; i < 10; i++, sent++) stream.write(damagedFrame(draw));
+      // These bytes complete any incomplete frame. They are never a valid
+      // frame, so the target ends the stream.
+      stream.write(new Uint8Array(2 * MAX_FRAME_BYTES).fill(255));
+      await closed;
+      await leave(session);
+    }
+    assert(codesSince(count).length >= 200);
+    const others = target.received.filter(({ address }) =>
+      address !== good.address && address !== FROM
+    );
+    target.received.length = 0;
+    assert(others.every(({ envelopes }) => envelopes.length === 1));
+    await unharmed();
+  });
+});
+
+describe("the time limit of the HTTP port", () => {
+  // Only these tests use such a short limit, because a short pause of the
+  // machine can exceed it.
+  startHosts({ handshakeTimeoutMs: 500 });
+
+  it("disconnects a client that opens a stream and sends nothing", async () => {
+    const count = target.refusals.length;
+    const { session, closed } = openStream(target.address);
+    await closed;
+    await leave(session);
+    await eventually("a report", () => target.refusals.length > count);
+    // If the machine pauses, the target also reports the connection without a
+    // stream.
+    assertEquals(new Set(codesSince(count)), new Set(["handshakeTimeout"]));
+    await unharmed();
+  });
+
+  it("disconnects a client that opens no stream", async () => {
+    const count = target.refusals.length;
+    const socket = await RawSocket.open(target.address);
+    await socket.closed();
+    await eventually("a report", () => target.refusals.length > count);
+    await unharmed();
+  });
+
+  it("disconnects a client that does not finish a request with HTTP/1.1", async () => {
+    const head = `POST ${PATH} HTTP/1.1\r\nhost: a\r\n`;
+    const id = "balsa-connection: 00000000-0000-0000-0000-000000000000\r\n" +
+      "balsa-request: 0\r\ncontent-length: 1000\r\n\r\n\0";
+    for (const text of [head, head + id]) {
+      const count = target.refusals.length;
+      const socket = await RawSocket.open(target.address);
+      socket.write(new TextEncoder().encode(text));
+      await socket.closed();
+      await eventually("a report", () => target.refusals.length > count);
+      assertEquals(codesSince(count)[0], "handshakeTimeout");
+    }
+    await unharmed();
+  });
+
+  it("disconnects a client that sends only requests for other routes", async () => {
+    const count = target.refusals.length;
+    const session = connect(`http://${target.address}`);
+    const closed = new Promise((resolve) => session.once("close", resolve));
+    session.on("error", () => {});
+    session.request({ ":path": "/" }).resume();
+    await closed;
+    await eventually("a report", () => target.refusals.length > count);
+    assertEquals(codesSince(count), ["handshakeTimeout"]);
+    await unharmed();
+  });
+
+  it("disconnects a client that keeps a request for another route open after its frame stream has ended", async () => {
+    const count = target.refusals.length;
+    const { session } = openStream(target.address);
+    const closed = new Promise((resolve) => session.once("close", resolve));
+    const other = session.request({ ":method": "POST", ":path": "/x" });
+    other.on("error", () => {});
+    other.resume();
+    await eventually("two reports", () => codesSince(count).length === 2);
+    assertEquals(codesSince(count), ["handshakeTimeout", "handshakeTimeout"]);
+    await closed;
+    await leave(session);
+    await unharmed();
+  });
+});
+
+interface Server {
+  readonly address: string;
+  close(): Promise<void>;
+}
+
+/** Starts an HTTP/2 server with the given stream handler. */
+async function serve(
+  onStream: (stream: ServerHttp2Stream) => void,
+): Promise<Server> {
+  const server = createServer();
+  const sessions = new Set<{ destroy(): void }>();
+  server.on("session", (session) => {
+    session.on("error", () => {});
+    sessions.add(session);
+  });
+  server.on("stream", onStream);
+  await new Promise<void>((resolve) => {
+    server.listen(0, "127.0.0.1", resolve);
+  });
+  const at = server.address();
+  assert(typeof at === "object" && at !== null);
+  const address = `127.0.0.1:${at.port}`;
+  const close = () =>
+    new Promise<void>((resolve) => {
+      server.close(() => resolve());
+      for (const session of sessions) session.destroy();
+    });
+  return { address, close };
+}
+
+describe("a peer of the HTTP transport", () => {
+  async function stateAfter(
+    address: string,
+    wanted: string,
+    options: HttpTransportOptions = {},
+  ): Promise<string> {
+    const dialler = await host(options);
+    const found = () =>
+      dialler.states(address).find(({ type }) => type === wanted);
+    await eventually(`it is ${wanted}`, () => {
+      dialler.transport.send(address, BEAT);
+      return found() !== undefined;
+    });
+    await dialler.transport.close();
+    const state = found();
+    return state !== undefined && "reason" in state ? state.reason : "";
+  }
+
+  it("is reported as unreachable if it accepts a connection and stays silent (H128)", async () => {
+    const listener = await RawListener.open();
+    const options = { dialTimeoutMs: 100 };
+    const reason = await stateAfter(listener.address, "unreachable", options);
+    assert(reason.includes("timed out"), reason);
+    await listener.close();
+  });
+
+  it("is reported as unreachable if it does not answer a stream (H128)", async () => {
+    const silent = await serve(() => {});
+    const options = { dialTimeoutMs: 100 };
+    const reason = await stateAfter(silent.address, "unreachable", options);
+    assert(reason.includes("timed out"), reason);
+    await silent.close();
+  });
+
+  it("is reported as unreachable if it ends a stream without a status (H128)", async () => {
+    const rude = await serve((stream) => {
+      stream.on("error", () => {});
+      stream.close();
+    });
+    await stateAfter(rude.address, "unreachable");
+    await rude.close();
+  });
+
+  it("is reported as unreachable if a host or a proxy answers that it is not available", async () => {
+    for (const status of [408, 502, 503]) {
+      const proxy = await serve((stream) => {
+        stream.respond({ ":status": status });
+        stream.end();
+      });
+      const fetch = () => Promise.resolve(new Response(null, { status }));
+      for (const options of [{}, { fetch }]) {
+        const reason = await stateAfter(proxy.address, "unreachable", options);
+        assert(reason.includes(`${status}`), reason);
+      }
+      await proxy.close();
+    }
+  });
+
+  it("gets the state `rejected` if it is another kind of server", async () => {
+    const other = await serve(
+      (stream) => {
+        stream.respond({ ":status": 404, "content-type": "text/html" });
+        stream.end("<html>");
+      },
+    );
+    const reason = await stateAfter(other.address, "rejected");
+    assert(reason.includes("404"), reason);
+    await other.close();
+  });
+
+  it("cannot make the sender's queue exceed its limit, even if the peer reads nothing (H36, H126)", async () => {
+    const deaf = await serve((stream) => {
+      stream.on("error", () => {});
+      stream.once("data", () => {
+        stream.pause();
+        stream.respond({ ":status": 200, "content-type": CONTENT_TYPE });
+        stream.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+      });
+    });
+    const options = { maxFrameBytes: 1 << 20, maxQueueBytes: 2 << 20 };
+    const dialler = await host(options);
+    const data = new Uint8Array(256 << 10);
+    const message = {
+      ...SAMPLES.appendEntries,
+      entries: [{ type: "command", term: 1, index: 8, data } as const],
+    };
+    let taken = 0;
+    await eventually("the queue is full", () => {
+      const { length } = dialler.states(deaf.address);
+      const frame = [{ group: 1, message }];
+      const sent = dialler.transport.send(deaf.address, frame);
+      if (sent) taken++;
+      return length > 0 && !sent;
+    });
+    assert(taken * data.length < 64 << 20, `${taken} frames were taken`);
+    await dialler.transport.close();
+    await deaf.close();
+  });
+
+  it("gets a new connection after GOAWAY (H128)", async () => {
+    let streams = 0;
+    const leaving = await serve((stream) => {
+      streams++;
+      stream.on("error", () => {});
+      stream.on("data", () => {});
+      stream.respond({
+        ":status": 200,
+        "content-type": CONTENT_TYPE,
+      });
+      stream.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+      setTimeout(() => stream.session?.goaway(), 5);
+    });
+    const dialler = await host();
+    await eventually("a new connection", () => {
+      dialler.transport.send(leaving.address, BEAT);
+      return streams >= 2;
+    });
+    await dialler.transport.close();
+    await leaving.close();
+  });
+});

@@ -1,0 +1,472 @@
+/**
+ * Tests that a peer cannot harm a host by vanishing, by failing repeatedly, or
+ * by being slow. Connections and clock are simulated, so that the tests can
+ * check times.
+ */
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import type { PeerState } from "../../../src/contracts/transport.ts";
+import { Host } from "../../../src/testing/suites/transport_host.ts";
+import {
+  type ByteChannel,
+  type Carrier,
+  DialError,
+  formatAddress,
+  type ListenEvents,
+} from "../../../transports/link/channel.ts";
+import { LinkTransport } from "../../../transports/link/link_transport.ts";
+import type { LinkOptions } from "../../../transports/link/options.ts";
+import { ManualClock } from "../../host/support/manual_clock.ts";
+import { microtasks } from "../../host/support/world.ts";
+import {
+  SAMPLES,
+  sampleSnapshot,
+} from "../../../src/testing/suites/transport_samples.ts";
+import { FRAME_KIND } from "../../../src/codec/wire.ts";
+import { seededRandom } from "../../support/random.ts";
+import { helloOf } from "../tcp/tcp_peer.ts";
+
+/**
+ * What happens to written bytes. A lost byte causes no error. To a distant host,
+ * bytes need 100 ms.
+ */
+type Weather = "clear" | "distant" | "slow" | "lost" | "stuck";
+
+/** Bytes that arrive in each millisecond if the network is slow. */
+const SLOW_BYTES_PER_MS = 100;
+
+/** One end of a simulated connection. */
+class End implements ByteChannel {
+  readonly remote = "test";
+  weather: Weather;
+  other: End | undefined;
+  readonly #clock: ManualClock;
+  readonly #arrived: Uint8Array[] = [];
+  #wake: () => void = () => {};
+  #isClosed = false;
+
+  constructor(clock: ManualClock, weather: Weather) {
+    this.#clock = clock;
+    this.weather = weather;
+  }
+
+  async read(): Promise<Uint8Array | null> {
+    while (this.#arrived.length === 0 && !this.#isClosed) {
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+      });
+    }
+    return this.#arrived.shift() ?? null;
+  }
+
+  async write(bytes: Uint8Array): Promise<void> {
+    if (this.#isClosed) throw new Error("Cannot write: closed");
+    if (this.weather === "stuck") await new Promise(() => {});
+    if (this.weather === "clear") this.other?.arrive(bytes.slice());
+    if (this.weather === "distant") {
+      const copy = bytes.slice();
+      this.#clock.setTimer(() => this.other?.arrive(copy), 100);
+    }
+    if (this.weather !== "slow") return;
+    for (let at = 0; at < bytes.length; at += 100 * SLOW_BYTES_PER_MS) {
+      const part = bytes.slice(at, at + 100 * SLOW_BYTES_PER_MS);
+      const ms = part.length / SLOW_BYTES_PER_MS;
+      await new Promise<void>((resolve) => {
+        this.#clock.setTimer(resolve, ms);
+      });
+      this.other?.arrive(part);
+    }
+  }
+
+  end(): Promise<void> {
+    this.destroy();
+    return Promise.resolve();
+  }
+
+  destroy(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#wake();
+    if (this.weather !== "lost") this.other?.destroy();
+  }
+
+  arrive(bytes: Uint8Array): void {
+    this.#arrived.push(bytes);
+    this.#wake();
+  }
+}
+
+/** A network whose connections fail in the way that a test chooses. */
+class Network {
+  readonly clock = new ManualClock();
+  /** The dialler's ends of all connections and attempts, the oldest first. */
+  readonly dials: End[] = [];
+  /** The weather for new connections. */
+  weather: Weather = "clear";
+  readonly #listeners = new Map<string, ListenEvents>();
+  readonly #random = seededRandom(1);
+
+  async host(address: string, setup: LinkOptions = {}): Promise<Host> {
+    const carrier: Carrier = {
+      dial: (at, signal) => this.#dial(formatAddress(at), signal),
+      listen: (at, events) => {
+        this.#listeners.set(formatAddress(at), events);
+        return Promise.resolve({ close: () => Promise.resolve() });
+      },
+    };
+    const options = {
+      maxFrameBytes: 1 << 20,
+      maxQueueBytes: 2 << 20,
+      random: this.#random,
+      ...setup,
+    };
+    const transport = new LinkTransport(carrier, options, this.clock);
+    const host = new Host(transport, { deployment: "tests", address });
+    await host.start();
+    return host;
+  }
+
+  /** Advances the time, and calls `each` every 10 ms. */
+  async run(ms: number, each: () => void = () => {}): Promise<void> {
+    const end = this.clock.now() + ms;
+    while (this.clock.now() < end) {
+      each();
+      await microtasks();
+      const next = this.clock.now() + 10;
+      while (this.clock.fireNext(next)) await microtasks();
+    }
+  }
+
+  /**
+   * Ends the process of a host that all others have dialled. Its port accepts
+   * one more connection and resets it, and then refuses all others.
+   */
+  kill(address: string): void {
+    const accept = (end: ByteChannel) => {
+      this.#listeners.delete(address);
+      end.destroy();
+    };
+    this.#listeners.set(address, { accept, refused: () => {} });
+    for (const end of this.dials) end.destroy();
+  }
+
+  /** Opens a connection to a host that sends nothing. */
+  openSilent(address: string): void {
+    this.#listeners.get(address)?.accept(new End(this.clock, "clear"));
+  }
+
+  /** Connects to a host. The test sends the data. */
+  open(address: string): End {
+    const near = new End(this.clock, "clear");
+    const far = new End(this.clock, "clear");
+    near.other = far;
+    far.other = near;
+    this.#listeners.get(address)?.accept(far);
+    return near;
+  }
+
+  #dial(address: string, signal: AbortSignal): Promise<ByteChannel> {
+    const near = new End(this.clock, this.weather);
+    this.dials.push(near);
+    const listener = this.#listeners.get(address);
+    if (this.weather === "lost") {
+      return new Promise((_, reject) => {
+        signal.addEventListener("abort", () => reject(signal.reason));
+      });
+    }
+    if (listener === undefined) {
+      const error = new DialError("Cannot connect", { refused: true });
+      return Promise.reject(error);
+    }
+    const isDistant = this.weather === "distant";
+    const far = new End(this.clock, isDistant ? "distant" : "clear");
+    near.other = far;
+    far.other = near;
+    listener.accept(far);
+    return Promise.resolve(near);
+  }
+}
+
+async function pair(): Promise<{ network: Network; from: Host; to: Host }> {
+  const network = new Network();
+  const [from, to] = [await network.host("a:1"), await network.host("b:1")];
+  return { network, from, to };
+}
+
+const OLD = "an old secret with 32 bytes or more";
+const NEW = "the new secret with 32 bytes or more";
+
+const BEAT = [{ group: 1, message: SAMPLES.heartbeat }];
+
+/** Returns a frame with one log entry. */
+function entryOf(bytes: number): Parameters<Host["transport"]["send"]>[1] {
+  const data = new Uint8Array(bytes);
+  const entries = [{ type: "command", term: 1, index: 8, data } as const];
+  return [{ group: 2, message: { ...SAMPLES.appendEntries, entries } }];
+}
+
+function describeState(state: PeerState): string {
+  return state.type === "unreachable" ? state.reason : state.type;
+}
+
+describe("a peer", () => {
+  it("that vanishes is noticed within 2 s, although all writes succeed", async () => {
+    const { network, from, to } = await pair();
+    const send = () => from.transport.send(to.address, BEAT);
+    await network.run(1_000, send);
+    network.weather = "lost";
+    for (const end of network.dials) end.weather = "lost";
+    await network.run(2_000, send);
+    assertEquals(from.states(to.address).map(describeState), [
+      "connected",
+      "late answers to pings",
+    ]);
+  });
+
+  it("whose process ends is reported as refused at once, even if its port resets a connection first", async () => {
+    const { network, from, to } = await pair();
+    await network.run(2_000, () => from.transport.send(to.address, BEAT));
+    network.kill(to.address);
+    await microtasks();
+    const last = from.states(to.address).at(-1);
+    assert(last?.type === "unreachable" && last.refused);
+  });
+
+  it("gets a new connection within 2 s if the old one loses all data", async () => {
+    const { network, from, to } = await pair();
+    const send = () => from.transport.send(to.address, BEAT);
+    await network.run(1_000, send);
+    for (const end of network.dials) end.weather = "lost";
+    const states = () => from.states(to.address).map(describeState);
+    // For a while, the host sends large frames through a third host. This is the
+    // only way if the network loses large packets.
+    await network.run(1_500, send);
+    assertEquals(states(), ["connected", "late answers to pings"]);
+    await network.run(500, send);
+    assertEquals(states().slice(2), ["no answer to pings", "connected"]);
+    // Large frames never use the second connection.
+    from.transport.send(to.address, entryOf(1 << 19));
+    await network.run(10);
+    assertEquals(to.received.at(-1)?.envelopes[0]?.group, 2);
+  });
+
+  it("that does not answer is dialled repeatedly, but with only one attempt at a time", async () => {
+    const { network, from, to } = await pair();
+    const send = () => from.transport.send(to.address, BEAT);
+    network.weather = "lost";
+    await network.run(20_000, send);
+    // Each attempt takes 2 000 ms, and each pause 25 to 250 ms.
+    const { length } = network.dials;
+    assert(length >= 9 && length <= 10, `${length} attempts`);
+    network.weather = "clear";
+    await network.run(2_250, send);
+    assertEquals(from.states(to.address).at(-1)?.type, "connected");
+  });
+
+  it("whose connections break after each handshake is dialled only after pauses", async () => {
+    const { network, from, to } = await pair();
+    for (const host of [from, to]) {
+      host.receive = () => {
+        throw new Error("Cannot step: broken");
+      };
+    }
+    await network.run(5_000, () => {
+      from.transport.send(to.address, BEAT);
+      to.transport.send(from.address, BEAT);
+    });
+    // Both hosts dial after pauses of 125 to 250 ms, and of less at first.
+    assert(network.dials.length <= 90, `${network.dials.length} attempts`);
+  });
+
+  it("that reads nothing fills only its own queue, and others get their messages at once", async () => {
+    const { network, from, to } = await pair();
+    const other = await network.host("c:1");
+    from.transport.send(to.address, BEAT);
+    from.transport.send(other.address, BEAT);
+    await network.run(10);
+    const [, healthy] = network.dials;
+    const frame = entryOf(10_000);
+    let taken = 0;
+    let sent = 0;
+    await network.run(4_000, () => {
+      for (const end of network.dials) {
+        if (end !== healthy) end.weather = "stuck";
+      }
+      for (let i = 0; i < 10; i++) {
+        if (from.transport.send(to.address, frame)) taken++;
+      }
+      assert(from.transport.send(other.address, BEAT));
+      sent++;
+    });
+    // The main connection queues at most 2 MiB. The second connection, for
+    // small frames, queues at most 1 MiB.
+    assert(taken * 10_000 <= 3 << 20, `${taken} frames were taken`);
+    assertEquals(other.received.length, 1 + sent);
+  });
+
+  it("gets messages that need more than `maxQueueBytes` if nothing else waits", async () => {
+    const { network, from, to } = await pair();
+    from.transport.send(to.address, BEAT);
+    await network.run(10);
+    // Each message fits into a frame of 1 MiB, but the queue has only 2 MiB.
+    const messages = [1, 2, 3].flatMap(() => entryOf(900_000));
+    assert(from.transport.send(to.address, messages));
+    assert(!from.transport.send(to.address, messages));
+    await network.run(10);
+    assertEquals(to.received.length, 1 + messages.length);
+  });
+
+  it("gets all answers to its proposals, although the connection takes a long time to open (H104)", async () => {
+    const { network, from, to } = await pair();
+    network.weather = "distant";
+    let ticket = 0;
+    await network.run(200, () => {
+      const message = { ...SAMPLES.proposeResponse, ticket: ++ticket };
+      from.transport.send(to.address, [{ group: 1, message }]);
+      from.transport.send(to.address, BEAT);
+    });
+    await network.run(1_000);
+    const answers = to.received.flatMap(({ envelopes }) => envelopes)
+      .filter(({ message }) => message.type === "proposeResponse");
+    assertEquals(answers.length, ticket);
+  });
+
+  it("at a great distance gets all messages on one connection", async () => {
+    const { network, from, to } = await pair();
+    network.weather = "distant";
+    // The second message leaves just before the answer to an earlier ping
+    // arrives.
+    for (const ms of [640, 570, 130, 500]) {
+      from.transport.send(to.address, BEAT);
+      await network.run(ms);
+    }
+    assertEquals(to.received.length, 4);
+    assertEquals(network.dials.length, 1);
+  });
+
+  it("at a great distance can connect while strangers open many connections", async () => {
+    const { network, from, to } = await pair();
+    network.weather = "distant";
+    // More than 64 of them arrive before the hello.
+    await network.run(5_000, () => {
+      from.transport.send(to.address, BEAT);
+      for (let i = 0; i < 8; i++) network.openSilent(to.address);
+    });
+    assertEquals(from.states(to.address).at(-1)?.type, "connected");
+  });
+
+  it("that knows only a removed secret is disconnected within 10 s", async () => {
+    const network = new Network();
+    let secrets = [OLD, NEW];
+    const from = await network.host("a:1", { secret: () => [OLD] });
+    const to = await network.host("b:1", { secret: () => secrets });
+    const send = () => from.transport.send(to.address, BEAT);
+    await network.run(12_000, send);
+    assertEquals(from.states(to.address).map(describeState), ["connected"]);
+    secrets = [NEW];
+    await network.run(10_000, send);
+    const { length } = to.received;
+    await network.run(10_000, send);
+    assertEquals(to.received.length, length);
+    assertEquals(from.states(to.address).at(-1)?.type, "rejected");
+  });
+
+  it("that still uses a removed secret gets no more messages", async () => {
+    const network = new Network();
+    let secrets = [OLD];
+    const from = await network.host("a:1", { secret: () => secrets });
+    const to = await network.host("b:1", { secret: () => [OLD] });
+    const send = () => from.transport.send(to.address, BEAT);
+    await network.run(2_000, send);
+    secrets = [NEW];
+    await network.run(11_000, send);
+    const { length } = to.received;
+    await network.run(10_000, send);
+    assertEquals(to.received.length, length);
+    assertEquals(from.states(to.address).at(-1)?.type, "rejected");
+  });
+
+  it("that learns of a new secret a second later than others reconnects only once", async () => {
+    const network = new Network();
+    const secrets = { from: [OLD, NEW], to: [NEW, OLD] };
+    const from = await network.host("a:1", { secret: () => secrets.from });
+    const to = await network.host("b:1", { secret: () => secrets.to });
+    const send = () => from.transport.send(to.address, BEAT);
+    // The hosts check their connections every 5 s.
+    await network.run(4_900, send);
+    secrets.to = [NEW];
+    await network.run(1_000, send);
+    secrets.from = [NEW, OLD];
+    await network.run(20_000, send);
+    assertEquals(to.refusals, []);
+    assertEquals(from.states(to.address).map(describeState), [
+      "connected",
+      "the connection was lost",
+      "connected",
+    ]);
+  });
+
+  it("that sends a large frame very slowly is disconnected within 30 s", async () => {
+    const network = new Network();
+    const to = await network.host("b:1");
+    const peer = network.open(to.address);
+    const identity = { deployment: "tests", from: "a:1", target: to.address };
+    await peer.write(helloOf(identity));
+    await peer.write(new Uint8Array([0, 8, 0, 0, FRAME_KIND.messages]));
+    for (let seconds = 0; seconds < 10; seconds++) {
+      await network.run(1_000);
+      await peer.write(new Uint8Array(1_000));
+    }
+    await network.run(20_000, () => {
+      peer.write(new Uint8Array(10)).catch(() => {});
+    });
+    await assertRejects(() => peer.write(new Uint8Array(1)), Error, "closed");
+  });
+
+  it("on a slow network gets a frame that takes 10 s", async () => {
+    const { network, from, to } = await pair();
+    network.weather = "slow";
+    from.transport.send(to.address, entryOf(10_000 * SLOW_BYTES_PER_MS));
+    await network.run(11_000);
+    assertEquals(to.received.length, 1);
+    assertEquals(from.states(to.address).map(describeState), ["connected"]);
+  });
+
+  it("receives a snapshot on a slow network, even if one chunk takes 2.6 s", async () => {
+    const network = new Network();
+    // A transfer fails if no data arrives for 1 s.
+    const setup = { keepaliveMs: 25 };
+    const from = await network.host("a:1", setup);
+    const to = await network.host("b:1", setup);
+    network.weather = "slow";
+    const bytes = new Uint8Array(300_000).fill(7);
+    async function* chunks(): AsyncGenerator<Uint8Array> {
+      yield bytes;
+    }
+    const { transfer } = sampleSnapshot();
+    const sending = from.sendSnapshot(to, { ...transfer, chunks });
+    await Promise.all([sending, network.run(4_000)]);
+    assertEquals(to.snapshots[0]?.bytes, bytes);
+  });
+
+  it("is not treated as silent while the chunks of a snapshot arrive (H66)", async () => {
+    const network = new Network();
+    // A silent connection ends after 60 ms. The chunks take at least 200 ms.
+    const setup = { keepaliveMs: 20, maxMissedPings: 1 };
+    const from = await network.host("a:1", setup);
+    const to = await network.host("b:1", setup);
+    const { bytes, transfer } = sampleSnapshot();
+    const cutBytes = Math.ceil(bytes.length / 40);
+    async function* slowly(): AsyncGenerator<Uint8Array> {
+      for (let at = 0; at < bytes.length; at += cutBytes) {
+        await new Promise<void>((resolve) => {
+          network.clock.setTimer(resolve, 5);
+        });
+        yield bytes.subarray(at, at + cutBytes);
+      }
+    }
+    const sending = from.sendSnapshot(to, { ...transfer, chunks: slowly });
+    await Promise.all([sending, network.run(1_000)]);
+    assertEquals(to.snapshots[0]?.bytes, bytes);
+  });
+});

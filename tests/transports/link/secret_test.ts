@@ -1,0 +1,556 @@
+/**
+ * Tests connections between hosts with a shared secret, and attacks on them
+ * (H130, H131, H135).
+ */
+import { once } from "node:events";
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { toHex } from "../../../src/util/describe_data.ts";
+import {
+  eventually,
+  Host,
+} from "../../../src/testing/suites/transport_host.ts";
+import { encodeFrame, FRAME_KIND } from "../../../src/codec/wire.ts";
+import type { ByteChannel } from "../../../transports/link/channel.ts";
+import {
+  ByteBudget,
+  FrameReader,
+} from "../../../transports/link/frame_reader.ts";
+import {
+  answerProof,
+  checkAnswer,
+  encodeProof,
+  RecordChannel,
+} from "../../../transports/link/secret.ts";
+import { HttpTransport } from "../../../transports/http/mod.ts";
+import { TcpTransport } from "../../../transports/tcp/mod.ts";
+import type { TcpTransportOptions } from "../../../transports/tcp/mod.ts";
+import { leave, openStream } from "../http/http_peer.ts";
+import {
+  freeAddress,
+  PATIENT,
+  RawListener,
+  RawSocket,
+} from "../../support/ports.ts";
+import { type Edit, Relay } from "../relay.ts";
+import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
+import { helloOf } from "../tcp/tcp_peer.ts";
+
+const DEPLOYMENT = "secret-plans";
+const OTHER = "another secret with 32 bytes or more";
+
+/** Starts a host that uses {@linkcode SECRET} by default. */
+async function host(
+  { address, isOpen, ...options }: TcpTransportOptions & {
+    address?: string;
+    isOpen?: true;
+  } = {},
+): Promise<Host> {
+  const made = new Host(
+    new TcpTransport({
+      ...PATIENT,
+      ...!isOpen && { secret: SECRET },
+      minBackoffMs: 5,
+      ...options,
+    }),
+    {
+      deployment: DEPLOYMENT,
+      address: address ?? await freeAddress(),
+      clientAddress: undefined,
+    },
+  );
+  await made.start();
+  return made;
+}
+
+/**
+ * Returns a proposal, because proposals arrive in order. If the machine pauses,
+ * a host may send messages of other types on a second connection. Then these
+ * messages can arrive in another order.
+ */
+function messageOf(term: number): Parameters<Host["transport"]["send"]>[1] {
+  const content = { ticket: 1, commands: [], change: null } as const;
+  const header = { from: 1, to: 2, term };
+  return [{ group: 1, message: { type: "propose", ...header, ...content } }];
+}
+
+function termsOf(host: Host): number[] {
+  return host.received.flatMap(({ envelopes }) => envelopes)
+    .map(({ message }) => message.term);
+}
+
+function codesOf(host: Host): string[] {
+  return host.refusals.map(({ code }) => code);
+}
+
+/** Waits until `dialler` reports that the connection was refused. */
+async function rejection(dialler: Host, address: string): Promise<string> {
+  const find = () =>
+    dialler.states(address).find(({ type }) => type === "rejected");
+  await eventually("the connection is refused", () => {
+    dialler.transport.send(address, messageOf(1));
+    return find() !== undefined;
+  });
+  const state = find();
+  return state !== undefined && "reason" in state ? state.reason : "";
+}
+
+function close(...hosts: readonly Host[]): Promise<unknown> {
+  return Promise.all(hosts.map((host) => host.transport.close()));
+}
+
+const KEY = new Uint8Array(32);
+
+/** Returns a channel for records that reads and writes the given chunks. */
+function recordsOn(
+  { input = [], output = [], key = KEY }: {
+    readonly input?: Uint8Array[];
+    readonly output?: Uint8Array[];
+    readonly key?: Uint8Array;
+  },
+): RecordChannel {
+  const channel: ByteChannel = {
+    remote: "test",
+    read: () => Promise.resolve(input.shift() ?? null),
+    write: (bytes) => Promise.resolve(void output.push(bytes)),
+    end: () => Promise.resolve(),
+    destroy: () => {},
+  };
+  const budget = new ByteBudget(1 << 20);
+  const reader = new FrameReader(channel, { maxBytes: 1, budget });
+  return new RecordChannel(channel, reader, { send: key, receive: key });
+}
+
+describe("The handshake with a shared secret", () => {
+  it("has the golden bytes, which were calculated with another HMAC library", async () => {
+    const secret = "é23456789abcdef0123456789abcdef!";
+    const dialler = Uint8Array.from({ length: 32 }, (_, at) => at);
+    const acceptor = Uint8Array.from({ length: 32 }, (_, at) => 32 + at);
+    const frameOf = (bytes: Uint8Array) => ({
+      kind: bytes[4] ?? 0,
+      body: bytes.subarray(5),
+      owned: true,
+    });
+    const proof = encodeProof(secret, dialler);
+    const secrets = [OTHER, secret];
+    const { frame, keys } = answerProof(frameOf(proof), secrets, acceptor);
+    assertEquals([toHex(proof), toHex(frame)], [
+      "0000004104000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f" +
+      "65083f236bd159429cd942ffb8dcc3b8b641176548dbe04ca3789832877e7338",
+      "0000004105202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f" +
+      "c81eabf1eab3c72501c2a986fb0b2d1767e2fe5d3e02c797399538f59ecb684f",
+    ]);
+    const { send, receive } = checkAnswer(frameOf(frame), secret, dialler);
+    assertEquals(keys, { send: receive, receive: send });
+    const output: Uint8Array[] = [];
+    for (const key of [send, receive]) {
+      const records = recordsOn({ output, key });
+      await records.write(new TextEncoder().encode("abc"));
+      await records.end();
+    }
+    assertEquals(output.slice(0, 3).map(toHex), [
+      "000000240602a6c562a741b12b619951647cad2bf12d254eb71bfbe62ecaee47580c00b2d2616263",
+      "0000002106d6d0a82a1f7834ca2b684971101645f517466901116c71fbee8576ed704610a6",
+      "000000240602e08efa086bbe1bcccf1b2157bb230a265192e7c48611295e7621b456cc074e616263",
+    ]);
+  });
+});
+
+describe("RecordChannel", () => {
+  it("distinguishes the end of the stream from a broken connection", async () => {
+    const output: Uint8Array[] = [];
+    const sender = recordsOn({ output });
+    await sender.write(new Uint8Array(100_000));
+    await sender.end();
+    assertEquals(output.length, 2);
+    const readAll = async (input: Uint8Array[]) => {
+      const receiver = recordsOn({ input });
+      let length = 0;
+      for (;;) {
+        const bytes = await receiver.read();
+        if (bytes === null) return length;
+        length += bytes.length;
+      }
+    };
+    assertEquals(await readAll([...output]), 100_000);
+    await assertRejects(() => readAll(output.slice(0, 1)), Error, "broke");
+    const [first = KEY] = output;
+    const part = first.subarray(0, 1_000);
+    await assertRejects(() => readAll([part]), Error, "broke");
+  });
+});
+
+describe("A host with a shared secret", () => {
+  it("and a host with another secret refuse each other and report the reason", async () => {
+    const target = await host();
+    const stranger = await host({ secret: [OTHER] });
+    const reason = await rejection(stranger, target.address);
+    assert(reason.includes("wrongSecret"), reason);
+    assert(reason.includes("does not know"), reason);
+    assertEquals(new Set(codesOf(target)), new Set(["wrongSecret"]));
+    const texts = [reason, ...target.refusals.map(({ reason }) => reason)];
+    for (const text of texts) {
+      for (const hidden of [SECRET, OTHER, DEPLOYMENT]) {
+        assert(!text.includes(hidden), text);
+      }
+    }
+    assertEquals(target.received, []);
+    await close(target, stranger);
+  });
+
+  it("and a host without a secret refuse each other and report the reason", async () => {
+    const [target, stranger] = [
+      await host(),
+      await host({ isOpen: true }),
+    ];
+    for (
+      const [from, to] of [[target, stranger], [stranger, target]] as const
+    ) {
+      const reason = await rejection(from, to.address);
+      assert(reason.includes("wrongSecret"), reason);
+      assertEquals(new Set(codesOf(to)), new Set(["wrongSecret"]));
+      assertEquals(to.received, []);
+    }
+    await close(target, stranger);
+  });
+
+  it("answers strangers over HTTP/2 with the status 403", async () => {
+    const address = await freeAddress();
+    const identity = { deployment: DEPLOYMENT, address };
+    const target = new Host(new HttpTransport({ secret: [SECRET] }), identity);
+    await target.start();
+    const { session, stream, status } = openStream(address);
+    const peer = { from: "a:1", deployment: DEPLOYMENT, target: address };
+    stream.write(helloOf(peer));
+    assertEquals(await status, 403);
+    await leave(session);
+    assertEquals(codesOf(target), ["wrongSecret"]);
+    await close(target);
+  });
+
+  it("refuses a recorded handshake over HTTP/2", async () => {
+    const address = await freeAddress();
+    const identity = { deployment: DEPLOYMENT, address };
+    const target = new Host(new HttpTransport({ secret: [SECRET] }), identity);
+    await target.start();
+    const peer = { from: "a:1", deployment: DEPLOYMENT, target: address };
+    const dialler = new SecretDialler();
+    const { session, stream } = openStream(address);
+    const send = async (bytes: Uint8Array): Promise<Uint8Array> => {
+      const answered = once(stream, "data");
+      stream.write(bytes);
+      return (await answered)[0];
+    };
+    dialler.finish(await send(dialler.proof));
+    const hello = dialler.record(helloOf(peer));
+    await send(hello);
+    await leave(session);
+    const again = openStream(address);
+    again.stream.write(dialler.proof);
+    again.stream.write(hello);
+    await again.closed;
+    await leave(again.session);
+    assertEquals(codesOf(target), ["wrongSecret"]);
+    await close(target);
+  });
+
+  it("tells a stranger neither its deployment nor its address", async () => {
+    const target = await host();
+    const socket = await RawSocket.open(target.address);
+    const peer = { from: "a:1", deployment: "guess", target: "b:1" };
+    socket.write(helloOf(peer));
+    await socket.closed();
+    const answer = new TextDecoder().decode(await socket.read(Infinity));
+    assert(answer.includes("wrongSecret"), answer);
+
+    const listener = await RawListener.open();
+    let said = "";
+    listener.onData = (socket, bytes) => {
+      said += new TextDecoder().decode(bytes);
+      socket.write(bytes);
+    };
+    const reason = await rejection(target, listener.address);
+    assert(reason.includes("did not prove"), reason);
+    assert(said.length > 0);
+    for (const text of [answer, said]) {
+      assert(!text.includes(DEPLOYMENT) && !text.includes(target.address));
+    }
+    await close(target);
+    await listener.close();
+  });
+
+  it("closes a connection whose peer proves the secret and sends no hello", async () => {
+    const target = await host({ handshakeTimeoutMs: 1_000 });
+    let attempts = 1;
+    // If the machine pauses, the exchange of proofs can exceed its time limit.
+    const connect = () =>
+      connectWithSecret(target.address).catch(() => undefined);
+    let peer = await connect();
+    for (; peer === undefined; attempts++) {
+      assert(attempts < 10, "the proof always fails");
+      peer = await connect();
+    }
+    await peer.socket.closed();
+    const codes = Array(attempts).fill("handshakeTimeout");
+    assertEquals(codesOf(target), codes);
+    await close(target);
+  });
+
+  it("limits the number of peers that prove the secret and send no hello", async () => {
+    const target = await host({ maxHalfOpen: 2 });
+    const peers = [];
+    for (let i = 0; i < 5; i++) {
+      peers.push(await connectWithSecret(target.address));
+    }
+    await eventually("room", () => target.refusals.length === 3);
+    assertEquals(new Set(codesOf(target)), new Set(["tooManyConnections"]));
+    await close(target);
+    for (const { socket } of peers) await socket.closed();
+  });
+
+  it("reports the error if it cannot read its secrets, and tells the peer nothing", async () => {
+    let isReadable = true;
+    const target = await host({
+      secret: () => {
+        if (isReadable) return [SECRET];
+        throw new Error("Cannot read the file of the secret");
+      },
+    });
+    isReadable = false;
+    const socket = await RawSocket.open(target.address);
+    socket.write(new Uint8Array([0, 0, 0, 1, FRAME_KIND.diallerProof]));
+    await socket.closed();
+    assertEquals((await socket.read(1)).length, 0);
+    assertEquals(target.refusals, [{
+      code: "handlerFailed",
+      reason: "Cannot read the file of the secret",
+    }]);
+    await eventually("the host reports it for its own connections", () => {
+      target.transport.send("127.0.0.1:1", messageOf(1));
+      return target.states("127.0.0.1:1").length > 0;
+    });
+    await close(target);
+  });
+});
+
+describe("The option `secret`", () => {
+  it("is refused if a secret is too short or there are too many, and the error shows no secret", () => {
+    const short = "hidden".repeat(5);
+    const long = "hidden".repeat(6);
+    for (const secret of [[], [short], [long, short], [long, long, long]]) {
+      const error = assertThrows(
+        () => new TcpTransport({ secret }),
+        RangeError,
+        "secret",
+      );
+      assert(!error.message.includes("hidden"), error.message);
+    }
+    new TcpTransport({ secret: ["é".repeat(16), long] });
+  });
+
+  it("is refused if it is missing or empty, instead of switching the protection off", () => {
+    for (const secret of [undefined, "", () => undefined, () => ""]) {
+      assertThrows(() => new TcpTransport({ secret }), RangeError, "secret");
+    }
+  });
+
+  it("is read before the start, so that a missing file prevents the start", () => {
+    const secret = () => {
+      throw new Error("Cannot read the file of the secret");
+    };
+    for (const Transport of [TcpTransport, HttpTransport]) {
+      assertThrows(() => new Transport({ secret }), Error, "Cannot read");
+    }
+  });
+
+  it("can be replaced in three steps, and no host refuses a connection meanwhile", async () => {
+    const secrets = [[SECRET], [SECRET], [SECRET]];
+    const hosts = [
+      await host({ secret: () => secrets[0] ?? [] }),
+      await host({ secret: () => secrets[1] ?? [] }),
+      await host({ secret: () => secrets[2] ?? [] }),
+    ];
+    const connectAll = async () => {
+      for (const from of hosts) {
+        for (const to of hosts) {
+          if (from === to) continue;
+          from.transport.disconnect(to.address);
+          await from.connect(to);
+        }
+      }
+    };
+    await connectAll();
+    for (const step of [[SECRET, OTHER], [OTHER, SECRET], [OTHER]]) {
+      for (const at of secrets.keys()) {
+        secrets[at] = step;
+        await connectAll();
+      }
+    }
+    for (const one of hosts) assertEquals(one.refusals, []);
+    secrets[0] = [SECRET];
+    const [first, second] = hosts;
+    assert(first !== undefined && second !== undefined);
+    first.transport.disconnect(second.address);
+    const reason = await rejection(first, second.address);
+    assert(reason.includes("wrongSecret"), reason);
+    await close(...hosts);
+  });
+});
+
+/** Two hosts with an attacker between them. */
+class Scene {
+  readonly relay: Relay;
+  readonly target: Host;
+  readonly dialler: Host;
+  #lastTerm = 0;
+
+  private constructor(relay: Relay, target: Host, dialler: Host) {
+    this.relay = relay;
+    this.target = target;
+    this.dialler = dialler;
+  }
+
+  static async open(): Promise<Scene> {
+    const relay = await Relay.open();
+    relay.target = await freeAddress();
+    const target = await host({
+      listen: relay.target,
+      address: relay.address,
+    });
+    return new Scene(relay, target, await host());
+  }
+
+  /** Sends messages with growing terms until the condition is true. */
+  async sendUntil(what: string, condition: () => boolean): Promise<void> {
+    await eventually(what, () => {
+      const message = messageOf(++this.#lastTerm);
+      this.dialler.transport.send(this.target.address, message);
+      return condition();
+    });
+  }
+
+  /**
+   * Checks that the target has received messages unchanged, in order and only
+   * once.
+   */
+  checkReceived(): void {
+    const terms = termsOf(this.target);
+    const ordered = [...new Set(terms)].sort((a, b) => a - b);
+    assertEquals(terms, ordered);
+    assert(terms.every((term) => term > 0 && term <= this.#lastTerm));
+  }
+
+  async close(): Promise<void> {
+    await close(this.target, this.dialler);
+    await this.relay.close();
+  }
+}
+
+function flip(frame: Uint8Array, at: number): Uint8Array {
+  const changed = frame.slice();
+  const index = at < 0 ? frame.length + at : at;
+  changed[index] = (changed[index] ?? 0) ^ 1;
+  return changed;
+}
+
+describe("An attacker between two hosts with a shared secret", () => {
+  const held: Uint8Array[] = [];
+  const third =
+    (edit: (frame: Uint8Array) => readonly Uint8Array[]): Edit => (frame, at) =>
+      at === 3 ? edit(frame) : [frame];
+  const strange = encodeFrame(messageOf(999_999));
+  const attacks: Readonly<Record<string, Edit>> = {
+    "change the payload of a record": third((frame) => [flip(frame, -1)]),
+    "change the tag of a record": third((frame) => [flip(frame, 5)]),
+    "change the kind of a record": third((frame) => [flip(frame, 4)]),
+    "insert a frame": third((frame) => [strange, frame]),
+    "insert a record": third((frame) => [
+      new Uint8Array([0, 0, 0, 33 + strange.length, 6, ...new Uint8Array(32)]),
+      strange,
+      frame,
+    ]),
+    "remove a record": third(() => []),
+    "repeat a record": third((frame) => [frame, frame]),
+    "exchange two records": (frame, at) => {
+      if (at !== 3) return [frame, ...held.splice(0)];
+      held.push(frame);
+      return [];
+    },
+    "change the hello": (frame, at) => [at === 1 ? flip(frame, -9) : frame],
+  };
+  for (const [what, edit] of Object.entries(attacks)) {
+    it(`cannot ${what}`, async () => {
+      const scene = await Scene.open();
+      const { relay, target } = scene;
+      relay.editRequest = edit;
+      await scene.sendUntil(
+        "the record is refused",
+        () => target.refusals.length > 0,
+      );
+      relay.editRequest = (frame) => [frame];
+      const count = target.received.length;
+      await scene.sendUntil(
+        "the hosts are connected again",
+        () => target.received.length > count,
+      );
+      assertEquals(new Set(codesOf(target)), new Set(["wrongSecret"]));
+      scene.checkReceived();
+      await scene.close();
+    });
+  }
+
+  it("cannot change the answer to a hello", async () => {
+    const scene = await Scene.open();
+    const { relay, target, dialler } = scene;
+    relay.editAnswer = (frame, at) => [at === 1 ? flip(frame, -1) : frame];
+    const reason = await rejection(dialler, target.address);
+    assert(reason.includes("tag is wrong"), reason);
+    assertEquals(target.received, []);
+    await scene.close();
+  });
+
+  it("cannot send a recorded connection again", async () => {
+    const scene = await Scene.open();
+    const { relay, target } = scene;
+    const recorded: Uint8Array[] = [];
+    relay.editRequest = (frame) => {
+      recorded.push(frame);
+      return [frame];
+    };
+    await scene.sendUntil(
+      "messages arrive",
+      () => target.received.length > 2,
+    );
+    await close(scene.dialler);
+    const socket = await RawSocket.open(relay.target);
+    for (const frame of recorded) socket.write(frame);
+    await socket.closed();
+    assertEquals(codesOf(target), ["wrongSecret"]);
+    scene.checkReceived();
+    await scene.close();
+  });
+
+  it("cannot answer a host with the host's own proof", async () => {
+    const [dialler, listener] = [await host(), await RawListener.open()];
+    listener.onData = (socket, bytes) => {
+      const reflected = bytes.slice();
+      reflected[4] = FRAME_KIND.acceptorProof;
+      socket.write(reflected);
+    };
+    const reason = await rejection(dialler, listener.address);
+    assert(reason.includes("did not prove"), reason);
+    await close(dialler);
+    await listener.close();
+  });
+
+  it("cannot connect a host with itself", async () => {
+    const relay = await Relay.open();
+    const dialler = await host();
+    relay.target = dialler.address;
+    const reason = await rejection(dialler, relay.address);
+    assert(reason.includes("wrongTarget"), reason);
+    assertEquals(dialler.received, []);
+    await close(dialler);
+    await relay.close();
+  });
+});

@@ -1,0 +1,337 @@
+/**
+ * Bugs in the calls of a host that wait for a result: proposals, sessions,
+ * reads and membership changes.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const CHANGES = "src/host/calls/memberships.ts";
+const MEMBER = "src/host/member/member.ts";
+const PROPOSAL = "src/host/calls/proposal.ts";
+const PROPOSALS = "src/host/calls/proposals.ts";
+const READS = "src/host/calls/reads.ts";
+const SESSION = "src/host/calls/session.ts";
+
+const PROPOSAL_TESTS: readonly string[] = [
+  "tests/host/calls/proposals_test.ts",
+  "tests/host/calls/outcomes_test.ts",
+];
+
+/** Proposals and their outcomes. */
+const PROPOSAL_MUTANTS: readonly Mutant[] = [
+  {
+    id: "deadline-says-not-appended",
+    hazard: "H104",
+    what: "a timeout reports an appended proposal as not appended",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSAL,
+      find: `if (!isNotAppended) {`,
+      replace: `if (isNotAppended === undefined) {`,
+    }],
+  },
+  {
+    id: "stop-says-not-appended",
+    hazard: "H104",
+    what: "a stopping member reports its appended proposals as not appended",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `stopError(isNotAppended ? "notAppended" : "unknown")`,
+      replace: `stopError(isNotAppended ? "unknown" : "notAppended")`,
+    }],
+  },
+  {
+    id: "unanswered-says-not-appended",
+    hazard: "H104",
+    what: "a forwarded proposal without an answer is reported as not appended",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSAL,
+      find:
+        `its leader stopped, lost the connection or was replaced before it responded",
+    { outcome: "unknown" },`,
+      replace:
+        `its leader stopped, lost the connection or was replaced before it responded",
+    { outcome: "notAppended" },`,
+    }],
+  },
+  {
+    id: "unanswered-sent-again",
+    hazard: "H102",
+    what: "a forwarded proposal without an answer is sent to the next leader",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `this.#lost(proposal, unanswered());`,
+      replace: `proposal.stage = "queued";
+      this.#queue.push(proposal);`,
+    }],
+  },
+  {
+    id: "result-of-another-entry",
+    hazard: "H105",
+    what: "a proposal gets the result of the entry that replaced it",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `if (proposal.term !== term) return`,
+      replace: `if (proposal.term > term) return`,
+    }],
+  },
+  {
+    id: "own-term-counts-as-replaced",
+    hazard: "H104",
+    what: "the first entry of a term marks proposals of that term as replaced",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `proposal.stage === "appended" && proposal.term < term;`,
+      replace: `proposal.stage === "appended" && proposal.term <= term;`,
+    }],
+  },
+  {
+    id: "snapshot-strands-proposals",
+    hazard: "H71",
+    what: "a proposal is not settled when a snapshot replaces its entry",
+    tests: [
+      "tests/host/calls/batches_test.ts",
+      "tests/host/snapshots/following_test.ts",
+    ],
+    patches: [{
+      file: PROPOSALS,
+      find: `if (isReplaced) this.#lost(proposal, resultGone(proposal));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "snapshot-says-not-appended",
+    hazard: "H71, H104",
+    what: "a proposal whose entry a snapshot replaced counts as not appended",
+    tests: [
+      "tests/host/calls/batches_test.ts",
+      "tests/host/snapshots/following_test.ts",
+    ],
+    patches: [{
+      file: PROPOSALS,
+      find: `if (isReplaced) this.#lost(proposal, resultGone(proposal));`,
+      replace:
+        `if (isReplaced) this.#calls.reject(proposal, overwritten(proposal));`,
+    }],
+  },
+  {
+    id: "batch-cut-in-two",
+    hazard: "H104",
+    what: "a batch of commands is split into two calls to the core",
+    tests: ["tests/host/calls/batches_test.ts"],
+    patches: [{
+      file: PROPOSALS,
+      find: `const mayCut = isFirst && !this.#blocked;`,
+      replace: `const mayCut = isFirst || !this.#blocked;`,
+    }],
+  },
+  {
+    id: "half-batch-says-not-appended",
+    hazard: "H104",
+    what: "a partly applied batch is reported as not appended",
+    tests: ["tests/host/calls/batches_test.ts"],
+    patches: [{
+      file: PROPOSAL,
+      find: `{ outcome: "unknown", leader: cause.leader, cause },`,
+      replace: `{ outcome: cause.outcome, leader: cause.leader, cause },`,
+    }],
+  },
+  {
+    id: "tickets-start-at-zero",
+    hazard: "H96, H105",
+    what: "a restarted member reuses the tickets of its earlier proposals",
+    tests: ["tests/host/lives_test.ts"],
+    patches: [{
+      file: MEMBER,
+      find: `firstTicket: requestNumberBase(this.#engine.clock),`,
+      replace: `firstTicket: 0,`,
+    }],
+  },
+];
+
+/** Sessions. */
+const SESSION_MUTANTS: readonly Mutant[] = [
+  {
+    id: "earlier-attempt-forgotten",
+    hazard: "H104",
+    what: "a session reports only the outcome of its last attempt",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `proposal.hasCopies = true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sequence-given-twice",
+    hazard: "H102",
+    what: "a session gives the same sequence to two concurrent commands",
+    tests: ["tests/host/calls/sessions_test.ts"],
+    patches: [{
+      file: SESSION,
+      find: `    this.#lastSequence = sequence;
+    this.#inProgress.add(sequence);`,
+      replace: `    this.#inProgress.add(sequence);`,
+    }],
+  },
+];
+
+/** Reads. */
+const HOST_READ_MUTANTS: readonly Mutant[] = [
+  {
+    id: "lease-unchecked-after-query",
+    hazard: "H95",
+    what: "a read is answered although the lease ended during the query",
+    tests: [
+      "tests/host/calls/lease_test.ts",
+      "tests/host/engine/lease_guard_test.ts",
+    ],
+    patches: [{
+      file: READS,
+      find: `if (read.isSettled || this.#hasLostLease(read)) return;
+    this.#calls.resolve(read, answer);`,
+      replace: `this.#calls.resolve(read, answer);`,
+    }],
+  },
+  {
+    id: "lease-read-not-applied",
+    hazard: "H101",
+    what: "a lease read does not wait until the committed entries are applied",
+    tests: ["tests/host/calls/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `this.#addConfirmed(read, commitIndex)`,
+      replace: `this.#addConfirmed(read, 0 * commitIndex)`,
+    }],
+  },
+  {
+    id: "read-before-its-index",
+    hazard: "H101",
+    what: "a read is answered although its last entry is not applied yet",
+    tests: ["tests/host/calls/reads_test.ts"],
+    patches: [{
+      file: READS,
+      find: `of index <= appliedIndex ? reads : []`,
+      replace: `of index <= appliedIndex + 1 ? reads : []`,
+    }],
+  },
+  {
+    id: "read-contexts-start-at-zero",
+    hazard: "H96",
+    what: "a restarted member reuses the context numbers of its earlier reads",
+    tests: ["tests/host/lives_test.ts"],
+    patches: [{
+      file: MEMBER,
+      find: `firstContext: requestNumberBase(clock),`,
+      replace: `firstContext: 0,`,
+    }],
+  },
+  {
+    id: "lost-read-not-repeated",
+    hazard: "H98",
+    what: "a read request without an answer is not sent again",
+    tests: ["tests/host/calls/reads_test.ts"],
+    patches: [{
+      file: READS,
+      find: `else this.#ask(round, now);`,
+      replace: ``,
+    }],
+  },
+];
+
+/** Membership changes. */
+const CHANGE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "voter-not-waited-for",
+    hazard: "H81",
+    what: "a new member becomes a voter before it has caught up",
+    tests: ["tests/host/calls/membership_test.ts"],
+    patches: [{
+      file: CHANGES,
+      find: `this.#lagging(running).length > 0;`,
+      replace: `false;`,
+    }],
+  },
+  {
+    id: "forwarded-voter-not-waited-for",
+    hazard: "H81",
+    what: "a change from a follower adds a voter before it has caught up",
+    tests: ["tests/host/calls/membership_test.ts"],
+    patches: [{
+      file: "src/core/membership.ts",
+      find: `if (!mayCheck || late.length === 0) return`,
+      replace: `if (!mayCheck || late.length >= 0) return`,
+    }],
+  },
+  {
+    id: "change-forwarded-twice",
+    hazard: "H104",
+    what: "a membership change can take effect twice if its answer is lost",
+    tests: ["tests/host/calls/membership_test.ts"],
+    patches: [{
+      file: CHANGES,
+      find: `const guard = { expect: version, force };`,
+      replace: `const guard = { force };`,
+    }],
+  },
+  {
+    id: "corrected-address-comes-back",
+    hazard: "H88",
+    what: "a waiting change restores an address that another caller corrected",
+    tests: ["tests/host/calls/membership_callers_test.ts"],
+    patches: [{
+      file: CHANGES,
+      find: `if (stage === "catchingUp" && isCorrected) {`,
+      replace: `if (stage === "leaving" && isCorrected) {`,
+    }],
+  },
+  {
+    id: "follower-notifies-without-proof",
+    hazard: "H79",
+    what: "a follower stops a removed member whose vote may still be needed",
+    tests: ["tests/core/membership_removal_test.ts"],
+    patches: [{
+      file: "src/core/removal.ts",
+      find:
+        `return !departure.lastRemoved.includes(removed) || hasProof(raft);`,
+      replace: `return true;`,
+    }],
+  },
+  {
+    id: "joint-change-called-done",
+    hazard: "H82",
+    what:
+      "a change is reported as done while its joint configuration is active",
+    tests: ["tests/host/calls/membership_test.ts"],
+    patches: [{
+      file: CHANGES,
+      find: `isJoint && plan.options.leave !== "explicit"`,
+      replace: `isJoint && plan.options.leave === "auto"`,
+    }],
+  },
+  {
+    id: "replaced-change-called-done",
+    hazard: "H91, H105",
+    what: "a change is reported as done although another change replaced it",
+    tests: ["tests/host/calls/membership_misuse_test.ts"],
+    patches: [{
+      file: CHANGES,
+      find: `proposed === null || !isSameChange(change, proposed.change)`,
+      replace: `proposed === null`,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const CALLS: readonly Mutant[] = [
+  ...PROPOSAL_MUTANTS,
+  ...SESSION_MUTANTS,
+  ...HOST_READ_MUTANTS,
+  ...CHANGE_MUTANTS,
+];

@@ -1,0 +1,250 @@
+/**
+ * Bugs in the protocol of the connections between hosts.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const BULK = "transports/link/bulk.ts";
+const HANDSHAKE = "transports/link/handshake.ts";
+const INBOUND = "transports/link/inbound.ts";
+const OUTBOUND = "transports/link/outbound.ts";
+const READER = "transports/link/frame_reader.ts";
+
+const CONTRACT_TESTS: readonly string[] = [
+  "tests/transports/contract_test.ts",
+];
+const HOSTILE_TESTS: readonly string[] = [
+  "tests/transports/tcp/hostile_test.ts",
+];
+const BULK_TESTS: readonly string[] = ["tests/transports/link/bulk_test.ts"];
+const READER_TESTS: readonly string[] = [
+  "tests/transports/link/frame_reader_test.ts",
+];
+
+/** Handshakes. */
+const HANDSHAKE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "other-deployment-accepted",
+    hazard: "H135",
+    what: "a host accepts a connection from another deployment",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find: `if (hello.deployment !== identity.deployment) {`,
+      replace: `if (hello.deployment === "") {`,
+    }],
+  },
+  {
+    id: "call-for-another-host-accepted",
+    hazard: "H88",
+    what: "a host accepts a connection that was meant for another address",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find: `if (hello.target !== identity.address) {`,
+      replace: `if (hello.target === "") {`,
+    }],
+  },
+  {
+    id: "own-address-claimed",
+    hazard: "H131",
+    what: "a host accepts a connection that claims the host's own address",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find: `if (hello.address === identity.address) {`,
+      replace: `if (hello.address === "") {`,
+    }],
+  },
+  {
+    id: "newest-version-spoken",
+    hazard: "H06",
+    what: "a host chooses a protocol version that the other host lacks",
+    tests: BULK_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find: `const version = Math.min(hello.versions.max, versions.max);`,
+      replace: `const version = versions.max;`,
+    }],
+  },
+  {
+    id: "later-version-accepted",
+    hazard: "H06",
+    what: "a host accepts a newer host without a common protocol version",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find:
+        `hello.versions.max < versions.min || hello.versions.min > versions.max`,
+      replace: `hello.versions.max < versions.min`,
+    }],
+  },
+];
+
+/** Frames and messages. */
+const FRAME_MUTANTS: readonly Mutant[] = [
+  {
+    id: "frame-of-any-length",
+    hazard: "H132",
+    what: "a receiver accepts frames that exceed its size limit",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `if (declared > this.maxBytes) {`,
+      replace: `if (declared > 2 ** 32) {`,
+    }],
+  },
+  {
+    id: "frame-loses-its-beginning",
+    hazard: "H121",
+    what: "a frame loses its first bytes when its buffer grows",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `grown.set(current.subarray(0, this.#partLength));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "frame-shares-the-channel",
+    hazard: "H121",
+    what: "a receiver keeps frame bytes that the channel may overwrite",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `return { kind, body, owned: false };`,
+      replace: `return { kind, body, owned: true };`,
+    }],
+  },
+  {
+    id: "frame-memory-never-free",
+    hazard: "H132, H36",
+    what: "finished frames never return their memory to the budget",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `this.budget.give(this.#part.length);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "data-directory-not-passed-on",
+    hazard: "H80",
+    what: "the transport does not report the data directory of a sender",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: INBOUND,
+      find:
+        `return this.#context.handler.receive(address, envelopes, incarnation);`,
+      replace:
+        `return this.#context.handler.receive(address, envelopes, incarnation && null);`,
+    }],
+  },
+  {
+    id: "refused-message-sent",
+    hazard: "H104, H102",
+    what:
+      "a message is sent although its sender was told that the queue is full",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `this.#out.truncate(before);
+      return false;`,
+      replace: `return false;`,
+    }],
+  },
+  {
+    id: "dead-connection-kept",
+    hazard: "H33",
+    what: "a connection stays open although the peer answers no pings",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `this.#channel?.destroy();
+      return;`,
+      replace: `return;`,
+    }],
+  },
+];
+
+/** Bugs in snapshot transfers, which use separate connections. */
+const BULK_MUTANTS: readonly Mutant[] = [
+  {
+    id: "chunk-in-any-place",
+    hazard: "H65",
+    what: "a receiver does not check the offset of a snapshot chunk",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find: `if (at !== offset || !isWhole || isEmpty) throw`,
+      replace: `if (!isWhole || isEmpty) throw`,
+    }],
+  },
+  {
+    id: "damaged-chunk-taken",
+    hazard: "H65, H60",
+    what: "a receiver does not verify the checksum of a snapshot chunk",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find: `const isWhole = ask === undefined || sum === checksum;`,
+      replace: `const isWhole = ask === undefined || sum !== undefined;`,
+    }],
+  },
+  {
+    id: "snapshot-end-not-compared",
+    hazard: "H65",
+    what:
+      "a receiver does not verify the total length and checksum of a snapshot",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find:
+        `if (length !== offset || sum !== checksum) throw damaged(length, offset);`,
+      replace: `if (length < 0 || sum < 0) throw damaged(length, offset);`,
+    }],
+  },
+  {
+    id: "cut-snapshot-taken-for-whole",
+    hazard: "H65",
+    what: "a receiver accepts a partial snapshot if the connection ends early",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find:
+        `throw new Error("Cannot receive a snapshot: the connection ended");`,
+      replace: `return;`,
+    }],
+  },
+  {
+    id: "snapshot-sent-from-its-start",
+    hazard: "H65, H66",
+    what: "a sender ignores the offset at which a receiver wants to resume",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: BULK,
+      find: `pieces(transfer.chunks(offset), cut)`,
+      replace: `pieces(transfer.chunks(), cut)`,
+    }],
+  },
+  {
+    id: "unread-snapshot-acknowledged",
+    hazard: "H75",
+    what: "a transfer is confirmed although the host did not read all of it",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: BULK,
+      find:
+        `return progress.isWhole ? "" : "the host did not read the whole snapshot";`,
+      replace: `return "";`,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const LINKS: readonly Mutant[] = [
+  ...HANDSHAKE_MUTANTS,
+  ...FRAME_MUTANTS,
+  ...BULK_MUTANTS,
+];

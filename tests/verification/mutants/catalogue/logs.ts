@@ -1,0 +1,403 @@
+/**
+ * Bugs in the write-ahead log and in the stored snapshots.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const BOUNDS = "storage/wal/bounds.ts";
+const COMPACTION = "storage/wal/compaction.ts";
+const DURABLE_FILE = "storage/wal/durable_file.ts";
+const END_NOTE = "storage/wal/end_note.ts";
+const GROUPS = "storage/wal/groups.ts";
+const OPEN_LOG = "storage/wal/open_log.ts";
+const READER = "storage/wal/reader.ts";
+const RECORDS = "storage/wal/records.ts";
+const RECOVERY = "storage/wal/recovery.ts";
+const SCAN = "storage/wal/scan.ts";
+const SEGMENT = "storage/wal/segment.ts";
+const SHELF = "storage/wal/snapshot_tracker.ts";
+const TAIL = "storage/wal/log_tail.ts";
+const WRITER = "storage/wal/log_writer.ts";
+
+const CRASH_TESTS: readonly string[] = [
+  "tests/verification/crash/crash_states_test.ts",
+];
+const DAMAGE_TESTS: readonly string[] = ["tests/storage/wal/damage_test.ts"];
+const CONTRACT_TESTS: readonly string[] = [
+  "tests/storage/wal/contract_test.ts",
+];
+
+/** Flushes and failed writes. */
+const FLUSH_MUTANTS: readonly Mutant[] = [
+  {
+    id: "write-resolves-before-its-flush",
+    hazard: "H45",
+    what: "a write resolves before its flush has ended",
+    tests: CRASH_TESTS,
+    patches: [{
+      file: TAIL,
+      find: `if (this.#options.flush === "fdatasync") await this.#sync();`,
+      replace: `if (this.#options.flush === "fdatasync") void this.#sync();`,
+    }],
+  },
+  {
+    id: "lazy-write-waits-for-nothing",
+    hazard: "H45, H59",
+    what: "a write without a flush resolves before earlier writes are durable",
+    tests: ["tests/storage/wal/faults_test.ts", ...CONTRACT_TESTS],
+    patches: [{
+      file: WRITER,
+      find: `const awaited = frame.isUrgent ? frame : this.#frameBefore();`,
+      replace: `const awaited = frame.isUrgent ? frame : undefined;`,
+    }],
+  },
+  {
+    id: "full-segment-not-flushed",
+    hazard: "H52",
+    what: "a new segment is written before the previous one is durable",
+    tests: CRASH_TESTS,
+    patches: [{
+      file: TAIL,
+      find: `if (this.#options.flush !== "dsync") await this.#sync();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "log-goes-on-after-a-failed-flush",
+    hazard: "H44",
+    what: "the log accepts writes after a failed flush",
+    tests: ["tests/storage/wal/faults_test.ts"],
+    patches: [{
+      file: WRITER,
+      find: `    this.#failure = failure;
+`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "log-written-after-the-lock-is-lost",
+    hazard: "H58",
+    what: "a write succeeds although another process has taken the lock",
+    tests: ["tests/storage/wal/lock_test.ts"],
+    patches: [{
+      file: WRITER,
+      find: `(frame.isWritten = true));
+    // Another process may have taken the lock and read the log without this
+    // write. The write must then fail.
+    lock.confirm();`,
+      replace: `(frame.isWritten = true));`,
+    }],
+  },
+  {
+    id: "refused-batch-half-kept",
+    hazard: "H61",
+    what: "a rejected batch still changes the log bounds of some groups",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: BOUNDS,
+      find: `this.#restore(groups[i], before[i]);`,
+      replace: ``,
+    }],
+  },
+];
+
+/** Bugs in the creation, replacement and deletion of files. */
+const NAME_MUTANTS: readonly Mutant[] = [
+  {
+    id: "renamed-file-not-durable",
+    hazard: "H51",
+    what: "the directory is not flushed after a file is replaced",
+    tests: ["tests/storage/wal/end_note_test.ts"],
+    patches: [{
+      file: DURABLE_FILE,
+      find: `fileSystem.rename(draft, path);
+  await fileSystem.syncDirectory(dirname(path));`,
+      replace: `fileSystem.rename(draft, path);`,
+    }],
+  },
+  {
+    id: "new-segment-name-not-durable",
+    hazard: "H51",
+    what: "the directory is not flushed after a segment is created",
+    tests: CRASH_TESTS,
+    patches: [{
+      file: SEGMENT,
+      find: `fileSystem.rename(draft, path);
+    await fileSystem.syncDirectory(directory);`,
+      replace: `fileSystem.rename(draft, path);`,
+    }],
+  },
+  {
+    id: "segment-named-before-it-is-durable",
+    hazard: "H51",
+    what: "a segment gets its final name before its header is durable",
+    tests: CRASH_TESTS,
+    patches: [{
+      file: SEGMENT,
+      find: `await fileSystem.sync(file);
+    fileSystem.rename(draft, path);`,
+      replace: `fileSystem.rename(draft, path);`,
+    }],
+  },
+  {
+    id: "segment-removed-too-early",
+    hazard: "H54",
+    what: "a segment is deleted before the record that frees it is durable",
+    tests: [...CRASH_TESTS, "tests/storage/wal/compaction_test.ts"],
+    patches: [{
+      file: COMPACTION,
+      find: `await writer.flushed();`,
+      replace: ``,
+    }],
+  },
+];
+
+/** Bugs when a log is opened after a crash, a clean close or damage. */
+const OPENING_MUTANTS: readonly Mutant[] = [
+  {
+    id: "torn-tail-kept",
+    hazard: "H47, H53",
+    what: "the remains of an unfinished write stay at the end of the log",
+    tests: DAMAGE_TESTS,
+    patches: [{
+      file: RECOVERY,
+      find: `await fillWithZeros(fileSystem, file, from, dirtyEnd);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "frame-checksum-not-compared",
+    hazard: "H47",
+    what: "recovery accepts a frame that was only partly written",
+    tests: DAMAGE_TESTS,
+    patches: [{
+      file: SCAN,
+      find: `return sum === head.bodyChecksum ? head : undefined;`,
+      replace: `return sum >= 0 ? head : undefined;`,
+    }],
+  },
+  {
+    id: "damage-taken-for-a-torn-tail",
+    hazard: "H48",
+    what:
+      "recovery cuts the log at a damaged frame although valid frames follow",
+    tests: ["tests/storage/wal/bit_rot_test.ts"],
+    patches: [{
+      file: RECOVERY,
+      find: `if (remains.frameAt !== undefined) {`,
+      replace: `if (remains.frameAt === from) {`,
+    }],
+  },
+  {
+    id: "lost-end-unnoticed",
+    hazard: "H47, H61",
+    what: "the log opens although its end was lost after a clean close",
+    tests: ["tests/storage/wal/end_note_test.ts"],
+    patches: [{
+      file: END_NOTE,
+      find: `if (isThere) return;`,
+      replace: `if (isThere || found.offset > 0) return;`,
+    }],
+  },
+  {
+    id: "note-of-the-end-outlives-it",
+    hazard: "H50",
+    what: "the log does not delete its end note before the next write",
+    tests: ["tests/storage/wal/end_note_test.ts"],
+    patches: [{
+      file: TAIL,
+      find: `await removeEndNote(this.#options.place);`,
+      replace: `void removeEndNote;`,
+    }],
+  },
+  {
+    id: "no-vote-read-as-vote",
+    hazard: "H15",
+    what: "a stored state without a vote is read as a vote for member 0",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: RECORDS,
+      find: `vote: bytes[at + 24] === 1 ? getU64(view, at + 8) : null,`,
+      replace:
+        `vote: bytes[at + 24] === undefined ? null : getU64(view, at + 8),`,
+    }],
+  },
+];
+
+/** Bugs in the state that the log keeps for each group. */
+const GROUP_MUTANTS: readonly Mutant[] = [
+  {
+    id: "replaced-end-rises-again",
+    hazard: "H53",
+    what: "old entries after a shorter replacement remain in the log",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: GROUPS,
+      find: `state.lastIndex = first + count - 1;`,
+      replace:
+        `state.lastIndex = Math.max(state.lastIndex, first + count - 1);`,
+    }],
+  },
+  {
+    id: "replaced-term-stays",
+    hazard: "H53, H29",
+    what: "the term of a replaced entry remains in the table of terms",
+    tests: ["tests/storage/wal/edges_test.ts"],
+    patches: [{
+      file: GROUPS,
+      find: `while (last !== undefined && last.firstIndex >= first) {`,
+      replace: `while (last !== undefined && last.firstIndex > first) {`,
+    }],
+  },
+  {
+    id: "installed-snapshot-keeps-other-log",
+    hazard: "H67, H64",
+    what: "entries that contradict an installed snapshot remain in the log",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: GROUPS,
+      find:
+        `const isHeld = index <= lastIndex && termAt(state, index) === term;`,
+      replace: `const isHeld = index <= lastIndex;`,
+    }],
+  },
+  {
+    id: "old-configuration-in-checkpoints",
+    hazard: "H69",
+    what: "a checkpoint contains an outdated configuration",
+    tests: ["tests/storage/wal/edges_test.ts"],
+    patches: [{
+      file: GROUPS,
+      find: `state.conf = readConf(record);
+        state.encoded = undefined;`,
+      replace: `state.conf = readConf(record);`,
+    }],
+  },
+];
+
+/** Reading of entries. */
+const READING_MUTANTS: readonly Mutant[] = [
+  {
+    id: "spoilt-entry-served",
+    hazard: "H60",
+    what: "a read does not verify the checksum of an entry",
+    tests: [...DAMAGE_TESTS, "tests/storage/wal/bit_rot_test.ts"],
+    patches: [{
+      file: READER,
+      find: `record.group === group &&
+      isIntact(record, source.recordSeed);`,
+      replace: `record.group === group;`,
+    }],
+  },
+  {
+    id: "misplaced-entry-served",
+    hazard: "H61",
+    what: "a read accepts an older record in the place of an entry",
+    tests: DAMAGE_TESTS,
+    patches: [{
+      file: READER,
+      find: `const isRight = record.checksum === place.checksum &&`,
+      replace: `const isRight =`,
+    }],
+  },
+];
+
+/** Stored snapshots. */
+const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
+  {
+    id: "log-cut-beyond-its-snapshot",
+    hazard: "H54",
+    what: "a group can drop entries that no snapshot contains",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: OPEN_LOG,
+      find: `if (!Number.isSafeInteger(through) || through > index) {`,
+      replace: `if (!Number.isSafeInteger(through) || index < 0) {`,
+    }],
+  },
+  {
+    id: "snapshot-installed-without-data",
+    hazard: "H54",
+    what: "a write can install a snapshot whose data is not stored",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: BOUNDS,
+      find: `checkAgainstSnapshots(write, shelf);
+        builder`,
+      replace: `void checkAgainstSnapshots;
+        builder`,
+    }],
+  },
+  {
+    id: "waiting-snapshot-counts",
+    hazard: "H54, H63",
+    what: "a snapshot becomes current although the log lacks its last entry",
+    tests: ["tests/storage/wal/snapshots_test.ts"],
+    patches: [{
+      file: SHELF,
+      find: `if (isNewer && isHeld(group, meta)) life.meta = meta;`,
+      replace: `if (isNewer) life.meta = meta;`,
+    }],
+  },
+  {
+    id: "old-snapshot-removed-too-early",
+    hazard: "H54",
+    what: "an old snapshot is deleted while a restart may still need it",
+    tests: [
+      "tests/storage/wal/snapshots_test.ts",
+      "tests/verification/crash/crash_states_test.ts",
+    ],
+    patches: [{
+      file: SHELF,
+      find: `await settled();`,
+      replace: `void settled;`,
+    }],
+  },
+  {
+    id: "snapshot-named-before-it-is-durable",
+    hazard: "H51, H54",
+    what: "a snapshot gets its final name before its footer is durable",
+    tests: ["tests/storage/wal/snapshots/crash_test.ts"],
+    patches: [{
+      file: "storage/wal/snapshots/draft.ts",
+      find:
+        `await writeFullyLater(this.#fileSystem, this.#file, bytes, position);
+    await this.sync();`,
+      replace:
+        `await writeFullyLater(this.#fileSystem, this.#file, bytes, position);`,
+    }],
+  },
+  {
+    id: "draft-of-another-token-goes-on",
+    hazard: "H65",
+    what: "a partial snapshot is resumed for a transfer with another token",
+    tests: ["tests/storage/wal/snapshots/resume_test.ts"],
+    patches: [{
+      file: "storage/wal/snapshots/group_folder.ts",
+      find: `createHash("sha256").update(token)`,
+      replace: `createHash("sha256").update("token")`,
+    }],
+  },
+  {
+    id: "spoilt-snapshot-served",
+    hazard: "H60",
+    what: "a read does not verify the checksum of a stored snapshot chunk",
+    tests: ["tests/storage/wal/snapshots/damage_test.ts"],
+    patches: [{
+      file: "storage/wal/snapshots/format.ts",
+      find: `if (view.getUint32(4, true) !== sum) {`,
+      replace: `if (sum < 0) {`,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const LOGS: readonly Mutant[] = [
+  ...FLUSH_MUTANTS,
+  ...NAME_MUTANTS,
+  ...OPENING_MUTANTS,
+  ...GROUP_MUTANTS,
+  ...READING_MUTANTS,
+  ...STORED_SNAPSHOT_MUTANTS,
+];

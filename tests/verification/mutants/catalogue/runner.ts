@@ -1,0 +1,162 @@
+/**
+ * Bugs in the runner, which applies log entries to a state machine.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const CODEC = "src/rsm/command_codec.ts";
+const OUTCOMES = "src/rsm/outcomes.ts";
+const RUNNER = "src/rsm/machine_runner.ts";
+const SECTION = "src/rsm/session_snapshot.ts";
+
+/** All mutants of this file. */
+export const RUNNER_MUTANTS: readonly Mutant[] = [
+  {
+    id: "snapshot-of-another-index",
+    hazard: "H68",
+    what: "a machine restores a snapshot whose content has the wrong index",
+    tests: ["tests/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `assertRestorable(restored, meta.index, this.knownFeatures);
+      try {`,
+      replace: `try {`,
+    }],
+  },
+  {
+    id: "older-snapshot-restored",
+    hazard: "H63",
+    what: "a machine restores a snapshot that is older than its state",
+    tests: ["tests/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#assertIdle("restore");
+    if (index < this.#appliedIndex) {`,
+      replace: `this.#assertIdle("restore");
+    if (index < 0) {`,
+    }],
+  },
+  {
+    id: "query-during-an-apply",
+    hazard: "H101, H123",
+    what: "a query reads the state while an apply is running",
+    tests: ["tests/rsm/machine_runner_test.ts", "tests/host/cluster_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `return this.#pending.then(() => this.query(query));`,
+      replace: `return this.#machine.query(query);`,
+    }],
+  },
+  {
+    id: "failed-machine-goes-on",
+    hazard: "H125, H127",
+    what: "a machine is used again after an apply has failed",
+    tests: ["tests/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#failure = fatalError(action, cause, index);
+    return this.#failure;`,
+      replace: `return fatalError(action, cause, index);`,
+    }],
+  },
+  {
+    id: "kept-result-shared",
+    hazard: "H121",
+    what: "a caller can change the stored result of a command",
+    tests: ["tests/rsm/runner_sessions_test.ts"],
+    patches: [{
+      file: OUTCOMES,
+      find: `decodeCbor(copyBytes(bytes)) as R`,
+      replace: `decodeCbor(bytes) as R`,
+    }],
+  },
+  {
+    id: "command-shares-the-log",
+    hazard: "H121",
+    what: "a machine can change a log entry by changing its command",
+    tests: ["tests/rsm/command_codec_test.ts"],
+    patches: [{
+      file: CODEC,
+      find: `: decodeOwnCbor(bytes);`,
+      replace: `: decodeCbor(bytes);`,
+    }],
+  },
+  {
+    id: "digest-by-order-of-fields",
+    hazard: "H102, H127",
+    what: "the digest of a command depends on the order of its fields",
+    tests: ["tests/rsm/command_digest_test.ts"],
+    patches: [{
+      file: "src/rsm/digest.ts",
+      find: `lowSum = (lowSum + own.low) | 0;`,
+      replace: `lowSum = (31 * lowSum + own.low) | 0;`,
+    }],
+  },
+  {
+    id: "gap-in-the-log-applied",
+    hazard: "H37",
+    what: "a machine applies entries although earlier ones are missing",
+    tests: ["tests/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `if (index !== next) {`,
+      replace: `if (index < next) {`,
+    }],
+  },
+  {
+    id: "numbers-skipped-again",
+    hazard: "H57",
+    what: "a restarted machine with its own disk skips numbers a second time",
+    tests: ["tests/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#take(note, entry, held ? undefined : batch);`,
+      replace: `this.#take(note, entry, batch);`,
+    }],
+  },
+  {
+    id: "surplus-result-accepted",
+    hazard: "H105",
+    what: "a machine can return more results than it received commands",
+    tests: ["tests/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: OUTCOMES,
+      find: `if (used !== results.length) {`,
+      replace: `if (used > results.length) {`,
+    }],
+  },
+  {
+    id: "damaged-sessions-restored",
+    hazard: "H60, H70",
+    what: "the checksum of the sessions in a snapshot is not verified",
+    tests: ["tests/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: SECTION,
+      find: `found.some((value, at) => value !== frame[at])`,
+      replace: `found.slice(0, 4).some((value, at) => value !== frame[at])`,
+    }],
+  },
+  {
+    id: "witness-with-a-state",
+    hazard: "H89",
+    what: "a member whose log lacks commands still answers queries",
+    tests: ["tests/host/member/witness_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `if (entry.type === "omitted") this.#lacksCommands = true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "origins-not-in-snapshots",
+    hazard: "H70, H102",
+    what: "a snapshot lacks the origins of commands and cannot be restored",
+    tests: ["tests/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: SECTION,
+      find: `part[5].push(slot?.origin ?? 0);`,
+      replace: `part[5].push(0);`,
+    }],
+  },
+];

@@ -1,0 +1,314 @@
+/**
+ * Bugs in leases, in quiesced groups and in the detection of hanging disks.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const ELECTION = "src/core/election.ts";
+const QUIESCE = "src/core/quiesce.ts";
+const RAFT = "src/core/raft.ts";
+const RAW_NODE = "src/core/raw_node.ts";
+const READS = "src/core/reads.ts";
+const STEP = "src/core/step.ts";
+const TRANSFER = "src/core/transfer.ts";
+
+/** Leases (thesis §6.4.1). */
+const LEASES: readonly Mutant[] = [
+  {
+    id: "lease-from-arrival",
+    hazard: "H95",
+    what: "a lease starts when a heartbeat is answered, not when it is sent",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `const sentAt = Math.min(message.sentAt, raft.now);`,
+      replace: `const sentAt = raft.now;`,
+    }],
+  },
+  {
+    id: "stamp-returned-at-once",
+    hazard: "H95",
+    what: "a leader returns a stamp before it has confirmed its leadership",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `progress.stamps.reach(certainAt);`,
+      replace: `progress.stamps.reach(Infinity);`,
+    }],
+  },
+  {
+    id: "lease-during-transfer",
+    hazard: "H99",
+    what: "a leader keeps its lease during a leadership transfer",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find:
+        `if (raft.lease.isForfeited || raft.transferTarget !== null) return -Infinity;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lease-after-transfer",
+    hazard: "H99, H115",
+    what: "a leader uses its lease again after a failed leadership transfer",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find:
+        `if (raft.lease.isForfeited || raft.transferTarget !== null) return -Infinity;`,
+      replace: `if (raft.transferTarget !== null) return -Infinity;`,
+    }],
+  },
+  {
+    id: "lease-before-commit-in-term",
+    hazard: "H93",
+    what:
+      "a new leader has a lease before it has committed an entry of its term",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `if (!raft.committedInTerm) return -Infinity;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lease-promise-forgotten-at-start",
+    hazard: "H95",
+    what: "a restarted member forgets its promise to ignore candidates",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: RAFT,
+      find: `new Lease(mayHavePromised ? this.config.electionTicks : 0);`,
+      replace: `new Lease(mayHavePromised ? 0 : 0);`,
+    }],
+  },
+  {
+    id: "lease-promise-not-kept",
+    hazard: "H95",
+    what: "a member breaks its promise to ignore candidates",
+    patches: [{
+      file: STEP,
+      find: `(isPromised(raft, message) || isNew && isSticky(raft, message))`,
+      replace: `isNew && raft.id === 0 && isPromised(raft, message)`,
+    }],
+  },
+  {
+    id: "lease-promise-ends-early",
+    hazard: "H95",
+    what: "a member keeps its promise to ignore candidates for half the time",
+    patches: [
+      {
+        file: READS,
+        find: `raft.lease.ignoreCandidateTicks = electionTicks;`,
+        replace: `raft.lease.ignoreCandidateTicks = electionTicks >> 1;`,
+      },
+      {
+        file: STEP,
+        find: `return raft.electionElapsed < electionTicks;`,
+        replace: `return raft.electionElapsed < electionTicks >> 1;`,
+      },
+    ],
+  },
+  {
+    id: "lease-holder-campaigns",
+    hazard: "H95",
+    what: "a member campaigns before its promise to the leader has ended",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: ELECTION,
+      find:
+        `if (kind !== "transfer" && raft.lease.ignoreCandidateTicks > 0) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lease-by-learners",
+    hazard: "H95, H100",
+    what: "a leader counts the promises of learners for its lease",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
+      replace: `return jointIndex(
+    [...conf.voters, ...conf.learners],
+    conf.votersOutgoing,
+    reachedBy,
+  );`,
+    }],
+  },
+  {
+    id: "lease-by-one-voter",
+    hazard: "H95",
+    what: "the promise of a single voter gives the leader a lease",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
+      replace: `return Math.max(
+    ...conf.voters.filter((id) => id !== raft.id).map(reachedBy),
+  );`,
+    }],
+  },
+  {
+    id: "lease-by-one-half",
+    hazard: "H95, §4.3",
+    what:
+      "the new half of a joint configuration gives the leader a lease alone",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
+      replace: `return jointIndex(conf.voters, [], reachedBy);`,
+    }],
+  },
+  {
+    id: "lease-over-suspension",
+    hazard: "H117",
+    what: "a lease remains valid after the clock has jumped",
+    tests: ["tests/core/lease_test.ts"],
+    patches: [
+      {
+        file: READS,
+        find: `raft.lease.floorMs = raft.now;`,
+        replace: ``,
+      },
+      {
+        file: READS,
+        find: `for (const progress of raft.tracker.progress.values()) {
+    progress.promisedUntilMs = -Infinity;
+  }`,
+        replace: ``,
+      },
+    ],
+  },
+];
+
+/** Bugs in quiesced groups and in the detection of hanging disks. */
+const REST: readonly Mutant[] = [
+  {
+    id: "sleeper-never-wakes",
+    hazard: "H107",
+    what: "messages do not wake a sleeping member",
+    tests: ["tests/core/quiesce_test.ts"],
+    patches: [{
+      file: STEP,
+      find:
+        `if (raft.rest.isAsleep && isWaking(raft, message)) wake(raft, message.from);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "proposal-does-not-wake",
+    hazard: "H107",
+    what: "a proposal does not wake a sleeping leader",
+    tests: ["tests/core/quiesce_test.ts"],
+    patches: [{
+      file: RAW_NODE,
+      find: `wake(this.#raft, null);
+    return submit(this.#raft, { ticket, commands, change: null });`,
+      replace: `return submit(this.#raft, { ticket, commands, change: null });`,
+    }],
+  },
+  {
+    id: "sleep-without-agreement",
+    hazard: "H107",
+    what: "a follower sleeps although it has more entries than the leader",
+    tests: ["tests/core/quiesce_test.ts"],
+    patches: [{
+      file: QUIESCE,
+      find: `log.lastIndex === message.commitIndex;`,
+      replace: `log.lastIndex >= message.commitIndex;`,
+    }],
+  },
+  {
+    id: "sleeping-follower-unheard",
+    hazard: "H107",
+    what: "a follower that cannot sleep yet does not tell the leader",
+    tests: ["tests/core/quiesce_test.ts"],
+    patches: [
+      {
+        file: QUIESCE,
+        find: `rest.end();
+    ping(raft, message.from);`,
+        replace: ``,
+      },
+      {
+        file: QUIESCE,
+        find: `if (progress.matchIndex < log.lastIndex) return false;`,
+        replace: ``,
+      },
+      {
+        file: QUIESCE,
+        find: `if (progress.state !== "replicate") return false;`,
+        replace: `if (progress.nextIndex < 0) return false;`,
+      },
+      {
+        file: STEP,
+        find: `case "quiesce":
+      hearLeader(raft, message.from);`,
+        replace: `case "quiesce":
+      raft.electionElapsed = -Infinity;`,
+      },
+    ],
+  },
+  {
+    id: "sleep-forgets-absent",
+    hazard: "H107",
+    what: "a sleeping leader does not remember which members were absent",
+    patches: [{
+      file: QUIESCE,
+      find:
+        `rest.absent = raft.tracker.members.filter((id) => isSilent(raft, id));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sleep-needs-everybody",
+    hazard: "H107",
+    what: "a group cannot sleep while one member is down",
+    patches: [{
+      file: QUIESCE,
+      find: `if (isSilent(raft, id)) continue;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "stalled-leader-stays",
+    hazard: "H20",
+    what: "a leader with a hanging disk continues to lead",
+    tests: ["tests/core/stall_test.ts"],
+    patches: [{
+      file: TRANSFER,
+      find: `if (!raft.isStalled || raft.transferTarget !== null) return;`,
+      replace: `if (raft.id > 0) return;`,
+    }],
+  },
+  {
+    id: "hung-machine-leads",
+    hazard: "H20",
+    what: "a leader whose apply() never returns continues to lead",
+    tests: ["tests/host/member/hanging_machines_test.ts"],
+    patches: [{
+      file: "src/host/member/member.ts",
+      find: `this.core.tick(now, this.machineWatch.isStalled);`,
+      replace: `this.core.tick(now);`,
+    }],
+  },
+  {
+    id: "tick-delay-with-fraction",
+    hazard: "H119",
+    what:
+      "the ticker waits for a fraction of a millisecond that the clock drops",
+    tests: ["tests/host/engine/coarse_clock_test.ts"],
+    patches: [{
+      file: "src/host/engine/clock.ts",
+      find: `const wholeMs = Math.ceil(delayMs);`,
+      replace: `const wholeMs = delayMs;`,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const TIME: readonly Mutant[] = [...LEASES, ...REST];

@@ -1,0 +1,89 @@
+/**
+ * Copies of the project to which the patches of mutants are applied.
+ *
+ * @module
+ */
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { type Mutant, patchedFiles } from "./mutant.ts";
+
+/** Files and folders that the suites need. */
+const NEEDED: readonly string[] = [
+  "deno.json",
+  "deno.lock",
+  "deno.offline.json",
+  "deno.offline.lock",
+  "examples",
+  "mod.ts",
+  "src",
+  "storage",
+  "tests",
+  "tools",
+  "transports",
+];
+
+/** A copy of the project. It contains the patches of at most one mutant. */
+export class Workshop {
+  /** Root of the copy. */
+  readonly folder: string;
+  /** Paths of the files that are currently patched. */
+  #patched: readonly string[] = [];
+  /** Original text of each file that was read, by path. */
+  readonly #originals = new Map<string, string>();
+
+  /** Copies the needed files of the project at `sources`. */
+  constructor(sources: string) {
+    this.folder = mkdtempSync(join(tmpdir(), "balsa-mutants-"));
+    for (const path of NEEDED) {
+      const target = join(this.folder, path);
+      mkdirSync(dirname(target), { recursive: true });
+      cpSync(join(sources, path), target, { recursive: true });
+    }
+  }
+
+  /**
+   * Removes the patches of the previous mutant and applies those of `mutant`.
+   * With `undefined`, the copy equals the original again.
+   *
+   * @throws {StalePatchError} If the patches do not fit the sources.
+   */
+  become(mutant: Mutant | undefined): void {
+    const read = (file: string) => this.#original(file);
+    const files = mutant === undefined
+      ? new Map<string, string>()
+      : patchedFiles(mutant, read);
+    for (const file of this.#patched) {
+      writeFileSync(join(this.folder, file), read(file));
+    }
+    for (const [file, text] of files) {
+      writeFileSync(join(this.folder, file), text);
+    }
+    this.#patched = [...files.keys()];
+  }
+
+  /** Deletes the copy. */
+  close(): void {
+    if (existsSync(this.folder)) rmSync(this.folder, { recursive: true });
+  }
+
+  /**
+   * Returns the original text of a file. Each file is read before its first
+   * patch.
+   */
+  #original(file: string): string {
+    const known = this.#originals.get(file);
+    if (known !== undefined) return known;
+    const text = readFileSync(join(this.folder, file), "utf8");
+    this.#originals.set(file, text);
+    return text;
+  }
+}

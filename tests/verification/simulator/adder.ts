@@ -1,0 +1,90 @@
+/**
+ * A small state machine, as a user would write it, and operations of its
+ * clients.
+ *
+ * @module
+ */
+import type {
+  Applied,
+  HistoryEntry,
+  Schema,
+  SnapshotSource,
+  StateMachine,
+  Workload,
+} from "../../../src/testing/sim/mod.ts";
+
+/**
+ * A state machine that adds numbers. Every command and query returns the sum.
+ * Commands are applied asynchronously.
+ */
+export class Adder implements StateMachine<number, number, "sum", number> {
+  readonly command: Schema<number> = { parse: Number };
+  protected sum = 0;
+
+  async apply(entries: readonly Applied<number>[]): Promise<number[]> {
+    const results: number[] = [];
+    for (const entry of entries) {
+      await Promise.resolve();
+      results.push(this.add(entry));
+    }
+    return results;
+  }
+
+  query(): number | Promise<number> {
+    return this.sum;
+  }
+
+  snapshot(): SnapshotSource {
+    const text = this.write();
+    return {
+      async *chunks() {
+        for (const character of text) {
+          yield await Promise.resolve(new TextEncoder().encode(character));
+        }
+      },
+    };
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    let text = "";
+    for await (const chunk of chunks) text += new TextDecoder().decode(chunk);
+    this.read(text);
+  }
+
+  /** Applies one command. */
+  protected add({ command }: Applied<number>): number {
+    return this.sum += command;
+  }
+
+  /** Returns the state as text of single-byte characters. */
+  protected write(): string {
+    return `${this.sum}`;
+  }
+
+  /** Restores the state from a text that `write` has returned. */
+  protected read(text: string): void {
+    this.sum = Number(text);
+  }
+}
+
+/** The history that clients of an {@linkcode Adder} saw. */
+export type AdderHistory = readonly HistoryEntry<
+  number,
+  number,
+  "sum",
+  number
+>[];
+
+/** A workload whose clients add numbers and query the sum. */
+export function adding(
+  machine: () => StateMachine<number, number, "sum", number> = () =>
+    new Adder(),
+): Workload<number, number, "sum", number> {
+  return {
+    machine,
+    next: (random) =>
+      random.chance(300)
+        ? { type: "query", query: "sum" }
+        : { type: "command", command: random.between(1, 9) },
+  };
+}

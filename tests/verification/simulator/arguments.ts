@@ -1,0 +1,187 @@
+/**
+ * The command line of the simulator.
+ *
+ * @module
+ */
+import { parseArgs } from "node:util";
+import { messageOf } from "../../../src/contracts/errors.ts";
+import {
+  drawOptions,
+  overridden,
+  type SimOverrides,
+} from "../../../src/testing/sim/mod.ts";
+
+/** Printed for `--help` and for invalid arguments. */
+export const USAGE: string =
+  `deno task sim --seed N | --seeds A..B | --list FILE | --replay FILE
+
+  --seed N       run one seed and print the options it drew
+  --seeds A..B   run a range of seeds and print a summary
+  --list FILE    run the seeds in FILE, one per line; # starts a comment
+  --replay FILE  replay a recorded trace and compare all events, or replay the
+                 recording of a member (kv record) and compare its states
+  --ticks N      length of the phase with faults (default: the seed's)
+  --options JSON override options of the seed; --seed prints all of them
+  --workers N    worker processes for several seeds (default 2)
+  --machine kv   run the key-value store and check its locks, leases, watches
+                 and transactions (default: a machine that keeps lists)
+  --bug NAME     enable a deliberate bug; --bug list prints all of them
+  --shrink       search for a smaller run with the first failure
+  --trace FILE   with --seed: record the run as lines of JSON; with --replay
+                 and the recording of a member: write a line for each input
+
+Exit codes: 0 success, 1 safety violation, 2 liveness violation, 3 crash,
+4 coverage marks missing after 2000 seeds or more, 5 the replay differs from
+the recording, 64 invalid arguments.`;
+
+/** The parsed command line. */
+export interface SimArguments {
+  readonly seeds: SeedChoice;
+  /** Fixed values for some options. The seed determines the others. */
+  readonly overrides: SimOverrides;
+  readonly workers: number;
+  readonly bug: string | undefined;
+  /** The state machine. */
+  readonly machine: "kv" | "lists";
+  readonly trace: string | undefined;
+  /** Whether to search for a smaller failing run. */
+  readonly shrink: boolean;
+  /** The part of the seeds that a worker process runs. Set by the campaign. */
+  readonly share: { readonly of: number; readonly number: number } | undefined;
+}
+
+/** The seeds to run, or another task. */
+export type SeedChoice =
+  | { readonly type: "one"; readonly seed: number }
+  | { readonly type: "range"; readonly from: number; readonly through: number }
+  | { readonly type: "file"; readonly path: string }
+  | { readonly type: "trace"; readonly path: string }
+  | { readonly type: "help" }
+  | { readonly type: "bugs" };
+
+const OPTIONS = {
+  seed: { type: "string" },
+  seeds: { type: "string" },
+  list: { type: "string" },
+  replay: { type: "string" },
+  ticks: { type: "string" },
+  options: { type: "string" },
+  workers: { type: "string", default: "2" },
+  machine: { type: "string", default: "lists" },
+  bug: { type: "string" },
+  shrink: { type: "boolean", default: false },
+  trace: { type: "string" },
+  share: { type: "string" },
+  help: { type: "boolean", short: "h" },
+} as const;
+
+type Values = ReturnType<
+  typeof parseArgs<{ options: typeof OPTIONS }>
+>["values"];
+
+/**
+ * Parses the arguments.
+ *
+ * @throws {TypeError} If an argument is unknown or invalid, or has no value.
+ */
+export function parseArguments(words: readonly string[]): SimArguments {
+  const { values } = parseArgs({ args: [...words], options: OPTIONS });
+  const { bug, trace, shrink } = values;
+  return {
+    seeds: chooseSeeds(values),
+    overrides: parseOverrides(values.options, values.ticks),
+    workers: parseCount("workers", values.workers),
+    bug,
+    machine: parseMachine(values),
+    trace,
+    shrink,
+    share: parseShare(values.share),
+  };
+}
+
+function chooseSeeds(values: Values): SeedChoice {
+  if (values.help) return { type: "help" };
+  if (values.bug === "list") return { type: "bugs" };
+  const { seed, seeds, list, replay: trace } = values;
+  const given = [seed, seeds, list, trace].filter((one) => one !== undefined);
+  if (given.length !== 1) {
+    throw new TypeError(
+      `Cannot choose seeds: found ${given.length} of --seed, --seeds, --list and --replay, expected one`,
+    );
+  }
+  if (seed !== undefined) return { type: "one", seed: parseSeed(seed) };
+  if (list !== undefined) return { type: "file", path: list };
+  if (trace !== undefined) return { type: "trace", path: trace };
+  const [from = "", through = "", ...more] = (seeds ?? "").split("..");
+  if (more.length > 0) {
+    throw new TypeError(`Cannot parse --seeds "${seeds}": expected A..B`);
+  }
+  const range = { from: parseSeed(from), through: parseSeed(through) };
+  if (range.through < range.from) {
+    throw new TypeError(
+      `Cannot parse --seeds "${seeds}": the end is below the start`,
+    );
+  }
+  return { type: "range", ...range };
+}
+
+/**
+ * Parses a seed.
+ *
+ * @throws {TypeError} If `text` is not a seed.
+ */
+export function parseSeed(text: string): number {
+  const seed = Number(text);
+  if (/^\d+$/.test(text) && Number.isSafeInteger(seed)) return seed;
+  throw new TypeError(
+    `Cannot parse the seed "${text}": expected a whole number from 0 on`,
+  );
+}
+
+function parseMachine(
+  { machine, replay, trace }: Values,
+): SimArguments["machine"] {
+  if (machine !== "kv" && machine !== "lists") {
+    throw new TypeError(
+      `Cannot parse --machine "${machine}": expected kv or lists`,
+    );
+  }
+  if (machine === "kv" && (trace ?? replay) !== undefined) {
+    throw new TypeError(
+      "Cannot record or replay a run with --machine kv: traces only support the default machine",
+    );
+  }
+  return machine;
+}
+
+function parseCount(name: string, text: string): number {
+  const count = Number(text);
+  if (/^\d+$/.test(text) && count >= 1 && count <= 100_000) return count;
+  throw new TypeError(
+    `Cannot parse --${name} "${text}": expected a whole number from 1 to 100000`,
+  );
+}
+
+function parseOverrides(
+  text: string | undefined,
+  ticks: string | undefined,
+): SimOverrides {
+  let given: SimOverrides;
+  try {
+    given = JSON.parse(text ?? "{}");
+    overridden(drawOptions(1), given);
+  } catch (error) {
+    throw new TypeError(
+      `Cannot parse --options ${text}: ${messageOf(error)}`,
+    );
+  }
+  return ticks === undefined
+    ? given
+    : { ...given, ticks: parseCount("ticks", ticks) };
+}
+
+function parseShare(text: string | undefined): SimArguments["share"] {
+  if (text === undefined) return undefined;
+  const [number = "", of = ""] = text.split("/");
+  return { number: parseCount("share", number), of: parseCount("share", of) };
+}

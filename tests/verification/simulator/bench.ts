@@ -1,0 +1,160 @@
+/**
+ * Helpers for tests of single parts of the simulator.
+ *
+ * @module
+ */
+import { assertEquals, assertThrows } from "@std/assert";
+import {
+  type ConfState,
+  EMPTY_CONF,
+  INITIAL_HARD_STATE,
+  type NodeId,
+  type RawNodeOptions,
+} from "../../../src/core/mod.ts";
+import { GroupDisk } from "../../../src/testing/sim/disk.ts";
+import { CALM_NETWORK } from "../../../src/testing/sim/liveness.ts";
+import { LogPrefix } from "../../../src/testing/sim/logs.ts";
+import { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import {
+  addMarks,
+  drawOptions,
+  type Mark,
+  type MarkCounts,
+  type NetworkOptions,
+  noMarks,
+  type SimFailure,
+  SimRandom,
+  type SimResult,
+  Violation,
+} from "../../../src/testing/sim/mod.ts";
+import { SimNetwork } from "../../../src/testing/sim/network.ts";
+import {
+  type ProcessParts,
+  SimClock,
+  SimProcess,
+} from "../../../src/testing/sim/process.ts";
+import { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
+import { Wiring, type WiringParts } from "../../../src/testing/sim/wiring.ts";
+import { restored } from "../../core/cluster.ts";
+
+/** Creates virtual time without an observer and without a limit. */
+export function newTime(): VirtualTime {
+  return new VirtualTime({ observe: () => {}, maxSteps: () => Infinity });
+}
+
+/** Creates a process with an exact clock and without delays. */
+export function newProcess(
+  time: VirtualTime,
+  parts: Partial<ProcessParts> = {},
+): SimProcess {
+  return new SimProcess({
+    host: 1,
+    life: 1,
+    time,
+    clock: new SimClock(1000),
+    random: new SimRandom(1),
+    turnMs: 0,
+    jitterMs: 0,
+    roundsDown: false,
+    ...parts,
+  });
+}
+
+/** Lets virtual time pass until `work` settles. */
+export async function drive<T>(
+  time: VirtualTime,
+  work: Promise<T>,
+): Promise<T> {
+  let isOver = false;
+  const end = () => {
+    isOver = true;
+  };
+  work.then(end, end);
+  while (!isOver) await time.runUntil(time.now + 1);
+  return await work;
+}
+
+/** Creates the checkers' view of an empty disk. */
+export function newView(committed: LogPrefix = new LogPrefix()): GroupDisk {
+  return new GroupDisk({ committed, omittedDigest: () => 0 });
+}
+
+/** Options of a core with an empty log, by default the only voter. */
+export function newCoreOptions(
+  id: NodeId,
+  conf: ConfState = { ...EMPTY_CONF, voters: [id] },
+): RawNodeOptions {
+  const disk = { hardState: INITIAL_HARD_STATE, entries: [] };
+  return { id, random: () => 0.5, restored: restored(disk, conf) };
+}
+
+/** A network without faults, and the parts that connect hosts to it. */
+export function newNetwork(
+  time: VirtualTime,
+  options: Partial<NetworkOptions> = {},
+): WiringParts & { readonly wiring: Wiring } {
+  const marks = new MarkCounter();
+  const random = new SimRandom(1);
+  const network: SimNetwork = new SimNetwork({
+    options: { ...CALM_NETWORK, spreadMs: 0, ...options },
+    random,
+    marks,
+    deliver: (delayMs, packet) => wiring.deliver(delayMs, packet),
+  });
+  const parts: WiringParts = {
+    options: drawOptions(1),
+    time,
+    network,
+    random,
+    marks,
+    pieceMs: () => 5,
+    onSend: () => {},
+    onArrival: () => {},
+  };
+  const wiring: Wiring = new Wiring(parts);
+  return { ...parts, wiring };
+}
+
+/**
+ * Runs the seeds from 1 on until one fails as wanted, and returns this failure.
+ *
+ * @throws {Error} If none of the first `count` seeds fails as wanted.
+ */
+export async function findFailure(
+  count: number,
+  run: (seed: number) => Promise<Pick<SimResult, "failure">>,
+  isWanted: (failure: SimFailure) => boolean = () => true,
+): Promise<SimFailure> {
+  const others: string[] = [];
+  for (let seed = 1; seed <= count; seed++) {
+    const { failure } = await run(seed);
+    if (failure !== undefined && isWanted(failure)) return failure;
+    if (failure !== undefined) others.push(failure.message);
+  }
+  throw new Error(`${count} seeds only failed with: ${others.join("; ")}`);
+}
+
+/**
+ * Runs the seeds from 1 on until each `wanted` situation has occurred. Returns
+ * how often each situation occurred. Every run must pass.
+ */
+export async function reachMarks(
+  count: number,
+  wanted: readonly Mark[],
+  run: (seed: number) => Promise<SimResult>,
+): Promise<MarkCounts> {
+  let marks = noMarks();
+  for (let seed = 1; seed <= count; seed++) {
+    const result = await run(seed);
+    assertEquals(result.failure, undefined, `seed ${seed}`);
+    marks = addMarks(marks, result.marks);
+    if (wanted.every((mark) => marks[mark] > 0)) return marks;
+  }
+  const missing = wanted.filter((mark) => marks[mark] === 0);
+  throw new Error(`${count} seeds did not reach ${missing.join(", ")}`);
+}
+
+/** Asserts that a checker reports a violation with `text` in its message. */
+export function assertViolation(work: () => void, text: string): Violation {
+  return assertThrows(work, Violation, text);
+}

@@ -1,0 +1,429 @@
+/**
+ * Byte streams between simulated machines, like TCP connections. They keep the
+ * order of bytes, and deliver them in pieces of any size.
+ *
+ * @module
+ */
+import { EventEmitter } from "node:events";
+import type { NodeId } from "../../../src/core/types.ts";
+import type { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import type { Carried, SimNetwork } from "../../../src/testing/sim/network.ts";
+import type { SimRandom } from "../../../src/testing/sim/prng.ts";
+import type { SimProcess } from "../../../src/testing/sim/process.ts";
+import type { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
+import {
+  FRAME_HEADER_BYTES,
+  FRAME_KIND,
+  readLength,
+} from "../../../src/codec/wire.ts";
+import type { DuplexLike } from "../../../transports/link/duplex_channel.ts";
+
+/** Delay before the first retransmission. It doubles for each further one. */
+const RETRANSMIT_MS = 200;
+/** Maximum delay before a retransmission. */
+const MAX_RETRANSMIT_MS = 800;
+/** Maximum number of retransmissions after the sender closed the stream. */
+const MAX_ORPHAN_TRIES = 8;
+/** Probability that sending over a cut link resets the connection. */
+const CUT_RESETS_PERMILLE = 50;
+/** Probability that the loss of a piece resets the connection. */
+const LOSS_RESETS_PERMILLE = 20;
+/** Probability that a delivery contains only a part of the available bytes. */
+const SPLIT_PERMILLE = 30;
+
+/** Shared state of all streams of a run. */
+export interface StreamWorld {
+  readonly time: VirtualTime;
+  readonly network: SimNetwork;
+  readonly random: SimRandom;
+  readonly marks: MarkCounter;
+  /** A write waits while more than this number of bytes are in flight. */
+  readonly bufferBytes: number;
+  /**
+   * Share of writes in which a byte is damaged. No byte is damaged after the
+   * phase with faults.
+   */
+  readonly damagePermille: number;
+  /** Number of damaged writes. */
+  damagedCount: number;
+  /** All open streams. */
+  readonly streams: Set<ByteStream>;
+  /** Pipes that contain bytes on their way to the other machine. */
+  readonly pipes: Set<Pipe>;
+  /** Returns true if a machine sends nothing at all, not even resets. */
+  isSilent(host: NodeId): boolean;
+}
+
+/** The host and process at one end of a connection. */
+export interface StreamOwner {
+  readonly host: NodeId;
+  readonly process: SimProcess;
+  /**
+   * Removes and returns the messages that the next write may contain. Only
+   * defined for the host that opened the connection.
+   */
+  readonly takeQueued?: (() => readonly Carried[]) | undefined;
+}
+
+/** The bytes of one write. */
+interface Chunk {
+  readonly bytes: Uint8Array;
+  readonly messages: readonly Carried[];
+  /** Time before which the bytes cannot arrive at the other machine. */
+  readonly dueAt: number;
+}
+
+/** One end of a connection, with the interface of a Node socket. */
+export class ByteStream extends EventEmitter implements DuplexLike {
+  readonly owner: StreamOwner;
+  /** True until the first byte arrives from the other end. */
+  isUnheard = true;
+  isPaused: boolean;
+  readonly #world: StreamWorld;
+  #out: Pipe | undefined;
+  #in: Pipe | undefined;
+
+  private constructor(world: StreamWorld, owner: StreamOwner) {
+    super();
+    // The accepting host starts to read after it has accepted the connection.
+    this.isPaused = owner.takeQueued === undefined;
+    this.#world = world;
+    this.owner = owner;
+    world.streams.add(this);
+  }
+
+  /** Creates a connection. Returns the dialler's end and the acceptor's end. */
+  static pair(
+    world: StreamWorld,
+    dialler: StreamOwner,
+    acceptor: StreamOwner,
+  ): readonly [ByteStream, ByteStream] {
+    const near = new ByteStream(world, dialler);
+    const far = new ByteStream(world, acceptor);
+    near.#out = far.#in = new Pipe(world, near, far);
+    far.#out = near.#in = new Pipe(world, far, near);
+    return [near, far];
+  }
+
+  /** True if the stream is open and its process was not killed. */
+  get isOpen(): boolean {
+    return this.#world.streams.has(this) && !this.owner.process.isOver;
+  }
+
+  write(bytes: Uint8Array, callback: (error?: Error | null) => void): void {
+    if (this.isOpen) this.#out?.write(bytes, callback);
+    else if (!this.owner.process.isOver) callback(new Error("write EPIPE"));
+  }
+
+  end(): void {
+    if (this.isOpen) this.#out?.end();
+  }
+
+  pause(): void {
+    this.isPaused = true;
+  }
+
+  resume(): void {
+    if (!this.isPaused) return;
+    this.isPaused = false;
+    this.#in?.plan(0);
+  }
+
+  /**
+   * Closes the stream. Called by the process, or by the kernel after the
+   * process was killed.
+   */
+  destroy(): void {
+    if (!this.#world.streams.delete(this)) return;
+    if (this.owner.process.isOver) this.#in?.turnAway();
+    // If some bytes were not read, the other end receives a reset.
+    if ((this.#in?.bytes ?? 0) > 0) this.#out?.reset();
+    else this.#out?.end();
+  }
+
+  /**
+   * The machine has lost power. Only bytes that are already on their way
+   * arrive.
+   */
+  silence(): void {
+    this.#world.streams.delete(this);
+    this.#in?.turnAway();
+    this.#out?.silence();
+  }
+
+  /** The kernel has learned that the connection is broken. */
+  fail(): void {
+    this.#out?.drop();
+    if (!this.isOpen) return;
+    this.owner.process.enter(() => {
+      if (!this.#world.streams.delete(this)) return;
+      const isDialler = this.owner.takeQueued !== undefined;
+      if (isDialler && this.isUnheard) this.#world.marks.hit("handshakeCut");
+      // The process does not know of the connection yet.
+      if (this.listenerCount("error") === 0) return;
+      this.emit("error", new Error("read ECONNRESET"));
+      this.emit("close");
+    });
+  }
+
+  /** The other end has closed the connection, so this end closes as well. */
+  ended(): void {
+    this.emit("end");
+    this.destroy();
+    this.emit("close");
+  }
+}
+
+/** One direction of a connection. */
+export class Pipe {
+  /** Number of bytes that were written but not read yet. */
+  bytes = 0;
+  readonly #world: StreamWorld;
+  readonly #from: ByteStream;
+  readonly #to: ByteStream;
+  readonly #chunks: Chunk[] = [];
+  /** Number of bytes of the first chunk that were already read. */
+  #taken = 0;
+  /** A write that waits for free buffer space. */
+  #writer: (() => void) | undefined;
+  #state: "open" | "ending" | "silent" | "over" = "open";
+  /** Whether an arrival is scheduled or waits for a paused process. */
+  #isBusy = false;
+  /** Whether bytes wait for a paused process. */
+  #isAtDoor = false;
+  #retransmitMs = RETRANSMIT_MS;
+  #orphanTries = 0;
+
+  constructor(world: StreamWorld, from: ByteStream, to: ByteStream) {
+    this.#world = world;
+    this.#from = from;
+    this.#to = to;
+  }
+
+  /** Messages that may still arrive. */
+  messages(): Carried[] {
+    return this.#chunks.flatMap(({ messages }) => messages);
+  }
+
+  /** Accepts bytes. Calls back when there is space for more. */
+  write(bytes: Uint8Array, callback: () => void): void {
+    const { bufferBytes, network, pipes, random, time } = this.#world;
+    const kind = bytes[4];
+    const mayHold = kind === FRAME_KIND.messages || kind === FRAME_KIND.ping;
+    const messages = mayHold && this.#from.owner.takeQueued?.() || [];
+    if (this.#state !== "open") return callback();
+    if (!network.isCalm && random.chance(this.#world.damagePermille)) {
+      this.#world.damagedCount++;
+      damage(bytes, random);
+    }
+    const before = this.#chunks.at(-1)?.dueAt ?? 0;
+    const dueAt = Math.max(before, time.now + network.travelMs());
+    this.#chunks.push({ bytes, messages, dueAt });
+    this.bytes += bytes.length;
+    pipes.add(this);
+    if (this.bytes <= bufferBytes) callback();
+    else this.#writer = callback;
+    this.plan(dueAt - time.now);
+  }
+
+  /** Ends this direction after all written bytes were delivered. */
+  end(): void {
+    if (this.#state !== "open") return;
+    this.#state = "ending";
+    this.plan(this.#world.network.travelMs());
+  }
+
+  /** Sends nothing more and does not retransmit. */
+  silence(): void {
+    this.#state = "silent";
+    if (this.#chunks.length === 0) this.drop();
+  }
+
+  /** Drops all bytes and resets the other end if it is reachable. */
+  reset(): void {
+    this.drop();
+    this.#tellReset(this.#from, this.#to, () => {});
+  }
+
+  /** Drops all bytes. */
+  drop(): void {
+    this.#state = "over";
+    this.#chunks.length = 0;
+    this.bytes = 0;
+    this.#writer = undefined;
+    this.#world.pipes.delete(this);
+  }
+
+  /** Schedules the next arrival if anything is on its way. */
+  plan(delayMs: number): void {
+    const isIdle = this.#chunks.length === 0 && this.#state !== "ending";
+    if (this.#isBusy || isIdle) return;
+    this.#isBusy = true;
+    const { host } = this.#to.owner;
+    this.#world.time.later(delayMs, { type: "bytes", host }, () => {
+      this.#isBusy = false;
+      if (this.#state !== "over") this.#arrive();
+    });
+  }
+
+  /**
+   * Called when bytes are due at the other machine. The link may still lose or
+   * delay them.
+   */
+  #arrive(): void {
+    const { network, random, time } = this.#world;
+    const { host, process } = this.#to.owner;
+    const link = { from: this.#from.owner.host, to: host };
+    if (network.isCut(link.from, link.to)) {
+      return this.#lose(CUT_RESETS_PERMILLE);
+    }
+    const delayMs = Math.max(
+      network.clogMs(link, time.now),
+      (this.#chunks[0]?.dueAt ?? 0) - time.now,
+    );
+    if (delayMs > 0) return this.plan(delayMs);
+    if (random.chance(network.lossPermille)) {
+      return this.#lose(LOSS_RESETS_PERMILLE);
+    }
+    if (!this.#to.isOpen) return this.#refuse();
+    this.#retransmitMs = RETRANSMIT_MS;
+    this.#isBusy = this.#isAtDoor = true;
+    process.enter(() => {
+      this.#isBusy = this.#isAtDoor = false;
+      if (this.#state !== "over") this.#handOver();
+    });
+  }
+
+  /**
+   * Called after the receiving process was killed and the stream was closed.
+   * Refuses the bytes that were waiting for the process, if any.
+   */
+  turnAway(): void {
+    if (!this.#isAtDoor) return;
+    this.#isBusy = this.#isAtDoor = false;
+    this.plan(0);
+  }
+
+  /** Delivers bytes to the process. */
+  #handOver(): void {
+    const { bufferBytes, random, time } = this.#world;
+    const to = this.#to;
+    if (!to.isOpen) return this.#refuse();
+    if (to.isPaused) return;
+    let size = 0;
+    for (const { bytes, dueAt } of this.#chunks) {
+      if (dueAt <= time.now) size += bytes.length;
+    }
+    size -= this.#taken;
+    const isSplit = size > 1 && random.chance(SPLIT_PERMILLE);
+    if (isSplit) size = random.between(1, size - 1);
+    if (size > 0) {
+      to.isUnheard = false;
+      to.emit("data", this.#take(size));
+    }
+    const writer = this.#writer;
+    if (writer !== undefined && this.bytes <= bufferBytes) {
+      this.#writer = undefined;
+      this.#from.owner.process.enter(writer);
+    }
+    const next = this.#chunks[0];
+    if (next !== undefined) {
+      return this.plan(Math.max(isSplit ? 1 : 0, next.dueAt - time.now));
+    }
+    this.#world.pipes.delete(this);
+    if (this.#state === "open") return;
+    const hasEnded = this.#state === "ending";
+    this.drop();
+    if (hasEnded && to.isOpen) to.ended();
+  }
+
+  #take(size: number): Uint8Array {
+    const piece = new Uint8Array(size);
+    let length = 0;
+    while (length < size) {
+      const bytes = this.#chunks[0]?.bytes ?? piece;
+      const part = bytes.subarray(this.#taken, this.#taken + size - length);
+      piece.set(part, length);
+      length += part.length;
+      this.#taken += part.length;
+      if (this.#taken < bytes.length) break;
+      this.#taken = 0;
+      this.#chunks.shift();
+    }
+    this.bytes -= size;
+    const rest = this.#chunks[0]?.bytes;
+    if (rest !== undefined && isInsideFrame(rest, this.#taken)) {
+      this.#world.marks.hit("frameInPieces");
+    }
+    return piece;
+  }
+
+  /** Handles lost bytes: sends them again or breaks the connection. */
+  #lose(resetsPermille: number): void {
+    const { network, random } = this.#world;
+    if (!network.isCalm && random.chance(resetsPermille)) {
+      this.drop();
+      this.#from.fail();
+      if (random.chance(500)) this.#to.fail();
+    } else this.#sendAgain();
+  }
+
+  #sendAgain(): void {
+    const isOrphan = !this.#from.isOpen;
+    const isGivenUp = isOrphan && ++this.#orphanTries > MAX_ORPHAN_TRIES;
+    if (this.#state === "silent" || isGivenUp) return this.drop();
+    this.plan(this.#retransmitMs);
+    this.#retransmitMs = Math.min(MAX_RETRANSMIT_MS, 2 * this.#retransmitMs);
+  }
+
+  /**
+   * The other end is closed. Its machine answers with a reset, unless it has no
+   * power.
+   */
+  #refuse(): void {
+    if (this.#world.isSilent(this.#to.owner.host)) return this.#sendAgain();
+    this.#isBusy = true;
+    this.#tellReset(this.#to, this.#from, (hasArrived) => {
+      this.#isBusy = false;
+      if (!hasArrived && this.#state !== "over") this.#sendAgain();
+    });
+  }
+
+  #tellReset(
+    by: ByteStream,
+    whom: ByteStream,
+    done: (hasArrived: boolean) => void,
+  ): void {
+    const { network, time } = this.#world;
+    const { host } = whom.owner;
+    time.later(network.travelMs(), { type: "reset", host }, () => {
+      const hasArrived = !network.isCut(by.owner.host, host);
+      if (hasArrived) whom.fail();
+      done(hasArrived);
+    });
+  }
+}
+
+/**
+ * Returns true if `at` is inside a frame. `bytes` starts with a complete frame.
+ */
+function isInsideFrame(bytes: Uint8Array, at: number): boolean {
+  let start = 0;
+  while (start < at) start += 4 + readLength(bytes, start);
+  return start > at;
+}
+
+/**
+ * Damages a byte whose change the protocol detects. In a snapshot chunk, this
+ * can be any byte, because the data has a checksum. In other frames, it is a
+ * byte of the header. In a frame with messages, it can also be one of the bytes
+ * that contain the number of messages.
+ */
+function damage(bytes: Uint8Array, random: SimRandom): void {
+  const kind = bytes[4];
+  const guardedBytes = kind === FRAME_KIND.snapshotChunk
+    ? bytes.length
+    : FRAME_HEADER_BYTES + (kind === FRAME_KIND.messages ? 3 : 0);
+  const at = random.below(Math.min(bytes.length, guardedBytes));
+  bytes[at] = (bytes[at] ?? 0) ^ random.between(1, 255);
+}

@@ -1,0 +1,136 @@
+/**
+ * Runs many seeds in worker processes. The summary does not depend on how the
+ * seeds are distributed.
+ *
+ * @module
+ */
+import { spawn } from "node:child_process";
+import process from "node:process";
+import { createInterface } from "node:readline";
+import {
+  addMarks,
+  type MarkCounts,
+  MARKS,
+  noMarks,
+  type SimFailure,
+  type SimResult,
+} from "../../../src/testing/sim/mod.ts";
+import type { SimArguments } from "./arguments.ts";
+
+/** The result of one seed, as a worker reports it. */
+export type SeedReport =
+  & Omit<SimResult, "elapsedMs" | "failure" | "options">
+  & {
+    readonly failure:
+      | Pick<SimFailure, "check" | "kind" | "message">
+      | undefined;
+  };
+
+/**
+ * A campaign with at least this number of seeds must reach every coverage mark.
+ */
+export const MARKED_CAMPAIGN_SEEDS = 2_000;
+
+/** Returns the part of a result that a campaign needs. */
+export function reportOf(
+  { elapsedMs: _, options: __, failure, ...report }: SimResult,
+): SeedReport {
+  if (failure === undefined) return { ...report, failure };
+  const { check, kind, message } = failure;
+  return { ...report, failure: { check, kind, message } };
+}
+
+/**
+ * Runs seeds in worker processes. Calls `onReport` for each result as it
+ * arrives.
+ */
+export async function runInWorkers(
+  words: readonly string[],
+  workers: number,
+  onReport: (report: SeedReport) => void,
+): Promise<void> {
+  const shares = Array.from({ length: workers }, (_, i) => i + 1);
+  await Promise.all(
+    shares.map((number) =>
+      runWorker([...words, "--share", `${number}/${workers}`], onReport)
+    ),
+  );
+}
+
+async function runWorker(
+  words: readonly string[],
+  onReport: (report: SeedReport) => void,
+): Promise<void> {
+  const script = process.argv[1];
+  if (script === undefined) {
+    throw new Error("Cannot start workers: the path of the script is unknown");
+  }
+  const isDeno = "deno" in process.versions;
+  const command = isDeno ? ["run", "-A", script] : [script];
+  const child = spawn(process.execPath, [...command, ...words], {
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  const exited = new Promise<number | null>((resolve, reject) => {
+    child.once("error", reject);
+    child.once("close", resolve);
+  });
+  for await (const line of createInterface({ input: child.stdout })) {
+    onReport(JSON.parse(line));
+  }
+  const code = await exited;
+  if (code !== 0) throw new Error(`A worker exited with code ${code}`);
+}
+
+/** The results of a campaign. */
+export interface CampaignSummary {
+  readonly seeds: number;
+  readonly failures: readonly SeedReport[];
+  readonly steps: number;
+  readonly committedCount: number;
+  readonly okCount: number;
+  readonly unknownCount: number;
+  readonly marks: MarkCounts;
+  readonly missingMarks: readonly string[];
+  /**
+   * True if a missing coverage mark is a failure, because the campaign is long
+   * enough.
+   */
+  readonly needsAllMarks: boolean;
+  /** Combined hash of all runs, in the order of their seeds. */
+  readonly hash: string;
+}
+
+/**
+ * Summarizes reports in the order of their seeds. Only campaigns with the
+ * default machine can reach all coverage marks.
+ */
+export function summarize(
+  reports: readonly SeedReport[],
+  machine: SimArguments["machine"] = "lists",
+): CampaignSummary {
+  const ordered = [...reports].sort((left, right) => left.seed - right.seed);
+  let marks = noMarks();
+  const sum = { steps: 0, committedCount: 0, okCount: 0, unknownCount: 0 };
+  let hash = 0n;
+  for (const report of ordered) {
+    marks = addMarks(marks, report.marks);
+    sum.steps += report.steps;
+    sum.committedCount += report.committedCount;
+    sum.okCount += report.okCount;
+    sum.unknownCount += report.unknownCount;
+    hash = BigInt.asUintN(
+      64,
+      hash * 6364136223846793005n + BigInt(`0x${report.hash}`) + 1n,
+    );
+  }
+  return {
+    ...sum,
+    seeds: ordered.length,
+    failures: ordered.filter(({ failure }) => failure !== undefined),
+    marks,
+    missingMarks: MARKS.filter((mark) => marks[mark] === 0),
+    needsAllMarks: machine === "lists" &&
+      ordered.length >= MARKED_CAMPAIGN_SEEDS,
+    hash: hash.toString(16).padStart(16, "0"),
+  };
+}

@@ -1,0 +1,259 @@
+/**
+ * Runs a simulated key-value store and checks its locks, leases, watches and
+ * transactions.
+ *
+ * @module
+ */
+import { RawNode, type RawNodeOptions } from "../../../../src/core/raw_node.ts";
+import {
+  type KvAnswer,
+  type KvCommand,
+  KvMachine,
+  type KvQuery,
+  type KvResult,
+} from "../../../../src/machines/kv/mod.ts";
+import {
+  type Applied,
+  drawOptions,
+  type DueCommands,
+  type MachineOwner,
+  type NodeId,
+  overridden,
+  type SimOverrides,
+  SimRandom,
+  type SimResult,
+  simulate,
+  type SimulateOptions,
+  type TraceLine,
+} from "../../../../src/testing/sim/mod.ts";
+import { type AppliedCommand, type Decision, LeaseChecks } from "./leases.ts";
+import { checkTokens, type KvHistory } from "./locks.ts";
+import { drawOperation } from "./operations.ts";
+import { checkTransactions } from "./transactions.ts";
+import { expectEqual, WatchClients } from "./watches.ts";
+
+/** Larger than the number of changes in any run. */
+const ALL_CHANGES = 1_000_000;
+
+/** Clients that wait less than usual. */
+const CLIENTS: SimOverrides["clients"] = { count: 4, thinkMs: 1_000 };
+
+/** Shows how thoroughly a run has tested the store. */
+export interface KvCounts {
+  /** Number of leases that have expired. */
+  expired: number;
+  /** Number of lock holders that clients have seen. */
+  holders: number;
+  /** How often a client has continued its watch on a new connection. */
+  resumed: number;
+  /**
+   * Whether the transactions were checked. This is not possible if changes were
+   * compacted before a watch has reported them.
+   */
+  decided: boolean;
+}
+
+/** The result of {@linkcode simulateKv}. */
+export interface KvRun {
+  readonly result: SimResult;
+  readonly counts: KvCounts;
+}
+
+type KvOptions = SimulateOptions<KvCommand, KvResult, KvQuery, KvAnswer>;
+
+/** Runs a seed with one group, and checks the key-value store. */
+export async function simulateKv(
+  options: Pick<KvOptions, "hooks" | "overrides" | "parts" | "seed">,
+): Promise<KvRun> {
+  const { overrides = {}, seed } = options;
+  const { clients, ...others } = overrides;
+  const all = {
+    ...others,
+    groups: 1,
+    clients: { ...CLIENTS, ...clients },
+  };
+  const { clock } = overridden(drawOptions(seed), all);
+  const store = new SimulatedStore(seed, clock.ratePermille);
+  const result = await simulate({
+    ...options,
+    overrides: all,
+    hooks: { createCore: (core) => store.newCore(core), ...options.hooks },
+    machine: (_, owner) => store.newMachine(owner),
+    next: drawOperation,
+    onEvent: (line) => store.check(line),
+    checkHistory: (history) => store.finish(history),
+  });
+  return { result, counts: store.counts };
+}
+
+/** The machines of all members, and the checks. */
+class SimulatedStore {
+  /** The machine of each member since its last start. */
+  readonly #machines = new Map<NodeId, KvMachine>();
+  /** Applies each command once, and keeps all changes. */
+  readonly #reference = new KvMachine({ history: ALL_CHANGES });
+  readonly #history: number;
+  /** Commands that were applied for the first time during this event. */
+  readonly #applied: (AppliedCommand & { readonly index: number })[] = [];
+  /** Commands that machines have returned during this event. */
+  readonly #decisions: Decision[] = [];
+  /** Index of the last command that any member has applied. */
+  #lastIndex = 0;
+  /** Virtual time of the last event. */
+  #now = 0;
+  readonly #leases: LeaseChecks;
+  readonly #watches: WatchClients;
+  /** Lease and token of the last holder of each lock. */
+  readonly #holders = new Map<string, { lease: number; token: number }>();
+  readonly counts: KvCounts = {
+    expired: 0,
+    holders: 0,
+    resumed: 0,
+    decided: false,
+  };
+
+  constructor(seed: number, ratePermille: readonly number[]) {
+    const random = new SimRandom(seed).fork("watches");
+    // With a short history, some watches must start again.
+    this.#history = random.chance(200) ? 10 : ALL_CHANGES;
+    this.#leases = new LeaseChecks(ratePermille);
+    this.#watches = new WatchClients(random, this.#machines, this.#reference);
+  }
+
+  newMachine(owner: MachineOwner | undefined): KvMachine {
+    if (owner === undefined) return new KvMachine();
+    const { node } = owner;
+    const machine = new ObservedMachine(this.#history, {
+      applied: (entries, results) => this.#note(entries, results),
+      decided: (command, term) => this.#decisions.push({ node, term, command }),
+    });
+    this.#machines.set(node, machine);
+    return machine;
+  }
+
+  /** Creates the core of a member, and notes when it refuses proposals. */
+  newCore(options: RawNodeOptions): RawNode {
+    const core = new RawNode(options);
+    const propose = core.propose.bind(core);
+    core.propose = (commands, ticket) => {
+      const outcome = propose(commands, ticket);
+      if (core.role === "leader" && outcome.type === "dropped") {
+        this.#leases.refused(core.term, this.#now);
+      }
+      return outcome;
+    };
+    return core;
+  }
+
+  /** Called after each event. */
+  check(line: TraceLine): void {
+    const { at } = line;
+    this.#now = at;
+    this.#leases.observe(line);
+    for (const one of this.#decisions.splice(0)) this.#leases.decided(one, at);
+    for (const one of this.#applied.splice(0)) {
+      const [expected] = this.#reference.apply([one]);
+      expectEqual(`The result of entry ${one.index}`, one.result, expected);
+      this.#leases.applied(one, at);
+      this.#checkHolders(one, at);
+    }
+    this.#leases.check(line);
+    this.#watches.check();
+  }
+
+  /** Called at the end of the run. */
+  async finish(history: KvHistory): Promise<void> {
+    const [furthest] = [...this.#machines].sort(([, left], [, right]) =>
+      right.revision - left.revision
+    );
+    if (furthest !== undefined) await this.#watches.finish(furthest[0]);
+    const { all, resumedCount } = this.#watches;
+    const order = all === undefined
+      ? "undecided"
+      : checkTransactions(history, all);
+    if (order === "violated") {
+      throw new Error("No order of the transactions explains all results");
+    }
+    this.counts.expired = this.#leases.expiredCount;
+    this.counts.holders = checkTokens(history);
+    this.counts.resumed = resumedCount;
+    this.counts.decided = order === "linearizable";
+  }
+
+  #note(
+    entries: readonly Applied<KvCommand>[],
+    results: readonly KvResult[],
+  ): void {
+    for (const [at, entry] of entries.entries()) {
+      const result = results[at];
+      if (entry.index <= this.#lastIndex || result === undefined) continue;
+      this.#lastIndex = entry.index;
+      const { command } = entry;
+      // Expired leases can end in a batch. The checks need its single commands.
+      const commands = command.type === "batch" ? command.commands : [command];
+      const own = result.type === "batch" ? result.results : [result];
+      for (const [part, command] of commands.entries()) {
+        const result = own[part];
+        if (result !== undefined) {
+          this.#applied.push({ ...entry, command, result });
+        }
+      }
+    }
+  }
+
+  /** Checks that each new holder of a lock has a higher token. */
+  #checkHolders({ command }: AppliedCommand, at: number): void {
+    if (command.type !== "lock" && command.type !== "revoke") return;
+    for (const name of ["red", "blue"]) {
+      const answer = this.#reference.query({ type: "lock", name });
+      if (answer.type !== "lock" || answer.holder === null) continue;
+      const { lease, token } = answer.holder;
+      const before = this.#holders.get(name);
+      if (before?.lease === lease && before.token === token) continue;
+      if (before !== undefined && before.token >= token) {
+        throw new Error(
+          `The lock ${name} passed from lease ${before.lease} with token ${before.token} to lease ${lease} with token ${token}`,
+        );
+      }
+      this.#holders.set(name, { lease, token });
+      this.#leases.gotLock(lease, at);
+    }
+  }
+}
+
+/** What a machine reports. */
+interface MachineObserver {
+  readonly applied: (
+    entries: readonly Applied<KvCommand>[],
+    results: readonly KvResult[],
+  ) => void;
+  readonly decided: (command: KvCommand, term: number) => void;
+}
+
+class ObservedMachine extends KvMachine {
+  readonly #observer: MachineObserver;
+
+  constructor(history: number, observer: MachineObserver) {
+    super({ history });
+    this.#observer = observer;
+  }
+
+  override apply(entries: readonly Applied<KvCommand>[]): KvResult[] {
+    const results = super.apply(entries);
+    this.#observer.applied(entries, results);
+    return results;
+  }
+
+  override due(
+    now: number,
+    term: number,
+    stalledMs: number,
+  ): DueCommands<KvCommand> | undefined {
+    const due = super.due(now, term, stalledMs);
+    for (const command of due?.commands ?? []) {
+      const parts = command.type === "batch" ? command.commands : [command];
+      for (const part of parts) this.#observer.decided(part, term);
+    }
+    return due;
+  }
+}

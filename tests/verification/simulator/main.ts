@@ -1,0 +1,288 @@
+/**
+ * `deno task sim`: runs seeds of the simulator and prints how to repeat
+ * failures.
+ *
+ * @module
+ */
+import type { Buffer } from "node:buffer";
+import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
+import process from "node:process";
+import { messageOf } from "../../../src/contracts/errors.ts";
+import {
+  drawOptions,
+  type FailureKind,
+  MARKS,
+  overridden,
+  recordTrace,
+  replayRecording,
+  replayTrace,
+  shrink,
+  type SimResult,
+} from "../../../src/testing/sim/mod.ts";
+import { isRecording } from "../../../src/testing/sim/recording.ts";
+import {
+  parseArguments,
+  parseSeed,
+  type SimArguments,
+  USAGE,
+} from "./arguments.ts";
+import { BUGS, runSeed, startBug } from "./bugs.ts";
+import {
+  type CampaignSummary,
+  reportOf,
+  runInWorkers,
+  type SeedReport,
+  summarize,
+} from "./campaign.ts";
+import { REAL_PARTS } from "./real_links.ts";
+
+const EXIT = {
+  ok: 0,
+  safety: 1,
+  liveness: 2,
+  crash: 3,
+  marks: 4,
+  difference: 5,
+  usage: 64,
+} as const satisfies Readonly<
+  Record<FailureKind | "ok" | "marks" | "difference" | "usage", number>
+>;
+
+/** Maximum number of failures that a campaign prints in full. */
+const MAX_PRINTED_FAILURES = 20;
+
+process.exitCode = await main(process.argv.slice(2));
+
+async function main(words: readonly string[]): Promise<number> {
+  let args: SimArguments;
+  try {
+    args = parseArguments(words);
+  } catch (error) {
+    console.error(error instanceof Error ? error.message : error);
+    console.error(`\n${USAGE}`);
+    return EXIT.usage;
+  }
+  switch (args.seeds.type) {
+    case "help":
+      console.log(USAGE);
+      return EXIT.ok;
+    case "bugs":
+      for (const [name, { description }] of Object.entries(BUGS)) {
+        console.log(`${name}: ${description}`);
+      }
+      return EXIT.ok;
+    case "one":
+      return await runOne(args.seeds.seed, args);
+    case "trace":
+      return await replay(args.seeds.path, args);
+    case "range":
+    case "file":
+      return await runMany(words, args);
+  }
+}
+
+async function runOne(seed: number, args: SimArguments): Promise<number> {
+  const drawn = overridden(drawOptions(seed), args.overrides);
+  console.log(`options ${JSON.stringify(drawn, null, 1)}`);
+  const exit = printResult(await runOrRecord(seed, args), args);
+  if (args.shrink) await printShrunk(seed, args);
+  return exit;
+}
+
+async function runOrRecord(
+  seed: number,
+  args: SimArguments,
+): Promise<SimResult> {
+  const { trace } = args;
+  if (trace === undefined) return await runSeed(seed, args);
+  const { overrides } = args;
+  const { hooks, stop } = startBug(args.bug);
+  const file = openSync(trace, "w");
+  try {
+    return await recordTrace(
+      { seed, overrides, hooks, parts: REAL_PARTS },
+      (line) => writeSync(file, `${line}\n`),
+    );
+  } finally {
+    closeSync(file);
+    stop();
+  }
+}
+
+/** Replays the recording of a member, and compares the states of the core. */
+function replayMember(bytes: Uint8Array, { trace }: SimArguments): number {
+  const file = trace === undefined ? undefined : openSync(trace, "w");
+  try {
+    const { difference, error, inputCount, member } = replayRecording(
+      bytes,
+      file === undefined ? undefined : (line) => writeSync(file, `${line}\n`),
+    );
+    const { group, node, stopped } = member;
+    console.log(
+      `replayed ${inputCount} inputs of member ${node}, group ${group}`,
+    );
+    if (stopped !== null) {
+      console.log(`the member stopped: ${stopped.code}: ${stopped.message}`);
+    }
+    if (error !== undefined) console.log("the core threw", error);
+    console.log(difference ?? "reached the same state");
+    return difference === undefined ? EXIT.ok : EXIT.difference;
+  } catch (error) {
+    console.error(messageOf(error));
+    return EXIT.usage;
+  } finally {
+    if (file !== undefined) closeSync(file);
+  }
+}
+
+/** Replays a recorded trace and prints the first difference. */
+async function replay(path: string, args: SimArguments): Promise<number> {
+  let bytes: Buffer;
+  try {
+    bytes = readFileSync(path);
+  } catch (error) {
+    console.error(`Cannot read "${path}": ${messageOf(error)}`);
+    return EXIT.usage;
+  }
+  if (isRecording(bytes)) return replayMember(bytes, args);
+  const lines = bytes.toString("utf8").trimEnd().split("\n");
+  const { hooks, stop } = startBug(args.bug);
+  const { result, difference } = await replayTrace(lines, {
+    hooks,
+    parts: REAL_PARTS,
+  }).finally(stop);
+  const exit = printResult(result, args);
+  if (difference === undefined) {
+    console.log(`replayed ${lines.length} lines: equal`);
+    return exit;
+  }
+  const { line, recorded, replayed } = difference;
+  console.log(`replayed line ${line} of ${lines.length}: different`);
+  console.log(`  recorded ${recorded ?? "nothing"}`);
+  console.log(`  replayed ${replayed ?? "nothing"}`);
+  return EXIT.difference;
+}
+
+function printResult(result: SimResult, args: SimArguments): number {
+  const { seed, failure } = result;
+  const reached = MARKS.filter((mark) => result.marks[mark] > 0);
+  console.log(`reached ${reached.join(" ")}`);
+  console.log(
+    `seed ${seed}: ${result.steps} events in ${result.elapsedMs} virtual ms, ${result.committedCount} entries committed, ${result.okCount} operations ok, ${result.unknownCount} with an unknown outcome`,
+  );
+  console.log(`hash ${result.hash}`);
+  if (failure === undefined) {
+    console.log("verdict ok");
+    return EXIT.ok;
+  }
+  const { kind, check, message, atMs, step, cause } = failure;
+  console.log(`verdict ${kind} ${check ?? ""} at ${atMs} ms, event ${step}`);
+  console.log(kind === "crash" ? cause : message);
+  console.log(`repeat with: ${commandFor(seed, args)}`);
+  return EXIT[kind];
+}
+
+/** Searches for a smaller run that fails in the same way. */
+async function printShrunk(seed: number, args: SimArguments): Promise<void> {
+  const found = await shrink({
+    run: (overrides) => runSeed(seed, { ...args, overrides }),
+    overrides: args.overrides,
+    onProgress: ({ options, steps }, runs) =>
+      console.log(
+        `  run ${runs}: still fails with ${options.ticks} ticks, ${options.members} members, ${options.groups} groups, ${steps} events`,
+      ),
+  });
+  if (found === undefined) return;
+  const { overrides, result, runs } = found;
+  console.log(
+    `shrunk in ${runs} runs to ${result.steps} events: ${result.failure?.message}`,
+  );
+  console.log(`repeat with: ${commandFor(seed, { ...args, overrides })}`);
+}
+
+function commandFor(
+  seed: number,
+  { bug, machine, overrides }: SimArguments,
+): string {
+  const words = [`deno task sim --seed ${seed}`];
+  const { ticks, ...options } = overrides;
+  if (ticks !== undefined) words.push("--ticks", `${ticks}`);
+  if (Object.keys(options).length > 0) {
+    words.push(`--options '${JSON.stringify(options)}'`);
+  }
+  if (machine !== "lists") words.push("--machine", machine);
+  if (bug !== undefined) words.push("--bug", bug);
+  return words.join(" ");
+}
+
+async function runMany(
+  words: readonly string[],
+  args: SimArguments,
+): Promise<number> {
+  const seeds = [...seedsOf(args)];
+  if (args.share !== undefined) {
+    const { of, number } = args.share;
+    for (let i = number - 1; i < seeds.length; i += of) {
+      const seed = seeds[i];
+      if (seed === undefined) break;
+      console.log(JSON.stringify(reportOf(await runSeed(seed, args))));
+    }
+    return EXIT.ok;
+  }
+  const reports: SeedReport[] = [];
+  let failed = 0;
+  await runInWorkers(words, Math.min(args.workers, seeds.length), (report) => {
+    reports.push(report);
+    if (report.failure === undefined) return;
+    if (++failed <= MAX_PRINTED_FAILURES) printFailure(report, args);
+  });
+  const summary = summarize(reports, args.machine);
+  const [worst] = summary.failures;
+  if (args.shrink && worst !== undefined) await printShrunk(worst.seed, args);
+  return printSummary(summary);
+}
+
+function seedsOf(args: SimArguments): number[] {
+  const { seeds } = args;
+  switch (seeds.type) {
+    case "range": {
+      const { from, through } = seeds;
+      return Array.from({ length: through - from + 1 }, (_, i) => from + i);
+    }
+    case "file":
+      return readFileSync(seeds.path, "utf8").split("\n")
+        .map((line) => line.replace(/#.*/, "").trim())
+        .filter((line) => line !== "")
+        .map(parseSeed);
+    default:
+      return [];
+  }
+}
+
+function printFailure(report: SeedReport, args: SimArguments): void {
+  const { seed, failure } = report;
+  if (failure === undefined) return;
+  console.log(`seed ${seed}: ${failure.kind} ${failure.check ?? ""}`);
+  console.log(`  ${failure.message}`);
+  const options = overridden(drawOptions(seed), args.overrides);
+  console.log(`  options ${JSON.stringify(options)}`);
+  console.log(`  repeat with: ${commandFor(seed, args)}`);
+}
+
+function printSummary(summary: CampaignSummary): number {
+  const { marks, missingMarks, needsAllMarks, failures } = summary;
+  console.log(
+    MARKS.map((mark) => `${mark}=${marks[mark]}`).join(" "),
+  );
+  if (missingMarks.length > 0) {
+    console.log(`never reached: ${missingMarks.join(" ")}`);
+  }
+  console.log(
+    `${summary.seeds} seeds: ${failures.length} failed, ${summary.steps} events, ${summary.committedCount} commits, ${summary.okCount} ok, ${summary.unknownCount} unknown, ${
+      MARKS.filter((mark) => marks[mark] > 0).length
+    } of ${MARKS.length} marks, hash ${summary.hash}`,
+  );
+  const first = failures[0]?.failure;
+  if (first !== undefined) return EXIT[first.kind];
+  return needsAllMarks && missingMarks.length > 0 ? EXIT.marks : EXIT.ok;
+}

@@ -1,0 +1,491 @@
+/**
+ * Connects simulated hosts with the connection protocol of production. It runs
+ * on byte streams that are cut, delayed and split.
+ *
+ * @module
+ */
+import type { NodeId } from "../../../src/core/types.ts";
+import { hasData } from "../../../src/contracts/envelopes.ts";
+import { isRaftError } from "../../../src/contracts/errors.ts";
+import {
+  type MarkCounter,
+  RELAY_MARK,
+} from "../../../src/testing/sim/marks.ts";
+import type { SimParts } from "../../../src/testing/sim/mod.ts";
+import {
+  type Carried,
+  mayChangeLog,
+} from "../../../src/testing/sim/network.ts";
+import type { SimOptions } from "../../../src/testing/sim/options.ts";
+import type { SimProcess } from "../../../src/testing/sim/process.ts";
+import type {
+  HostNetwork,
+  WiringParts,
+} from "../../../src/testing/sim/wiring.ts";
+import type {
+  Envelope,
+  PeerState,
+  SnapshotTransfer,
+  Transport,
+  TransportHandler,
+  TransportIdentity,
+} from "../../../src/contracts/transport.ts";
+import {
+  type ByteChannel,
+  type Carrier,
+  DialError,
+  type HostPort,
+  type ListenEvents,
+  type Listening,
+} from "../../../transports/link/channel.ts";
+import { DuplexChannel } from "../../../transports/link/duplex_channel.ts";
+import { LinkTransport } from "../../../transports/link/link_transport.ts";
+import type { LinkOptions } from "../../../transports/link/options.ts";
+import {
+  ByteStream,
+  type StreamOwner,
+  type StreamWorld,
+} from "./byte_streams.ts";
+import { newLogContent } from "./real_log.ts";
+
+/** Share of killed processes whose connections are closed by the kernel. */
+const CLOSED_PERMILLE = 700;
+/** Delay before a kernel tries to connect again. */
+const REDIAL_MS = 1_000;
+/**
+ * Options with the smallest queues that the protocol allows, so that queues are
+ * sometimes full. A peer may be silent for about eight seconds.
+ */
+const SMALL_QUEUES: LinkOptions = {
+  maxFrameBytes: 4_096,
+  maxQueueBytes: 4_096,
+  keepaliveMs: 1_000,
+  maxMissedPings: 8,
+};
+/** Maximum number of frames that wait for a peer that is not connected. */
+const MAX_WAITING_FRAMES = 16;
+
+/** Connects the hosts of a run with `transports/link`. */
+export function newRealLinks(parts: WiringParts): HostNetwork {
+  return new RealLinks(parts);
+}
+
+/**
+ * Returns true if every message fits into a frame with the options
+ * {@linkcode SMALL_QUEUES}.
+ */
+function isModest({ core, groups }: SimOptions): boolean {
+  return groups <= 5 && (core.maxAppendBytes ?? Infinity) <= 200;
+}
+
+/** An open port. */
+interface Listener {
+  readonly owner: StreamOwner;
+  readonly port: number;
+  readonly events: ListenEvents;
+}
+
+/** An attempt to connect. */
+interface Call {
+  readonly owner: StreamOwner;
+  readonly to: NodeId;
+  readonly port: number;
+  readonly resolve: (channel: ByteChannel) => void;
+  readonly reject: (error: unknown) => void;
+  /** True after the attempt to connect has ended. */
+  isOver: boolean;
+  /**
+   * The dialler's end of the connection. `undefined` until the other machine
+   * has accepted the connection.
+   */
+  near: ByteStream | undefined;
+}
+
+class RealLinks implements HostNetwork {
+  readonly #parts: WiringParts;
+  readonly #world: StreamWorld;
+  readonly #options: LinkOptions;
+  readonly #listeners = new Map<NodeId, Listener>();
+  /** Machines without power. */
+  readonly #silent = new Set<NodeId>();
+  /** Transports of the running processes. */
+  readonly #transports = new Map<NodeId, WatchedTransport>();
+
+  constructor(parts: WiringParts) {
+    this.#parts = parts;
+    const { marks, network, options, random, time } = parts;
+    const isSmall = isModest(options) && random.chance(700);
+    this.#world = {
+      time,
+      network,
+      random,
+      marks,
+      bufferBytes: isSmall ? 200 : random.pick([200, 2_000, 64_000]),
+      damagePermille: random.pick([0, 0, 1]),
+      damagedCount: 0,
+      streams: new Set(),
+      pipes: new Set(),
+      isSilent: (host) => this.#silent.has(host),
+    };
+    this.#options = {
+      keepaliveMs: random.pick([300, 1_000, 1_000]),
+      maxMissedPings: random.pick([3, 5]),
+      ...isSmall ? SMALL_QUEUES : {},
+    };
+    network.alsoCarries(() => this.#onTheirWay());
+  }
+
+  transport(host: NodeId, process: SimProcess): Transport {
+    const watch: Watch = {
+      parts: this.#parts,
+      process,
+      lifeOf: (other) => this.#transports.get(other)?.life ?? 0,
+      isDamaged: () => this.#world.damagedCount > 0,
+    };
+    const options = { ...this.#options, random: () => process.random() };
+    const transport = new WatchedTransport(watch, (queues) => {
+      const carrier = this.#carrier({ host, process }, queues);
+      return new LinkTransport(carrier, options, process);
+    });
+    this.#transports.set(host, transport);
+    return transport;
+  }
+
+  crashed(host: NodeId): void {
+    this.#listeners.delete(host);
+    this.#transports.delete(host);
+    const isClosed = this.#world.random.chance(CLOSED_PERMILLE);
+    if (!isClosed) this.#silent.add(host);
+    for (const stream of [...this.#world.streams]) {
+      if (stream.owner.host !== host) continue;
+      if (isClosed) stream.destroy();
+      else stream.silence();
+    }
+  }
+
+  /** Returns the messages in transit that contain log entries. */
+  #onTheirWay(): Carried[] {
+    return [
+      ...[...this.#transports.values()].flatMap((one) => one.queued()),
+      ...[...this.#world.pipes].flatMap((pipe) => pipe.messages()),
+    ];
+  }
+
+  #carrier(owner: StreamOwner, queues: Queues): Carrier {
+    return {
+      dial: (at, signal) => {
+        const takeQueued = () => queues.take(`${at.host}:${at.port}`);
+        return this.#dial({ ...owner, takeQueued }, at, signal);
+      },
+      listen: ({ port }, events) =>
+        Promise.resolve(this.#listen({ owner, port, events })),
+    };
+  }
+
+  #listen(listener: Listener): Listening {
+    const { host } = listener.owner;
+    this.#silent.delete(host);
+    this.#listeners.set(host, listener);
+    return {
+      close: () => {
+        if (this.#listeners.get(host) === listener) {
+          this.#listeners.delete(host);
+        }
+        return Promise.resolve();
+      },
+    };
+  }
+
+  #dial(
+    owner: StreamOwner,
+    { host, port }: HostPort,
+    signal: AbortSignal,
+  ): Promise<ByteChannel> {
+    return new Promise((resolve, reject) => {
+      const to = Number(/^member-(\d+)$/.exec(host)?.[1] ?? 0);
+      const call: Call = {
+        owner,
+        to,
+        port,
+        resolve,
+        reject,
+        isOver: false,
+        near: undefined,
+      };
+      const abort = () => {
+        if (call.isOver) return;
+        call.isOver = true;
+        call.near?.destroy();
+        reject(signal.reason);
+      };
+      signal.addEventListener("abort", abort);
+      if (signal.aborted) return abort();
+      this.#knock(call);
+    });
+  }
+
+  #knock(call: Call): void {
+    const { owner, port, to } = call;
+    const from = owner.host;
+    this.#travel(call, { from, to }, () => {
+      const listener = this.#listeners.get(to);
+      if (listener?.port !== port) {
+        return this.#travel(call, { from: to, to: from }, () => {
+          const error = new DialError("Cannot connect: connection refused", {
+            refused: true,
+          });
+          owner.process.enter(() => call.reject(error));
+        });
+      }
+      const [near, far] = ByteStream.pair(this.#world, owner, listener.owner);
+      listener.owner.process.enter(() => {
+        if (!far.isOpen) return;
+        listener.events.accept(channelOf(far, from));
+        far.resume();
+      });
+      call.near = near;
+      this.#travel(call, { from: to, to: from }, () => {
+        owner.process.enter(() => {
+          if (call.isOver) return;
+          call.isOver = true;
+          call.resolve(channelOf(near, to));
+        });
+      });
+    });
+  }
+
+  /** Sends one packet of the handshake repeatedly until it arrives. */
+  #travel(
+    call: Call,
+    link: { readonly from: NodeId; readonly to: NodeId },
+    arrive: () => void,
+  ): void {
+    const { network, random, time } = this.#world;
+    const { from, to } = link;
+    const send = (delayMs: number) =>
+      time.later(delayMs, { type: "dial", host: to, about: { from } }, () => {
+        if (call.isOver || call.owner.process.isOver) return;
+        const isLost = network.isCut(from, to) || this.#silent.has(to) ||
+          random.chance(network.lossPermille);
+        if (isLost) return send(REDIAL_MS);
+        const clogMs = network.clogMs(link, time.now);
+        if (clogMs > 0) send(clogMs);
+        else arrive();
+      });
+    send(network.travelMs());
+  }
+}
+
+function channelOf(stream: ByteStream, other: NodeId): ByteChannel {
+  return new DuplexChannel(stream, {
+    remote: `member-${other}:0`,
+    destroy: () => stream.destroy(),
+    keepsBytes: true,
+    clock: stream.owner.process,
+  });
+}
+
+/** Frames for one address that were not written yet. */
+interface Queue {
+  frames: (readonly Envelope[])[];
+  isConnected: boolean;
+}
+
+/** Frames that a process has not written yet, by the receiver's address. */
+class Queues {
+  readonly #queues = new Map<string, Queue>();
+
+  at(address: string): Queue {
+    let queue = this.#queues.get(address);
+    if (queue === undefined) {
+      queue = { frames: [], isConnected: false };
+      this.#queues.set(address, queue);
+    }
+    return queue;
+  }
+
+  /**
+   * Removes all waiting frames. Returns only those of their messages that
+   * contain log entries.
+   */
+  take(address: string): Carried[] {
+    const queue = this.at(address);
+    const messages = changesIn(queue);
+    queue.frames = [];
+    return messages;
+  }
+
+  forget(address: string): void {
+    this.#queues.delete(address);
+  }
+
+  messages(): Carried[] {
+    return [...this.#queues.values()].flatMap(changesIn);
+  }
+}
+
+/** Messages that can change a log. */
+function changesIn({ frames }: Queue): Carried[] {
+  return frames.flat().filter(({ message }) => mayChangeLog(message));
+}
+
+/** Dependencies of {@linkcode WatchedTransport}. */
+interface Watch {
+  readonly parts: WiringParts;
+  readonly process: SimProcess;
+  /** The `life` of a host's running process; 0 if none is running. */
+  readonly lifeOf: (host: NodeId) => number;
+  /** Whether any byte was damaged in this run. */
+  readonly isDamaged: () => boolean;
+}
+
+/** Reports the events of a transport to the checkers. */
+class WatchedTransport implements Transport {
+  readonly #watch: Watch;
+  readonly #marks: MarkCounter;
+  readonly #queues = new Queues();
+  readonly #link: LinkTransport;
+  #isClosed = false;
+
+  constructor(watch: Watch, newLink: (queues: Queues) => LinkTransport) {
+    this.#watch = watch;
+    this.#marks = watch.parts.marks;
+    this.#link = newLink(this.#queues);
+  }
+
+  /**
+   * Number of the process that uses the transport. Later processes on the same
+   * host have higher numbers.
+   */
+  get life(): number {
+    return this.#watch.process.life;
+  }
+
+  /** Returns the messages with entries that were not written yet. */
+  queued(): Carried[] {
+    return this.#queues.messages();
+  }
+
+  start(identity: TransportIdentity, handler: TransportHandler): Promise<void> {
+    return this.#link.start(identity, {
+      receive: (address, envelopes, incarnation) => {
+        for (const envelope of envelopes) this.#arrives(envelope);
+        handler.receive(address, envelopes, incarnation);
+      },
+      peerState: (address, state) => {
+        this.#noteState(address, state);
+        handler.peerState(address, state);
+      },
+      refused: (remote, code, reason) => {
+        this.#noteRefusal(code, reason);
+        handler.refused(remote, code, reason);
+      },
+      snapshot: async (...transfer) => await handler.snapshot?.(...transfer),
+    });
+  }
+
+  checkAddress(address: string): void {
+    this.#link.checkAddress(address);
+  }
+
+  send(address: string, envelopes: readonly Envelope[]): boolean {
+    const { parts, process } = this.#watch;
+    if (process.isOver) return false;
+    const queue = this.#queues.at(address);
+    queue.frames.push(envelopes);
+    const isQueued = this.#link.send(address, envelopes);
+    if (!isQueued) {
+      queue.frames.pop();
+      if (!this.#isClosed) this.#marks.hit("sendQueueFull");
+    }
+    const isTooLong = queue.frames.length > MAX_WAITING_FRAMES;
+    if (!queue.isConnected && isTooLong) queue.frames.shift();
+    for (const envelope of envelopes) {
+      // The transport may send the other messages of a refused frame.
+      if (!isQueued && hasData(envelope)) continue;
+      const { message, relay } = envelope;
+      if (relay === undefined || relay.type === "to") {
+        parts.onSend(message.from, envelope);
+      }
+    }
+    return isQueued;
+  }
+
+  async sendSnapshot(
+    address: string,
+    transfer: SnapshotTransfer,
+    signal: AbortSignal,
+  ): Promise<void> {
+    let hasBegun = false;
+    const chunks = (fromOffset = 0) => {
+      hasBegun = true;
+      if (fromOffset > 0) this.#marks.hit("snapshotResumed");
+      return transfer.chunks(fromOffset);
+    };
+    try {
+      await this.#link.sendSnapshot(address, { ...transfer, chunks }, signal);
+    } catch (error) {
+      const isLost = isRaftError(error, "unreachable") && hasBegun;
+      if (isLost && !signal.aborted) this.#marks.hit("snapshotLost");
+      throw error;
+    }
+  }
+
+  disconnect(address: string): void {
+    this.#queues.forget(address);
+    this.#link.disconnect(address);
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true;
+    return this.#link.close();
+  }
+
+  #arrives({ group, message, relay }: Envelope): void {
+    const { lifeOf, parts } = this.#watch;
+    if (relay !== undefined) this.#marks.hitBy(RELAY_MARK, relay.type);
+    if (relay !== undefined && relay.type !== "from") return;
+    parts.onArrival({
+      group,
+      message,
+      link: message,
+      sequence: 0,
+      sentAt: 0,
+      life: lifeOf(message.from),
+      copy: false,
+    });
+  }
+
+  #noteState(address: string, state: PeerState): void {
+    if (state.type === "unreachable" && state.isOpen === true) return;
+    const queue = this.#queues.at(address);
+    const wasConnected = queue.isConnected;
+    queue.isConnected = state.type === "connected";
+    if (!wasConnected || state.type !== "unreachable") return;
+    // The transport drops waiting frames together with the connection.
+    if (queue.frames.length > 0) this.#marks.hit("connectionLostWithQueue");
+    queue.frames = [];
+    if (state.reason === "no answer to pings") {
+      this.#marks.hit("silentConnectionEnded");
+    }
+  }
+
+  /**
+   * Called when a host refuses a frame. Malformed frames are allowed only if
+   * bytes were damaged in this run.
+   */
+  #noteRefusal(code: string, reason: string): void {
+    const { isDamaged, parts } = this.#watch;
+    const isDamage = code === "malformedFrame" || code === "frameTooLarge";
+    if (isDamage && isDamaged()) this.#marks.hit("damagedFrameRefused");
+    else if (isDamage || code === "handlerFailed") {
+      parts.time.fail(new Error(`A frame was refused: ${code}: ${reason}`));
+    }
+  }
+}
+
+/** The parts for runs with the option `host.realParts`. */
+export const REAL_PARTS: SimParts = {
+  newDiskContent: newLogContent,
+  newNetwork: newRealLinks,
+};

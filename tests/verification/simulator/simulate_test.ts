@@ -1,0 +1,85 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertNotEquals } from "@std/assert";
+import {
+  addMarks,
+  drawOptions,
+  MARKS,
+  noMarks,
+  type SimOverrides,
+  type SimResult,
+  simulate,
+} from "../../../src/testing/sim/mod.ts";
+
+const TICKS = 200;
+
+/**
+ * Hashes of whole runs, which must be equal on every runtime. They change with
+ * the protocol, the hosts and the simulator. If this test fails, review your
+ * change and then copy the new hashes from the failure.
+ */
+const RECORDED: [seed: number, hash: string][] = [
+  [2, "a082e749c98bf27d"],
+  [4, "bec49c2d8075a80d"],
+  [5, "63147980c5c32eb2"],
+];
+
+async function run(
+  seed: number,
+  overrides: SimOverrides = {},
+): Promise<SimResult> {
+  return await simulate({ seed, overrides: { ticks: TICKS, ...overrides } });
+}
+
+describe("simulate()", () => {
+  it("gives the same run for the same seed on every runtime, even if several seeds run at the same time (H137)", async () => {
+    const results = await Promise.all(RECORDED.map(([seed]) => run(seed)));
+    assertEquals(results.map(({ hash, seed }) => [seed, hash]), RECORDED);
+  });
+
+  it("gives the same run with and without an observer", async () => {
+    let events = 0;
+    const [[seed, hash] = [0, ""]] = RECORDED;
+    const watched = await simulate({
+      seed,
+      overrides: { ticks: TICKS },
+      onEvent: () => events++,
+    });
+    assertEquals(watched.hash, hash);
+    assertEquals(watched.steps, events);
+  });
+
+  it("draws different clusters, faults and runs for different seeds", () => {
+    assertNotEquals(RECORDED[0]?.[1], RECORDED[1]?.[1]);
+    const sizes = new Set<number>();
+    const kinds = new Set<string>();
+    const tails = new Set<string>();
+    for (let seed = 0; seed < 80; seed++) {
+      const { members, faults, tail } = drawOptions(seed);
+      sizes.add(members);
+      tails.add(tail);
+      for (const kind of faults.kinds) kinds.add(kind);
+    }
+    assertEquals([...sizes].sort(), [1, 2, 3, 4, 5, 6, 7]);
+    assertEquals([...tails].sort(), ["all", "clique", "hungLeader", "quorum"]);
+    assertEquals(kinds.size, 28);
+  });
+
+  it("passes for clusters of 1, 2, 4 and 7 members (H19)", async () => {
+    for (const members of [1, 2, 4, 7]) {
+      const { failure, okCount } = await run(1, { members, groups: 1 });
+      assertEquals(failure, undefined, `${members} members`);
+      assert(okCount > 0);
+    }
+  });
+
+  it("passes for seven seeds and reaches more than half of the coverage marks (H138)", async () => {
+    let reached = noMarks();
+    for (let seed = 1; seed <= 7; seed++) {
+      const { failure, marks } = await run(seed);
+      assertEquals(failure, undefined, `seed ${seed}`);
+      reached = addMarks(reached, marks);
+    }
+    const count = MARKS.filter((mark) => reached[mark] > 0).length;
+    assert(count > 0.5 * MARKS.length, `${count} of ${MARKS.length} marks`);
+  });
+});

@@ -1,0 +1,286 @@
+/**
+ * Lint rules of this project, loaded by `deno.json`.
+ * `tests/tools/lint_plugin_test.ts` tests them.
+ *
+ * @module
+ */
+
+const maxFunctionLines = 70;
+
+/** Globals that the core must not use: clocks, randomness, I/O and promises. */
+const impureNames: ReadonlySet<string> = new Set([
+  "AbortController",
+  "AbortSignal",
+  "Bun",
+  "Date",
+  "Deno",
+  "Promise",
+  "clearInterval",
+  "clearTimeout",
+  "console",
+  "crypto",
+  "fetch",
+  "globalThis",
+  "performance",
+  "process",
+  "queueMicrotask",
+  "setImmediate",
+  "setInterval",
+  "setTimeout",
+]);
+
+/** Error classes, and the position of the message among their arguments. */
+const messageArgument: ReadonlyMap<string, number> = new Map([
+  ["Error", 0],
+  ["RaftError", 1],
+  ["RangeError", 0],
+  ["TypeError", 0],
+]);
+
+type FunctionNode =
+  | Deno.lint.ArrowFunctionExpression
+  | Deno.lint.FunctionDeclaration
+  | Deno.lint.FunctionExpression;
+
+/** The rules, with the prefix `balsa/`. */
+const plugin: Deno.lint.Plugin = {
+  name: "balsa",
+  rules: {
+    "core-purity": { create: corePurity },
+    "error-message": { create: errorMessage },
+    "max-function-lines": { create: functionLines },
+    "no-boolean-argument": { create: noBooleanArgument },
+    "no-console-in-library": { create: noConsoleInLibrary },
+    "no-top-level-await-in-library": { create: noTopLevelAwaitInLibrary },
+    "no-ts-private": { create: noTsPrivate },
+  },
+};
+
+export default plugin;
+
+function corePurity(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (!isUnder(context, ["src/core/"])) return {};
+  const refuse = (node: Deno.lint.Node, what: string) =>
+    context.report({ node, message: `The core must not use ${what}` });
+  const refuseAsync = (node: FunctionNode) => {
+    if (node.async) refuse(node, "async functions");
+  };
+  return {
+    Identifier(node) {
+      if (impureNames.has(node.name) && !isPropertyName(node)) {
+        refuse(node, node.name);
+      }
+    },
+    MemberExpression(node) {
+      if (isNamed(node.object, "Math") && isNamed(node.property, "random")) {
+        refuse(node, "Math.random");
+      }
+    },
+    AwaitExpression: (node) => refuse(node, "await"),
+    ForOfStatement: (node) => {
+      if (node.await) refuse(node, "for await");
+    },
+    ImportExpression: (node) => refuse(node, "dynamic import"),
+    ArrowFunctionExpression: refuseAsync,
+    FunctionDeclaration: refuseAsync,
+    FunctionExpression: refuseAsync,
+  };
+}
+
+/**
+ * Checks the style of error messages. Ignores tests, because users never see
+ * errors from tests.
+ */
+function errorMessage(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (isUnder(context, ["tests/"])) return {};
+  return {
+    NewExpression(node) {
+      if (node.callee.type !== "Identifier") return;
+      const position = messageArgument.get(node.callee.name);
+      const argument = position === undefined
+        ? undefined
+        : node.arguments[position];
+      if (argument === undefined) return;
+      const { start, end } = textEdges(argument);
+      if (start !== undefined && /^[a-z]/.test(start)) {
+        const message = "An error message starts in upper case";
+        context.report({ node: argument, message });
+      }
+      if (end !== undefined && end.endsWith(".")) {
+        const message = "An error message ends without a period";
+        context.report({ node: argument, message });
+      }
+    },
+  };
+}
+
+function functionLines(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (!isUnder(context, ["src/", "storage/", "transports/"])) return {};
+  const check = (node: FunctionNode) => {
+    const lines = countLines(context.sourceCode.getText(node));
+    if (lines <= maxFunctionLines) return;
+    context.report({
+      node,
+      message: `The function has ${lines} lines, at most ` +
+        `${maxFunctionLines} are allowed: split it`,
+    });
+  };
+  return {
+    ArrowFunctionExpression: check,
+    FunctionDeclaration: check,
+    FunctionExpression: check,
+  };
+}
+
+/**
+ * Like `no-boolean-literal-for-arguments`, but only for our own functions.
+ * Platform functions such as `setNoDelay(true)` are allowed.
+ */
+function noBooleanArgument(
+  context: Deno.lint.RuleContext,
+): Deno.lint.LintVisitor {
+  if (!isLibrary(context)) return {};
+  return {
+    CallExpression(node) {
+      const { callee } = node;
+      const isOurs = callee.type === "Identifier" ||
+        callee.type === "MemberExpression" &&
+          callee.object.type === "ThisExpression";
+      if (!isOurs) return;
+      for (const argument of node.arguments) {
+        if (argument.type !== "Literal") continue;
+        if (typeof argument.value !== "boolean") continue;
+        const message = "Use a named value instead of a bare boolean";
+        context.report({ node: argument, message });
+      }
+    },
+  };
+}
+
+/** Like `no-console`, but only for the library. */
+function noConsoleInLibrary(
+  context: Deno.lint.RuleContext,
+): Deno.lint.LintVisitor {
+  if (!isLibrary(context)) return {};
+  return {
+    Identifier(node) {
+      if (node.name !== "console" || isPropertyName(node)) return;
+      const message = "The library must not use the console: report an event";
+      context.report({ node, message });
+    },
+  };
+}
+
+/** Like `no-top-level-await`, but only for modules of the library. */
+function noTopLevelAwaitInLibrary(
+  context: Deno.lint.RuleContext,
+): Deno.lint.LintVisitor {
+  if (!isLibrary(context)) return {};
+  const check = (node: Deno.lint.Node) => {
+    const inFunction = context.sourceCode.getAncestors(node).some((ancestor) =>
+      ancestor.type === "ArrowFunctionExpression" ||
+      ancestor.type === "FunctionDeclaration" ||
+      ancestor.type === "FunctionExpression"
+    );
+    if (inFunction) return;
+    const message = "A library module must not use top-level await";
+    context.report({ node, message });
+  };
+  return {
+    AwaitExpression: check,
+    ForOfStatement: (node) => {
+      if (node.await) check(node);
+    },
+  };
+}
+
+function noTsPrivate(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  const check = (
+    node: Deno.lint.MethodDefinition | Deno.lint.PropertyDefinition,
+  ) => {
+    if (node.accessibility !== "private") return;
+    // Constructors cannot be private in JavaScript, so the keyword is allowed
+    // there.
+    if (node.type === "MethodDefinition" && node.kind === "constructor") return;
+    const message = "Hide members with #, not with the keyword private";
+    context.report({ node, message });
+  };
+  return { MethodDefinition: check, PropertyDefinition: check };
+}
+
+function isUnder(
+  context: Deno.lint.RuleContext,
+  folders: readonly string[],
+): boolean {
+  const path = relativePath(context.filename);
+  return folders.some((folder) => path.startsWith(folder));
+}
+
+function isLibrary(context: Deno.lint.RuleContext): boolean {
+  return relativePath(context.filename) === "mod.ts" ||
+    isUnder(context, ["src/", "storage/", "transports/"]);
+}
+
+/** The path relative to the root, which is two folders above this file. */
+function relativePath(filename: string): string {
+  const root = new URL("../", import.meta.url).pathname;
+  const path = filename.replaceAll("\\", "/");
+  return path.startsWith(root) ? path.slice(root.length) : path;
+}
+
+function countLines(text: string): number {
+  return text.split("\n").length;
+}
+
+function isNamed(node: Deno.lint.Node, name: string): boolean {
+  return node.type === "Identifier" && node.name === name;
+}
+
+/** Returns true if the identifier is only the name of a property. */
+function isPropertyName(node: Deno.lint.Identifier): boolean {
+  const parent: Deno.lint.Node = node.parent;
+  switch (parent.type) {
+    case "MemberExpression":
+      return isSame(parent.property, node) && !parent.computed;
+    case "Property":
+      return isSame(parent.key, node) && !parent.computed && !parent.shorthand;
+    case "MethodDefinition":
+    case "PropertyDefinition":
+    case "TSPropertySignature":
+    case "TSMethodSignature":
+      return isSame(parent.key, node) && !parent.computed;
+    default:
+      return false;
+  }
+}
+
+/** Each access creates new node objects, so compare their positions. */
+function isSame(a: Deno.lint.Node, b: Deno.lint.Node): boolean {
+  return a.range[0] === b.range[0] && a.range[1] === b.range[1];
+}
+
+interface TextEdges {
+  /** The literal text at the start of the message. */
+  readonly start: string | undefined;
+  /** The literal text at the end of the message. */
+  readonly end: string | undefined;
+}
+
+function textEdges(node: Deno.lint.Node): TextEdges {
+  if (node.type === "Literal" && typeof node.value === "string") {
+    return { start: node.value, end: node.value };
+  }
+  if (node.type === "TemplateLiteral") {
+    return {
+      start: node.quasis.at(0)?.cooked,
+      end: node.quasis.at(-1)?.cooked,
+    };
+  }
+  if (node.type === "BinaryExpression" && node.operator === "+") {
+    return {
+      start: textEdges(node.left).start,
+      end: textEdges(node.right).end,
+    };
+  }
+  return { start: undefined, end: undefined };
+}
