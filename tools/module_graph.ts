@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { chooseConfig } from "./choose_config.ts";
 
 const codeFolders = [
   "bench",
@@ -166,9 +167,8 @@ async function* walk(folder: string): AsyncIterable<string> {
 }
 
 async function readInfo(entry: string): Promise<Info> {
-  // The offline configuration resolves @std/assert without a network.
   const { stdout } = await new Deno.Command(Deno.execPath(), {
-    args: ["info", "--json", "--config", "deno.offline.json", entry],
+    args: ["info", "--json", "--config", chooseConfig(), entry],
     stdin: "null",
   }).output();
   return JSON.parse(new TextDecoder().decode(stdout));

@@ -95,7 +95,7 @@ describe("examples/etcd_copy.ts", () => {
   const run = async (...members: readonly EtcdMember[]) => {
     const urls = members.map(({ server }) => `http://127.0.0.1:${server.port}`);
     const [config = "", script = ""] = [
-      "../../deno.offline.json",
+      "../../deno.json",
       "../../examples/etcd_copy.ts",
     ].map((path) => new URL(path, import.meta.url).pathname);
     const { stderr, stdout } = await new Deno.Command(Deno.execPath(), {

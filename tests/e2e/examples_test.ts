@@ -4,7 +4,7 @@ import { assert, assertEquals } from "@std/assert";
 import { freePorts } from "./chaos/cluster.ts";
 
 /** With this configuration, the programs import the library's sources. */
-const CONFIG = Deno.realPathSync("deno.offline.json");
+const CONFIG = Deno.realPathSync("deno.json");
 
 /**
  * Runs a program several times in the same directory, with free ports instead of

@@ -139,20 +139,6 @@ describe("docs/kv_machine.md", () => {
   });
 });
 
-describe("deno.offline.json", () => {
-  it("differs from deno.json only in the links and the lock file", async () => {
-    const [online, offline] = await Promise.all([
-      readConfig("deno.json"),
-      readConfig("deno.offline.json"),
-    ]);
-    const { tasks: _tasks, lint: _lint, publish: _publish, ...shared } = online;
-    const { links, lock, ...rest } = offline;
-    assertEquals(rest, shared);
-    assertEquals(links, ["./tools/std_assert"]);
-    assertEquals(lock, "./deno.offline.lock");
-  });
-});
-
 describe("docs/errors.md", () => {
   it("explains each error code like the source", async () => {
     const source = await Deno.readTextFile("src/contracts/errors.ts");

@@ -4,7 +4,7 @@ import { assertEquals, assertExists } from "@std/assert";
 import { freePorts } from "../chaos/cluster.ts";
 
 /** With this configuration, the program imports the library's sources. */
-const CONFIG = Deno.realPathSync("deno.offline.json");
+const CONFIG = Deno.realPathSync("deno.json");
 
 /** Writes both files of the program into a directory. */
 async function writeProgram(directory: string): Promise<void> {

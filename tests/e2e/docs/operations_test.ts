@@ -106,7 +106,7 @@ const SHARED: readonly string[] = [
 
 const PAGE = "docs/operations.md";
 const ROOT = Deno.cwd();
-const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.offline.json`;
+const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.json`;
 
 /** Number of sites that run at the same time. */
 const PARALLEL_COUNT = 4;

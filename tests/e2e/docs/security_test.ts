@@ -6,7 +6,7 @@ import { freePorts } from "../chaos/cluster.ts";
 it("docs/security.md creates the files for a member and its clients", async () => {
   const root = Deno.cwd();
   const [raft, http] = await freePorts(2);
-  const run = `"${Deno.execPath()}" run -A --config ${root}/deno.offline.json`;
+  const run = `"${Deno.execPath()}" run -A --config ${root}/deno.json`;
   const text = await Deno.readTextFile("docs/security.md");
   const blocks = [...text.matchAll(/^```sh\n(.*?)^```/gms)].map(([, code]) =>
     `${code}`

@@ -11,7 +11,7 @@ import { freePorts, sendSignal, sleep, withTimeout } from "../chaos/cluster.ts";
 const PATIENCE_MS = 60_000;
 const SECRET = "the secret of all members of the service";
 /** With this configuration, the program imports the library's sources. */
-const CONFIG = Deno.realPathSync("deno.offline.json");
+const CONFIG = Deno.realPathSync("deno.json");
 
 /** Repeats `attempt` until it returns true. */
 async function repeat(

@@ -30,7 +30,7 @@ function commandOf(
 ): Deno.Command {
   return new Deno.Command(Deno.execPath(), {
     args: [
-      ...["run", "-A", "-q", "--no-check", "--config", "deno.offline.json"],
+      ...["run", "-A", "-q", "--no-check", "--config", "deno.json"],
       ...["storage/tools/main.ts", ...args],
     ],
     env,

@@ -112,7 +112,7 @@ export async function searchByTests(
   folder: string,
   tests: readonly string[],
 ): Promise<Catch | undefined> {
-  const config = await (chosenConfig ??= chooseConfig());
+  const config = chosenConfig ??= chooseConfig();
   const { lines, errors, code, hung } = await collect(folder, [
     ...["test", "-A", "--no-check", "--fail-fast", "--config", config],
     ...tests,
@@ -143,7 +143,7 @@ function lastFile(lines: readonly string[]): string {
 /**
  * The configuration file that works on this machine. It is chosen only once.
  */
-let chosenConfig: Promise<ConfigName> | undefined;
+let chosenConfig: ConfigName | undefined;
 
 /**
  * Checks the types of all sources that a mutant may patch.

@@ -14,14 +14,13 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import { writeOfflineConfig } from "../../../tools/choose_config.ts";
 import { type Mutant, patchedFiles } from "./mutant.ts";
 
 /** Files and folders that the suites need. */
 const NEEDED: readonly string[] = [
   "deno.json",
   "deno.lock",
-  "deno.offline.json",
-  "deno.offline.lock",
   "examples",
   "mod.ts",
   "src",
@@ -48,6 +47,7 @@ export class Workshop {
       mkdirSync(dirname(target), { recursive: true });
       cpSync(join(sources, path), target, { recursive: true });
     }
+    writeOfflineConfig(this.folder);
   }
 
   /**

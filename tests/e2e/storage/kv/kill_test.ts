@@ -107,7 +107,7 @@ const children:
   ];
 
 function denoChild(): readonly string[] {
-  const config = ["--config", "deno.offline.json", "--no-check"];
+  const config = ["--config", "deno.json", "--no-check"];
   return [Deno.execPath(), "run", "-A", "-q", ...config, childPath];
 }
 
