@@ -113,7 +113,10 @@ const MAX_WRONG_LETTERS = 2;
  * Returns the known name that is most similar to `name`, or `undefined` if all
  * are too different. Upper and lower case count as the same letter.
  */
-function closestTo(name: string, known: readonly string[]): string | undefined {
+export function closestTo(
+  name: string,
+  known: readonly string[],
+): string | undefined {
   let closest: string | undefined;
   let fewest = MAX_WRONG_LETTERS + 1;
   for (const one of known) {

@@ -1,0 +1,207 @@
+/**
+ * Checks the options with which something starts against a zod schema, which
+ * also holds their defaults and ranges.
+ *
+ * ```ts ignore
+ * const OPTIONS = z.strictObject({
+ *   directory: text(),
+ *   segmentBytes: wholeNumber(4096).default(64 << 20),
+ * } satisfies OptionShape<LogOptions>);
+ *
+ * const settings = parseOptions("Cannot open the log", OPTIONS, options);
+ * ```
+ *
+ * The `error` of a schema completes the phrase "expected …" of the message.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  closestTo,
+  describeFound,
+  describeValue,
+} from "../util/option_checks.ts";
+
+/**
+ * The schemas of the options `T`. With `satisfies`, the compiler reports an
+ * option that only one side has, or whose type or optionality differs.
+ */
+export type OptionShape<T> = {
+  readonly [Name in keyof Required<T>]:
+    & z.ZodType<unknown, T[Name]>
+    & (undefined extends T[Name] ? AcceptsOmission : unknown);
+};
+
+interface AcceptsOmission {
+  readonly _zod: { readonly optin: string };
+}
+
+/** A safe integer from `least` to `most`. */
+export function wholeNumber(least = 1, most: number = Infinity): z.ZodInt {
+  const error = most === Infinity
+    ? `a whole number of at least ${least}`
+    : `a whole number from ${least} to ${most}`;
+  return z.int({ error }).min(least, { error }).max(most, { error });
+}
+
+/** A string that is not empty. Without `most`, its length has no limit. */
+export function text(most: number = Infinity): z.ZodString {
+  const error = most === Infinity ? "at least 1" : `1 to ${most}`;
+  return z.string().min(1, { error }).max(most, { error });
+}
+
+/** A function. Unlike `z.function`, the schema does not wrap it. */
+export function callback<T>(): z.ZodType<T, T> {
+  return z.custom<T>((value) => typeof value === "function", {
+    error: "a function",
+    params: { isTypeError: true },
+  });
+}
+
+/** An implementation of the interface `T`. The object is not copied. */
+export function withMethods<T>(
+  ...methods: readonly (keyof T & string)[]
+): z.ZodType<T, T> {
+  return z.custom<T>().check(({ value, issues }) => {
+    const missing = methods.filter((method) =>
+      typeof Reflect.get(Object(value), method) !== "function"
+    );
+    if (missing.length === 0) return;
+    const found = missing.length < methods.length
+      ? `lacks ${missing.join(", ")}`
+      : undefined;
+    issues.push({
+      code: "custom",
+      input: value,
+      message: `an object with the methods ${methods.join(", ")}`,
+      params: { isTypeError: true, found },
+    });
+  });
+}
+
+/**
+ * Returns a copy of the options with the defaults filled in.
+ *
+ * @param action Start of the error message, such as "Cannot start a host".
+ * @throws {TypeError} If an option is unknown, missing or of the wrong type.
+ * @throws {RangeError} If a value is not allowed.
+ */
+export function parseOptions<Schema extends z.ZodType>(
+  action: string,
+  schema: Schema,
+  options: unknown,
+): z.output<Schema> {
+  const parsed = schema.safeParse(options, {
+    error: expectation,
+    reportInput: true,
+    // Most schemas run once, so compiling them would not pay off.
+    jitless: true,
+  });
+  if (parsed.success) return parsed.data;
+  const { issues } = parsed.error;
+  // A misspelled name comes first, because it explains a missing option.
+  const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
+  if (unknown !== undefined) {
+    throw new TypeError(`${action}: ${describeUnknown(schema, unknown)}`);
+  }
+  const [issue] = issues;
+  if (issue === undefined) throw parsed.error;
+  const message = `${action}: ${describeIssue(issue)}`;
+  throw isTypeError(issue) ? new TypeError(message) : new RangeError(message);
+}
+
+/** Words the expectation of a schema that has no `error` of its own. */
+function expectation(issue: z.core.$ZodRawIssue): string | undefined {
+  switch (issue.code) {
+    case "invalid_type":
+      if (issue.expected === "boolean") return "true or false";
+      return `${
+        /^[aeiou]/.test(issue.expected) ? "an" : "a"
+      } ${issue.expected}`;
+    case "invalid_value":
+      return `one of ${issue.values.map(describeValue).join(", ")}`;
+    case "too_small":
+      return `${issue.inclusive ? "at least" : "more than"} ${issue.minimum}`;
+    case "too_big":
+      return `${issue.inclusive ? "at most" : "less than"} ${issue.maximum}`;
+    default:
+      return undefined;
+  }
+}
+
+function isTypeError(issue: z.core.$ZodIssue): boolean {
+  if (issue.input === undefined || issue.code === "invalid_union") return true;
+  if (issue.code === "custom") return issue.params?.isTypeError === true;
+  if (issue.code !== "invalid_type") return false;
+  // For zod, 1.5 and NaN have the wrong type.
+  const expectsNumber = issue.expected === "int" || issue.expected === "number";
+  return !(expectsNumber && typeof issue.input === "number");
+}
+
+function describeIssue(issue: z.core.$ZodIssue): string {
+  const subject = issue.path.length === 0
+    ? "the options are"
+    : z.core.toDotPath(issue.path);
+  const verb = issue.path.length === 0 ? "" : "is ";
+  const found = describeInput(issue, verb);
+  return `${subject} ${found}, expected ${issue.message}`;
+}
+
+function describeInput(issue: z.core.$ZodIssue, verb: string): string {
+  const { code, input } = issue;
+  if (input === undefined) return `${verb}missing`;
+  if (code === "custom" && typeof issue.params?.found === "string") {
+    return issue.params.found;
+  }
+  if (code === "too_small" || code === "too_big") {
+    // Only the length, because the text can be a secret.
+    if (typeof input === "string") return `has ${input.length} characters`;
+    if (Array.isArray(input)) return `has ${input.length} items`;
+  }
+  const isPlain = typeof input === "string" && !isTypeError(issue);
+  return verb + (isPlain ? describeValue(input) : describeFound(input));
+}
+
+/** Names an unknown option, and the one that the caller probably meant. */
+function describeUnknown(
+  schema: z.core.$ZodType,
+  { path, keys: [name = ""] }: z.core.$ZodIssueUnrecognizedKeys,
+): string {
+  const found = `there is no option "${z.core.toDotPath([...path, name])}"`;
+  const parent = path.filter((key) => typeof key === "string").join(".");
+  const all = optionsOf(schema, []);
+  const siblings = all.filter((one) => one.slice(0, -1).join(".") === parent);
+  const nameOf = (option: readonly string[]) => option.at(-1) ?? "";
+  const closest = (options: typeof all, spell: typeof nameOf) => {
+    const spelling = closestTo(name, options.map(spell));
+    return options.find((option) => spell(option) === spelling);
+  };
+  const meant = all.find((option) => nameOf(option) === name) ??
+    closest(siblings, nameOf) ??
+    closest(all, nameOf) ??
+    // `snapshotEntries` for `snapshots.entries`
+    closest(all, (option) => option.join(""));
+  return meant === undefined
+    ? `${found}, expected one of ${siblings.map(nameOf).join(", ")}`
+    : `${found}, did you mean "${meant.join(".")}"?`;
+}
+
+/** Returns the paths of all options in a schema, including nested ones. */
+function optionsOf(
+  schema: z.core.$ZodType,
+  path: readonly string[],
+): (readonly string[])[] {
+  if (schema instanceof z.ZodObject) {
+    return Object.entries<z.core.$ZodType>(schema.shape).flatMap((
+      [name, option],
+    ) => [[...path, name], ...optionsOf(option, [...path, name])]);
+  }
+  if (schema instanceof z.ZodPipe) return optionsOf(schema.in, path);
+  if (schema instanceof z.ZodUnion) {
+    return schema.options.flatMap((option) => optionsOf(option, path));
+  }
+  const wraps = schema instanceof z.ZodOptional ||
+    schema instanceof z.ZodDefault || schema instanceof z.ZodPrefault ||
+    schema instanceof z.ZodReadonly || schema instanceof z.ZodArray;
+  return wraps ? optionsOf(schema.unwrap(), path) : [];
+}
