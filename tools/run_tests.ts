@@ -56,9 +56,9 @@ const parallelCount = 2 * navigator.hardwareConcurrency;
 
 /** Tests that only work on Deno. */
 const denoOnly: readonly string[] = [
-  "tests/architecture_test.ts",
+  "tests/tools/architecture_test.ts",
   "tests/e2e/",
-  "tests/hazards_test.ts",
+  "tests/tools/hazards_test.ts",
 ];
 
 /** Long tests that rarely fail. A run without arguments skips them. */
@@ -77,10 +77,10 @@ const campaigns: readonly string[] = [
 const scenarios: readonly string[] = [
   "tests/e2e/chaos/",
   "tests/verification/conformance/",
-  "tests/examples/kv/addresses_test.ts",
-  "tests/examples/kv/http/connections_test.ts",
-  "tests/examples/kv/recovery_test.ts",
-  "tests/examples/kv/stopping_test.ts",
+  "tests/e2e/kv/addresses_test.ts",
+  "tests/e2e/kv/connections_test.ts",
+  "tests/e2e/kv/recovery_test.ts",
+  "tests/e2e/kv/stopping_test.ts",
   "tests/verification/mutants/",
   "tests/verification/simulator/",
   "tests/storage/tools/",

@@ -8,7 +8,7 @@ import { after, before, describe, it } from "node:test";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { freePorts, ProcessCluster, sleep } from "./chaos/cluster.ts";
 import { ownProgram } from "./chaos/program.ts";
-import { ServerProcess } from "../examples/kv/server_process.ts";
+import { ServerProcess } from "./kv/server_process.ts";
 import { bundleWorker } from "./bundle_worker.ts";
 
 const PATIENCE_MS = 60_000;

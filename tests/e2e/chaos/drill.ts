@@ -8,7 +8,7 @@ import { Buffer } from "node:buffer";
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
-import { ServerProcess } from "../../examples/kv/server_process.ts";
+import { ServerProcess } from "../kv/server_process.ts";
 import { freePorts, sleep } from "./cluster.ts";
 
 /** Options for starting a member. */

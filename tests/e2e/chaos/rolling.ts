@@ -6,7 +6,7 @@
  */
 import { runRestartPlan } from "../../../examples/kv/cli/restart_plan.ts";
 import { Servers } from "../../../examples/kv/cli/servers.ts";
-import { Connection, NotSeen } from "../../examples/kv/balancer.ts";
+import { Connection, NotSeen } from "../kv/balancer.ts";
 import { ProcessCluster, sleep } from "./cluster.ts";
 import type { Program } from "./program.ts";
 

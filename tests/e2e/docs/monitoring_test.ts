@@ -5,7 +5,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import { freePorts } from "../chaos/cluster.ts";
-import { ServerProcess } from "../../examples/kv/server_process.ts";
+import { ServerProcess } from "../kv/server_process.ts";
 import { Trio } from "../../examples/kv/trio.ts";
 
 const FOLDER = "examples/kv/deploy/monitoring";

@@ -9,7 +9,7 @@ import { after, before, describe, it } from "node:test";
 import { assertEquals, fail } from "@std/assert";
 import { sleep } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
-import { freeRange } from "../../examples/kv/server_process.ts";
+import { freeRange } from "../kv/server_process.ts";
 
 /**
  * The sections with commands, and the shell commands that cause the situation

@@ -15,7 +15,7 @@ import { parseFlags } from "../../../../examples/kv/cli/flags.ts";
 import { Log } from "../../../../examples/kv/server/log.ts";
 import { makeLog } from "../../../storage/tools/logs.ts";
 import { withSite } from "../../../storage/tools/support.ts";
-import { ServerProcess } from "../server_process.ts";
+import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 
 /** Runs a command that sends no requests, and returns its output. */
 async function run(...args: string[]): Promise<string> {

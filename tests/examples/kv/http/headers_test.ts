@@ -17,7 +17,7 @@ import {
 } from "../../../../examples/kv/http/listen.ts";
 import { freePorts } from "../../../e2e/chaos/cluster.ts";
 import { exchange } from "../raw_client.ts";
-import { ServerProcess } from "../server_process.ts";
+import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 import { Trio } from "../trio.ts";
 
 let trio: Trio;

@@ -28,7 +28,7 @@ import {
   keepRecording,
   recordingFile,
 } from "../../../../examples/kv/http/recordings.ts";
-import { ServerProcess } from "../server_process.ts";
+import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 import { assertError, Trio } from "../trio.ts";
 
 let directory = "";

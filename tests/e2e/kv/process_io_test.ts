@@ -13,9 +13,9 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { LineWriter } from "../../../../examples/kv/server/process_io.ts";
-import { freePorts, sleep } from "../../../e2e/chaos/cluster.ts";
-import { ServerProcess } from "../server_process.ts";
+import { LineWriter } from "../../../examples/kv/server/process_io.ts";
+import { freePorts, sleep } from "../chaos/cluster.ts";
+import { ServerProcess } from "./server_process.ts";
 
 /** A reader that reads nothing until `takeAll` is called. */
 class SlowReader {

@@ -19,9 +19,9 @@ import {
   it,
   mock,
 } from "node:test";
-import { freePorts, ProcessCluster } from "../../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../../e2e/chaos/program.ts";
-import { run, runOn } from "../run_client.ts";
+import { freePorts, ProcessCluster } from "../../chaos/cluster.ts";
+import { ownProgram } from "../../chaos/program.ts";
+import { run, runOn } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 
 const READY = `{"ready":true}`;

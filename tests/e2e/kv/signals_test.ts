@@ -6,7 +6,7 @@ import { createServer } from "node:net";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { onSignal } from "../../../examples/kv/server/signals.ts";
-import { freePorts } from "../../e2e/chaos/cluster.ts";
+import { freePorts } from "../chaos/cluster.ts";
 import { containerScript, ServerProcess } from "./server_process.ts";
 
 describe("a client command as the first process of a container", () => {

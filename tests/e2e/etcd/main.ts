@@ -15,9 +15,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
-import { freePorts } from "../../../e2e/chaos/cluster.ts";
-import { TestClient } from "./client.ts";
-import { withMembers } from "./cluster.ts";
+import { freePorts } from "../chaos/cluster.ts";
+import { TestClient } from "../../examples/kv/etcd/client.ts";
+import { withMembers } from "../../examples/kv/etcd/cluster.ts";
 import { operations, watchAll } from "./operations.ts";
 
 /**

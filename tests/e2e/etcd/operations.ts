@@ -2,12 +2,12 @@
  * Random requests. All servers of etcd's API must give the same answers to
  * them.
  */
-import { toJson } from "../../../../examples/kv/etcd/json.ts";
+import { toJson } from "../../../examples/kv/etcd/json.ts";
 import type {
   Message,
   MessageName,
   Reply,
-} from "../../../../examples/kv/etcd/messages.ts";
+} from "../../../examples/kv/etcd/messages.ts";
 import {
   CallError,
   compact,
@@ -23,8 +23,8 @@ import {
   type TestClient,
   txn,
   watch,
-} from "./client.ts";
-import { below, seededRandom } from "../../../support/random.ts";
+} from "../../examples/kv/etcd/client.ts";
+import { below, seededRandom } from "../../support/random.ts";
 
 /** A request that a client can send to any server. */
 export interface Operation {

@@ -4,8 +4,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { it } from "node:test";
 import { forceNewCluster, restore } from "@balsa/raft/tools";
-import { freePorts, ProcessCluster } from "../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../e2e/chaos/program.ts";
+import { freePorts, ProcessCluster } from "../chaos/cluster.ts";
+import { ownProgram } from "../chaos/program.ts";
 import { ServerProcess } from "./server_process.ts";
 
 interface Written {

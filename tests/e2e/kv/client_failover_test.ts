@@ -1,8 +1,8 @@
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { KvClient } from "../../../../examples/kv/client/mod.ts";
-import { ProcessCluster } from "../../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../../e2e/chaos/program.ts";
+import { KvClient } from "../../../examples/kv/client/mod.ts";
+import { ProcessCluster } from "../chaos/cluster.ts";
+import { ownProgram } from "../chaos/program.ts";
 
 const WRITERS = 64;
 

@@ -7,8 +7,8 @@ import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { createServer } from "node:net";
 import process from "node:process";
 import { eachLine } from "../../../examples/kv/server/launcher.ts";
-import { freePorts, sendSignal, withTimeout } from "../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../e2e/chaos/program.ts";
+import { freePorts, sendSignal, withTimeout } from "../chaos/cluster.ts";
+import { ownProgram } from "../chaos/program.ts";
 
 /** Exit status and output of a process. */
 export interface Ended {

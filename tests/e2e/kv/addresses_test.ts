@@ -5,9 +5,9 @@ import { connect, createServer, type Server, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { freePorts, sleep } from "../../e2e/chaos/cluster.ts";
+import { freePorts, sleep } from "../chaos/cluster.ts";
 import { type Ended, occupy, ServerProcess } from "./server_process.ts";
-import { locationOf } from "./trio.ts";
+import { locationOf } from "../../examples/kv/trio.ts";
 
 const IDS = [1, 2, 3];
 

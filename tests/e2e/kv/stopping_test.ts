@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { freePorts, ProcessCluster, sleep } from "../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../e2e/chaos/program.ts";
+import { freePorts, ProcessCluster, sleep } from "../chaos/cluster.ts";
+import { ownProgram } from "../chaos/program.ts";
 import { Balancer } from "./balancer.ts";
-import { exchange, RawClient } from "./raw_client.ts";
+import { exchange, RawClient } from "../../examples/kv/raw_client.ts";
 import { ServerProcess } from "./server_process.ts";
 
 const CLIENTS = 4;

@@ -14,12 +14,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { after, afterEach, before, beforeEach, describe, it } from "node:test";
-import {
-  freePorts,
-  ProcessCluster,
-  sleep,
-} from "../../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../../e2e/chaos/program.ts";
+import { freePorts, ProcessCluster, sleep } from "../../chaos/cluster.ts";
+import { ownProgram } from "../../chaos/program.ts";
 import { containerScript, ServerProcess } from "../server_process.ts";
 
 const POLL_MS = 25;

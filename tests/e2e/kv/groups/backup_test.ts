@@ -2,14 +2,10 @@
 import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { join } from "node:path";
 import { it } from "node:test";
-import {
-  freePorts,
-  ProcessCluster,
-  sleep,
-} from "../../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../../e2e/chaos/program.ts";
-import { GroupServers } from "../group_servers.ts";
-import { run } from "../run_client.ts";
+import { freePorts, ProcessCluster, sleep } from "../../chaos/cluster.ts";
+import { ownProgram } from "../../chaos/program.ts";
+import { GroupServers } from "../../../examples/kv/group_servers.ts";
+import { run } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 
 let lastSequence = 0;

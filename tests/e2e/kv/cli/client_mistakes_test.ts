@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, afterEach, before, describe, it } from "node:test";
 import { buffer } from "node:stream/consumers";
-import { run } from "../run_client.ts";
+import { run } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 
 describe("the client commands", () => {

@@ -14,7 +14,7 @@ import {
   readSources,
   type SourceFile,
   unitOf,
-} from "../tools/module_graph.ts";
+} from "../../tools/module_graph.ts";
 
 /** The imports that a part may have. Imports in `types` must be type-only. */
 interface Wall {

@@ -4,12 +4,8 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import {
-  freePorts,
-  ProcessCluster,
-  sleep,
-} from "../../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../../e2e/chaos/program.ts";
+import { freePorts, ProcessCluster, sleep } from "../../chaos/cluster.ts";
+import { ownProgram } from "../../chaos/program.ts";
 
 const TOKEN = "token-of-operators";
 const WITH_TOKEN = { authorization: `Bearer ${TOKEN}` };

@@ -4,7 +4,7 @@
  */
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { readSources, type SourceFile } from "../tools/module_graph.ts";
+import { readSources, type SourceFile } from "../../tools/module_graph.ts";
 
 const page = "docs/hazards.md";
 

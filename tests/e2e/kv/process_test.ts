@@ -20,7 +20,7 @@ import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
-import { freePorts, isPortFree } from "../../e2e/chaos/cluster.ts";
+import { freePorts, isPortFree } from "../chaos/cluster.ts";
 import {
   containerScript,
   freeRange,

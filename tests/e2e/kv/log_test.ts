@@ -3,9 +3,9 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { Log } from "../../../../examples/kv/server/log.ts";
-import { freePorts } from "../../../e2e/chaos/cluster.ts";
-import { type Ended, ServerProcess } from "../server_process.ts";
+import { Log } from "../../../examples/kv/server/log.ts";
+import { freePorts } from "../chaos/cluster.ts";
+import { type Ended, ServerProcess } from "./server_process.ts";
 
 /** Runs a cluster of one member until it is ready, and stops it. */
 async function runServer(flags: readonly string[]): Promise<Ended> {

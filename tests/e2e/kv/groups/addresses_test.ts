@@ -1,8 +1,8 @@
 /** Tests that a follower can create groups although it knows only the leader. */
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { ProcessCluster } from "../../../e2e/chaos/cluster.ts";
-import { ownProgram } from "../../../e2e/chaos/program.ts";
+import { ProcessCluster } from "../../chaos/cluster.ts";
+import { ownProgram } from "../../chaos/program.ts";
 
 /**
  * Number of groups to create. One is not enough: if a follower campaigns in the

@@ -14,9 +14,9 @@ import {
   type HttpOptions,
   type HttpServer,
   listen,
-} from "../../../../examples/kv/http/listen.ts";
-import { freePorts } from "../../../e2e/chaos/cluster.ts";
-import { ServerProcess } from "../server_process.ts";
+} from "../../../examples/kv/http/listen.ts";
+import { freePorts } from "../chaos/cluster.ts";
+import { ServerProcess } from "./server_process.ts";
 
 const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
 const HALF_HEAD = "GET / HTTP/1.1\r\nHos";

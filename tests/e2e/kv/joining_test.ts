@@ -9,8 +9,8 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { freePorts, sleep } from "../../../e2e/chaos/cluster.ts";
-import { ServerProcess } from "../server_process.ts";
+import { freePorts, sleep } from "../chaos/cluster.ts";
+import { ServerProcess } from "./server_process.ts";
 
 const TOKEN = "token-of-operators";
 const HEADERS = { authorization: `Bearer ${TOKEN}` };

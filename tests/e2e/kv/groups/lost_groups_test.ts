@@ -8,8 +8,8 @@ import { join } from "node:path";
 import { it } from "node:test";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import { newestConf } from "../../../../src/codec/storage_checks.ts";
-import { freePorts, sleep } from "../../../e2e/chaos/cluster.ts";
-import { run } from "../run_client.ts";
+import { freePorts, sleep } from "../../chaos/cluster.ts";
+import { run } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 
 async function request(url: string, init?: RequestInit): Promise<string> {

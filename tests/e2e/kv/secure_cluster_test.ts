@@ -12,10 +12,10 @@ import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { connect } from "node:tls";
 import { runTool } from "@balsa/raft/tools";
-import { freePorts, sleep } from "../../e2e/chaos/cluster.ts";
+import { freePorts, sleep } from "../chaos/cluster.ts";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { ServerProcess } from "./server_process.ts";
-import { locationOf } from "./trio.ts";
+import { locationOf } from "../../examples/kv/trio.ts";
 
 const CLIENT = "token-of-clients";
 const ADMIN = "token-of-operators";
