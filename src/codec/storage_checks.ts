@@ -11,7 +11,7 @@ import type {
   Entry,
   GroupId,
   LogIndex,
-  NodeId,
+  MemberId,
   Term,
   TermRun,
 } from "../core/types.ts";
@@ -24,7 +24,7 @@ import type {
 
 /** The data of a group against which the next write is checked. */
 export interface LogBounds {
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly firstIndex: LogIndex;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */
   readonly lastIndex: LogIndex;
@@ -47,7 +47,7 @@ export const TOMBSTONE_GROUP: GroupId = Number.MAX_SAFE_INTEGER;
  */
 export function tombstoneEntry(
   index: LogIndex,
-  { group, node }: { readonly group: GroupId; readonly node: NodeId },
+  { group, node }: { readonly group: GroupId; readonly node: MemberId },
 ): Entry {
   return { type: "command", term: 1, index, data: encodeCbor([group, node]) };
 }
@@ -95,7 +95,7 @@ export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
 
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
-  | { readonly group: GroupId; readonly node: NodeId }
+  | { readonly group: GroupId; readonly node: MemberId }
   | { readonly group: GroupId; readonly verdict: Verdict }
   | StorageSet;
 

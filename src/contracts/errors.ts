@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { LogIndex, NodeId } from "../core/types.ts";
+import type { LogIndex, MemberId } from "../core/types.ts";
 
 /** All reasons why an operation of Balsa can fail. */
 export type RaftErrorCode =
@@ -223,7 +223,7 @@ export interface RaftErrorOptions {
   /** Set if and only if the error concerns a proposal. */
   readonly outcome?: ProposalOutcome | undefined;
   /** The current leader, if known. */
-  readonly leader?: NodeId | null | undefined;
+  readonly leader?: MemberId | null | undefined;
   /** The file that the error is about. */
   readonly file?: string | undefined;
   /** Byte offset in `file`. */
@@ -241,7 +241,7 @@ export class RaftError extends Error {
   /** The state of the proposal, if the error concerns one. */
   readonly outcome: ProposalOutcome | undefined;
   /** The current leader, if known and relevant. */
-  readonly leader: NodeId | null | undefined;
+  readonly leader: MemberId | null | undefined;
   /** The damaged or locked file, for storage errors. */
   readonly file: string | undefined;
   /** Position in `file` in bytes. */

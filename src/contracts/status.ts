@@ -8,7 +8,7 @@ import type {
   ConfState,
   GroupId,
   LogIndex,
-  NodeId,
+  MemberId,
   Role,
   Term,
 } from "../core/types.ts";
@@ -21,7 +21,7 @@ export type ProgressState = "probe" | "replicate" | "snapshot";
 /** One member of a group, as seen by the member that reports the status. */
 export interface MemberStatus {
   /** Id of the member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** Address of the member in the configuration in force (`host:port`). */
   readonly address: string;
   /** Address for clients (`host:port`), or `null` if it is unknown. */
@@ -56,13 +56,13 @@ export interface GroupStatus {
   /** Number of the group. */
   readonly group: GroupId;
   /** Id of the member that reports the status. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** Role of the member in its current term. */
   readonly role: Role;
   /** Current term of the member. */
   readonly term: Term;
   /** Id of the leader, or `null` if the member knows none. */
-  readonly leader: NodeId | null;
+  readonly leader: MemberId | null;
   /** First index in the log. */
   readonly firstIndex: LogIndex;
   /** Index of the newest durable snapshot, or 0 if there is none. */
@@ -105,7 +105,7 @@ export interface GroupStatus {
    * On a leader that transfers its leadership, the member that will take over.
    * Otherwise `null`.
    */
-  readonly transferTarget: NodeId | null;
+  readonly transferTarget: MemberId | null;
   /** True if the group is idle and has paused its heartbeats. */
   readonly quiesced: boolean;
   /** All members of the configuration, in ascending order of their ids. */
@@ -186,7 +186,7 @@ export type GroupEvent =
   }
   | {
     readonly type: "leader";
-    readonly leader: NodeId | null;
+    readonly leader: MemberId | null;
     readonly term: Term;
   }
   | {
@@ -237,7 +237,7 @@ export type GroupEvent =
     /** Index of the snapshot. */
     readonly index: LogIndex;
     /** Id of the other member, or `null` if no other member is involved. */
-    readonly node: NodeId | null;
+    readonly node: MemberId | null;
     /**
      * Number of bytes processed so far. Includes the bytes that the follower
      * had received in an earlier transfer.
@@ -270,7 +270,7 @@ export type GroupEvent =
   }
   | {
     readonly type: "peer";
-    readonly node: NodeId;
+    readonly node: MemberId;
     readonly state: "connected" | "unreachable" | "rejected";
     readonly reason: string | null;
   }
@@ -323,7 +323,7 @@ export type HostEvent =
     /** The sender's address, as verified at the handshake. */
     readonly address: string;
     readonly group: GroupId;
-    readonly from: NodeId;
+    readonly from: MemberId;
     readonly reason: IgnoredReason;
   }
   | {
@@ -346,7 +346,7 @@ export type HostEvent =
     /** A member stopped. */
     readonly type: "stopped";
     readonly group: GroupId;
-    readonly node: NodeId;
+    readonly node: MemberId;
     readonly reason: StopReason;
   }
   | {

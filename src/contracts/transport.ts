@@ -5,7 +5,7 @@
  * @module
  */
 import type { Message } from "../core/message.ts";
-import type { GroupId, NodeId, SnapshotMeta, Term } from "../core/types.ts";
+import type { GroupId, MemberId, SnapshotMeta, Term } from "../core/types.ts";
 
 /**
  * Shows that a third host passes on a message or a snapshot, because the sender
@@ -132,9 +132,9 @@ export interface SnapshotTransfer {
   /** Number of the group. */
   readonly group: GroupId;
   /** Id of the leader that sends the snapshot. */
-  readonly from: NodeId;
+  readonly from: MemberId;
   /** Id of the member that receives the snapshot. */
-  readonly to: NodeId;
+  readonly to: MemberId;
   /** Term of the leader. */
   readonly term: Term;
   /** Index, term and configuration of the snapshot. */

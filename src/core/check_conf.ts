@@ -6,10 +6,10 @@
 import { assertInvariant } from "./invariant.ts";
 import type { Raft } from "./raft.ts";
 import { allMembers, isWitness, majority } from "./tracker.ts";
-import type { ConfState, NodeId } from "./types.ts";
+import type { ConfState, MemberId } from "./types.ts";
 
 /** The members of each verified configuration. Configurations are immutable. */
-const VERIFIED = new WeakMap<ConfState, readonly NodeId[]>();
+const VERIFIED = new WeakMap<ConfState, readonly MemberId[]>();
 
 /**
  * Verifies a member's configuration. Also checks that the member's role and log
@@ -43,7 +43,7 @@ export function checkMembership(raft: Raft): void {
  * Returns the members of a configuration. Verifies each configuration only
  * once, because checks run after every step.
  */
-function verifiedMembers(conf: ConfState): readonly NodeId[] {
+function verifiedMembers(conf: ConfState): readonly MemberId[] {
   const known = VERIFIED.get(conf);
   if (known !== undefined) return known;
   checkConf(conf);
@@ -152,14 +152,17 @@ function hasDataQuorums({ voters, votersOutgoing, witnesses }: ConfState) {
   );
 }
 
-function idsOf(records: readonly { readonly id: NodeId }[]): NodeId[] {
+function idsOf(records: readonly { readonly id: MemberId }[]): MemberId[] {
   return records.map(({ id }) => id);
 }
 
-function within(ids: readonly NodeId[], all: readonly NodeId[]): boolean {
+function within(ids: readonly MemberId[], all: readonly MemberId[]): boolean {
   return ids.every((id) => all.includes(id));
 }
 
-function disjoint(ids: readonly NodeId[], others: readonly NodeId[]): boolean {
+function disjoint(
+  ids: readonly MemberId[],
+  others: readonly MemberId[],
+): boolean {
   return !ids.some((id) => others.includes(id));
 }

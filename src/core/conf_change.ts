@@ -10,8 +10,8 @@ import type {
   ConfChangeStep,
   ConfState,
   MemberAddress,
+  MemberId,
   MemberIncarnation,
-  NodeId,
 } from "./types.ts";
 
 /**
@@ -38,15 +38,15 @@ export type ConfMisfit =
 interface Draft {
   readonly origin: number;
   version: number;
-  voters: Set<NodeId>;
-  outgoing: Set<NodeId>;
-  learners: Set<NodeId>;
-  learnersNext: Set<NodeId>;
-  staging: Set<NodeId>;
-  witnesses: Set<NodeId>;
-  removed: Set<NodeId>;
-  addresses: Map<NodeId, string>;
-  incarnations: Map<NodeId, string>;
+  voters: Set<MemberId>;
+  outgoing: Set<MemberId>;
+  learners: Set<MemberId>;
+  learnersNext: Set<MemberId>;
+  staging: Set<MemberId>;
+  witnesses: Set<MemberId>;
+  removed: Set<MemberId>;
+  addresses: Map<MemberId, string>;
+  incarnations: Map<MemberId, string>;
   autoLeave: boolean;
 }
 
@@ -214,7 +214,7 @@ function applyStep(draft: Draft, step: ConfChangeStep): void {
  * Makes a member a learner. A voter of the outgoing half becomes a learner when
  * the joint configuration is left.
  */
-function addLearner(draft: Draft, node: NodeId): void {
+function addLearner(draft: Draft, node: MemberId): void {
   if (draft.learners.has(node)) return;
   draft.voters.delete(node);
   draft.witnesses.delete(node);
@@ -228,7 +228,7 @@ function addLearner(draft: Draft, node: NodeId): void {
  * Removes a member. A voter of the outgoing half remains a member until the
  * joint configuration is left.
  */
-function remove(draft: Draft, node: NodeId): void {
+function remove(draft: Draft, node: MemberId): void {
   if (!isMember(draft, node)) return;
   draft.voters.delete(node);
   draft.learners.delete(node);
@@ -237,7 +237,7 @@ function remove(draft: Draft, node: NodeId): void {
   if (!draft.outgoing.has(node)) forget(draft, node);
 }
 
-function forget(draft: Draft, node: NodeId): void {
+function forget(draft: Draft, node: MemberId): void {
   draft.witnesses.delete(node);
   draft.addresses.delete(node);
   draft.incarnations.delete(node);
@@ -263,7 +263,7 @@ function witnessMisfit(before: ConfState, draft: Draft): "witness" | undefined {
   return undefined;
 }
 
-function isMember(draft: Draft, node: NodeId): boolean {
+function isMember(draft: Draft, node: MemberId): boolean {
   return draft.voters.has(node) || draft.outgoing.has(node) ||
     draft.learners.has(node) || draft.learnersNext.has(node);
 }
@@ -310,13 +310,13 @@ function confOf(draft: Draft): ConfState {
   };
 }
 
-function sorted(ids: ReadonlySet<NodeId>): NodeId[] {
+function sorted(ids: ReadonlySet<MemberId>): MemberId[] {
   return [...ids].sort((a, b) => a - b);
 }
 
 function differences(
-  before: readonly NodeId[],
-  after: ReadonlySet<NodeId>,
+  before: readonly MemberId[],
+  after: ReadonlySet<MemberId>,
 ): number {
   const old = new Set(before);
   let count = 0;

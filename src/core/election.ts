@@ -12,7 +12,7 @@ import type {
 import type { Raft } from "./raft.ts";
 import { broadcastAppend } from "./replication.ts";
 import { allVoters } from "./tracker.ts";
-import type { ConfState, EntryId, LogIndex, NodeId, Term } from "./types.ts";
+import type { ConfState, EntryId, LogIndex, MemberId, Term } from "./types.ts";
 
 /** Which kind of campaign a member starts. */
 export type CampaignKind = "preVote" | "election" | "transfer";
@@ -103,7 +103,7 @@ export function repeatPreVotes(raft: Raft): void {
 
 interface VoteRequest {
   readonly kind: CampaignKind;
-  readonly to: NodeId;
+  readonly to: MemberId;
   readonly term: Term;
   readonly last: EntryId;
 }

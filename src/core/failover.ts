@@ -13,7 +13,7 @@ import { handleVoteRequest, maybeCampaign } from "./election.ts";
 import type { RequestPreVote, RequestVote } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { allVoters, isVoter, isWitness } from "./tracker.ts";
-import type { NodeId } from "./types.ts";
+import type { MemberId } from "./types.ts";
 
 /**
  * After a leader has failed, its followers campaign one after another. This is
@@ -22,7 +22,7 @@ import type { NodeId } from "./types.ts";
 const HEARTBEATS_PER_RANK = 2;
 
 /** See `RawNode.suspectLeader`. */
-export function suspectLeader(raft: Raft, id: NodeId): void {
+export function suspectLeader(raft: Raft, id: MemberId): void {
   const { config, suspicion } = raft;
   if (!config.fastFailover || !config.checkQuorum) return;
   if (raft.role !== "follower" || raft.leader !== id) return;
@@ -127,7 +127,7 @@ function answerHeld(raft: Raft): void {
  * suspected leader. The order rotates with the term, so that a member with a
  * short log is not first every time.
  */
-function rankOf(raft: Raft, id: NodeId): number {
+function rankOf(raft: Raft, id: MemberId): number {
   const { conf } = raft.tracker;
   const heirs = allVoters(conf).filter((voter) =>
     voter !== raft.suspicion.of && !conf.witnesses.includes(voter)

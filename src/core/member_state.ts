@@ -8,7 +8,12 @@
 import type { StateVisitor } from "./state_dump.ts";
 import type { Slice } from "./log_parts.ts";
 import type { RemovalReason, RequestPreVote } from "./message.ts";
-import { type Entry, entryBytes, type LogIndex, type NodeId } from "./types.ts";
+import {
+  type Entry,
+  entryBytes,
+  type LogIndex,
+  type MemberId,
+} from "./types.ts";
 
 /** A report from another member that this member was removed. */
 export interface Removal {
@@ -31,12 +36,12 @@ export class Departure {
    */
   ticks = 0;
   /** Removed members that this leader still has to notify. */
-  removedToNotify: NodeId[] = [];
+  removedToNotify: MemberId[] = [];
   /**
    * Members that the latest membership change removed. After a restart or a
    * snapshot, that change is unknown, so the list contains all removed members.
    */
-  lastRemoved: readonly NodeId[] = [];
+  lastRemoved: readonly MemberId[] = [];
 
   /** Called when the term or the role changes. */
   reset(): void {
@@ -47,7 +52,7 @@ export class Departure {
 /** A report that the leader's process has ended. Only followers have one. */
 export class Suspicion {
   /** The leader whose process is reported as ended; `null` for none. */
-  of: NodeId | null = null;
+  of: MemberId | null = null;
   /** Ticks until this member asks for pre-votes; 0 once it has asked. */
   waitTicks = 0;
   /** The last pre-vote request that was ignored because there was a leader. */
@@ -76,7 +81,7 @@ export class Lease {
    * The leader to which this member gave its latest promise; `null` if this
    * member has promised nothing since its start.
    */
-  promisedTo: NodeId | null = null;
+  promisedTo: MemberId | null = null;
   /**
    * Whether this leader has told a member to campaign. The leader then has no
    * lease for the rest of its term, because every member may vote for that
@@ -102,7 +107,7 @@ export class Preference {
    * The voter of higher priority that was ready to lead at the last tick.
    * `null` if there was none.
    */
-  target: NodeId | null = null;
+  target: MemberId | null = null;
   /**
    * On a leader: number of consecutive ticks at which `target` was ready to
    * lead. On other members: number of ticks for which `lastTarget` has led.
@@ -116,7 +121,7 @@ export class Preference {
    */
   backOff = 1;
   /** Target of the last transfer; `null` after {@linkcode forgetFailures}. */
-  lastTarget: NodeId | null = null;
+  lastTarget: MemberId | null = null;
   /** Last index of the log at the last tick. */
   lastIndex = 0;
 
@@ -153,7 +158,7 @@ export class Rest {
    * Members that did not answer before this leader fell asleep. They may lack
    * entries. Empty while awake, and on followers.
    */
-  absent: readonly NodeId[] = NOBODY;
+  absent: readonly MemberId[] = NOBODY;
 
   /** Wakes this member if it sleeps. Restarts the count of idle ticks. */
   end(): void {
@@ -163,7 +168,7 @@ export class Rest {
   }
 }
 
-const NOBODY: readonly NodeId[] = [];
+const NOBODY: readonly MemberId[] = [];
 
 /** Watches whether this member's disk completes its writes. */
 export class DiskWatch {
@@ -230,7 +235,7 @@ export interface ReadRequest {
   /**
    * The member that gets the answer. For the leader's own reads, the leader.
    */
-  readonly from: NodeId;
+  readonly from: MemberId;
   /** Identifies the read for the requesting member. */
   readonly context: number;
 }
@@ -259,20 +264,20 @@ export class ReadOnly {
    */
   #pending: PendingRead[] = [];
   /** The highest round that each member has answered. */
-  readonly #acked: Map<NodeId, number> = new Map();
+  readonly #acked: Map<MemberId, number> = new Map();
   /** Number of the newest round; 0 before the first. */
   #round = 0;
   /** Whether reads wait for round `#round + 1`. */
   #isRoundDue = false;
-  readonly #self: NodeId;
+  readonly #self: MemberId;
   /**
    * Returns the highest round that a member has answered. The leader itself
    * counts as having answered every round.
    */
-  readonly ackedBy: (id: NodeId) => number = (id) =>
+  readonly ackedBy: (id: MemberId) => number = (id) =>
     id === this.#self ? this.#round : this.#acked.get(id) ?? 0;
 
-  constructor(self: NodeId) {
+  constructor(self: MemberId) {
     this.#self = self;
   }
 
@@ -311,7 +316,7 @@ export class ReadOnly {
   }
 
   /** Records that a member has answered a round. */
-  acknowledge(from: NodeId, round: number): void {
+  acknowledge(from: MemberId, round: number): void {
     // Ignore rounds that were never started.
     if (round > this.#round) return;
     if (round > (this.#acked.get(from) ?? 0)) this.#acked.set(from, round);

@@ -23,7 +23,7 @@ import type {
   ConfState,
   EntryId,
   LogIndex,
-  NodeId,
+  MemberId,
   ProposedChange,
   SnapshotMeta,
 } from "./types.ts";
@@ -102,7 +102,7 @@ function objectionTo(raft: Raft, proposed: ProposedChange): DropReason | null {
  * Returns true if a voter of the new configuration is alive and can acknowledge
  * entries soon. A member that had no vote must have caught up first (H81).
  */
-function isReady(raft: Raft, id: NodeId): boolean {
+function isReady(raft: Raft, id: MemberId): boolean {
   if (id === raft.id) return true;
   return isVoter(raft.tracker.conf, id)
     ? isLive(raft, id)
@@ -113,14 +113,14 @@ function isReady(raft: Raft, id: NodeId): boolean {
  * Returns true if the leader has heard from the member within an election
  * timeout.
  */
-function isLive(raft: Raft, id: NodeId): boolean {
+function isLive(raft: Raft, id: MemberId): boolean {
   const progress = raft.tracker.progress.get(id);
   return progress !== undefined && !progress.lostLog &&
     progress.pace.silentTicks < raft.config.electionTicks;
 }
 
 /** See `RawNode.isCaughtUp`. */
-export function isCaughtUp(raft: Raft, id: NodeId): boolean {
+export function isCaughtUp(raft: Raft, id: MemberId): boolean {
   if (raft.role !== "leader") return false;
   if (id === raft.id) return true;
   const progress = raft.tracker.progress.get(id);

@@ -10,7 +10,7 @@ import type {
   Entry,
   EntryId,
   LogIndex,
-  NodeId,
+  MemberId,
   ProposedChange,
   SnapshotMeta,
   Term,
@@ -19,9 +19,9 @@ import type {
 /** Fields of every message. */
 export interface MessageHeader {
   /** Id of the sender. */
-  readonly from: NodeId;
+  readonly from: MemberId;
   /** Id of the receiver. */
-  readonly to: NodeId;
+  readonly to: MemberId;
   /**
    * Term of the sender, with these exceptions:
    *
@@ -213,7 +213,7 @@ export interface TransferLeadership extends MessageHeader {
   /** The kind of message. */
   readonly type: "transferLeadership";
   /** The voter that will become leader if the transfer succeeds. */
-  readonly target: NodeId;
+  readonly target: MemberId;
 }
 
 /** Forwards commands or a membership change to the leader. */

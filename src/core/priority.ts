@@ -9,7 +9,7 @@ import type { HeartbeatResponse } from "./message.ts";
 import type { Progress } from "./progress.ts";
 import type { Raft } from "./raft.ts";
 import { isTransferable, transfer } from "./transfer.ts";
-import type { NodeId } from "./types.ts";
+import type { MemberId } from "./types.ts";
 
 /** Failed transfers lengthen the wait by at most this factor (H120). */
 const MAX_BACK_OFF = 64;
@@ -65,9 +65,9 @@ export function tickPreferred(raft: Raft): void {
  * must have all entries that the log had at the last tick. The voter may lack
  * newer entries. During constant writes, every follower lacks some.
  */
-function findPreferred(raft: Raft): NodeId | null {
+function findPreferred(raft: Raft): MemberId | null {
   if (!raft.committedInTerm) return null;
-  let best: NodeId | null = null;
+  let best: MemberId | null = null;
   let highest = raft.config.priority;
   for (const id of raft.tracker.members) {
     const progress = raft.tracker.progress.get(id);

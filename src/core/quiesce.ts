@@ -22,7 +22,7 @@ import type { Message, Quiesce } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { broadcastHeartbeat } from "./reads.ts";
 import { jointVote } from "./tracker.ts";
-import type { NodeId } from "./types.ts";
+import type { MemberId } from "./types.ts";
 
 /**
  * Called at every tick of a leader. Puts the group to sleep if it has been idle
@@ -82,12 +82,12 @@ export function isSettled(raft: Raft): boolean {
     if (progress.state !== "replicate") return false;
     if (progress.matchIndex < log.lastIndex) return false;
   }
-  const answers = (id: NodeId) => !isSilent(raft, id);
+  const answers = (id: MemberId) => !isSilent(raft, id);
   return jointVote(conf.voters, conf.votersOutgoing, answers) === "won";
 }
 
 /** Returns true if another member has not answered for an election timeout. */
-function isSilent({ config, id: self, tracker }: Raft, id: NodeId): boolean {
+function isSilent({ config, id: self, tracker }: Raft, id: MemberId): boolean {
   const silentTicks = tracker.progress.get(id)?.pace.silentTicks ?? Infinity;
   return id !== self && silentTicks >= config.electionTicks;
 }
@@ -120,7 +120,7 @@ export function handleQuiesce(raft: Raft, message: Quiesce): void {
  * @param cause The member that sent the waking message; `null` if this host
  * woke it.
  */
-export function wake(raft: Raft, cause: NodeId | null): void {
+export function wake(raft: Raft, cause: MemberId | null): void {
   const { rest, leader } = raft;
   if (!rest.isAsleep) return;
   rest.end();
@@ -144,7 +144,7 @@ export function wake(raft: Raft, cause: NodeId | null): void {
  * Called when `peer` cannot be reached. A leader then wakes unless `peer` is
  * already in `absent`. A follower wakes only if `peer` is its leader.
  */
-export function wakeWithout(raft: Raft, peer: NodeId): void {
+export function wakeWithout(raft: Raft, peer: MemberId): void {
   const { leader, rest, role } = raft;
   const isNews = role === "leader"
     ? !rest.absent.includes(peer)
@@ -182,7 +182,7 @@ type Pinger = Pick<Raft, "id" | "send" | "term"> & {
  * Wakes another member, usually the leader. The message has the type of a
  * heartbeat response, but answers no heartbeat.
  */
-export function ping(raft: Pinger, to: NodeId): void {
+export function ping(raft: Pinger, to: MemberId): void {
   raft.send({
     type: "heartbeatResponse",
     from: raft.id,

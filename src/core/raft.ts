@@ -31,7 +31,7 @@ import type {
   EntryId,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   Role,
   SoftState,
   Term,
@@ -40,7 +40,7 @@ import type {
 /** What a member needs to start. */
 export interface RaftOptions {
   /** Identity of this member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** Options that differ from the defaults. */
   readonly config?: Partial<CoreConfig> | undefined;
   /** The state that the member's storage returned. */
@@ -51,7 +51,7 @@ export interface RaftOptions {
 
 /** One member of a group. Only the core accesses its fields. */
 export class Raft {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly config: CoreConfig;
   readonly log: RaftLog;
   readonly tracker: Tracker;
@@ -64,17 +64,17 @@ export class Raft {
    * The member that got this member's vote in `term`. Durable, like the term.
    * Reset to `null` only if the term changes (H02).
    */
-  vote: NodeId | null;
+  vote: MemberId | null;
   /** Changes only in the `become…` methods. */
   role: Role = "follower";
   /**
    * The leader of `term`, if known. Equals `id` if and only if this member is
    * the leader.
    */
-  leader: NodeId | null = null;
+  leader: MemberId | null = null;
 
   /** The member to which the leader transfers leadership; `null` for none. */
-  transferTarget: NodeId | null = null;
+  transferTarget: MemberId | null = null;
   /**
    * A leader proposes a membership change only after it has applied this index,
    * because the log may contain an earlier change up to this index (H83).
@@ -234,7 +234,7 @@ export class Raft {
    * `null`. Other members keep `leader`, because they may have to wake the
    * leader.
    */
-  get liveLeader(): NodeId | null {
+  get liveLeader(): MemberId | null {
     const isLost = this.role === "follower" &&
       this.electionElapsed >= this.electionTimeout;
     return isLost ? null : this.leader;
@@ -307,7 +307,7 @@ export class Raft {
    * The log does not change (H22). The vote is reset only if the term changes
    * (H02).
    */
-  becomeFollower(term: Term, leader: NodeId | null): void {
+  becomeFollower(term: Term, leader: MemberId | null): void {
     this.#reset(term);
     this.role = "follower";
     this.leader = leader;

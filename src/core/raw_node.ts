@@ -49,7 +49,7 @@ import type {
   Entry,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   Role,
   SnapshotMeta,
   SoftState,
@@ -102,7 +102,7 @@ export class RawNode {
   }
 
   /** Id of this member. */
-  get id(): NodeId {
+  get id(): MemberId {
     return this.#raft.id;
   }
   /** The role of this member in the current term. */
@@ -114,15 +114,15 @@ export class RawNode {
     return this.#raft.term;
   }
   /** The member that got this member's vote in the current term. */
-  get vote(): NodeId | null {
+  get vote(): MemberId | null {
     return this.#raft.vote;
   }
   /** The leader of the current term, if known. */
-  get leader(): NodeId | null {
+  get leader(): MemberId | null {
     return this.#raft.leader;
   }
   /** Like `leader`, but `null` if it has been silent for an election timeout. */
-  get liveLeader(): NodeId | null {
+  get liveLeader(): MemberId | null {
     return this.#raft.liveLeader;
   }
   /** Highest index that is known to be committed. */
@@ -208,7 +208,7 @@ export class RawNode {
    * from time to time, because the host may not notice that the member is
    * reachable.
    */
-  get absent(): readonly NodeId[] {
+  get absent(): readonly MemberId[] {
     return this.#raft.rest.absent;
   }
 
@@ -270,7 +270,7 @@ export class RawNode {
    * leader revokes a false report. Without check-quorum, the report has no
    * effect.
    */
-  suspectLeader(id: NodeId): void {
+  suspectLeader(id: MemberId): void {
     if (id !== this.#raft.leader) return;
     wake(this.#raft, null);
     suspectLeader(this.#raft, id);
@@ -345,7 +345,7 @@ export class RawNode {
    *
    * @returns `refused`: no leader is known, or the target cannot become leader.
    */
-  transferLeadership(to: NodeId): "pending" | "refused" {
+  transferLeadership(to: MemberId): "pending" | "refused" {
     wake(this.#raft, null);
     return requestTransfer(this.#raft, to) ? "pending" : "refused";
   }
@@ -364,7 +364,7 @@ export class RawNode {
    * Reports that messages to a member get lost. A leader then sends this member
    * only one append at a time.
    */
-  reportUnreachable(peer: NodeId): void {
+  reportUnreachable(peer: MemberId): void {
     wakeWithout(this.#raft, peer);
     reportUnreachable(this.#raft, peer);
   }
@@ -376,7 +376,7 @@ export class RawNode {
   }
 
   /** Reports whether sending a snapshot to a member succeeded. */
-  reportSnapshot(peer: NodeId, ok: boolean): void {
+  reportSnapshot(peer: MemberId, ok: boolean): void {
     reportSnapshot(this.#raft, peer, ok);
   }
 
@@ -519,7 +519,7 @@ export class RawNode {
    * less than an election timeout (thesis §4.2.1). Such a member is ready to
    * become a voter. Always false unless this member leads.
    */
-  isCaughtUp(id: NodeId): boolean {
+  isCaughtUp(id: MemberId): boolean {
     return isCaughtUp(this.#raft, id);
   }
 

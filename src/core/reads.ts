@@ -21,7 +21,7 @@ import type {
 import type { Progress } from "./progress.ts";
 import type { Raft } from "./raft.ts";
 import { isWitness, jointIndex } from "./tracker.ts";
-import type { LogIndex, NodeId } from "./types.ts";
+import type { LogIndex, MemberId } from "./types.ts";
 
 /**
  * Requests a read for this member. A leader handles it itself, a follower asks
@@ -92,7 +92,7 @@ export function releaseHeldReads(raft: Raft): void {
  * Records that the member `from` has confirmed a round of heartbeats. Then
  * answers the reads that a quorum has confirmed.
  */
-export function confirmReads(raft: Raft, from: NodeId, round: number): void {
+export function confirmReads(raft: Raft, from: MemberId, round: number): void {
   raft.readOnly.acknowledge(from, round);
   releaseReads(raft);
 }
@@ -103,7 +103,7 @@ function releaseReads(raft: Raft): void {
   if (!readOnly.hasPending) return;
   // A member that lost its log may also have forgotten a vote for a newer
   // leader, so it confirms nothing (H80).
-  const ackedBy = (id: NodeId): number =>
+  const ackedBy = (id: MemberId): number =>
     tracker.progress.get(id)?.lostLog === true ? 0 : readOnly.ackedBy(id);
   const confirmed = tracker.quorumIndex(ackedBy);
   for (const read of readOnly.take(confirmed)) {
@@ -175,7 +175,7 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
  *
  * @returns The duration of the promise in milliseconds; 0 for no promise.
  */
-export function promiseLease(raft: Raft, leader: NodeId): number {
+export function promiseLease(raft: Raft, leader: MemberId): number {
   const { checkQuorum, electionTicks, leaseMs } = raft.config;
   if (!checkQuorum || leaseMs === 0 || !raft.disk.holdsTerm) return 0;
   raft.lease.ignoreCandidateTicks = electionTicks;
@@ -256,7 +256,7 @@ function quorumTime(
   timeOf: (progress: Progress) => number,
 ): number {
   const { conf, progress } = raft.tracker;
-  const reachedBy = (id: NodeId): number => {
+  const reachedBy = (id: MemberId): number => {
     if (id === raft.id) return Infinity;
     const record = progress.get(id);
     return record === undefined || record.lostLog ? -Infinity : timeOf(record);

@@ -10,7 +10,7 @@ import type {
   Entry,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   SoftState,
   Term,
@@ -41,7 +41,7 @@ export type ProposeOutcome =
      * The proposal was sent to the leader. The leader's answer may get lost.
      */
     readonly type: "forwarded";
-    readonly to: NodeId;
+    readonly to: MemberId;
   }
   | {
     /** The proposal is in no log and will not be appended later. */
@@ -69,7 +69,7 @@ export interface Load {
    * Why the entries are needed: `apply` to apply them, or the id of the
    * follower that needs them.
    */
-  readonly purpose: "apply" | NodeId;
+  readonly purpose: "apply" | MemberId;
   /** First index, inclusive. */
   readonly from: LogIndex;
   /** Last index, inclusive. */

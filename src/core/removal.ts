@@ -7,14 +7,14 @@
 import type { Message, Removed } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { isVoter } from "./tracker.ts";
-import type { NodeId } from "./types.ts";
+import type { MemberId } from "./types.ts";
 
 /**
  * Returns true if the member was removed and must not return. Always false if
  * `validateConfChanges` allows removed ids to return. In that case, members are
  * not notified of their removal either.
  */
-export function isBarred(raft: Raft, id: NodeId): boolean {
+export function isBarred(raft: Raft, id: MemberId): boolean {
   return raft.config.validateConfChanges === true &&
     raft.tracker.conf.removed.includes(id);
 }
@@ -68,7 +68,7 @@ function askForProof(raft: Raft): void {
   if (raft.leader !== null) requestPreVote(raft, raft.leader);
 }
 
-function requestPreVote(raft: Raft, to: NodeId): void {
+function requestPreVote(raft: Raft, to: MemberId): void {
   const { index, term } = raft.log.lastId;
   raft.send({
     type: "requestPreVote",
@@ -164,7 +164,7 @@ export function confirmRemovals(raft: Raft): boolean {
  * The empty entry at the start of a term is no proof. Members recognise this
  * entry because the previous entry has a lower term.
  */
-function isProven(raft: Raft, removed: NodeId): boolean {
+function isProven(raft: Raft, removed: MemberId): boolean {
   const { departure, id, tracker } = raft;
   const { voters } = tracker.conf;
   if (voters.length === 1 && voters[0] === id) return true;
@@ -185,7 +185,7 @@ function hasProof({ confIndex, log }: Raft): boolean {
  * member's commit index is on disk. Otherwise, this member could forget the
  * removal in a crash and need the vote of a member that has stopped (H79).
  */
-function tellRemoved(raft: Raft, to: NodeId): void {
+function tellRemoved(raft: Raft, to: MemberId): void {
   raft.sendAfterPersist({
     type: "removed",
     from: raft.id,

@@ -25,7 +25,7 @@ import {
   entryBytes,
   type EntryId,
   type LogIndex,
-  type NodeId,
+  type MemberId,
 } from "./types.ts";
 
 /**
@@ -77,7 +77,7 @@ export function broadcastAppend(raft: Raft): void {
  */
 export function maybeSendAppend(
   raft: Raft,
-  to: NodeId,
+  to: MemberId,
   when: "always" | "withEntries",
 ): boolean {
   const progress = raft.tracker.progress.get(to);
@@ -107,7 +107,7 @@ export function maybeSendAppend(
 
 function sendAppend(
   raft: Raft,
-  to: NodeId,
+  to: MemberId,
   progress: Progress,
   entries: readonly Entry[],
   bytes: number,
@@ -168,7 +168,7 @@ function withFounding(raft: Raft, message: AppendEntries): AppendEntries {
 }
 
 /** Requests entries from storage, because they are no longer in memory. */
-function requestLoad(raft: Raft, to: NodeId, progress: Progress): void {
+function requestLoad(raft: Raft, to: MemberId, progress: Progress): void {
   if (progress.loadId !== 0) return;
   progress.loadId = raft.newLoadId();
   raft.loads.push({
@@ -238,7 +238,7 @@ export function handleLoadFailed(raft: Raft, load: Load): void {
  */
 function maybeSendSnapshot(
   raft: Raft,
-  to: NodeId,
+  to: MemberId,
   progress: Progress,
 ): boolean {
   if (!progress.recentActive) return false;
@@ -255,7 +255,7 @@ function maybeSendSnapshot(
 }
 
 /** See `RawNode.reportUnreachable`. */
-export function reportUnreachable(raft: Raft, peer: NodeId): void {
+export function reportUnreachable(raft: Raft, peer: MemberId): void {
   const progress = raft.tracker.progress.get(peer);
   if (raft.role !== "leader" || progress === undefined) return;
   // What was on its way is lost.
@@ -272,7 +272,7 @@ export function reportUnsent(raft: Raft, message: Message): void {
 }
 
 /** See `RawNode.reportSnapshot`. */
-export function reportSnapshot(raft: Raft, peer: NodeId, ok: boolean): void {
+export function reportSnapshot(raft: Raft, peer: MemberId, ok: boolean): void {
   const progress = raft.tracker.progress.get(peer);
   if (raft.role !== "leader" || progress?.state !== "snapshot") return;
   if (!ok) progress.pendingSnapshotIndex = 0;
@@ -412,7 +412,7 @@ function sendMissing(
 }
 
 /** Sends appends until the window is full or no entries are left. */
-function sendWhilePossible(raft: Raft, to: NodeId): void {
+function sendWhilePossible(raft: Raft, to: MemberId): void {
   while (maybeSendAppend(raft, to, "withEntries"));
 }
 
@@ -434,7 +434,7 @@ export function handleHeartbeatResponse(
  * Tells the target of a transfer to campaign immediately (thesis §3.10). The
  * leader gives up its lease for the rest of the term.
  */
-export function sendTimeoutNow(raft: Raft, to: NodeId): void {
+export function sendTimeoutNow(raft: Raft, to: MemberId): void {
   raft.lease.isForfeited = true;
   raft.send({ type: "timeoutNow", from: raft.id, to, term: raft.term });
 }
@@ -522,7 +522,7 @@ export function handleAppendEntries(raft: Raft, message: AppendEntries): void {
  */
 function entriesToStore(
   conf: ConfState,
-  id: NodeId,
+  id: MemberId,
   entries: readonly Entry[],
 ): readonly Entry[] | undefined {
   if (isWitness(conf, id)) return withoutPayload(entries);
@@ -579,7 +579,7 @@ export function noteRefilled(
 }
 
 /** Acknowledges all entries up to `index`, once they are durable. */
-export function acknowledge(raft: Raft, to: NodeId, index: LogIndex): void {
+export function acknowledge(raft: Raft, to: MemberId, index: LogIndex): void {
   raft.sendAfterPersist({
     type: "appendEntriesResponse",
     from: raft.id,

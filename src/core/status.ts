@@ -6,12 +6,12 @@
 import type { ProgressState } from "./progress.ts";
 import type { Raft } from "./raft.ts";
 import { leaseUntil } from "./reads.ts";
-import type { ConfState, LogIndex, NodeId, Role, Term } from "./types.ts";
+import type { ConfState, LogIndex, MemberId, Role, Term } from "./types.ts";
 
 /** A leader's view of one member. */
 export interface ProgressStatus {
   /** The member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** How the leader replicates to the member. */
   readonly state: ProgressState;
   /** Last index that the member is known to have. */
@@ -47,17 +47,17 @@ export interface ProgressStatus {
 /** The state of a member at one moment. */
 export interface CoreStatus {
   /** Id of this member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** The role of this member in the current term. */
   readonly role: Role;
   /** The current term. */
   readonly term: Term;
   /** The member that got this member's vote in the term; `null` for none. */
-  readonly vote: NodeId | null;
+  readonly vote: MemberId | null;
   /** The leader of the term; `null` if unknown. */
-  readonly leader: NodeId | null;
+  readonly leader: MemberId | null;
   /** The member to which this leader transfers leadership; `null` for none. */
-  readonly transferTarget: NodeId | null;
+  readonly transferTarget: MemberId | null;
   /** Index of the first entry in the log. */
   readonly firstIndex: LogIndex;
   /** Index of the last entry; `firstIndex - 1` if the log is empty. */

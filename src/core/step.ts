@@ -50,7 +50,7 @@ import {
 } from "./replication.ts";
 import { isWitness } from "./tracker.ts";
 import { takeOver, takeTransferRequest } from "./transfer.ts";
-import type { EntryId, NodeId } from "./types.ts";
+import type { EntryId, MemberId } from "./types.ts";
 
 /** Messages that belong to a term. */
 type TermMessage = Exclude<
@@ -396,7 +396,7 @@ export function isOfSecondLeader(
   }
 }
 
-function hearLeader(raft: Raft, leader: NodeId): void {
+function hearLeader(raft: Raft, leader: MemberId): void {
   raft.electionElapsed = 0;
   raft.leader = leader;
   raft.suspicion.clear();

@@ -7,15 +7,15 @@
 import { type StateVisitor, visitState } from "./state_dump.ts";
 import type { CoreConfig } from "./config.ts";
 import { Progress } from "./progress.ts";
-import type { ConfState, LogIndex, NodeId } from "./types.ts";
+import type { ConfState, LogIndex, MemberId } from "./types.ts";
 
 /** Returns all members that count in an election or a commit, ascending. */
-export function allVoters(conf: ConfState): NodeId[] {
+export function allVoters(conf: ConfState): MemberId[] {
   return ascending([...conf.voters, ...conf.votersOutgoing]);
 }
 
 /** Returns all members that receive the log, ascending. */
-export function allMembers(conf: ConfState): NodeId[] {
+export function allMembers(conf: ConfState): MemberId[] {
   return ascending([
     ...conf.voters,
     ...conf.votersOutgoing,
@@ -25,7 +25,7 @@ export function allMembers(conf: ConfState): NodeId[] {
 }
 
 /** Returns true if the member votes. */
-export function isVoter(conf: ConfState, id: NodeId): boolean {
+export function isVoter(conf: ConfState, id: MemberId): boolean {
   return conf.voters.includes(id) || conf.votersOutgoing.includes(id);
 }
 
@@ -34,7 +34,7 @@ export function isVoter(conf: ConfState, id: NodeId): boolean {
  * entries but not their payloads, and never leads (thesis §11.7.2).
  * `docs/protocol.md` proves that no committed payload gets lost.
  */
-export function isWitness(conf: ConfState, id: NodeId): boolean {
+export function isWitness(conf: ConfState, id: MemberId): boolean {
   return conf.witnesses.includes(id);
 }
 
@@ -45,22 +45,22 @@ export class Tracker {
   /** The current configuration. */
   conf: ConfState;
   /** The members of `conf`, ascending. Messages are sent in this order. */
-  members: readonly NodeId[];
+  members: readonly MemberId[];
   /** One record per member, including this one. */
-  readonly progress: Map<NodeId, Progress> = new Map();
+  readonly progress: Map<MemberId, Progress> = new Map();
   /** The first answer of each member in the current election. */
-  readonly votes: Map<NodeId, boolean> = new Map();
+  readonly votes: Map<MemberId, boolean> = new Map();
   readonly #config: CoreConfig;
-  readonly #matchOf = (id: NodeId): LogIndex | undefined =>
+  readonly #matchOf = (id: MemberId): LogIndex | undefined =>
     this.progress.get(id)?.countedIndex;
 
   /** Id of this member; `null` until `reset` is called. */
-  #self: NodeId | null = null;
+  #self: MemberId | null = null;
   /**
    * The result of {@linkcode witnessLimit} when the quorum was last counted.
    */
   #witnessLimit: LogIndex = Infinity;
-  readonly #limitedMatchOf = (id: NodeId): LogIndex | undefined => {
+  readonly #limitedMatchOf = (id: MemberId): LogIndex | undefined => {
     const counted = this.progress.get(id)?.countedIndex;
     return counted !== undefined && isWitness(this.conf, id)
       ? Math.min(counted, this.#witnessLimit)
@@ -105,7 +105,7 @@ export class Tracker {
   /**
    * Discards all votes and progress because the term or the role has changed.
    */
-  reset(self: NodeId, stableIndex: LogIndex, nextIndex: LogIndex): void {
+  reset(self: MemberId, stableIndex: LogIndex, nextIndex: LogIndex): void {
     this.votes.clear();
     this.#self = self;
     for (const id of this.members) {
@@ -132,7 +132,7 @@ export class Tracker {
    * entry only after all data voters that keep up have it. So each of these
    * data voters can become leader if the leader fails.
    */
-  sendLimit(to: NodeId): LogIndex {
+  sendLimit(to: MemberId): LogIndex {
     if (!isWitness(this.conf, to)) return Infinity;
     const { electionTicks } = this.#config;
     return Math.min(
@@ -144,14 +144,14 @@ export class Tracker {
   /**
    * Returns the largest value that a quorum has acknowledged; 0 without voters.
    */
-  quorumIndex(acked: (id: NodeId) => LogIndex | undefined): LogIndex {
+  quorumIndex(acked: (id: MemberId) => LogIndex | undefined): LogIndex {
     const { voters, votersOutgoing } = this.conf;
     const index = jointIndex(voters, votersOutgoing, acked);
     return index === Infinity ? 0 : index;
   }
 
   /** Records a vote. Only the first answer of a member counts (H13). */
-  recordVote(id: NodeId, granted: boolean): void {
+  recordVote(id: MemberId, granted: boolean): void {
     if (!this.votes.has(id)) this.votes.set(id, granted);
   }
 
@@ -173,7 +173,7 @@ export class Tracker {
    * always counts. A member that lost its log never counts, because the leader
    * ignores its acknowledgements for the rest of the term.
    */
-  quorumActive(self: NodeId): boolean {
+  quorumActive(self: MemberId): boolean {
     const { voters, votersOutgoing } = this.conf;
     return jointVote(voters, votersOutgoing, (id) => {
       const progress = this.progress.get(id);
@@ -197,7 +197,7 @@ export class Tracker {
   }
 
   #newProgress(
-    id: NodeId,
+    id: MemberId,
     matchIndex: LogIndex,
     nextIndex: LogIndex,
   ): Progress {
@@ -222,7 +222,7 @@ export class Tracker {
  */
 function witnessLimit(
   { conf, progress }: Tracker,
-  self: NodeId | null,
+  self: MemberId | null,
   maxLagTicks: number,
 ): LogIndex {
   let limit = Infinity;
@@ -244,7 +244,7 @@ function witnessLimit(
 function dataLimit(
   { conf, progress }: Tracker,
 ): LogIndex {
-  const heldBy = (half: readonly NodeId[]) => {
+  const heldBy = (half: readonly MemberId[]) => {
     let held = 0;
     for (const id of half) {
       if (isWitness(conf, id)) continue;
@@ -259,14 +259,14 @@ function dataLimit(
 }
 
 /** Returns the members whose address has changed. */
-export function movedBetween(before: ConfState, after: ConfState): NodeId[] {
+export function movedBetween(before: ConfState, after: ConfState): MemberId[] {
   const places = new Map(before.addresses.map((it) => [it.id, it.address]));
   return after.addresses
     .filter(({ id, address }) => (places.get(id) ?? address) !== address)
     .map(({ id }) => id);
 }
 
-function ascending(ids: readonly NodeId[]): NodeId[] {
+function ascending(ids: readonly MemberId[]): MemberId[] {
   return [...new Set(ids)].sort((a, b) => a - b);
 }
 
@@ -274,10 +274,10 @@ function ascending(ids: readonly NodeId[]): NodeId[] {
 export type VoteResult = "won" | "pending" | "lost";
 
 /** Returns the index that a voter has acknowledged; `undefined` if unknown. */
-type AckedIndex = (id: NodeId) => LogIndex | undefined;
+type AckedIndex = (id: MemberId) => LogIndex | undefined;
 
 /** Returns a voter's answer; `undefined` if it has not answered. */
-type VoteOf = (id: NodeId) => boolean | undefined;
+type VoteOf = (id: MemberId) => boolean | undefined;
 
 /**
  * Array for sorting indexes. It is reused, so that counting allocates no
@@ -296,7 +296,7 @@ export function majority(voterCount: number): number {
  * configuration imposes no limit.
  */
 export function majorityIndex(
-  voters: readonly NodeId[],
+  voters: readonly MemberId[],
   acked: AckedIndex,
 ): LogIndex {
   const count = voters.length;
@@ -312,8 +312,8 @@ export function majorityIndex(
  * configuration have acknowledged.
  */
 export function jointIndex(
-  voters: readonly NodeId[],
-  votersOutgoing: readonly NodeId[],
+  voters: readonly MemberId[],
+  votersOutgoing: readonly MemberId[],
   acked: AckedIndex,
 ): LogIndex {
   return Math.min(
@@ -324,7 +324,7 @@ export function jointIndex(
 
 /** Returns the result of a vote of `voters`; `won` if there are no voters. */
 export function majorityVote(
-  voters: readonly NodeId[],
+  voters: readonly MemberId[],
   voteOf: VoteOf,
 ): VoteResult {
   if (voters.length === 0) return "won";
@@ -345,8 +345,8 @@ export function majorityVote(
  * configuration.
  */
 export function jointVote(
-  voters: readonly NodeId[],
-  votersOutgoing: readonly NodeId[],
+  voters: readonly MemberId[],
+  votersOutgoing: readonly MemberId[],
   voteOf: VoteOf,
 ): VoteResult {
   const incoming = majorityVote(voters, voteOf);

@@ -10,7 +10,7 @@ import { maybeCampaign } from "./election.ts";
 import type { TransferLeadership } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { maybeSendAppend, sendTimeoutNow } from "./replication.ts";
-import type { NodeId } from "./types.ts";
+import type { MemberId } from "./types.ts";
 
 /**
  * A leader without a vote waits this many election timeouts for a successor.
@@ -24,7 +24,7 @@ const MAX_HAND_OVER_TIMEOUTS = 4;
  *
  * @returns True if a transfer was started or requested.
  */
-export function requestTransfer(raft: Raft, target: NodeId): boolean {
+export function requestTransfer(raft: Raft, target: MemberId): boolean {
   const { id, leader, term } = raft;
   if (raft.role === "leader") {
     transfer(raft, target);
@@ -69,7 +69,7 @@ export function takeTransferRequest(
  * target must be another voter, must not be a witness and must not have lost
  * its log.
  */
-export function isTransferable(raft: Raft, target: NodeId): boolean {
+export function isTransferable(raft: Raft, target: MemberId): boolean {
   const progress = raft.tracker.progress.get(target);
   return progress !== undefined && !progress.learner && !progress.lostLog &&
     target !== raft.id &&
@@ -81,7 +81,7 @@ export function isTransferable(raft: Raft, target: NodeId): boolean {
  * until the target leads or an election timeout has passed (H112, H113). If
  * `target` is this leader itself, cancels the current transfer.
  */
-export function transfer(raft: Raft, target: NodeId): void {
+export function transfer(raft: Raft, target: MemberId): void {
   if (target === raft.id) raft.transferTarget = null;
   const progress = raft.tracker.progress.get(target);
   if (progress === undefined || !isTransferable(raft, target)) return;
@@ -163,9 +163,9 @@ function appoint(raft: Raft): void {
  * Returns the live voter that has stored the most entries, or `null` if there
  * is none.
  */
-function findSuccessor(raft: Raft): NodeId | null {
+function findSuccessor(raft: Raft): MemberId | null {
   const { members, progress } = raft.tracker;
-  let best: NodeId | null = null;
+  let best: MemberId | null = null;
   let most = -1;
   for (const id of members) {
     const record = progress.get(id);

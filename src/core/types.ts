@@ -14,7 +14,7 @@ export type Flavor<T, Name extends string> = T & { readonly __flavor?: Name };
 /**
  * Id of a member within its group. The id of a removed member is never reused.
  */
-export type NodeId = Flavor<number, "NodeId">;
+export type MemberId = Flavor<number, "MemberId">;
 /** Id of a Raft group within a deployment. */
 export type GroupId = Flavor<number, "GroupId">;
 /** A term of leadership (thesis §3.3); 0 only before the first election. */
@@ -89,7 +89,7 @@ export interface ConfChangeStep {
     | "update"
     | "bind";
   /** The member. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** The new address of the member. If absent, the address does not change. */
   readonly address?: string | undefined;
   /** For `bind`: identifies the data directory of the member. */
@@ -140,7 +140,7 @@ export interface ProposedChange extends ChangeGuard {
  */
 export interface MemberIncarnation {
   /** The member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** 32 hexadecimal digits; see `OpenedStorage.incarnation`. */
   readonly incarnation: string;
 }
@@ -148,7 +148,7 @@ export interface MemberIncarnation {
 /** The address of a member. It may change, unlike the id. */
 export interface MemberAddress {
   /** The member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** `host:port`. */
   readonly address: string;
 }
@@ -165,24 +165,24 @@ export interface ConfState {
    */
   readonly version: number;
   /** The voters. In a joint configuration, the voters of the new half. */
-  readonly voters: readonly NodeId[];
+  readonly voters: readonly MemberId[];
   /** In a joint configuration, the voters of the old half. Otherwise empty. */
-  readonly votersOutgoing: readonly NodeId[];
+  readonly votersOutgoing: readonly MemberId[];
   /** Members that receive the log and do not vote. */
-  readonly learners: readonly NodeId[];
+  readonly learners: readonly MemberId[];
   /**
    * Voters of the old half that become learners when the joint configuration is
    * left.
    */
-  readonly learnersNext: readonly NodeId[];
+  readonly learnersNext: readonly MemberId[];
   /** Learners that the leader promotes after they have caught up. */
-  readonly staging: readonly NodeId[];
+  readonly staging: readonly MemberId[];
   /** Voters that store no payload and never lead (thesis §11.7.2). */
-  readonly witnesses: readonly NodeId[];
+  readonly witnesses: readonly MemberId[];
   /** Whether the leader leaves the joint configuration automatically. */
   readonly autoLeave: boolean;
   /** Ids of removed members. They cannot be added again. */
-  readonly removed: readonly NodeId[];
+  readonly removed: readonly MemberId[];
   /** Addresses of the members, ascending by id. */
   readonly addresses: readonly MemberAddress[];
   /** Data directories that members are bound to, ascending by id. */
@@ -208,7 +208,7 @@ export interface HardState {
   /** The highest term seen. Never decreases. */
   readonly term: Term;
   /** The member that got this member's vote in `term`; `null` for none. */
-  readonly vote: NodeId | null;
+  readonly vote: MemberId | null;
   /** The last stored commit index. The actual commit index may be higher. */
   readonly commit: LogIndex;
 }
@@ -218,7 +218,7 @@ export interface SoftState {
   /** The role of this member in the current term. */
   readonly role: Role;
   /** The leader of the current term; `null` if unknown. */
-  readonly leader: NodeId | null;
+  readonly leader: MemberId | null;
 }
 
 /** The role of a member in a term. */

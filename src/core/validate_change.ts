@@ -10,7 +10,7 @@ import { allMembers, majorityVote, movedBetween } from "./tracker.ts";
 import type {
   ConfChangeStep,
   ConfState,
-  NodeId,
+  MemberId,
   ProposedChange,
 } from "./types.ts";
 
@@ -35,7 +35,7 @@ const MAX_INCARNATION_LENGTH = 128;
 export function validateChange(
   conf: ConfState,
   proposed: ProposedChange,
-  isLive: (id: NodeId) => boolean,
+  isLive: (id: MemberId) => boolean,
 ): DropReason | null {
   const { change, expect, force } = proposed;
   if (expect !== undefined && expect !== conf.version) return "conflict";
@@ -65,7 +65,7 @@ function validateSteps(
   if (steps.length > 2 * MAX_MEMBERS) return "invalidChange";
   const removed = new Set(conf.removed);
   const known = new Set(allMembers(conf));
-  const named = new Set<NodeId>();
+  const named = new Set<MemberId>();
   for (const step of steps) {
     const { node, type } = step;
     if (!isWellFormed(step)) return "invalidChange";
@@ -146,7 +146,7 @@ function rolesKey(conf: ConfState): string {
 function isAtRisk(
   conf: ConfState,
   result: ConfState,
-  isLive: (id: NodeId) => boolean,
+  isLive: (id: MemberId) => boolean,
 ): boolean {
   // A voter with a new address does not count as alive. In a group with one or
   // two voters, a quorum needs all voters, so this rule would prevent every new
@@ -157,7 +157,7 @@ function isAtRisk(
     String(conf.voters) === String(result.voters) &&
     !moved.some((id) => result.voters.includes(id))
   ) return false;
-  const isThere = (id: NodeId) => isLive(id) && !moved.includes(id);
+  const isThere = (id: MemberId) => isLive(id) && !moved.includes(id);
   return majorityVote(result.voters, isThere) !== "won" ||
     majorityVote(result.votersOutgoing, isThere) !== "won";
 }

@@ -5,7 +5,7 @@
  */
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { majority } from "../core/tracker.ts";
-import type { ConfState, NodeId } from "../core/types.ts";
+import type { ConfState, MemberId } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
 import {
   checkCount,
@@ -63,7 +63,7 @@ export interface AutopilotOptions {
    *
    * @default {[]}
    */
-  readonly keep?: readonly NodeId[] | undefined;
+  readonly keep?: readonly MemberId[] | undefined;
   /**
    * If `true`, the autopilot reports the changes but does not make them.
    *
@@ -171,7 +171,7 @@ export async function runAutopilot(
 interface Settings extends AutopilotOptions {
   readonly clock: Clock;
   readonly goneMs: number;
-  readonly keep: readonly NodeId[];
+  readonly keep: readonly MemberId[];
 }
 
 /** What the leader has seen of another member. */
@@ -192,7 +192,7 @@ interface Plan extends Pick<AutopilotEvent, "change" | "message"> {
 class Autopilot {
   readonly #group: AutopilotGroup;
   readonly #settings: Settings;
-  #sights: ReadonlyMap<NodeId, Sight> = new Map();
+  #sights: ReadonlyMap<MemberId, Sight> = new Map();
   /** The status at the last check. */
   #last: GroupStatus;
   /** The last reported message. */
@@ -296,7 +296,7 @@ class Autopilot {
     const goneVoters = gone.filter((id) => conf.voters.includes(id));
     // A surplus voter can be removed without a replacement. So the standby
     // first replaces a voter that is not surplus.
-    const isSurplus = (id: NodeId) =>
+    const isSurplus = (id: MemberId) =>
       count > wanted && keepsDataQuorums(conf, id);
     const voter = goneVoters.find((id) => !isSurplus(id));
     const surplus = goneVoters.find(isSurplus);
@@ -337,7 +337,7 @@ class Autopilot {
     };
   }
 
-  #removal(id: NodeId, successor?: NodeId): Plan {
+  #removal(id: MemberId, successor?: MemberId): Plan {
     const why = `no answer for ${this.#settings.goneMs / 1_000} s`;
     return successor === undefined
       ? { change: { remove: [id] }, message: `remove member ${id}: ${why}` }
@@ -351,7 +351,7 @@ class Autopilot {
 /** Returns true if each quorum without this voter still has a data member. */
 function keepsDataQuorums(
   { voters, witnesses }: ConfState,
-  without: NodeId,
+  without: MemberId,
 ): boolean {
   const left = witnesses.filter((id) => id !== without);
   return left.length < majority(voters.length - 1);

@@ -12,7 +12,7 @@ import {
   type GroupId,
   INITIAL_HARD_STATE,
   type MemberAddress,
-  type NodeId,
+  type MemberId,
 } from "../core/types.ts";
 import { originOf } from "../codec/checksum.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
@@ -127,7 +127,7 @@ export function hostAddress(
  * directory for this member.
  */
 export function checkOwner(
-  { group, node }: { readonly group: GroupId; readonly node: NodeId },
+  { group, node }: { readonly group: GroupId; readonly node: MemberId },
   stored: StoredGroup,
   host: {
     readonly address: string;
@@ -313,7 +313,7 @@ function firstConf(
 
 function foundingConf(
   name: GroupName,
-  node: NodeId,
+  node: MemberId,
   members: readonly MemberAddress[],
 ): ConfState {
   if (!members.some(({ id }) => id === node)) {
@@ -388,7 +388,7 @@ export function checkMembers(
   members: readonly MemberAddress[],
   transport: Pick<Transport, "checkAddress">,
 ): void {
-  const seen = new Set<NodeId>();
+  const seen = new Set<MemberId>();
   const addresses = new Set<string>();
   for (const member of members) {
     checkOptions("Cannot start a group", member, MEMBER_ADDRESS);

@@ -5,7 +5,7 @@
  *
  * @module
  */
-import type { NodeId } from "../core/types.ts";
+import type { MemberId } from "../core/types.ts";
 import type { Transfers } from "./calls/transfers.ts";
 import type { Clock } from "./engine/clock.ts";
 import type { HostObserver } from "./engine/turns.ts";
@@ -170,7 +170,7 @@ export class LeaderBalance implements HostObserver {
 
   async #transfer(
     group: BalancedGroup,
-    to: NodeId,
+    to: MemberId,
     host: ReturnedHost,
   ): Promise<void> {
     const { clock } = this.#options;

@@ -7,7 +7,7 @@ import type {
   GroupId,
   LogIndex,
   MemberAddress,
-  NodeId,
+  MemberId,
 } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { checkOptions, describeFound } from "../util/option_checks.ts";
@@ -104,7 +104,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return this.#member.group;
   }
 
-  get node(): NodeId {
+  get node(): MemberId {
     return this.#member.node;
   }
 
@@ -239,7 +239,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
 
   /** Also works while the member is stopping. */
   async transferLeadership(
-    to?: NodeId,
+    to?: MemberId,
     options: WaitOptions = {},
   ): Promise<void> {
     this.#assertNotStopped();

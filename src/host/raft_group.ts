@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { GroupId, LogIndex, NodeId } from "../core/types.ts";
+import type { GroupId, LogIndex, MemberId } from "../core/types.ts";
 import type {
   Explanation,
   GroupEvent,
@@ -46,7 +46,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
   readonly group: GroupId;
 
   /** Id of this member. */
-  readonly node: NodeId;
+  readonly node: MemberId;
 
   /**
    * Resolves when the member has replayed its log and caught up with the leader
@@ -206,7 +206,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * @throws {RaftError} `notMember` if `to` cannot become leader, `notLeader`,
    * `unreachable` if `to` did not take over, `leadershipLost`, `timeout`.
    */
-  transferLeadership(to?: NodeId, options?: WaitOptions): Promise<void>;
+  transferLeadership(to?: MemberId, options?: WaitOptions): Promise<void>;
 
   /**
    * Stores a snapshot of the machine's current state and removes older log

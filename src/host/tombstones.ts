@@ -18,7 +18,7 @@ import {
   EMPTY_CONF,
   type Entry,
   type GroupId,
-  type NodeId,
+  type MemberId,
 } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { GroupWrite, Storage, StoredGroup } from "../contracts/storage.ts";
@@ -54,7 +54,7 @@ const NO_VERDICT: Verdict = { index: 0, message: null };
  */
 export class Tombstones {
   readonly #write: (write: GroupWrite) => Promise<void>;
-  readonly #nodes = new Map<GroupId, readonly NodeId[]>();
+  readonly #nodes = new Map<GroupId, readonly MemberId[]>();
   readonly #verdicts = new Map<GroupId, Verdict>();
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
@@ -122,12 +122,12 @@ export class Tombstones {
   }
 
   /** Returns true if this member was destroyed on this host. */
-  has(group: GroupId, node: NodeId): boolean {
+  has(group: GroupId, node: MemberId): boolean {
     return this.#nodes.get(group)?.includes(node) ?? false;
   }
 
   /** Records a destroyed member. Resolves when this is durable. */
-  async add(group: GroupId, node: NodeId): Promise<void> {
+  async add(group: GroupId, node: MemberId): Promise<void> {
     if (this.has(group, node)) return;
     await this.#append({ group, node });
   }
@@ -194,7 +194,7 @@ export class Tombstones {
     else this.#verdicts.set(group, record.verdict);
   }
 
-  #note(group: GroupId, node: NodeId): void {
+  #note(group: GroupId, node: MemberId): void {
     const nodes = this.#nodes.get(group) ?? [];
     if (node === 0) {
       this.#nodes.delete(group);

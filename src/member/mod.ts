@@ -29,7 +29,7 @@
  *
  * @module
  */
-import type { MemberAddress, NodeId } from "../core/types.ts";
+import type { MemberAddress, MemberId } from "../core/types.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import { GROUP_OPTIONS, HOST_OPTIONS } from "../host/settings.ts";
@@ -73,7 +73,7 @@ export interface MemberOptions<C, R, Q, A>
     Omit<GroupOptions<C, R, Q, A>, "group" | "node" | "members">,
     Pick<TcpTransportOptions, "secret" | "tls"> {
   /** Number of this member, from 1. It never changes. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /**
    * Addresses (`host:port`) of the initial members of the group. The list is
    * the same on every member. The first address is that of member 1, and so on.

@@ -22,7 +22,7 @@ import {
   decodeOwnCbor,
   encodeCborBriefly,
 } from "../codec/cbor.ts";
-import type { LogIndex, NodeId } from "../core/types.ts";
+import type { LogIndex, MemberId } from "../core/types.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/option_checks.ts";
 import { parseFeatures } from "../codec/schema.ts";
@@ -100,14 +100,14 @@ export interface CheckNote {
 export interface ChecksumNote {
   readonly type: "checksum";
   readonly index: LogIndex;
-  readonly member: NodeId;
+  readonly member: MemberId;
   /** An unsigned 32-bit integer. */
   readonly checksum: number;
   /**
    * The other members from whose snapshots this state descends, unless a
    * comparison has confirmed it since.
    */
-  readonly copiedFrom: readonly NodeId[];
+  readonly copiedFrom: readonly MemberId[];
 }
 
 /**
@@ -117,8 +117,8 @@ export interface ChecksumNote {
  */
 export interface CompareNote {
   readonly type: "compare";
-  readonly member: NodeId;
-  readonly other: NodeId;
+  readonly member: MemberId;
+  readonly other: MemberId;
 }
 
 /**
@@ -325,7 +325,7 @@ function partsOf(array: unknown): DecodedEntry {
  * Does not check the command against the schema. During an upgrade, the schema
  * of the sender may accept more than the schema of the leader.
  */
-export function isForwardable(data: Uint8Array, from: NodeId): boolean {
+export function isForwardable(data: Uint8Array, from: MemberId): boolean {
   try {
     const { note } = partsOf(decodeCbor(data));
     // A member reports only the checksum of its own state. Only leaders propose

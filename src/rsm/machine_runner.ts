@@ -43,7 +43,7 @@ import { Sessions } from "./sessions.ts";
 import type {
   Entry,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   Term,
 } from "../core/types.ts";
@@ -77,7 +77,7 @@ export class MachineRunner<C, R, Q, A> {
    * The members that have computed parts of this state since a comparison last
    * confirmed it. Snapshots contain the list, so it follows every copy.
    */
-  computedBy: readonly NodeId[] = [];
+  computedBy: readonly MemberId[] = [];
   /** The features that this program knows. `undefined` accepts all. */
   knownFeatures: readonly string[] | undefined;
   /** The session table at `#appliedIndex`. */

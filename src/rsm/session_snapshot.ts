@@ -45,7 +45,7 @@ import {
   type SessionCapture,
   Sessions,
 } from "./sessions.ts";
-import type { LogIndex, NodeId } from "../core/types.ts";
+import type { LogIndex, MemberId } from "../core/types.ts";
 
 const NAME = "balsa.sessions";
 const VERSION = 3;
@@ -147,7 +147,7 @@ export interface RestoredSessions {
    */
   readonly changedIndex: LogIndex;
   /** See `computedBy` of `MachineRunner`. */
-  readonly computedBy: readonly NodeId[];
+  readonly computedBy: readonly MemberId[];
 }
 
 /**
@@ -198,7 +198,7 @@ export function* sessionFrames(
   { changedIndex, computedBy }: {
     /** For a machine with its own disk: the last entry that has changed it. */
     readonly changedIndex: LogIndex | undefined;
-    readonly computedBy: readonly NodeId[];
+    readonly computedBy: readonly MemberId[];
   },
 ): Generator<Uint8Array, void, undefined> {
   const { limits, clients, retired, features, forgotten } = capture;
@@ -312,7 +312,7 @@ export async function readSessions(
 class SectionReader implements RestoredSessions {
   readonly index: LogIndex;
   readonly changedIndex: LogIndex;
-  readonly computedBy: readonly NodeId[];
+  readonly computedBy: readonly MemberId[];
   readonly sessions: Sessions;
   /** The part of each filter that no frame has provided yet. */
   readonly #missingBits: Uint8Array[] = [];

@@ -4,7 +4,7 @@
  * @module
  */
 import { unlessAborted } from "../util/aborts.ts";
-import type { EntryId, GroupId, LogIndex, NodeId } from "../core/types.ts";
+import type { EntryId, GroupId, LogIndex, MemberId } from "../core/types.ts";
 import {
   isRaftError,
   type ProposalOutcome,
@@ -105,7 +105,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return this.#view.status.group;
   }
 
-  get node(): NodeId {
+  get node(): MemberId {
     return this.#view.status.node;
   }
 
@@ -205,7 +205,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     await whileLeading(this, work, options.signal);
   }
 
-  transferLeadership(to?: NodeId, options?: WaitOptions): Promise<void> {
+  transferLeadership(to?: MemberId, options?: WaitOptions): Promise<void> {
     return this.call("transferLeadership", [to], options);
   }
 

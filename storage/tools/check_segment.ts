@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { AppliedConf, GroupId, NodeId } from "../../src/core/types.ts";
+import type { AppliedConf, GroupId, MemberId } from "../../src/core/types.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import { newestConf } from "../../src/codec/storage_checks.ts";
 import { readCheckpoint } from "../wal/checkpoint.ts";
@@ -55,7 +55,7 @@ export interface Problem {
  */
 export interface GroupTrace {
   /** Id of the member that owns the data. `undefined` if it is unknown. */
-  readonly node?: NodeId | undefined;
+  readonly node?: MemberId | undefined;
   /** True if the group has or had entries or a snapshot. */
   readonly hasData: boolean;
   /** The newest configuration. `undefined` if none is known. */

@@ -9,7 +9,7 @@ import type {
   Entry,
   GroupId,
   HardState,
-  NodeId,
+  MemberId,
   SnapshotMeta,
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
@@ -48,7 +48,7 @@ export interface GroupTarget {
   /** Id of the copy. @default {the id of the source} */
   readonly group?: GroupId | undefined;
   /** Id of the member that will own the data. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly hardState: HardState;
   /** Entries to append after the copied ones. */
   readonly more: readonly Entry[];
@@ -105,7 +105,7 @@ export async function createGroup(
   storage: Pick<Storage, "write">,
   { group, node, conf }: {
     readonly group: number;
-    readonly node: NodeId;
+    readonly node: MemberId;
     readonly conf: ConfState;
   },
 ): Promise<void> {
@@ -145,7 +145,7 @@ export function skipEntry(
 }
 
 /** Returns the ids of all current and earlier members, ascending. */
-export function idsOf(conf: ConfState): NodeId[] {
+export function idsOf(conf: ConfState): MemberId[] {
   const ids = new Set([...allMembers(conf), ...conf.removed]);
   return [...ids].sort((a, b) => a - b);
 }

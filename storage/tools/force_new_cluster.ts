@@ -18,7 +18,7 @@ import type {
   Entry,
   GroupId,
   LogIndex,
-  NodeId,
+  MemberId,
   Term,
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
@@ -64,7 +64,7 @@ export interface ForcedGroup {
   /**
    * New id of the member. The group must never have had a member with this id.
    */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** Address of the member. @default {the address of the survivor} */
   readonly address?: string | undefined;
 }
@@ -123,9 +123,9 @@ export interface ForcedGroupPlan {
   /** Id of the group. */
   readonly group: GroupId;
   /** Id of the member that owns the data. */
-  readonly formerNode: NodeId;
+  readonly formerNode: MemberId;
   /** Id of the only member of the new group. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** Address of that member. */
   readonly address: string;
   /** Index of the last entry that survives. */
@@ -138,7 +138,7 @@ export interface ForcedGroupPlan {
    */
   readonly commit: LogIndex;
   /** Ids that the new group refuses permanently. */
-  readonly removed: readonly NodeId[];
+  readonly removed: readonly MemberId[];
 }
 
 /** The plan of {@linkcode forceNewCluster}. */
@@ -423,9 +423,9 @@ async function planGroup(
  */
 function closingEntries(
   forced: {
-    readonly node: NodeId;
+    readonly node: MemberId;
     readonly address: string;
-    readonly removed: readonly NodeId[];
+    readonly removed: readonly MemberId[];
     readonly incarnation: string;
     readonly skip: number;
   },
@@ -452,11 +452,11 @@ function closingEntries(
   return [...entries, skipEntry({ index, term }, skip)];
 }
 
-function addressOf(conf: ConfState, node: NodeId): string | undefined {
+function addressOf(conf: ConfState, node: MemberId): string | undefined {
   return conf.addresses.find(({ id }) => id === node)?.address;
 }
 
-function isWitness(group: GroupId, node: NodeId): Refusal {
+function isWitness(group: GroupId, node: MemberId): Refusal {
   return new Refusal(
     `Cannot force a new cluster: member ${node} of group ${group} is a witness, which has no data`,
   );

@@ -9,7 +9,7 @@ import type {
   GroupId,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   Term,
   TermRun,
 } from "../../src/core/types.ts";
@@ -26,7 +26,7 @@ export interface GroupInspection {
   /** Id of the group. */
   readonly group: GroupId;
   /** Id of the member that owns the data. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** The stored term, vote and commit index. */
   readonly hardState: HardState;
   /** Index of the first entry in the log. */

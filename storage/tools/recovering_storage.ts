@@ -5,7 +5,7 @@
  * @module
  */
 import fs from "node:fs";
-import type { GroupId, MemberAddress, NodeId } from "../../src/core/types.ts";
+import type { GroupId, MemberAddress, MemberId } from "../../src/core/types.ts";
 import {
   checkOptions,
   type OptionTable,
@@ -57,7 +57,7 @@ const FORCE_OPTIONS: OptionTable<ForceAtStart> = {
 export interface RecoveryOptions {
   readonly directory: string;
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly address: string | undefined;
   readonly members: readonly MemberAddress[];
   readonly restore: RestoreAtStart | undefined;

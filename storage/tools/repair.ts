@@ -14,7 +14,7 @@ import {
   EMPTY_CONF,
   type GroupId,
   type LogIndex,
-  type NodeId,
+  type MemberId,
 } from "../../src/core/types.ts";
 import type { StoredGroup } from "../../src/contracts/storage.ts";
 import {
@@ -43,11 +43,11 @@ export interface SavedGroup {
   /** Id of the group. */
   readonly group: GroupId;
   /** Id of the member that owns the data. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** Index of the last entry that is kept. */
   readonly lastIndex: LogIndex;
   /** Ids of the other members. They may have the dropped entries. */
-  readonly others: readonly NodeId[];
+  readonly others: readonly MemberId[];
   /**
    * True if the member cannot start from the repaired directory, because other
    * members may rely on votes and entries that it has lost. The data is then

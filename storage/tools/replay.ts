@@ -19,7 +19,7 @@ import {
   type HardState,
   INITIAL_HARD_STATE,
   type LogIndex,
-  type NodeId,
+  type MemberId,
   type SnapshotMeta,
   type Term,
 } from "../../src/core/types.ts";
@@ -90,7 +90,7 @@ export class Replay {
 export class GroupReplay {
   readonly group: GroupId;
   /** `undefined` if all records with the id of the member are lost. */
-  node: NodeId | undefined;
+  node: MemberId | undefined;
   /** The initial configuration, as a snapshot at index 0. */
   #initial: SnapshotMeta | undefined;
   #hardState: HardState = INITIAL_HARD_STATE;
@@ -105,7 +105,7 @@ export class GroupReplay {
   /** True from a gap until a record shows again where the log ends. */
   #isAfterGap = false;
   /** The members of all configurations so far. */
-  readonly #members = new Set<NodeId>();
+  readonly #members = new Set<MemberId>();
 
   constructor(group: GroupId) {
     this.group = group;
@@ -164,7 +164,7 @@ export class GroupReplay {
    * initial configuration.
    */
   finish(
-    node: NodeId,
+    node: MemberId,
     stored: SnapshotMeta | undefined,
   ): GroupState | undefined {
     const snapshot = stored ?? this.#initial;
@@ -207,7 +207,7 @@ export class GroupReplay {
   }
 
   /** Yields the spans that certainly belong to the same log as the snapshot. */
-  *#spansAfter(snapshot: SnapshotMeta, node: NodeId): Generator<Span> {
+  *#spansAfter(snapshot: SnapshotMeta, node: MemberId): Generator<Span> {
     if (snapshot.index < this.#firstIndex - 1) return;
     // Only another member can make a member replace its entries.
     const isAlone = this.#members.size === 1 && this.#members.has(node);

@@ -14,7 +14,7 @@ import type {
   ConfState,
   GroupId,
   MemberAddress,
-  NodeId,
+  MemberId,
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
@@ -52,7 +52,7 @@ export interface RestoreOptions {
    */
   readonly group?: GroupId | undefined;
   /** Id of this member. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /**
    * All initial members, including this one. Restore the same backup with the
    * same list for each of them.
@@ -193,7 +193,7 @@ export async function restore(
 interface GroupTarget {
   readonly storage: Pick<Storage, "write" | "snapshotWriter">;
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly conf: ConfState;
   /** Revisions to skip, in units of `SKIP_STEP`. */
   readonly steps: number;

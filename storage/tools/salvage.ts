@@ -10,7 +10,7 @@ import {
   type Entry,
   INITIAL_HARD_STATE,
   type LogIndex,
-  type NodeId,
+  type MemberId,
 } from "../../src/core/types.ts";
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
@@ -143,7 +143,7 @@ async function hostRecords(
 export function nodeOf(
   trace: GroupTrace | null | undefined,
   { incarnation }: Pick<DirectoryOwner, "incarnation">,
-): NodeId | undefined {
+): MemberId | undefined {
   const bound = trace?.conf?.conf.incarnations ?? [];
   return trace?.node ??
     bound.find((member) => member.incarnation === incarnation)?.id;

@@ -8,7 +8,7 @@ import type {
   ConfState,
   GroupId,
   LogIndex,
-  NodeId,
+  MemberId,
   Term,
 } from "../../src/core/types.ts";
 import type { StoredGroup } from "../../src/contracts/storage.ts";
@@ -20,7 +20,7 @@ import { Refusal } from "./refusal.ts";
 interface Survivor {
   readonly directory: string;
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** Incarnation of the directory. */
   readonly incarnation: string;
   readonly lastTerm: Term;

@@ -4,7 +4,7 @@
  * @module
  */
 import { basename, dirname, join, resolve } from "node:path";
-import type { GroupId, NodeId } from "../../src/core/types.ts";
+import type { GroupId, MemberId } from "../../src/core/types.ts";
 import { isRaftError, type RaftErrorCode } from "../../src/contracts/errors.ts";
 import type {
   StorageRepair,
@@ -286,7 +286,7 @@ async function* segmentsOf(
       before = undefined;
     }
   }
-  const members = new Map<GroupId, NodeId | null>();
+  const members = new Map<GroupId, MemberId | null>();
   // Begin with the oldest index file, so that the newest record of each group
   // decides.
   for (const path of listIndexFiles(fileSystem, directory).sort()) {
@@ -304,7 +304,7 @@ async function* segmentsOf(
  */
 function addMembers(
   traces: GroupTraces,
-  members: ReadonlyMap<GroupId, NodeId | null>,
+  members: ReadonlyMap<GroupId, MemberId | null>,
 ): void {
   for (const [group, node] of members) {
     const trace = traces.get(group);

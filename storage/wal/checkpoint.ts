@@ -11,7 +11,7 @@ import type {
   GroupId,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   Term,
   TermRun,
@@ -28,7 +28,7 @@ import {
 /** The fixed-size fields of a group's checkpoint record. */
 export interface CheckpointHead {
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** Sequence of the frame that created the group. */
   readonly born: number;
   readonly hardState: HardState;

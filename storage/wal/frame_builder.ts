@@ -18,7 +18,7 @@ import type {
   GroupId,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   Term,
 } from "../../src/core/types.ts";
@@ -179,7 +179,7 @@ export class FrameBuilder {
 
   #create(
     group: GroupId,
-    create: { readonly node: NodeId; readonly snapshot: SnapshotMeta },
+    create: { readonly node: MemberId; readonly snapshot: SnapshotMeta },
   ): void {
     const start = this.#begin(RECORD.create, group);
     this.#u64(create.node);

@@ -12,7 +12,7 @@ import type {
   GroupId,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   Term,
   TermRun,
@@ -51,7 +51,7 @@ const NOWHERE: RecordPlace = {
 /** The state of one group after all records so far. */
 export class GroupState implements GroupCheckpoint {
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   /**
    * Sequence of the frame that created the group. Distinguishes groups that had
    * the same id at different times.
@@ -81,7 +81,7 @@ export class GroupState implements GroupCheckpoint {
 
   /** Creates the state of a new group. `live` counts its records. */
   constructor(
-    life: { readonly group: GroupId; readonly node: NodeId; born: number },
+    life: { readonly group: GroupId; readonly node: MemberId; born: number },
     snapshot: SnapshotMeta,
     live: LiveBytes,
   ) {

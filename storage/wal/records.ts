@@ -15,7 +15,7 @@ import type {
   GroupId,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   Term,
 } from "../../src/core/types.ts";
@@ -93,7 +93,7 @@ export function isIntact(record: RecordView, recordSeed: number): boolean {
 /** Reads a create record. */
 export function readCreate(
   record: RecordView,
-): { readonly node: NodeId; readonly snapshot: SnapshotMeta } {
+): { readonly node: MemberId; readonly snapshot: SnapshotMeta } {
   return {
     node: getU64(record.view, record.payload),
     snapshot: snapshotFromArray(decodeCbor(cborAt(record, 8))),

@@ -40,7 +40,7 @@ import {
   RECORD,
   viewOf,
 } from "./format.ts";
-import type { GroupId, NodeId } from "../../src/core/types.ts";
+import type { GroupId, MemberId } from "../../src/core/types.ts";
 import { readCheckpointHead } from "./checkpoint.ts";
 import type { FrameSource, GroupTable } from "./groups.ts";
 import {
@@ -217,10 +217,10 @@ export function sealOffset(index: IndexedSegment): number {
  */
 export function membersIn(
   { bytes }: SegmentIndex,
-): Map<GroupId, NodeId | null> {
+): Map<GroupId, MemberId | null> {
   const view = viewOf(bytes);
   const end = bytes.length - 4;
-  const members = new Map<GroupId, NodeId | null>();
+  const members = new Map<GroupId, MemberId | null>();
   for (let at = HEAD_BYTES; at < end;) {
     const type = view.getUint32(at, true);
     if (isRunRecord(type)) {

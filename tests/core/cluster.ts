@@ -13,8 +13,8 @@ import {
   type HardState,
   INITIAL_HARD_STATE,
   type Load,
+  type MemberId,
   type Message,
-  type NodeId,
   RawNode,
   type Ready,
   type RestoredState,
@@ -49,7 +49,7 @@ export interface ClusterOptions {
 
 /** One member with its disk and its state machine. */
 export class Member {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly conf: ConfState;
   readonly config: Partial<CoreConfig>;
   node: RawNode;
@@ -66,7 +66,7 @@ export class Member {
   readStates: { context: number; index: number }[] = [];
 
   constructor(
-    id: NodeId,
+    id: MemberId,
     conf: ConfState,
     options: ClusterOptions,
     disk: Disk,
@@ -160,7 +160,7 @@ export function restored(
 
 /** A group of members and the network between them. */
 export class Cluster {
-  readonly members: Map<NodeId, Member> = new Map();
+  readonly members: Map<MemberId, Member> = new Map();
   /** Messages in flight, oldest first. */
   network: Message[] = [];
   /** Returns true for messages that get lost. */
@@ -187,7 +187,7 @@ export class Cluster {
   }
 
   /** Starts a new member that is not yet part of the configuration. */
-  join(id: NodeId): Member {
+  join(id: MemberId): Member {
     const disk = { hardState: INITIAL_HARD_STATE, entries: [] };
     const member = new Member(id, this.#conf, this.#options, disk);
     this.members.set(id, member);
@@ -195,19 +195,19 @@ export class Cluster {
   }
 
   /** Returns an existing member. */
-  member(id: NodeId): Member {
+  member(id: MemberId): Member {
     const member = this.members.get(id);
     if (member === undefined) throw new Error(`Cannot find member ${id}`);
     return member;
   }
 
   /** Returns the core of an existing member. */
-  node(id: NodeId): RawNode {
+  node(id: MemberId): RawNode {
     return this.member(id).node;
   }
 
   /** Processes all Readys of a member. */
-  process(id: NodeId): void {
+  process(id: MemberId): void {
     const member = this.member(id);
     while (member.node.hasReady()) {
       const ready = member.node.ready();
@@ -223,7 +223,7 @@ export class Cluster {
   }
 
   /** Completes the delayed writes of a member. */
-  flush(id: NodeId): void {
+  flush(id: MemberId): void {
     const member = this.member(id);
     for (const ready of member.unflushed.splice(0)) {
       member.write(ready);
@@ -261,13 +261,13 @@ export class Cluster {
   }
 
   /** Advances a member by a number of ticks. */
-  tick(id: NodeId, ticks: number): void {
+  tick(id: MemberId, ticks: number): void {
     for (let i = 0; i < ticks; i++) this.node(id).tick();
     this.process(id);
   }
 
   /** Makes a member campaign, and settles the cluster. */
-  elect(id: NodeId): void {
+  elect(id: MemberId): void {
     this.node(id).campaign();
     this.settle();
   }

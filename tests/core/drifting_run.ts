@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { Message, NodeId } from "../../src/core/mod.ts";
+import type { MemberId, Message } from "../../src/core/mod.ts";
 import { bytes, Cluster } from "./cluster.ts";
 import { TICK_MS } from "./timeline.ts";
 import { drawFrom } from "../support/random.ts";
@@ -29,13 +29,13 @@ interface Clock {
 /** A run of a cluster with drifting clocks and random faults. */
 export class DriftingRun {
   readonly cluster: Cluster;
-  readonly ids: readonly NodeId[];
+  readonly ids: readonly MemberId[];
   /** Milliseconds since the run began, in real time. */
   time = 0;
   readonly #next: (below: number) => number;
-  readonly #clocks: Map<NodeId, Clock> = new Map();
+  readonly #clocks: Map<MemberId, Clock> = new Map();
   /** The two members that cannot reach each other. */
-  #cut: readonly [NodeId, NodeId] = [0, 0];
+  #cut: readonly [MemberId, MemberId] = [0, 0];
   readonly #deliver: (message: Message) => void;
 
   /**
@@ -67,13 +67,13 @@ export class DriftingRun {
   }
 
   /** Returns the time on a member's clock. */
-  read(id: NodeId): number {
+  read(id: MemberId): number {
     const { offset, rate } = this.#clock(id);
     return offset + rate * this.time;
   }
 
   /** Returns the real time at which a member's clock showed `reading`. */
-  realTime(id: NodeId, reading: number): number {
+  realTime(id: MemberId, reading: number): number {
     const { offset, rate } = this.#clock(id);
     return (reading - offset) / rate;
   }
@@ -88,7 +88,7 @@ export class DriftingRun {
     };
   }
 
-  #clock(id: NodeId): Clock {
+  #clock(id: MemberId): Clock {
     const clock = this.#clocks.get(id);
     if (clock === undefined) throw new Error(`Cannot find clock ${id}`);
     return clock;
@@ -98,7 +98,7 @@ export class DriftingRun {
    * Ticks if the member's clock has advanced by at least `TICK_MS` since the
    * last tick. A frozen member ticks later.
    */
-  #tick(id: NodeId): void {
+  #tick(id: MemberId): void {
     const clock = this.#clock(id);
     const now = this.read(id);
     if (this.time < clock.frozenUntil || now < clock.nextTick) return;
@@ -122,7 +122,7 @@ export class DriftingRun {
     if (network.length > 200) network.splice(0, 100);
   }
 
-  #disturb(id: NodeId): void {
+  #disturb(id: MemberId): void {
     const node = this.cluster.node(id);
     switch (this.#next(240)) {
       case 0:

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { Message, NodeId } from "../../src/core/mod.ts";
+import type { MemberId, Message } from "../../src/core/mod.ts";
 import { bytes, Cluster, type ClusterOptions } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
@@ -9,7 +9,7 @@ interface Orphans {
   readonly cluster: Cluster;
   readonly time: Timeline;
   /** The other voters, in the order in which they campaign. */
-  readonly heirs: readonly NodeId[];
+  readonly heirs: readonly MemberId[];
 }
 
 /** Creates a group whose leader, member 1, can no longer be reached. */
@@ -31,7 +31,7 @@ function isOfDead(message: Message): boolean {
   return message.from === 1 || message.to === 1;
 }
 
-function at(ids: readonly NodeId[], place: number): NodeId {
+function at(ids: readonly MemberId[], place: number): MemberId {
   const id = ids[place];
   if (id === undefined) throw new Error(`Cannot find heir ${place}`);
   return id;

@@ -4,8 +4,8 @@ import { BatchSize, Delivery } from "../../src/core/flow.ts";
 import { resolveConfig } from "../../src/core/config.ts";
 import {
   entryBytes,
+  type MemberId,
   type Message,
-  type NodeId,
   type ProgressStatus,
 } from "../../src/core/mod.ts";
 import { bytes, Cluster, log } from "./cluster.ts";
@@ -13,7 +13,7 @@ import { leaders, Timeline } from "./timeline.ts";
 
 const KIB = 1_024;
 
-function progressOf(cluster: Cluster, id: NodeId): ProgressStatus {
+function progressOf(cluster: Cluster, id: MemberId): ProgressStatus {
   const leader = leaders(cluster)[0] ?? 1;
   const found = cluster.node(leader).status().progress.find((p) => p.id === id);
   if (found === undefined) throw new Error(`Cannot find progress of ${id}`);
@@ -24,7 +24,7 @@ function progressOf(cluster: Cluster, id: NodeId): ProgressStatus {
  * Returns the size of each append to a member, in order. Omits appends without
  * entries.
  */
-function appendSizes(messages: readonly Message[], to: NodeId): number[] {
+function appendSizes(messages: readonly Message[], to: MemberId): number[] {
   return messages.flatMap((m) =>
     m.type === "appendEntries" && m.to === to && m.entries.length > 0
       ? [m.entries.reduce((sum, entry) => sum + entryBytes(entry), 0)]

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import type { Message, NodeId } from "../../src/core/mod.ts";
+import type { MemberId, Message } from "../../src/core/mod.ts";
 import { Cluster, type ClusterOptions } from "./cluster.ts";
 import { TICK_MS, Timeline } from "./timeline.ts";
 
@@ -20,11 +20,11 @@ function led(
   return [cluster, new Timeline(cluster)];
 }
 
-function isAnswerOf(...ids: NodeId[]): (message: Message) => boolean {
+function isAnswerOf(...ids: MemberId[]): (message: Message) => boolean {
   return (m) => m.type === "heartbeatResponse" && ids.includes(m.from);
 }
 
-function requestVote(from: NodeId, to: NodeId, term: number): Message {
+function requestVote(from: MemberId, to: MemberId, term: number): Message {
   return {
     type: "requestVote",
     from,

@@ -4,8 +4,8 @@ import {
   EMPTY_CONF,
   INITIAL_HARD_STATE,
   InvariantError,
+  type MemberId,
   type Message,
-  type NodeId,
   RawNode,
   type SnapshotMeta,
 } from "../../src/core/mod.ts";
@@ -38,7 +38,7 @@ function behind(options: ClusterOptions = {}): {
   return { cluster, time };
 }
 
-function statusOf(cluster: Cluster, id: NodeId) {
+function statusOf(cluster: Cluster, id: MemberId) {
   const found = cluster.node(1).status().progress.find((m) => m.id === id);
   if (found === undefined) throw new Error(`Cannot find member ${id}`);
   return found;
@@ -486,7 +486,7 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
 describe("a snapshot", () => {
   const conf = { ...EMPTY_CONF, voters: [1, 2, 3], version: 4, removed: [7] };
 
-  function follower(voters: readonly NodeId[] = [1, 2, 3]): RawNode {
+  function follower(voters: readonly MemberId[] = [1, 2, 3]): RawNode {
     const node = new RawNode({
       id: 3,
       random: () => 0.5,

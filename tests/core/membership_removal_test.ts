@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { Message, NodeId } from "../../src/core/mod.ts";
+import type { MemberId, Message } from "../../src/core/mod.ts";
 import { bytes, Cluster, type ClusterOptions } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
 /** Creates three members. Leader 1 proposes to remove `gone`. */
-function without(gone: NodeId, options: ClusterOptions = {}): {
+function without(gone: MemberId, options: ClusterOptions = {}): {
   cluster: Cluster;
   time: Timeline;
 } {
@@ -20,12 +20,12 @@ function without(gone: NodeId, options: ClusterOptions = {}): {
   return { cluster, time };
 }
 
-function isFor(id: NodeId): (message: Message) => boolean {
+function isFor(id: MemberId): (message: Message) => boolean {
   return (message) => message.to === id;
 }
 
 /** Drops all messages from and to a member. */
-function cutOff(cluster: Cluster, id: NodeId): void {
+function cutOff(cluster: Cluster, id: MemberId): void {
   cluster.drop = (message) => message.from === id || message.to === id;
 }
 
@@ -256,7 +256,7 @@ describe("a removed member (§4.2.3)", () => {
 
   it("is needed until a quorum knows of the removal, and a follower can ask for a proof (H78)", () => {
     const { cluster, time } = without(3, { tailEntries: 1 });
-    const confirms = (id: NodeId) => cluster.node(id).confirmRemovals();
+    const confirms = (id: MemberId) => cluster.node(id).confirmRemovals();
     cluster.process(1);
     cluster.deliver();
     cluster.deliver();

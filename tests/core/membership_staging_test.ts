@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { ConfChangeStep, NodeId } from "../../src/core/mod.ts";
+import type { ConfChangeStep, MemberId } from "../../src/core/mod.ts";
 import { Pace } from "../../src/core/progress.ts";
 import { bytes, Cluster, type ClusterOptions } from "./cluster.ts";
 import { Timeline } from "./timeline.ts";
@@ -21,7 +21,7 @@ function change(cluster: Cluster, step: ConfChangeStep): void {
   cluster.settle();
 }
 
-function stage(cluster: Cluster, node: NodeId): void {
+function stage(cluster: Cluster, node: MemberId): void {
   cluster.join(node);
   change(cluster, { type: "addStaging", node });
 }

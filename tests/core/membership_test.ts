@@ -5,8 +5,8 @@ import {
   type ConfChange,
   type ConfChangeStep,
   InvariantError,
+  type MemberId,
   type Message,
-  type NodeId,
   type ProposeOutcome,
   RawNode,
   type RestoredState,
@@ -23,7 +23,7 @@ function change(
 
 function propose(
   cluster: Cluster,
-  at: NodeId,
+  at: MemberId,
   steps: readonly ConfChangeStep[],
   guard?: ChangeGuard,
 ): ProposeOutcome {
@@ -62,7 +62,7 @@ describe("a membership change", () => {
   it("is refused until the previous change is applied (H83)", () => {
     const { cluster } = led(3);
     cluster.member(1).slowMachine = true;
-    const add = (node: NodeId): ConfChangeStep[] => [
+    const add = (node: MemberId): ConfChangeStep[] => [
       { type: "addLearner", node },
     ];
     assertEquals(reasonOf(propose(cluster, 1, add(4))), "appended");

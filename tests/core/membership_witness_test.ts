@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { Entry, Message, NodeId } from "../../src/core/mod.ts";
+import type { Entry, MemberId, Message } from "../../src/core/mod.ts";
 import { withoutPayload } from "../../src/core/member_state.ts";
 import {
   bytes,
@@ -28,16 +28,16 @@ function led(options: ClusterOptions = {}): {
   return { cluster, time };
 }
 
-function write(cluster: Cluster, text: string, at: NodeId = 1): void {
+function write(cluster: Cluster, text: string, at: MemberId = 1): void {
   cluster.node(at).propose([bytes(text)]);
   cluster.settle();
 }
 
-function typesOn(cluster: Cluster, id: NodeId): string[] {
+function typesOn(cluster: Cluster, id: MemberId): string[] {
   return cluster.member(id).disk.entries.map(({ type }) => type);
 }
 
-function sever(...ids: readonly NodeId[]): (message: Message) => boolean {
+function sever(...ids: readonly MemberId[]): (message: Message) => boolean {
   return ({ from, to }) => ids.includes(from) || ids.includes(to);
 }
 

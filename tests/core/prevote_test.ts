@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { CoreConfig, Message, NodeId } from "../../src/core/mod.ts";
+import type { CoreConfig, MemberId, Message } from "../../src/core/mod.ts";
 import { bytes, Cluster, log } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
 /** Returns a filter that drops all messages except those on the given links. */
-function onlyLinks(...links: readonly (readonly [NodeId, NodeId])[]) {
+function onlyLinks(...links: readonly (readonly [MemberId, MemberId])[]) {
   return ({ from, to }: Message): boolean =>
     !links.some((link) => link.includes(from) && link.includes(to));
 }
@@ -105,7 +105,7 @@ describe("pre-vote and check-quorum", () => {
     });
     cluster.elect(1);
     const time = new Timeline(cluster);
-    const leads = (id: NodeId) =>
+    const leads = (id: MemberId) =>
       cluster.node(id).role === "leader" && cluster.node(id).committedInTerm;
     cluster.drop = onlyLinks([1, 2], [3, 4], [3, 5], [4, 5]);
     time.until(() => [3, 4, 5].some(leads), 80);

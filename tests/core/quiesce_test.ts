@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import type { Message, NodeId, RawNode } from "../../src/core/mod.ts";
+import type { MemberId, Message, RawNode } from "../../src/core/mod.ts";
 import { bytes, Cluster, type ClusterOptions, commands } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
@@ -30,7 +30,7 @@ function idle(
   return [cluster, new Timeline(cluster)];
 }
 
-function sleepers(cluster: Cluster): NodeId[] {
+function sleepers(cluster: Cluster): MemberId[] {
   return [...cluster.members.keys()].filter((id) => cluster.node(id).quiesced);
 }
 

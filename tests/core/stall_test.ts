@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { CoreConfig, NodeId } from "../../src/core/mod.ts";
+import type { CoreConfig, MemberId } from "../../src/core/mod.ts";
 import { bytes, Cluster } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
@@ -19,7 +19,7 @@ function hanging(
   return [cluster, time];
 }
 
-function isStalled(cluster: Cluster, id: NodeId): boolean {
+function isStalled(cluster: Cluster, id: MemberId): boolean {
   return cluster.node(id).status().stalled;
 }
 

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../src/core/mod.ts";
+import type { MemberId } from "../../src/core/mod.ts";
 import type { Cluster } from "./cluster.ts";
 
 /** Milliseconds between two ticks. */
@@ -26,7 +26,7 @@ export class Timeline {
    */
   pass(
     ticks: number,
-    ids: Iterable<NodeId> = this.#cluster.members.keys(),
+    ids: Iterable<MemberId> = this.#cluster.members.keys(),
   ): void {
     const members = [...ids];
     for (let i = 0; i < ticks; i++) {
@@ -45,7 +45,7 @@ export class Timeline {
   until(
     holds: () => boolean,
     atMostTicks: number,
-    ids?: Iterable<NodeId>,
+    ids?: Iterable<MemberId>,
   ): number {
     for (let i = 0; i <= atMostTicks; i++) {
       if (holds()) return i;
@@ -58,7 +58,7 @@ export class Timeline {
 }
 
 /** Returns the members that consider themselves to be the leader. */
-export function leaders(cluster: Cluster): NodeId[] {
+export function leaders(cluster: Cluster): MemberId[] {
   return [...cluster.members.keys()].filter((id) =>
     cluster.node(id).role === "leader"
   );

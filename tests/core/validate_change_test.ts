@@ -7,7 +7,7 @@ import {
   type DropReason,
   EMPTY_CONF,
   MAX_MEMBERS,
-  type NodeId,
+  type MemberId,
   type ProposedChange,
   validateChange,
 } from "../../src/core/mod.ts";
@@ -31,7 +31,7 @@ function verdict(
   steps: readonly ConfChangeStep[],
   options: Partial<ProposedChange> & {
     readonly conf?: ConfState;
-    readonly live?: readonly NodeId[];
+    readonly live?: readonly MemberId[];
     readonly transition?: ConfChange["transition"];
   } = {},
 ): DropReason | null {
@@ -218,7 +218,7 @@ describe("validateChange()", () => {
       voters: [1, 2, 3],
       addresses: [1, 2, 3].map((id) => ({ id, address: `${id}:1` })),
     };
-    const move = (node: NodeId): ConfChangeStep => ({
+    const move = (node: MemberId): ConfChangeStep => ({
       type: "update",
       node,
       address: `new-${node}:1`,

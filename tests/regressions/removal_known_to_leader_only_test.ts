@@ -13,7 +13,7 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { NodeId } from "../../src/core/mod.ts";
+import type { MemberId } from "../../src/core/mod.ts";
 import { Cluster } from "../core/cluster.ts";
 import { Timeline } from "../core/timeline.ts";
 
@@ -46,7 +46,8 @@ function withRemoval(): Cluster {
  */
 function passWithoutLeader(cluster: Cluster): void {
   const time = new Timeline(cluster);
-  const isDead = (id: NodeId) => id === 1 || cluster.node(id).removal !== null;
+  const isDead = (id: MemberId) =>
+    id === 1 || cluster.node(id).removal !== null;
   cluster.network = [];
   cluster.drop = ({ from, to }) => isDead(from) || isDead(to);
   for (let i = 0; i < 150; i++) {

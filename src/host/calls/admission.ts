@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { MemberAddress, NodeId } from "../../core/types.ts";
+import type { MemberAddress, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { OptionTable } from "../../util/option_checks.ts";
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
@@ -36,7 +36,7 @@ export const NEWCOMER: OptionTable<Newcomer> = {
 /** The place of a new member in its group. */
 export interface Admission {
   /** Id of the new member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** All members of the group. */
   readonly members: readonly MemberAddress[];
   /** Version of the configuration. */
@@ -93,7 +93,7 @@ export function placeOf(
     readonly members: readonly Pick<MemberStatus, "id" | "address" | "role">[];
   },
   { address, incarnation }: Newcomer,
-): { readonly id: NodeId; readonly change?: MembershipChange } {
+): { readonly id: MemberId; readonly change?: MembershipChange } {
   const found = members.find((member) => member.address === address);
   if (found !== undefined && found.role !== "staging") {
     throw new RaftError(

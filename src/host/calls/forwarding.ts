@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { Entry, LogIndex, NodeId, Term } from "../../core/types.ts";
+import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
 import { MAX_BATCH_COUNT, type Proposal, RESEND_MS } from "./proposal.ts";
 
@@ -19,7 +19,7 @@ const LAST_ANSWER_MS = 500;
 /** The state of a member when it sent proposals to the leader. */
 interface Sent {
   /** The leader. */
-  readonly to: NodeId;
+  readonly to: MemberId;
   readonly term: Term;
   /**
    * Last applied index. The entries of the proposals have higher indexes.
@@ -75,7 +75,7 @@ export class ForwardedProposals<R> {
    * member. Otherwise, a response may still be on the way, so `takeOverdue`
    * returns them only after `LAST_ANSWER_MS`.
    */
-  peerLost(node: NodeId, now: number, hasEnded: boolean): void {
+  peerLost(node: MemberId, now: number, hasEnded: boolean): void {
     const giveUpAt = hasEnded ? now : now + LAST_ANSWER_MS;
     for (const call of this.#calls.values()) {
       if (call.to !== node) continue;

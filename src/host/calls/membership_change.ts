@@ -11,7 +11,7 @@ import type {
   ConfChangeStep,
   ConfState,
   MemberAddress,
-  NodeId,
+  MemberId,
 } from "../../core/types.ts";
 import { MAX_MEMBERS } from "../../core/validate_change.ts";
 import {
@@ -48,11 +48,11 @@ export interface MembershipChange {
   /** Members to add. Their ids must never have been used in this group. */
   readonly add?: readonly NewMember[] | undefined;
   /** Members to remove permanently. */
-  readonly remove?: readonly NodeId[] | undefined;
+  readonly remove?: readonly MemberId[] | undefined;
   /** Learners that become voters. */
-  readonly promote?: readonly NodeId[] | undefined;
+  readonly promote?: readonly MemberId[] | undefined;
   /** Voters that become learners. */
-  readonly demote?: readonly NodeId[] | undefined;
+  readonly demote?: readonly MemberId[] | undefined;
   /** Members with a new address. */
   readonly update?: readonly MemberAddress[] | undefined;
 }
@@ -177,11 +177,11 @@ export interface Plan {
   /** The steps of the change. Empty to leave a joint configuration. */
   readonly steps: readonly ConfChangeStep[];
   /** Ids of members that must already be in the configuration. */
-  readonly named: readonly NodeId[];
+  readonly named: readonly MemberId[];
   /** Ids of members to add. They must not be voters already. */
-  readonly added: readonly NodeId[];
+  readonly added: readonly MemberId[];
   /** Ids of the members that must catch up before they vote (H81). */
-  readonly newVoters: readonly NodeId[];
+  readonly newVoters: readonly MemberId[];
   /** The steps that first add the new voters as learners. */
   readonly learners: readonly ConfChangeStep[];
   readonly options: MembershipOptions;
@@ -213,7 +213,7 @@ export function planOf(
 }
 
 /** Returns true if a configuration contains a member in any role. */
-export function isMember(conf: ConfState, id: NodeId): boolean {
+export function isMember(conf: ConfState, id: MemberId): boolean {
   const { voters, votersOutgoing, learners, learnersNext } = conf;
   return [voters, votersOutgoing, learners, learnersNext].some((part) =>
     part.includes(id)
@@ -221,7 +221,7 @@ export function isMember(conf: ConfState, id: NodeId): boolean {
 }
 
 /** Returns the address of a member in a configuration. */
-export function addressOf(conf: ConfState, node: NodeId): string | undefined {
+export function addressOf(conf: ConfState, node: MemberId): string | undefined {
   return conf.addresses.find(({ id }) => id === node)?.address;
 }
 
@@ -361,7 +361,7 @@ export function refusal(
   reason: RefusalReason,
   about: {
     readonly outcome: ProposalOutcome;
-    readonly leader?: NodeId | null | undefined;
+    readonly leader?: MemberId | null | undefined;
     /** Further details for the message. */
     readonly more?: string | undefined;
   },

@@ -12,7 +12,7 @@ import type {
   ConfChangeEntry,
   ConfState,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
@@ -74,7 +74,7 @@ export interface MembershipCore extends
     guard: ChangeGuard,
     ticket: number,
   ): ProposeOutcome;
-  isCaughtUp(id: NodeId): boolean;
+  isCaughtUp(id: MemberId): boolean;
 }
 
 /** Dependencies of {@linkcode Memberships}. */
@@ -272,7 +272,7 @@ export class Memberships {
   }
 
   /** Called when a new member reports that it belongs to another group. */
-  strange(id: NodeId): void {
+  strange(id: MemberId): void {
     // Ignore reports until the new voters have been added as learners. An
     // earlier report may come from an outdated address of a new voter.
     if (this.#running?.isCatchingUp !== true) return;
@@ -493,7 +493,7 @@ export class Memberships {
     this.#fail(reason, more);
   }
 
-  #lagging({ plan }: Running): NodeId[] {
+  #lagging({ plan }: Running): MemberId[] {
     return plan.newVoters.filter((id) => !this.#options.core.isCaughtUp(id));
   }
 

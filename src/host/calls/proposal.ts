@@ -6,7 +6,7 @@
  */
 import type { DropReason } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import type { EntryId, LogIndex, NodeId, Term } from "../../core/types.ts";
+import type { EntryId, LogIndex, MemberId, Term } from "../../core/types.ts";
 import {
   isRaftError,
   RaftError,
@@ -427,7 +427,7 @@ const DROPPED: Readonly<Partial<Record<DropReason, string>>> = {
 /** Returns the error for a command that no leader has appended. */
 export function dropError(
   reason: DropReason,
-  leader: NodeId | null,
+  leader: MemberId | null,
 ): RaftError {
   if (reason === "forwardingDisabled") return notLeader(leader);
   const code = reason === "uncommittedLimit" ? "overloaded" : reason;
@@ -458,7 +458,7 @@ export function notAppended(code: RaftErrorCode, why: string): RaftError {
 }
 
 /** Returns the error for a call that must not be forwarded. */
-export function notLeader(leader: NodeId | null): RaftError {
+export function notLeader(leader: MemberId | null): RaftError {
   return new RaftError(
     "notLeader",
     `Cannot propose: member ${leader} is the leader, and forward is false`,
@@ -506,7 +506,7 @@ export function resultGone(entry: EntryId): RaftError {
  */
 export function expired(
   { isNotAppended }: Proposal<never>,
-  leader: NodeId | null,
+  leader: MemberId | null,
   lostPeers: string,
   machineWait: string | null,
 ): RaftError {

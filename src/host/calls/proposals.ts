@@ -11,7 +11,7 @@ import type {
   Entry,
   EntryId,
   LogIndex,
-  NodeId,
+  MemberId,
   Term,
 } from "../../core/types.ts";
 import type { RaftError } from "../../contracts/errors.ts";
@@ -301,7 +301,7 @@ export class Proposals<R> {
   }
 
   /** Called when the connection to another member was lost. */
-  peerLost(node: NodeId, now: number, hasEnded: boolean): void {
+  peerLost(node: MemberId, now: number, hasEnded: boolean): void {
     this.#forwarded.peerLost(node, now, hasEnded);
     this.expire(now);
   }

@@ -6,7 +6,7 @@
  */
 import type { RawNode } from "../../core/raw_node.ts";
 import type { ReadState } from "../../core/ready.ts";
-import type { LogIndex, NodeId, Term } from "../../core/types.ts";
+import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { HostMetrics } from "../../contracts/host_metrics.ts";
 import type { Clock } from "../engine/clock.ts";
@@ -126,7 +126,7 @@ export class Reads<Q, A> {
    */
   #term: Term = 0;
   /** The leader of `#term`, or `null` if it was unknown. */
-  #leader: NodeId | null = null;
+  #leader: MemberId | null = null;
 
   constructor(options: ReadsOptions) {
     this.#options = options;

@@ -4,7 +4,7 @@
  * @module
  */
 import type { RawNode } from "../../core/raw_node.ts";
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
 import {
   PendingCall,
@@ -21,9 +21,9 @@ export interface TransfersOptions {
    * Returns true if a message from member `id` arrived within the last election
    * timeout.
    */
-  readonly isAlive: (id: NodeId) => boolean;
+  readonly isAlive: (id: MemberId) => boolean;
   /** Returns the address of a member's host, if it is known. */
-  readonly addressOf: (id: NodeId) => string | undefined;
+  readonly addressOf: (id: MemberId) => string | undefined;
   /** The option `priority` of this member. */
   readonly priority: number;
   /** Length of an election timeout in milliseconds. */
@@ -34,7 +34,7 @@ export interface TransfersOptions {
 
 /** A voter that could become the leader. */
 export interface Successor {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly address: string;
   /** True if this voter could take over immediately. */
   readonly isReady: boolean;
@@ -43,12 +43,12 @@ export interface Successor {
 /** A call that waits until member `to` is the leader. */
 class Transfer extends PendingCall<void> {
   /** The member that the caller has named, if any. */
-  readonly target: NodeId | undefined;
+  readonly target: MemberId | undefined;
   /**
    * The member that will become leader. `null` until the core has started the
    * transfer.
    */
-  to: NodeId | null = null;
+  to: MemberId | null = null;
   /**
    * Time at which a follower stops waiting, or at which a leader stops waiting
    * for a message of the target. `null` until the next tick.
@@ -56,7 +56,7 @@ class Transfer extends PendingCall<void> {
   giveUpAt: number | null = null;
 
   constructor(
-    target: NodeId | undefined,
+    target: MemberId | undefined,
     wait: Wait,
     resolve: () => void,
     reject: (error: unknown) => void,
@@ -84,7 +84,7 @@ export class Transfers {
    * Transfers the leadership to `to`. If `to` is omitted, chooses the best
    * successor. Resolves when that member is the leader.
    */
-  request(to: NodeId | undefined, wait: Wait): Promise<void> {
+  request(to: MemberId | undefined, wait: Wait): Promise<void> {
     return new Promise((resolve, reject) => {
       const transfer = new Transfer(to, wait, resolve, reject);
       this.#calls.add(transfer);
@@ -128,7 +128,7 @@ export class Transfers {
    *
    * @param except A voter that must not be chosen.
    */
-  successor(except?: NodeId): NodeId | undefined {
+  successor(except?: MemberId): MemberId | undefined {
     const { core, group, isAlive } = this.#options;
     if (core.role !== "leader") return undefined;
     const able = core.status().progress.filter(({ id }) =>
@@ -242,7 +242,7 @@ export class Transfers {
     this.#calls.reject(transfer, refused(code, why, leader));
   }
 
-  #mayLead(id: NodeId): boolean {
+  #mayLead(id: MemberId): boolean {
     const { voters, witnesses } = this.#options.core.conf;
     return voters.includes(id) && !witnesses.includes(id);
   }
@@ -251,7 +251,7 @@ export class Transfers {
 function refused(
   code: RaftErrorCode,
   why: string,
-  leader: NodeId | null,
+  leader: MemberId | null,
 ): RaftError {
   return new RaftError(code, `Cannot transfer leadership: ${why}`, { leader });
 }

@@ -7,7 +7,7 @@
  * @module
  */
 import type { Message } from "../../core/message.ts";
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type {
@@ -143,7 +143,7 @@ export interface RelayPeers {
   /** True until the initial members have elected their first leader. */
   readonly isBootstrapping: boolean;
   /** Returns the address of a member, or `undefined` if it is unknown. */
-  addressOf(id: NodeId): string | undefined;
+  addressOf(id: MemberId): string | undefined;
   /**
    * Records a proposal that this host receives or passes on. Returns false if
    * the same proposal was recorded before, or if it arrives far too late.

@@ -35,7 +35,7 @@ import { hashBytes } from "../../codec/checksum.ts";
 import type { CoreConfig } from "../../core/config.ts";
 import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
 import type { Ready } from "../../core/ready.ts";
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import type { StopReason } from "../../contracts/status.ts";
 
 /** The first bytes of a recording. The digit is the version of the format. */
@@ -136,7 +136,7 @@ export interface RecordedMember {
   /** Number of the group. */
   readonly group: GroupId;
   /** Id of the member. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** The settings of the core that differ from the defaults. */
   readonly config: Partial<CoreConfig>;
   /** Why the member stopped; `null` if it was running. */

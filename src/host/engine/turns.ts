@@ -6,7 +6,7 @@
  * @module
  */
 import type { Message } from "../../core/message.ts";
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { HostMetrics } from "../../contracts/host_metrics.ts";
 import type {
@@ -59,7 +59,7 @@ type StorageFinding = HostEvent & { readonly type: "repaired" | "damaged" };
 /** The interface between a host's turns and a member. */
 export interface Participant {
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly peers: RelayPeers;
   /** True if the next turn calls {@linkcode collect}. Set by the engine. */
   marked: boolean;
@@ -72,7 +72,7 @@ export interface Participant {
    * there are any, the engine calls {@linkcode checkAbsentMembers} from time to
    * time.
    */
-  readonly absent: readonly NodeId[];
+  readonly absent: readonly MemberId[];
   /** Number of calls that wait for their results. */
   readonly pendingCount: number;
   /** True if {@linkcode applySlice} has work to do. */
@@ -312,7 +312,7 @@ export class HostEngine implements TransportHandler {
   ignored(
     { address }: Sender,
     group: GroupId,
-    from: NodeId,
+    from: MemberId,
     reason: IgnoredReason,
   ): void {
     this.counters.ignoredCount++;

@@ -4,7 +4,7 @@
  * @module
  */
 import type { AppendEntries, Message } from "../../core/message.ts";
-import type { LogIndex, NodeId } from "../../core/types.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { Clock } from "../engine/clock.ts";
 
 /**
@@ -30,13 +30,13 @@ export interface CommitNoticesOptions {
 export class CommitNotices {
   readonly #options: CommitNoticesOptions;
   /** The newest held message for each follower. */
-  readonly #held = new Map<NodeId, AppendEntries>();
+  readonly #held = new Map<MemberId, AppendEntries>();
   /**
    * Index of the last entry that each follower has forwarded to this leader.
    * Clients of the follower wait for the commit of this entry. So the append
    * that reports the commit is not held back.
    */
-  readonly #awaited = new Map<NodeId, LogIndex>();
+  readonly #awaited = new Map<MemberId, LogIndex>();
   /** Time since which at least one message is held. */
   #heldSinceMs = 0;
   /** The timer that sends the held messages, or `null` if it is not running. */

@@ -6,7 +6,7 @@
  */
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import type { Envelope } from "../../contracts/transport.ts";
 
 /** Milliseconds for which a conflict is reported after its last message. */
@@ -23,7 +23,7 @@ export interface Conflict {
    */
   readonly kind: "otherGroup" | "otherMembers" | "sameId";
   /** Id of the member on that host. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly address: string;
 }
 

@@ -9,7 +9,7 @@
  *
  * @module
  */
-import type { EntryId, LogIndex, NodeId } from "../../core/types.ts";
+import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import type {
   BlocksNote,
   CompareNote,
@@ -47,7 +47,7 @@ interface Capture {
 export interface DifferenceSearchOptions {
   readonly clock: Clock;
   /** The id of this member. */
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly propose: (note: Note) => void;
   /** Runs `work` in the host's next turn. */
   readonly inTurn: (work: () => void) => void;
@@ -71,7 +71,7 @@ export class DifferenceSearch {
    * with a sentence about the first key that differs. The sentence is empty if
    * no key differs or if the search takes too long.
    */
-  start(other: NodeId, onEnd: (difference: string) => void): void {
+  start(other: MemberId, onEnd: (difference: string) => void): void {
     this.#onEnd = onEnd;
     this.#later(() => onEnd(""));
     const { id, propose } = this.#options;
@@ -132,7 +132,7 @@ export class DifferenceSearch {
     });
   }
 
-  #compare({ from, index, items }: ItemsNote, other: NodeId): void {
+  #compare({ from, index, items }: ItemsNote, other: MemberId): void {
     const missing = new Set(items.map(([key]) => key));
     let own: Block = [];
     this.#eachBlock(index, (block, start) => {
@@ -214,7 +214,7 @@ function describeDifference({ items, missing, other, own }: {
   readonly items: Block;
   /** The keys of `items` that do not exist on this member. */
   readonly missing: ReadonlySet<string>;
-  readonly other: NodeId;
+  readonly other: MemberId;
   /** The block of this member. */
   readonly own: Block;
 }): string {

@@ -8,7 +8,7 @@
  */
 import type { Message, Removed } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import type { ConfChangeStep, GroupId, NodeId } from "../../core/types.ts";
+import type { ConfChangeStep, GroupId, MemberId } from "../../core/types.ts";
 import { encodeNote, isForwardable } from "../../rsm/command_codec.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
@@ -41,7 +41,7 @@ export interface DiskBinderOptions {
    * Called if this member must stop, because it founded a new group although
    * other members of its deployment already belong to an older group.
    */
-  readonly onForeignGroup: (from: NodeId, sender: Sender) => void;
+  readonly onForeignGroup: (from: MemberId, sender: Sender) => void;
 }
 
 /**
@@ -67,7 +67,7 @@ export class DiskBinder {
    * Such a member runs on an old copy of its data directory. The copy has the
    * same id as the newer directory, so only the missing entries reveal it.
    */
-  denied(id: NodeId): void {
+  denied(id: MemberId): void {
     const { progress, term } = this.#options.core.status();
     if (progress.find((one) => one.id === id)?.lostLog === true) {
       this.#turnAway(id, this.#options.peers.addressOf(id), { term });
@@ -233,7 +233,7 @@ export class DiskBinder {
    * member returned with another disk or with an old copy of its disk.
    */
   #turnAway(
-    to: NodeId,
+    to: MemberId,
     address: string | undefined,
     {
       incarnation,
@@ -268,11 +268,11 @@ export class DiskBinder {
     );
   }
 
-  #isBound(id: NodeId): boolean {
+  #isBound(id: MemberId): boolean {
     return this.#options.core.conf.incarnations.some((it) => it.id === id);
   }
 }
 
-function stepOf(node: NodeId, incarnation: string | null): ConfChangeStep[] {
+function stepOf(node: MemberId, incarnation: string | null): ConfChangeStep[] {
   return incarnation === null ? [] : [{ type: "bind", node, incarnation }];
 }

@@ -8,7 +8,7 @@ import type {
   ConfState,
   Entry,
   LogIndex,
-  NodeId,
+  MemberId,
   Role,
   Term,
 } from "../../core/types.ts";
@@ -22,7 +22,7 @@ export class Announcer {
   readonly #core: RawNode;
   // The next five fields contain the values that were announced last.
   #role: Role;
-  #leader: NodeId | null;
+  #leader: MemberId | null;
   #term: Term;
   #conf: ConfState;
   #confIndex: LogIndex;

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { LogIndex, NodeId } from "../../core/types.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
 
 /** Addresses of a group's members when this member starts. */
 export interface MemberLocations {
@@ -11,7 +11,7 @@ export interface MemberLocations {
   readonly index: LogIndex;
   /** The members in the newest stored configuration. */
   readonly members: readonly {
-    readonly id: NodeId;
+    readonly id: MemberId;
     /** The member's address in the newest stored configuration. */
     readonly stored: string;
     /** The current address, which differs from `stored` after a move. */

@@ -7,7 +7,12 @@
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { ProposeAnswer, Ready } from "../../core/ready.ts";
-import type { Entry, GroupId, NodeId, SnapshotMeta } from "../../core/types.ts";
+import type {
+  Entry,
+  GroupId,
+  MemberId,
+  SnapshotMeta,
+} from "../../core/types.ts";
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type {
@@ -77,7 +82,7 @@ export interface MemberOptions<C, R, Q, A> {
  */
 export class Member<C, R, Q, A> implements Participant {
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly core: RawNode;
   readonly runner: MachineRunner<C, R, Q, A>;
   readonly peers: Peers;
@@ -106,7 +111,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly #binder: DiskBinder;
   readonly #loads: Loads;
   /** When each member last sent a message from a wrong data directory. */
-  readonly #replacedAt = new Map<NodeId, number>();
+  readonly #replacedAt = new Map<MemberId, number>();
   /** Shortest election timeout in milliseconds. */
   readonly #electionMs: number;
   /** Background work of this member. */
@@ -153,14 +158,14 @@ export class Member<C, R, Q, A> implements Participant {
       runner,
       storage,
       tasks: this.#tasks,
-      addressOf: (id: NodeId) => peers.addressOf(id),
+      addressOf: (id: MemberId) => peers.addressOf(id),
       engine,
       inTurn: (work: () => void) => this.inTurn(work),
-      isAlive: (id: NodeId) => this.isAlive(id),
+      isAlive: (id: MemberId) => this.isAlive(id),
       newTicket: () => this.proposals.newTicket(),
       onApplied: this.#applied.bind(this),
       onFailure: (error: unknown) => this.fail(error),
-      onForeignGroup: (from: NodeId, sender: Sender) =>
+      onForeignGroup: (from: MemberId, sender: Sender) =>
         this.#finish(foreignGroupReason(group, from, sender)),
       onWrong: () => this.#rejectCalls(),
       send: (message: Message) => this.#send(message),
@@ -221,7 +226,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.#stopping === null && !this.machineWatch.isWatching;
   }
 
-  get absent(): readonly NodeId[] {
+  get absent(): readonly MemberId[] {
     return this.isStopped ? [] : this.core.absent;
   }
 
@@ -284,7 +289,7 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   /** Returns true if this member has recently heard from another one. */
-  isAlive(id: NodeId): boolean {
+  isAlive(id: MemberId): boolean {
     return this.peers.isAlive(id, this.#engine.clock.now(), this.#electionMs);
   }
 

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import type { ChecksumNote } from "../../rsm/command_codec.ts";
 
 /** What a voter has reported about its state. */
@@ -56,7 +56,7 @@ function campsOf(reports: readonly Report[]): Map<number, Report[]> {
 
 /** Counts reports about states of which no two have a member in common. */
 function countOpinions(reports: readonly Report[]): number {
-  const heard = new Set<NodeId>();
+  const heard = new Set<MemberId>();
   let count = 0;
   const originalsFirst = reports.toSorted((left, right) =>
     left.copiedFrom.length - right.copiedFrom.length

@@ -11,7 +11,7 @@ import type {
   ConfState,
   LogIndex,
   MemberAddress,
-  NodeId,
+  MemberId,
   Term,
 } from "../../core/types.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
@@ -91,7 +91,7 @@ export class Peers {
   readonly #core: PeersCore;
   readonly #tickets: ReceivedTickets;
   /** Current addresses that replace those in the configuration in force. */
-  readonly #moves = new Map<NodeId, Move>();
+  readonly #moves = new Map<MemberId, Move>();
   /**
    * Index of the newest configuration that was stored when this member started.
    * The addresses in `#moves` override those in all older configurations.
@@ -100,13 +100,13 @@ export class Peers {
   /** True if any member's current address differs from the configuration. */
   #hasMoved = false;
   /** All members that have an address in the configuration, by id. */
-  #peers = new Map<NodeId, Peer>();
+  #peers = new Map<MemberId, Peer>();
   /**
    * Addresses of former members, and of senders that are not in this member's
    * configuration; newest last. If this configuration is old, such a sender may
    * be a new member (thesis §4.1).
    */
-  readonly #strangers = new Map<NodeId, string>();
+  readonly #strangers = new Map<MemberId, string>();
 
   constructor(
     core: PeersCore,
@@ -183,7 +183,7 @@ export class Peers {
    * Returns the address of a member, a former member, or a recent sender that
    * is not in the configuration.
    */
-  addressOf(id: NodeId): string | undefined {
+  addressOf(id: MemberId): string | undefined {
     const peer = this.#peers.get(id);
     return peer?.candidateAddress ?? peer?.address ?? this.#strangers.get(id);
   }
@@ -227,7 +227,7 @@ export class Peers {
   }
 
   /** Returns the other member that has this address. */
-  idAt(address: string): NodeId | undefined {
+  idAt(address: string): MemberId | undefined {
     for (const [id, peer] of this.#peers) {
       if (peer.address === address && id !== this.#core.id) return id;
     }
@@ -239,7 +239,7 @@ export class Peers {
    * only observed in messages, replaces it with the address in the
    * configuration. The other member may have moved to that address.
    */
-  unreachable(id: NodeId): void {
+  unreachable(id: MemberId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined || this.#moves.get(id)?.isFromOperator !== false) {
       return;
@@ -270,12 +270,12 @@ export class Peers {
    * acknowledged entries, or `null` if it is unknown. Other messages do not
    * count, because a member with an empty directory can send them too (H80).
    */
-  incarnationOf(id: NodeId): string | null {
+  incarnationOf(id: MemberId): string | null {
     return this.#peers.get(id)?.proved ?? null;
   }
 
   /** Returns the milliseconds since the last message of a member. */
-  lastContactMs(id: NodeId, now: number): number | null {
+  lastContactMs(id: MemberId, now: number): number | null {
     const at = this.#peers.get(id)?.lastContactAt ?? null;
     return at === null ? null : Math.max(0, now - at);
   }
@@ -284,7 +284,7 @@ export class Peers {
    * Returns true if a message of the member arrived within the last election
    * timeout.
    */
-  isAlive(id: NodeId, now: number, electionMs: number): boolean {
+  isAlive(id: MemberId, now: number, electionMs: number): boolean {
     const core = this.#core;
     // The members of a quiesced group send nothing, so silence proves nothing.
     if (core.quiesced) return !core.absent.includes(id);
@@ -379,7 +379,7 @@ export class Peers {
    * Returns the addresses that a member gets from changes in the log that are
    * not known to be committed, and the unsure address from the operator.
    */
-  #otherAddressesOf(id: NodeId): readonly string[] {
+  #otherAddressesOf(id: MemberId): readonly string[] {
     const move = this.#moves.get(id);
     const changed = this.#core.uncommittedChanges.flatMap(({ steps }) =>
       steps.flatMap(({ node, address }) =>
@@ -494,7 +494,7 @@ export class Peers {
    * Returns the current address of a member. It can differ from the address in
    * the configuration.
    */
-  #placeOf(id: NodeId, configured: string, index: LogIndex): string {
+  #placeOf(id: MemberId, configured: string, index: LogIndex): string {
     const move = this.#moves.get(id);
     if (move === undefined) return configured;
     const place = move.isUnsure === true ? move.configured : move.address;
@@ -540,7 +540,7 @@ export class Peers {
     return null;
   }
 
-  #remember(id: NodeId, address: string): void {
+  #remember(id: MemberId, address: string): void {
     this.#strangers.delete(id);
     this.#strangers.set(id, address);
     if (this.#strangers.size <= MAX_STRANGERS) return;

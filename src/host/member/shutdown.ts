@@ -5,7 +5,7 @@
  * @module
  */
 import type { Removal } from "../../core/member_state.ts";
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import {
   isRaftError,
   messageOf,
@@ -61,7 +61,7 @@ export class OrderlyStop {
       await new Promise<void>((resolve) => this.#endWait = resolve);
     }
     const deadline = clock.now() + 2 * electionMs;
-    let failed: NodeId | undefined;
+    let failed: MemberId | undefined;
     for (let attempt = 0; attempt < 2; attempt++) {
       const to = transfers.successor(failed);
       if (this.#isOver || to === undefined) return;
@@ -158,7 +158,7 @@ export function stopReasonOf(error: unknown): StopReason {
 
 /** Returns the error for calls to a member that is stopping or has stopped. */
 export function stopError(
-  { group, node }: { readonly group: GroupId; readonly node: NodeId },
+  { group, node }: { readonly group: GroupId; readonly node: MemberId },
   reason: StopReason | null,
   outcome: ProposalOutcome | undefined,
 ): RaftError {
@@ -187,7 +187,7 @@ export function stopError(
  */
 export function foreignGroupReason(
   group: GroupId,
-  leader: NodeId,
+  leader: MemberId,
   { address }: { readonly address: string },
 ): StopReason {
   return {

@@ -19,7 +19,7 @@
  * @module
  */
 import type { RawNode } from "../../core/raw_node.ts";
-import type { EntryId, LogIndex, NodeId } from "../../core/types.ts";
+import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import {
   type ChecksumNote,
@@ -52,7 +52,7 @@ interface Check {
   /** True if this member has reported `own` since its start. */
   readonly isReported: boolean;
   /** The reports of the voters, including this member. */
-  readonly reports: Map<NodeId, Report>;
+  readonly reports: Map<MemberId, Report>;
 }
 
 /** Dependencies of {@linkcode StateChecks}. */
@@ -101,7 +101,7 @@ export class StateChecks<R> {
   /** Index of the last check that confirmed the state of this member. */
   #agreedAt: LogIndex = 0;
   /** The members whose last report differs from this state, and its check. */
-  readonly #dissenters = new Map<NodeId, LogIndex>();
+  readonly #dissenters = new Map<MemberId, LogIndex>();
   /** True if this member will request a check without a new command. */
   #wantsCheck = false;
   /**
@@ -287,7 +287,7 @@ export class StateChecks<R> {
     return this.#currentDissenters.some(([, at]) => at > this.#agreedAt);
   }
 
-  get #currentDissenters(): [member: NodeId, check: LogIndex][] {
+  get #currentDissenters(): [member: MemberId, check: LogIndex][] {
     if (this.#dissenters.size === 0) return [];
     const voters = this.#voters;
     return [...this.#dissenters].filter(([id]) => voters.includes(id));
@@ -409,13 +409,13 @@ export class StateChecks<R> {
   }
 
   /** The other members that have computed unconfirmed parts of this state. */
-  get #copiedFrom(): readonly NodeId[] {
+  get #copiedFrom(): readonly MemberId[] {
     const { core, runner } = this.#options;
     return runner.computedBy.filter((id) => id !== core.id);
   }
 
   /** The voters that are not witnesses. Witnesses have no state. */
-  get #voters(): readonly NodeId[] {
+  get #voters(): readonly MemberId[] {
     const { voters, witnesses } = this.#options.core.conf;
     return voters.filter((id) => !witnesses.includes(id));
   }
@@ -440,7 +440,7 @@ export class StateChecks<R> {
   }
 }
 
-function describeRecheck(id: NodeId, isComparable: boolean): string {
+function describeRecheck(id: MemberId, isComparable: boolean): string {
   return isComparable
     ? `member ${id} serves again when a comparison with the other voters has confirmed its state`
     : `member ${id} does not serve, because \`recheck\` cannot compare its state: its machine returns no checksum. Start it with a machine that returns one, or replace the member`;

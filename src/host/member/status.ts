@@ -8,7 +8,7 @@ import type { Message } from "../../core/message.ts";
 import { Milestones } from "../../core/milestones.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
-import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.ts";
+import type { GroupId, LogIndex, MemberId, Term } from "../../core/types.ts";
 import type {
   Explanation,
   GroupStatus,
@@ -60,7 +60,7 @@ export interface StatusSources {
    * For each member that returned with another data directory, the time of its
    * last message from there. The group ignores these messages.
    */
-  readonly replacedAt: ReadonlyMap<NodeId, number>;
+  readonly replacedAt: ReadonlyMap<MemberId, number>;
   readonly stopped: StopReason | null;
 }
 
@@ -110,7 +110,7 @@ function describeMembers(
   core: CoreStatus,
   { engine, member: { peers }, now, replacedAt }: StatusSources,
 ): MemberStatus[] {
-  const progress = new Map<NodeId, ProgressStatus>(
+  const progress = new Map<MemberId, ProgressStatus>(
     core.progress.map((one) => [one.id, one]),
   );
   return core.conf.addresses.map(({ id, address }) => {
@@ -133,7 +133,7 @@ function describeMembers(
   });
 }
 
-function roleIn(core: CoreStatus, id: NodeId): MemberStatus["role"] {
+function roleIn(core: CoreStatus, id: MemberId): MemberStatus["role"] {
   const { conf } = core;
   if (conf.witnesses.includes(id)) return "witness";
   if (conf.staging.includes(id)) return "staging";
@@ -171,7 +171,7 @@ export class Freshness {
   readonly #firstStamp: number;
   readonly #startedAt: number;
   /** The latest leader and the highest commit index that it has sent. */
-  #latest: { from: NodeId; term: Term; commitIndex: LogIndex } | null = null;
+  #latest: { from: MemberId; term: Term; commitIndex: LogIndex } | null = null;
   /**
    * Highest commit index that earlier leaders have sent. It becomes 0 when the
    * latest leader returns a stamp.
@@ -329,7 +329,7 @@ export interface Observations {
   /** Describes a long call of the state machine, or is `null` for none. */
   readonly machineWait: string | null;
   /** Returns true if the given member is probably running and reachable. */
-  readonly isAlive: (id: NodeId) => boolean;
+  readonly isAlive: (id: MemberId) => boolean;
   readonly peers: Pick<Peers, "addressOf" | "isBootstrapping">;
   /** The latest connection that this host has refused, or `null` for none. */
   readonly refusal: Refusal | null;
@@ -465,7 +465,7 @@ function describeOwnWork(
 
 /** Explains why a member that has stopped does not serve. */
 export function explainStop(
-  node: NodeId,
+  node: MemberId,
   { message }: StopReason,
 ): Explanation {
   return failing(`member ${node} has stopped: ${message}`);
@@ -477,7 +477,7 @@ function failing(reason: string): Explanation {
 
 /** Explains why a new member has no configuration yet. */
 function explainWaiting(
-  node: NodeId,
+  node: MemberId,
   { refusal }: Observations,
 ): Explanation {
   const reasons = [
@@ -520,10 +520,10 @@ function explainBootstrap(
 }
 
 function hasMajority(
-  voters: readonly NodeId[],
+  voters: readonly MemberId[],
   silent: readonly MemberStatus[],
 ): boolean {
-  const isSilent = (id: NodeId) => silent.some((member) => member.id === id);
+  const isSilent = (id: MemberId) => silent.some((member) => member.id === id);
   return voters.filter((id) => !isSilent(id)).length * 2 > voters.length ||
     voters.length === 0;
 }

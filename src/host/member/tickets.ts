@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 
 /**
  * Distinguishes a late proposal from a proposal after a restart of the sender
@@ -41,7 +41,7 @@ interface Tickets {
  */
 export class ReceivedTickets {
   /** The members that sent the latest proposals are at the end. */
-  readonly #tickets = new Map<NodeId, Tickets>();
+  readonly #tickets = new Map<MemberId, Tickets>();
 
   /**
    * Records the ticket of a received proposal. Returns false if the same
@@ -51,7 +51,7 @@ export class ReceivedTickets {
    * host has passed on only one of them. Do not ignore the earlier proposal:
    * nobody would answer it, and its caller would wait until the deadline.
    */
-  take(from: NodeId, ticket: number): boolean {
+  take(from: MemberId, ticket: number): boolean {
     const { highest, missing } = this.#tickets.get(from) ??
       { highest: 0, missing: [] };
     const ahead = ticket - highest;
@@ -74,7 +74,7 @@ export class ReceivedTickets {
     return true;
   }
 
-  #keep(from: NodeId, tickets: Tickets): void {
+  #keep(from: MemberId, tickets: Tickets): void {
     this.#tickets.delete(from);
     this.#tickets.set(from, tickets);
     if (this.#tickets.size <= MAX_SENDERS) return;

@@ -5,7 +5,7 @@
  *
  * @module
  */
-import type { LogIndex, NodeId } from "../../core/types.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { Verdict } from "../../codec/storage_checks.ts";
 import type { GroupSettings } from "../options.ts";
@@ -37,7 +37,7 @@ export function refuseDiverged(
 
 /** A comparison after which a member must not serve. */
 export interface Conviction {
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** First entry that may have caused the difference. */
   readonly from: LogIndex;
   /** Index of the `check` entry. */

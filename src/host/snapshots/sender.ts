@@ -12,7 +12,7 @@ import type {
   ConfState,
   GroupId,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
@@ -69,9 +69,9 @@ export interface SnapshotSenderOptions
   readonly tasks: Tasks;
   readonly electionMs: number;
   /** Returns the address of a member. */
-  readonly addressOf: (id: NodeId) => string | undefined;
+  readonly addressOf: (id: MemberId) => string | undefined;
   /** Returns the voter, other than `except`, that is best prepared to lead. */
-  readonly successor: (except: NodeId) => NodeId | undefined;
+  readonly successor: (except: MemberId) => MemberId | undefined;
   /** Called within a turn if a stored snapshot cannot be read. */
   readonly onUnreadable: (meta: SnapshotMeta, error: RaftError) => void;
   /** Runs `work` in the host's next turn. */
@@ -123,14 +123,14 @@ interface Failures {
 /** The snapshot transfers of one leader, at most one per member. */
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
-  readonly #transfers = new Map<NodeId, Outgoing>();
-  readonly #failures = new Map<NodeId, Failures>();
+  readonly #transfers = new Map<MemberId, Outgoing>();
+  readonly #failures = new Map<MemberId, Failures>();
   /**
    * The snapshot that each member is receiving. It is kept when a transfer
    * fails, so that the next transfer resumes the same snapshot even if newer
    * ones exist (H66).
    */
-  readonly #begun = new Map<NodeId, Begun>();
+  readonly #begun = new Map<MemberId, Begun>();
   /** The term in which the transfers began. */
   #term: Term = 0;
 
@@ -337,7 +337,7 @@ export class SnapshotSender {
   }
 
   /** Resets the retry delay if a transfer makes progress. */
-  #reached(peer: NodeId, offset: number): void {
+  #reached(peer: MemberId, offset: number): void {
     const begun = this.#begun.get(peer);
     if (begun === undefined || offset <= begun.offset) return;
     begun.offset = offset;
@@ -381,7 +381,7 @@ export class SnapshotSender {
    * Must not be called after a short interruption, because the new leader sends
    * another snapshot: the peer loses the part that it has already received.
    */
-  #handOver(peer: NodeId): void {
+  #handOver(peer: MemberId): void {
     const { core, successor } = this.#options;
     const heir = successor(peer);
     if (heir !== undefined) core.transferLeadership(heir);
@@ -398,7 +398,7 @@ export class SnapshotSender {
     if (error.code !== "compacted") this.#options.onUnreadable(meta, error);
   }
 
-  #isSending(peer: NodeId): boolean {
+  #isSending(peer: MemberId): boolean {
     return this.#transfers.get(peer)?.state === "sending";
   }
 
@@ -407,17 +407,17 @@ export class SnapshotSender {
    * this snapshot may have been compacted. The next transfer to the member then
    * sends the newest snapshot.
    */
-  #forgetOld(peer: NodeId): void {
+  #forgetOld(peer: MemberId): void {
     const begun = this.#begun.get(peer);
     if (begun !== undefined && begun.age > MAX_AGE) this.#forget(peer);
   }
 
-  #forget(peer: NodeId): void {
+  #forget(peer: MemberId): void {
     this.#begun.get(peer)?.reader.release?.();
     this.#begun.delete(peer);
   }
 
-  #cancel(peer: NodeId, why: string): void {
+  #cancel(peer: MemberId, why: string): void {
     const transfer = this.#transfers.get(peer);
     if (transfer === undefined) return;
     this.#transfers.delete(peer);

@@ -11,7 +11,7 @@ import type {
   Entry,
   GroupId,
   LogIndex,
-  NodeId,
+  MemberId,
   SnapshotMeta,
 } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
@@ -67,7 +67,7 @@ export interface SnapshotsOptions
     Pick<MeasureOptions, "onProgress">,
     Pick<SnapshotSenderOptions, "successor"> {
   readonly group: GroupId;
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly core: RawNode;
   readonly runner: SnapshotRunner;
   readonly applier: Pick<Applier<never>, "hold" | "isBusy" | "release">;
@@ -78,7 +78,7 @@ export interface SnapshotsOptions
   readonly settings: SnapshotSettings;
   readonly electionMs: number;
   readonly restored: Restored;
-  readonly addressOf: (id: NodeId) => string | undefined;
+  readonly addressOf: (id: MemberId) => string | undefined;
   /**
    * Called when a snapshot is durable. A received snapshot is already restored
    * at that time (H75).

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import { type AutopilotGroup, runAutopilot } from "../../host/autopilot.ts";
 import {
@@ -95,7 +95,7 @@ export class Autopilots {
     const { promote = [], remove = [] } = change;
     const planned = changeOf(stepsOf(change), conf, {});
     const { length: left } = rolesAfter(conf, planned).voters;
-    const hasLostLog = (id: NodeId) =>
+    const hasLostLog = (id: MemberId) =>
       members.some((member) => member.id === id && member.lostLog);
     const isRight = remove.length < 2 &&
       remove.every((id) => leader.silentMs(id) >= GONE_MS || hasLostLog(id)) &&

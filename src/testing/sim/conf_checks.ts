@@ -13,7 +13,7 @@ import type {
   ConfChangeStep,
   ConfState,
   LogIndex,
-  NodeId,
+  MemberId,
 } from "../../core/types.ts";
 import {
   type ConfRoles,
@@ -37,7 +37,7 @@ export class ConfChecks {
   /** Pairs of configurations, and whether their quorums overlap. */
   readonly #overlaps = new Map<string, boolean>();
   /** Ticks since each leader was removed from the voters. */
-  readonly #handOverTicks = new Map<NodeId, number>();
+  readonly #handOverTicks = new Map<MemberId, number>();
   readonly #maxHandOverTicks: number;
 
   constructor(
@@ -80,7 +80,7 @@ export class ConfChecks {
   elected(
     member: MemberView,
     core: RawNode,
-    hasVoted: (voter: NodeId) => boolean,
+    hasVoted: (voter: MemberId) => boolean,
   ): void {
     const { conf, term } = core;
     // Only a voter that stores the whole log may win an election (H12, H89).
@@ -212,7 +212,7 @@ export class ConfChecks {
   #mayAct({ id, core }: MemberView): boolean {
     if (core === undefined) return false;
     const { conf, role, term } = core;
-    const isGone = (voter: NodeId) => {
+    const isGone = (voter: MemberId) => {
       const view = this.#viewOf(voter);
       return view?.isDestroyed === true || view?.isRetired === true;
     };
@@ -233,7 +233,7 @@ export class ConfChecks {
     const lastTerm = core.termAt(lastIndex) ?? 0;
     // A member with an emptied disk votes only for candidates with an empty log
     // (H80).
-    const cannotVote = (voter: NodeId) => {
+    const cannotVote = (voter: MemberId) => {
       const loss = this.#viewOf(voter)?.loss;
       return isGone(voter) || loss?.isRejected === true ||
         lastIndex > 0 && loss?.isEmptied === true;
@@ -256,19 +256,19 @@ export class ConfChecks {
     return overlap;
   }
 
-  #viewOf(id: NodeId): MemberView | undefined {
+  #viewOf(id: MemberId): MemberView | undefined {
     return this.#members.find((member) => member.id === id);
   }
 }
 
 export interface TakenChange {
-  readonly leader: NodeId;
+  readonly leader: MemberId;
   /** The leader's configuration when it accepted the change. */
   readonly conf: ConfState;
   readonly change: ConfChange;
   readonly guard: ChangeGuard;
   /** Members that hold at least one log entry, as far as the leader knew. */
-  readonly holders: readonly NodeId[];
+  readonly holders: readonly MemberId[];
 }
 
 /**
@@ -314,7 +314,7 @@ export class PromotionChecks {
    * For each leader, the entries that its last tick added while no staging
    * member had caught up. These entries must not promote a member.
    */
-  readonly #others = new Map<NodeId, { after: LogIndex; last: LogIndex }>();
+  readonly #others = new Map<MemberId, { after: LogIndex; last: LogIndex }>();
 
   /** @param before Last index of the member's log before the tick. */
   ticked(core: RawNode, before: LogIndex): void {

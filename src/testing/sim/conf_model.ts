@@ -10,7 +10,7 @@ import type {
   ConfChangeStep,
   ConfState,
   EntryId,
-  NodeId,
+  MemberId,
 } from "../../core/types.ts";
 import type { SimGroup } from "./group.ts";
 import type { CommittedLog, LogMirror } from "./logs.ts";
@@ -88,7 +88,7 @@ const KEYS = new WeakMap<ConfRoles, string>();
  */
 export function rolesPromoted(
   conf: ConfRoles,
-  isChosen: (id: NodeId) => boolean,
+  isChosen: (id: MemberId) => boolean,
 ): ConfRoles {
   const voters = [...conf.voters, ...conf.staging.filter(isChosen)];
   return { ...conf, voters };
@@ -100,15 +100,15 @@ export function rolesPromoted(
  */
 export function isQuorum(
   conf: ConfRoles,
-  has: (id: NodeId) => boolean,
+  has: (id: MemberId) => boolean,
 ): boolean {
   return isMajority(conf.voters, has) &&
     (conf.votersOutgoing.length === 0 || isMajority(conf.votersOutgoing, has));
 }
 
 export function isMajority(
-  ids: readonly NodeId[],
-  has: (id: NodeId) => boolean,
+  ids: readonly MemberId[],
+  has: (id: MemberId) => boolean,
 ): boolean {
   let count = 0;
   for (const id of ids) if (has(id)) count++;
@@ -130,7 +130,7 @@ export function quorumsOverlap(left: ConfRoles, right: ConfRoles): boolean {
   ];
   const position = new Map(ids.map((id, i) => [id, i]));
   for (let set = 0; set < 2 ** ids.length; set++) {
-    const isIn = (id: NodeId) => ((set >> (position.get(id) ?? 0)) & 1) === 1;
+    const isIn = (id: MemberId) => ((set >> (position.get(id) ?? 0)) & 1) === 1;
     if (isQuorum(left, isIn) && isQuorum(right, (id) => !isIn(id))) {
       return false;
     }
@@ -138,12 +138,12 @@ export function quorumsOverlap(left: ConfRoles, right: ConfRoles): boolean {
   return true;
 }
 
-export function votesIn(conf: ConfRoles, id: NodeId): boolean {
+export function votesIn(conf: ConfRoles, id: MemberId): boolean {
   return conf.voters.includes(id) || conf.votersOutgoing.includes(id);
 }
 
 /** Ids of all members that receive the log. */
-export function membersOf(conf: ConfRoles): NodeId[] {
+export function membersOf(conf: ConfRoles): MemberId[] {
   const { voters, votersOutgoing, learners, learnersNext } = conf;
   const all = [...voters, ...votersOutgoing, ...learners, ...learnersNext];
   return [...new Set(all)].sort((left, right) => left - right);
@@ -154,7 +154,7 @@ export function membersOf(conf: ConfRoles): NodeId[] {
  * changes the member's role decides.
  */
 function isDemoted(
-  id: NodeId,
+  id: MemberId,
   steps: readonly ConfChangeStep[],
 ): boolean {
   const verdicts = steps.filter(({ node, type }) =>
@@ -168,9 +168,9 @@ function newPart(): Part {
   return { incoming: "none", outgoing: false, witness: false, staging: false };
 }
 
-function partsOf(conf: ConfRoles): Map<NodeId, Part> {
-  const parts = new Map<NodeId, Part>();
-  const of = (id: NodeId): Part => {
+function partsOf(conf: ConfRoles): Map<MemberId, Part> {
+  const parts = new Map<MemberId, Part>();
+  const of = (id: MemberId): Part => {
     const part = parts.get(id) ?? newPart();
     parts.set(id, part);
     return part;
@@ -186,11 +186,11 @@ function partsOf(conf: ConfRoles): Map<NodeId, Part> {
 }
 
 function rolesOf(
-  parts: ReadonlyMap<NodeId, Part>,
+  parts: ReadonlyMap<MemberId, Part>,
   before: ConfRoles,
   autoLeave: boolean,
 ): ConfRoles {
-  const where = (is: (part: Part) => boolean): NodeId[] =>
+  const where = (is: (part: Part) => boolean): MemberId[] =>
     [...parts].filter(([, part]) => is(part)).map(([id]) => id)
       .sort((left, right) => left - right);
   const isNone = ({ incoming, outgoing }: Part) =>
@@ -263,7 +263,7 @@ export function confsInPlay(
 export function someoneMayLead(
   conf: ConfRoles,
   { group, members, network }: SimGroup,
-  has: (id: NodeId) => boolean,
+  has: (id: MemberId) => boolean,
 ): boolean {
   if (conf.witnesses.length === 0) return true;
   const voters = members.filter(({ id }) => has(id) && votesIn(conf, id));

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { SimGroup } from "./group.ts";
 import type { SimHost } from "./host.ts";
@@ -25,7 +25,7 @@ export type Reply<T> =
   };
 
 interface Call {
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly lose: () => void;
 }
 
@@ -40,7 +40,7 @@ export class Connections {
   }
 
   /** Breaks all connections to a member whose process has ended. */
-  crashed(node: NodeId): void {
+  crashed(node: MemberId): void {
     for (const call of this.#calls) if (call.node === node) call.lose();
   }
 

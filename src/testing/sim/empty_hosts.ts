@@ -6,7 +6,7 @@
  * @module
  */
 import type { Message } from "../../core/message.ts";
-import type { MemberAddress, NodeId } from "../../core/types.ts";
+import type { MemberAddress, MemberId } from "../../core/types.ts";
 import { RaftHost } from "../../host/raft_host.ts";
 import { SimDisk } from "./disk.ts";
 import type { SimGroup } from "./group.ts";
@@ -17,13 +17,13 @@ import { fail } from "./violation.ts";
 import { addressOf } from "./wiring.ts";
 
 /** Ids that no membership change of a run reaches. */
-const ADDED_IDS: readonly NodeId[] = [1_001, 1_002];
+const ADDED_IDS: readonly MemberId[] = [1_001, 1_002];
 
 /** The checkers do not see these processes, because they are not members. */
 export class EmptyHosts {
   readonly #world: Simulation;
   readonly #random: SimRandom;
-  readonly #processes = new Map<NodeId, SimProcess>();
+  readonly #processes = new Map<MemberId, SimProcess>();
   #life = 0;
 
   constructor(world: Simulation, random: SimRandom) {
@@ -37,7 +37,7 @@ export class EmptyHosts {
    *
    * @returns The affected hosts.
    */
-  unmount(): readonly NodeId[] {
+  unmount(): readonly MemberId[] {
     const { groups, marks } = this.#world;
     const { addresses, voters } = this.#random.pick(groups).conf;
     const [keeper = 0, ...ids] = this.#random.shuffle(voters);
@@ -68,7 +68,7 @@ export class EmptyHosts {
   }
 
   /** Kills the empty process of a host, if it has one. */
-  end(id: NodeId): void {
+  end(id: MemberId): void {
     const process = this.#processes.get(id);
     if (process === undefined) return;
     process.kill();
@@ -96,7 +96,7 @@ export class EmptyHosts {
     return true;
   }
 
-  #start(id: NodeId, members: readonly MemberAddress[]): void {
+  #start(id: MemberId, members: readonly MemberAddress[]): void {
     const { options, time } = this.#world;
     const process = new SimProcess({
       host: id,
@@ -117,7 +117,7 @@ export class EmptyHosts {
 
   async #run(
     process: SimProcess,
-    node: NodeId,
+    node: MemberId,
     members: readonly MemberAddress[],
   ): Promise<void> {
     const { groups, marks, options, time, wiring, workload } = this.#world;
@@ -145,7 +145,7 @@ export class EmptyHosts {
   }
 }
 
-function holdsData(group: SimGroup, id: NodeId): boolean {
+function holdsData(group: SimGroup, id: MemberId): boolean {
   const member = group.memberOf(id);
   return member !== undefined && member.disk.durable.lastIndex > 0 &&
     !group.hasHurtMember();
@@ -157,8 +157,8 @@ function holdsData(group: SimGroup, id: NodeId): boolean {
  */
 function mayUnmount(
   group: SimGroup,
-  keeper: NodeId,
-  ids: readonly NodeId[],
+  keeper: MemberId,
+  ids: readonly MemberId[],
 ): boolean {
   return holdsData(group, keeper) &&
     group.members.every(({ core, host, isRetired }) =>

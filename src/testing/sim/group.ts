@@ -10,7 +10,7 @@ import {
   type ConfState,
   EMPTY_CONF,
   type GroupId,
-  type NodeId,
+  type MemberId,
 } from "../../core/types.ts";
 import type { Envelope } from "../../contracts/transport.ts";
 import { isRaftError } from "../../contracts/errors.ts";
@@ -129,11 +129,11 @@ export class SimGroup {
     this.nemesis = new ProtocolNemesis(this, random.fork("protocol"));
   }
 
-  get ids(): NodeId[] {
+  get ids(): MemberId[] {
     return this.members.map(({ id }) => id);
   }
 
-  memberOf(id: NodeId): SimMember | undefined {
+  memberOf(id: MemberId): SimMember | undefined {
     return this.members.find((member) => member.id === id);
   }
 
@@ -160,24 +160,24 @@ export class SimGroup {
     return this.time.now - this.dueAt <= 2 * awakeMs;
   }
 
-  crash(id: NodeId): void {
+  crash(id: MemberId): void {
     this.world.crash(this.world.hostOf(id));
   }
 
   /** Starts a joining member, unless it already exists. */
-  join(id: NodeId): void {
+  join(id: MemberId): void {
     if (this.memberOf(id) !== undefined) return;
     const member = this.#add(id);
     this.world.hostOf(id).startMember(member);
   }
 
-  read(id: NodeId): void {
+  read(id: MemberId): void {
     const member = this.memberOf(id);
     if (member !== undefined) this.clients.probeRead(member);
   }
 
   /** Whether the host of a member is dead for good or has damaged data. */
-  #isHurt(id: NodeId): boolean {
+  #isHurt(id: MemberId): boolean {
     return this.world.hosts.find((host) => host.id === id)?.isHurt === true;
   }
 
@@ -186,12 +186,12 @@ export class SimGroup {
     return this.members.some(({ id, loss }) => this.#isHurt(id) || loss.isOpen);
   }
 
-  addressOf(id: NodeId): string {
+  addressOf(id: MemberId): string {
     return this.world.hostOf(id).address;
   }
 
   /** Whether a member exists and can still take part in the group. */
-  isLeft(id: NodeId): boolean {
+  isLeft(id: MemberId): boolean {
     const member = this.memberOf(id);
     return member !== undefined && !this.world.hostOf(id).isDownForGood &&
       !member.loss.isRejected && !member.loss.isEmptied;
@@ -234,8 +234,8 @@ export class SimGroup {
    * Returns true if the voters with `has(id)` are a quorum in every
    * configuration that may be in force.
    */
-  hasQuorum(has: (id: NodeId) => boolean): boolean {
-    const hasVoice = (id: NodeId) =>
+  hasQuorum(has: (id: MemberId) => boolean): boolean {
+    const hasVoice = (id: MemberId) =>
       has(id) && this.memberOf(id)?.loss.isOpen !== true;
     return this.#confsInPlay()
       // The leader may still promote a staging member that has just gone down.
@@ -257,8 +257,8 @@ export class SimGroup {
    * - Every running member must have written its whole log, because an
    *   unwritten entry could be such a change.
    */
-  mayLose(lost: NodeId): boolean {
-    const has = (id: NodeId) => id !== lost && !this.#isHurt(id);
+  mayLose(lost: MemberId): boolean {
+    const has = (id: MemberId) => id !== lost && !this.#isHurt(id);
     return this.changeCount === 0 &&
       this.members.some(({ disk, id }) =>
         has(id) && disk.durable.lastIndex > 0
@@ -275,7 +275,7 @@ export class SimGroup {
    * send an entry to a witness in it, although no data voter in the clique has
    * this entry.
    */
-  mayStayConnected(has: (id: NodeId) => boolean): boolean {
+  mayStayConnected(has: (id: MemberId) => boolean): boolean {
     return this.#confsInPlay()
       .every(({ voters, votersOutgoing, witnesses }) =>
         witnesses.length === 0 ||
@@ -308,7 +308,7 @@ export class SimGroup {
   }
 
   /** Ids of all members whose vote may count in some configuration. */
-  votersInPlay(): NodeId[] {
+  votersInPlay(): MemberId[] {
     const confs = this.#confsInPlay();
     return confs.flatMap((conf) => [...conf.voters, ...conf.votersOutgoing]);
   }
@@ -319,7 +319,7 @@ export class SimGroup {
    * as voters, because the leader may promote them.
    */
   costsQuorum(before: ConfRoles, change: ConfChange): boolean {
-    const isSound = (id: NodeId) =>
+    const isSound = (id: MemberId) =>
       !this.#isHurt(id) && this.memberOf(id)?.loss.isOpen !== true;
     const after = rolesPromoted(
       rolesAfter(before, change),
@@ -378,7 +378,7 @@ export class SimGroup {
     this.#messages.check(sender, message);
   }
 
-  sends(from: NodeId, { message }: Envelope): void {
+  sends(from: MemberId, { message }: Envelope): void {
     const sender = this.memberOf(from);
     if (sender === undefined) return;
     this.nemesis.sees(message);
@@ -435,7 +435,7 @@ export class SimGroup {
     };
   }
 
-  #add(id: NodeId): SimMember {
+  #add(id: MemberId): SimMember {
     const host = this.world.hostOf(id);
     const member = new SimMember(host, this);
     this.members.push(member);

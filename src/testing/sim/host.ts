@@ -4,7 +4,7 @@
  * @module
  */
 import { RawNode } from "../../core/raw_node.ts";
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import { MACHINE_LIMIT_MS } from "../../host/member/shutdown.ts";
 import type { GroupOptions } from "../../host/options.ts";
@@ -34,7 +34,7 @@ const STOP_WORK_MS = 2_000;
 
 /** A host. It outlives its processes. */
 export class SimHost {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly clock: SimClock;
   readonly disk: SimDisk;
   readonly members: Map<GroupId, SimMember> = new Map();
@@ -63,7 +63,7 @@ export class SimHost {
   /** Time at which the process last started or resumed. */
   #ranSince = 0;
 
-  constructor(id: NodeId, world: Simulation, random: SimRandom) {
+  constructor(id: MemberId, world: Simulation, random: SimRandom) {
     this.id = id;
     this.address = addressOf(id);
     this.#world = world;

@@ -11,7 +11,7 @@ import type { AppendEntries, Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { Ready } from "../../core/ready.ts";
 import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
-import type { ConfState, LogIndex, NodeId, Term } from "../../core/types.ts";
+import type { ConfState, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { isQuorum, votesIn } from "./conf_model.ts";
 import type { MarkCounter } from "./marks.ts";
 import { fail } from "./violation.ts";
@@ -19,7 +19,7 @@ import { type CoreConfig, resolveConfig } from "../../core/config.ts";
 
 /** State that a checker keeps for each leader during one term. */
 export class LeaderStates<Office> {
-  readonly #offices = new Map<NodeId, { term: Term; office: Office }>();
+  readonly #offices = new Map<MemberId, { term: Term; office: Office }>();
   readonly #begin: (core: RawNode) => Office;
 
   constructor(begin: (core: RawNode) => Office) {
@@ -41,7 +41,7 @@ export class LeaderStates<Office> {
   }
 
   /** The state of a member as leader of `term`. */
-  at(id: NodeId, term: Term): Office | undefined {
+  at(id: MemberId, term: Term): Office | undefined {
     const known = this.#offices.get(id);
     return known?.term === term ? known.office : undefined;
   }
@@ -58,7 +58,7 @@ interface Pace {
 }
 
 interface Watch {
-  readonly paces: Map<NodeId, Pace>;
+  readonly paces: Map<MemberId, Pace>;
   /**
    * Last index that the leader may send to witnesses. This limit can decrease,
    * so the field holds its maximum since the last Ready.
@@ -153,13 +153,13 @@ export class WitnessChecks {
     progress: readonly ProgressStatus[],
     limit: LogIndex,
   ): void {
-    const holds = (voter: NodeId) =>
+    const holds = (voter: MemberId) =>
       progress.some((one) => one.id === voter && one.matchIndex >= commitIndex);
-    const isData = (voter: NodeId) => !conf.witnesses.includes(voter);
+    const isData = (voter: MemberId) => !conf.witnesses.includes(voter);
     if (!isQuorum(conf, (voter) => isData(voter) && holds(voter))) {
       this.#marks.hit("witnessCounted");
     }
-    const counts = (voter: NodeId) =>
+    const counts = (voter: MemberId) =>
       holds(voter) && (isData(voter) || commitIndex <= limit);
     if (isQuorum(conf, counts)) return;
     fail(
@@ -234,12 +234,12 @@ interface Handover {
    */
   waitTicks: number;
   /** Ticks since each member last answered. */
-  readonly silentTicks: Map<NodeId, number>;
+  readonly silentTicks: Map<MemberId, number>;
   lastIndex: LogIndex;
   /**
    * Target of the transfer that was in progress after the last step, if any.
    */
-  target: NodeId | null;
+  target: MemberId | null;
   /**
    * Whether the leader began the transfer to `target` because of a priority.
    */

@@ -5,7 +5,7 @@
  * @module
  */
 import { resolveConfig } from "../../core/config.ts";
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import { MOST_FACTOR } from "../../host/member/machine_watch.ts";
 import type { Probe } from "./clients.ts";
 import { isWritten, votesIn } from "./conf_model.ts";
@@ -180,9 +180,9 @@ async function serveWithClique(
   const { groups, hosts, marks, network } = world;
   marks.hit("tailWithPartialLinks");
   const outside: SimHost[] = [];
-  const isOutside = (id: NodeId) => outside.some((host) => host.id === id);
+  const isOutside = (id: MemberId) => outside.some((host) => host.id === id);
   for (const host of random.shuffle(hosts)) {
-    const isInside = (id: NodeId) => id !== host.id && !isOutside(id);
+    const isInside = (id: MemberId) => id !== host.id && !isOutside(id);
     if (
       areQuorate(world, [...outside, host]) &&
       groups.every((group) => group.mayStayConnected(isInside))
@@ -268,7 +268,7 @@ function areQuorate(
   { groups, hosts }: Simulation,
   lost: readonly SimHost[],
 ): boolean {
-  const isLost = (id: NodeId) =>
+  const isLost = (id: MemberId) =>
     hosts.some((host) =>
       host.id === id && (host.isDownForGood || lost.includes(host))
     );
@@ -392,7 +392,7 @@ function hasUninformedLeavers(group: SimGroup): boolean {
     const { conf } = core;
     const campaigns = votesIn(conf, id) && !conf.witnesses.includes(id);
     // A voter that has moved is not reachable at its old address.
-    const isWhereItWas = (voter: NodeId) =>
+    const isWhereItWas = (voter: MemberId) =>
       conf.addresses.some((member) =>
         member.id === voter && member.address === group.addressOf(voter)
       );

@@ -10,7 +10,7 @@ import type {
   Entry,
   EntryId,
   LogIndex,
-  NodeId,
+  MemberId,
   Term,
 } from "../../core/types.ts";
 import { finish32, hashBytes, mix32 } from "./trace_hash.ts";
@@ -176,7 +176,7 @@ export class CommittedLog extends LogPrefix {
   /** Last index that the leader of each term has committed. Sorted by term. */
   readonly #stretches: { term: Term; through: LogIndex }[] = [];
   /** All members that ever were witnesses. */
-  readonly #witnesses: Set<NodeId>;
+  readonly #witnesses: Set<MemberId>;
   /** All configurations so far, by ascending index. */
   readonly confs: [ConfAt, ...ConfAt[]];
 
@@ -212,7 +212,7 @@ export class CommittedLog extends LogPrefix {
   }
 
   /** Whether this member is or was a witness. Witnesses never change roles. */
-  isWitness(id: NodeId): boolean {
+  isWitness(id: MemberId): boolean {
     return this.#witnesses.has(id);
   }
 
@@ -277,13 +277,13 @@ export class EntryRegister {
 export class VoteRegister {
   /** Votes of voters that lost their disk: term, voter and candidate. */
   readonly #lost = new Set<string>();
-  readonly #votes = new Map<Term, (NodeId | undefined)[]>();
+  readonly #votes = new Map<Term, (MemberId | undefined)[]>();
 
   /**
    * Records a vote. Returns the candidate that the voter chose earlier in the
    * same term, if there is one.
    */
-  note(term: Term, voter: NodeId, candidate: NodeId): NodeId | undefined {
+  note(term: Term, voter: MemberId, candidate: MemberId): MemberId | undefined {
     const votes = this.#votes.get(term) ?? [];
     this.#votes.set(term, votes);
     const before = votes[voter];
@@ -296,7 +296,7 @@ export class VoteRegister {
    * in the same term. Its earlier votes may still be in flight, so
    * `hasVotedFor` still returns true for them.
    */
-  forget(voter: NodeId): void {
+  forget(voter: MemberId): void {
     for (const [term, votes] of this.#votes) {
       this.#lost.add(`${term} ${voter} ${votes[voter]}`);
       votes[voter] = undefined;
@@ -304,7 +304,7 @@ export class VoteRegister {
   }
 
   /** Whether a voter ever voted for a candidate in a term. */
-  hasVotedFor(term: Term, voter: NodeId, candidate: NodeId): boolean {
+  hasVotedFor(term: Term, voter: MemberId, candidate: MemberId): boolean {
     return this.#votes.get(term)?.[voter] === candidate ||
       this.#lost.has(`${term} ${voter} ${candidate}`);
   }
@@ -312,7 +312,7 @@ export class VoteRegister {
 
 /** The log of a leader at its election. */
 export interface LeaderLog {
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly life: number;
   /** Terms of the entries that earlier leaders appended, from index 1 on. */
   readonly inherited: readonly Term[];

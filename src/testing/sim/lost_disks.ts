@@ -4,7 +4,7 @@
  * @module
  */
 import type { RequestVoteResponse } from "../../core/message.ts";
-import type { LogIndex, NodeId } from "../../core/types.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
 import { votesIn } from "./conf_model.ts";
 import type { CommittedLog } from "./logs.ts";
 import type { MarkCounter } from "./marks.ts";
@@ -216,7 +216,7 @@ export class DiskNemesis {
  * - the group had several founders: with an empty disk, a single founder would
  *   create a new group and lead it alone.
  */
-function mayForgetAll(group: SimGroup, id: NodeId): boolean {
+function mayForgetAll(group: SimGroup, id: MemberId): boolean {
   const member = group.memberOf(id);
   if (member === undefined || member.isRetired) return true;
   const { members, oracle } = group;
@@ -241,7 +241,7 @@ function mayForgetAll(group: SimGroup, id: NodeId): boolean {
  */
 function mayGoBack(
   group: SimGroup,
-  id: NodeId,
+  id: MemberId,
   copy: DiskCopy,
 ): boolean {
   const member = group.memberOf(id);

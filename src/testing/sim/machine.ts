@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { Entry, LogIndex, NodeId, Term } from "../../core/types.ts";
+import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { copyOf } from "../../machines/define_machine.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
@@ -481,7 +481,7 @@ export class WatchedMachine
 }
 
 export function machineError(
-  node: NodeId,
+  node: MemberId,
   action: string,
   cause: unknown,
 ): Error {

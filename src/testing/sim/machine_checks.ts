@@ -6,7 +6,7 @@
  */
 import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
 import { encodeCborBriefly } from "../../codec/cbor.ts";
-import type { Entry, LogIndex, NodeId } from "../../core/types.ts";
+import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
 import { describeBoth, describeData } from "../../util/describe_data.ts";
 import type { CommittedLog } from "./logs.ts";
 import type { EntryEffect, TrackedQuery } from "./machine.ts";
@@ -26,7 +26,7 @@ interface First<T> {
 
 /** Identifies one run of a member's machine. Each restart creates a new one. */
 export interface Reporter {
-  readonly node: NodeId;
+  readonly node: MemberId;
   /**
    * Where the machine's state came from, as part of an error message. Empty at
    * the first start.
@@ -58,13 +58,13 @@ export class MachineChecks {
   /** Indexes of the commands that at least one machine has applied. */
   readonly #done = new Set<LogIndex>();
   /** Members that have started a machine at least once. */
-  readonly #started = new Set<NodeId>();
+  readonly #started = new Set<MemberId>();
 
   constructor(committed: CommittedLog) {
     this.#committed = committed;
   }
 
-  started(node: NodeId): Reporter {
+  started(node: MemberId): Reporter {
     const origin = this.#started.has(node) ? " after a restart" : "";
     this.#started.add(node);
     return { node, origin, comparedAt: new Set() };
@@ -276,7 +276,7 @@ export class WriteCounts {
    * Called when a member reports that a command is not in the log and never
    * will be.
    */
-  notAppended(member: NodeId, count: WriteCount): void {
+  notAppended(member: MemberId, count: WriteCount): void {
     if (count.applied <= --count.possible) return;
     fail(
       "acknowledgedDurable",

@@ -8,7 +8,7 @@ import type { CoreConfig } from "../../core/config.ts";
 import type { Message } from "../../core/message.ts";
 import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
 import type { Ready, RestoredState } from "../../core/ready.ts";
-import type { GroupId, LogIndex, NodeId } from "../../core/types.ts";
+import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { RaftGroup } from "../../host/raft_group.ts";
 import { expectSettled } from "./connections.ts";
@@ -34,9 +34,9 @@ export interface SimHooks {
   /** Creates the core of a member; default: `new RawNode(options)`. */
   createCore?(options: RawNodeOptions): RawNode;
   /** Changes the stored state before the member starts with it. */
-  onRestore?(node: NodeId, restored: RestoredState): RestoredState;
+  onRestore?(node: MemberId, restored: RestoredState): RestoredState;
   /** Changes a Ready before the host processes it. */
-  onReady?(node: NodeId, ready: Ready, core: RawNode): Ready;
+  onReady?(node: MemberId, ready: Ready, core: RawNode): Ready;
   /** Changes a message of a Ready. */
   onSend?(message: Message, core: RawNode): Message;
   /**
@@ -72,7 +72,7 @@ const SAMPLE_TICKS = 20;
 
 /** One member of one group. The object is kept when its process restarts. */
 export class SimMember implements MemberView {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly group: GroupId;
   readonly team: SimGroup;
   readonly host: SimHost;
@@ -98,7 +98,7 @@ export class SimMember implements MemberView {
   /** Number of reads that clients have started since the last `readIndex`. */
   newReadCount = 0;
   /** When the core last received a message from each member. */
-  readonly #heardAt = new Map<NodeId, number>();
+  readonly #heardAt = new Map<MemberId, number>();
   readonly #reads: ReadChecks;
   /** Tells the host to process the next Ready of the core. */
   #wake: () => void = () => {};
@@ -139,7 +139,7 @@ export class SimMember implements MemberView {
    * Returns for how many milliseconds of its own clock this member has received
    * nothing from another one.
    */
-  silentMs(id: NodeId): number {
+  silentMs(id: MemberId): number {
     if (id === this.id) return 0;
     return this.host.process.now() - (this.#heardAt.get(id) ?? -Infinity);
   }

@@ -13,7 +13,7 @@ import {
   type Entry,
   entryBytes,
   type LogIndex,
-  type NodeId,
+  type MemberId,
   type Term,
 } from "../../core/types.ts";
 import { PromotionChecks } from "./conf_checks.ts";
@@ -162,7 +162,7 @@ interface Contacts {
    * Tick at which each member last answered. A member that has not answered yet
    * counts as if it had answered at tick 0.
    */
-  readonly heardAt: Map<NodeId, number>;
+  readonly heardAt: Map<MemberId, number>;
 }
 
 export class QuorumContactChecks {
@@ -196,7 +196,7 @@ export class QuorumContactChecks {
     }
     const oldest = ++office.ticks - this.#maxTicks;
     if (oldest <= 0) return;
-    const isHeard = (voter: NodeId) =>
+    const isHeard = (voter: MemberId) =>
       voter === id || (office.heardAt.get(voter) ?? 0) >= oldest;
     if (isQuorum(conf, isHeard)) return;
     fail(

@@ -20,7 +20,7 @@ import type { MarkCounter } from "./marks.ts";
 import type { MemberView, Oracle } from "./oracle.ts";
 import { fail } from "./violation.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import type { LogIndex, NodeId } from "../../core/types.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
 import { MAX_ID, type Packet } from "./network.ts";
 
 export class MessageChecks {
@@ -226,7 +226,7 @@ export class MessageChecks {
   }
 
   /** Checks that the disk of member `to` was really replaced (H80). */
-  #checkLost(member: MemberView, to: NodeId): void {
+  #checkLost(member: MemberView, to: MemberId): void {
     const lost = this.#members.find(({ id }) => id === to)?.loss;
     if (lost?.hasHappened === true || lost?.wasUnmounted === true) return;
     fail(

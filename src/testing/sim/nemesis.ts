@@ -4,7 +4,7 @@
  * @module
  */
 import type { Message } from "../../core/message.ts";
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import type { SimHost } from "./host.ts";
 import { DiskNemesis } from "./lost_disks.ts";
 import { SHAPE_MARK } from "./marks.ts";
@@ -196,7 +196,7 @@ export class Nemesis {
     this.#restart(host, this.#world.options.faults.lastMs);
   }
 
-  get #ids(): NodeId[] {
+  get #ids(): MemberId[] {
     return this.#world.hosts.map(({ id }) => id);
   }
 

@@ -9,7 +9,7 @@ import type {
   ChangeGuard,
   ConfChange,
   ConfChangeStep,
-  NodeId,
+  MemberId,
   Term,
 } from "../../core/types.ts";
 import { checkTaken } from "./conf_checks.ts";
@@ -28,7 +28,7 @@ import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
 import { addressOf } from "./wiring.ts";
 
 export type ProtocolStep =
-  | { readonly type: NodeStep; readonly node: NodeId }
+  | { readonly type: NodeStep; readonly node: MemberId }
   | { readonly type: "cut" | "heal"; readonly links: readonly Link[] }
   | { readonly type: "figureEight" | "next" };
 
@@ -69,7 +69,7 @@ export class ProtocolNemesis {
   #trap: ((message: Message, isFirst: boolean) => void) | undefined;
   #newestTerm: Term = 0;
   /** The lowest id that no member has had yet. */
-  #nextId: NodeId;
+  #nextId: MemberId;
 
   constructor(group: SimGroup, random: SimRandom) {
     this.#group = group;
@@ -199,12 +199,12 @@ export class ProtocolNemesis {
     }
   }
 
-  get #freshIds(): NodeId[] {
+  get #freshIds(): MemberId[] {
     const { maxIds } = this.#group.options.protocol;
     return [this.#nextId, this.#nextId + 1].filter((id) => id <= maxIds);
   }
 
-  #propose(node: NodeId, kind: ChangeKind): void {
+  #propose(node: MemberId, kind: ChangeKind): void {
     const { marks, options } = this.#group;
     const { maxMembers } = options.protocol;
     // A change of an address applies to one group only, but a host must have
@@ -250,7 +250,7 @@ export class ProtocolNemesis {
   }
 
   /** Starts a new member immediately or after a delay. */
-  #join(node: NodeId): void {
+  #join(node: MemberId): void {
     this.#nextId = Math.max(this.#nextId, node + 1);
     const { gapMs } = this.#group.options.protocol;
     const delay = this.#random.chance(500) ? 0 : this.#random.below(gapMs + 1);
@@ -275,7 +275,7 @@ export class ProtocolNemesis {
    * Proposes a change right after an election, and often crashes or isolates
    * the leader afterwards.
    */
-  #changeHastily(node: NodeId): void {
+  #changeHastily(node: MemberId): void {
     if (!this.#random.chance(500)) this.#trap = undefined;
     this.#group.marks.hit("hastyChangeProposed");
     const delay = this.#random.below(HASTE_MS);
@@ -285,7 +285,7 @@ export class ProtocolNemesis {
     this.#after(delay + this.#random.below(MAX_CRASH_DELAY_MS), { type, node });
   }
 
-  #crashSoon(node: NodeId, maxDelayMs: number): void {
+  #crashSoon(node: MemberId, maxDelayMs: number): void {
     this.#trap = undefined;
     this.#after(this.#random.below(maxDelayMs), { type: "crash", node });
   }
@@ -329,7 +329,7 @@ export class ProtocolNemesis {
     this.#after(Math.floor(electionMs / 4), { type: "figureEight" });
   }
 
-  #crash(node: NodeId): void {
+  #crash(node: MemberId): void {
     const member = this.#group.memberOf(node);
     if (member?.core === undefined) return;
     this.#group.crash(node);
@@ -358,13 +358,13 @@ export class ProtocolNemesis {
     });
   }
 
-  #bounce(node: NodeId): void {
+  #bounce(node: MemberId): void {
     if (this.#group.memberOf(node)?.core === undefined) return;
     this.#group.crash(node);
     this.#after(1, { type: "restart", node });
   }
 
-  #isolate(node: NodeId): void {
+  #isolate(node: MemberId): void {
     const links = linksOf(node, this.#group.ids);
     this.#group.network.cut(links);
     this.#later({ type: "heal", links });
@@ -401,10 +401,10 @@ export interface ChangeInputs {
   readonly random: SimRandom;
   /** The configuration of the member that receives the proposal. */
   readonly conf: ConfRoles;
-  readonly leader: NodeId;
+  readonly leader: MemberId;
   readonly maxMembers: number;
   /** Ids that no member has had, used in this order. */
-  readonly freshIds: readonly NodeId[];
+  readonly freshIds: readonly MemberId[];
 }
 
 const TRANSITIONS = ["auto", "auto", "simple", "implicit", "explicit"] as const;
@@ -530,14 +530,14 @@ function drawNonsense(inputs: ChangeInputs): ConfChange {
 
 function joining(
   type: "addVoter" | "addLearner" | "addStaging" | "addWitness",
-  node: NodeId,
+  node: MemberId,
 ): ConfChangeStep {
   return { type, node, address: addressOf(node) };
 }
 
 function pickOf(
   random: SimRandom,
-  ids: readonly NodeId[],
+  ids: readonly MemberId[],
   type: "addVoter" | "addLearner" | "remove" | "update",
 ): ConfChangeStep | undefined {
   return ids.length === 0 ? undefined : { type, node: random.pick(ids) };

@@ -10,7 +10,7 @@ import type {
   ConfChangeEntry,
   Entry,
   GroupId,
-  NodeId,
+  MemberId,
 } from "../../core/types.ts";
 import type { MarkCounter } from "./marks.ts";
 import type { NetworkOptions, PartitionShape } from "./options.ts";
@@ -44,8 +44,8 @@ export type Carried = Pick<Packet, "group" | "message">;
 
 /** The connection between two members, in one direction. */
 export interface Link {
-  readonly from: NodeId;
-  readonly to: NodeId;
+  readonly from: MemberId;
+  readonly to: MemberId;
 }
 
 /**
@@ -170,7 +170,7 @@ export class SimNetwork {
   /**
    * Entries in undelivered messages to a member of a group, without duplicates.
    */
-  entriesOnTheirWay(group: GroupId, to: NodeId): Entry[] {
+  entriesOnTheirWay(group: GroupId, to: MemberId): Entry[] {
     return this.#onTheirWay()
       .filter(({ group: own, message }) => own === group && message.to === to)
       .flatMap(({ message }) => entriesIn(message));
@@ -200,7 +200,7 @@ export class SimNetwork {
     return "delivered";
   }
 
-  isCut(from: NodeId, to: NodeId): boolean {
+  isCut(from: MemberId, to: MemberId): boolean {
     return (this.#cuts[from * MAX_ID + to] ?? 0) > 0;
   }
 
@@ -277,8 +277,8 @@ export function entriesIn(message: Message): readonly Entry[] {
 
 /** Both directions of all links between members of `left` and `right`. */
 export function linksBetween(
-  left: readonly NodeId[],
-  right: readonly NodeId[],
+  left: readonly MemberId[],
+  right: readonly MemberId[],
 ): Link[] {
   return left.flatMap((from) =>
     right.flatMap((to) =>
@@ -289,7 +289,7 @@ export function linksBetween(
 
 export function drawPartition(
   shape: PartitionShape,
-  ids: readonly NodeId[],
+  ids: readonly MemberId[],
   random: SimRandom,
 ): Link[] {
   const order = random.shuffle(ids);
@@ -319,18 +319,18 @@ export function drawPartition(
   }
 }
 
-export function linksOf(id: NodeId, ids: readonly NodeId[]): Link[] {
+export function linksOf(id: MemberId, ids: readonly MemberId[]): Link[] {
   return linksBetween([id], ids.filter((other) => other !== id));
 }
 
-export function allLinks(ids: readonly NodeId[]): Link[] {
+export function allLinks(ids: readonly MemberId[]): Link[] {
   return ids.flatMap((from) =>
     ids.flatMap((to) => from === to ? [] : [{ from, to }])
   );
 }
 
 /** Returns the links from one random set of members to the other members. */
-function oneWay(order: readonly NodeId[], random: SimRandom): Link[] {
+function oneWay(order: readonly MemberId[], random: SimRandom): Link[] {
   const size = random.between(1, order.length - 1);
   const deaf = order.slice(0, size);
   const rest = order.slice(size);

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import {
   changeOf,
@@ -60,7 +60,7 @@ export class Operators {
    */
   readonly #details: SimRandom;
   /** The lowest id that no member has had yet. */
-  #nextId: NodeId;
+  #nextId: MemberId;
   #isStopped = false;
   /** Aborts waiting membership changes when the operators stop. */
   readonly #stopping = new AbortController();
@@ -272,7 +272,7 @@ export class Operators {
     if (conf === undefined) return undefined;
     const { voters, learners } = conf;
     const random = this.#random;
-    const pick = (ids: readonly NodeId[]) =>
+    const pick = (ids: readonly MemberId[]) =>
       ids.length > 0 ? [random.pick(ids)] : [];
     const isLast = voters.length < 2;
     switch (kind) {

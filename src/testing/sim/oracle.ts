@@ -11,7 +11,7 @@ import type {
   Entry,
   HardState,
   LogIndex,
-  NodeId,
+  MemberId,
   Role,
   SnapshotMeta,
   Term,
@@ -40,7 +40,7 @@ export interface DiskView {
 }
 
 export interface MemberView {
-  readonly id: NodeId;
+  readonly id: MemberId;
   /** Increases by 1 whenever the member's process starts or ends. */
   readonly life: number;
   readonly disk: DiskView;
@@ -97,7 +97,7 @@ export class Oracle {
   readonly confs: ConfChecks;
   readonly #skipsOwnTermCheck: boolean;
   readonly #seen: Seen[] = [];
-  readonly #candidates = new Map<Term, Set<NodeId>>();
+  readonly #candidates = new Map<Term, Set<MemberId>>();
   /** The newest term that had a leader. */
   newestTerm: Term = 0;
   #unchecked = 0;
@@ -248,7 +248,7 @@ export class Oracle {
   }
 
   /** Records a vote. Each voter has one vote in each term. */
-  votes(term: Term, voter: NodeId, candidate: NodeId): void {
+  votes(term: Term, voter: MemberId, candidate: MemberId): void {
     const before = this.voteRegister.note(term, voter, candidate);
     if (before === undefined) return;
     this.#marks.hit("voteRepeated");
@@ -264,7 +264,7 @@ export class Oracle {
    * now.
    */
   onQuorum(conf: ConfState, index: LogIndex, term: Term): boolean {
-    const has = (id: NodeId) => {
+    const has = (id: MemberId) => {
       const view = this.#members.find((member) => member.id === id);
       if (view === undefined) return false;
       // Deleted data counts as well, because the member may have acknowledged
@@ -294,7 +294,7 @@ export class Oracle {
     );
   }
 
-  #seenOf(id: NodeId): Seen {
+  #seenOf(id: MemberId): Seen {
     const seen = this.#seen[id];
     if (seen === undefined) {
       throw new RangeError(
@@ -524,7 +524,7 @@ export class Oracle {
 
 /** Checks that indexes are contiguous and terms never decrease. */
 function checkEntryIds(
-  id: NodeId,
+  id: MemberId,
   entries: readonly Entry[],
   termBefore: Term,
 ): void {

@@ -9,7 +9,7 @@ import type {
   ConfChange,
   ConfChangeStep,
   LogIndex,
-  NodeId,
+  MemberId,
   Term,
 } from "../../core/types.ts";
 import type { SimGroup } from "./group.ts";
@@ -25,9 +25,9 @@ import type { ConfRoles } from "./conf_model.ts";
  */
 export function drawStranded(
   { voters, votersOutgoing }: ConfRoles,
-  leader: NodeId,
+  leader: MemberId,
   random: SimRandom,
-): NodeId[] | undefined {
+): MemberId[] | undefined {
   const isOld = votersOutgoing.length > 0 && random.chance(500);
   return drawOutside(isOld ? votersOutgoing : voters, leader, random);
 }
@@ -43,7 +43,7 @@ export interface JointPlan {
    */
   readonly change: ConfChange;
   /** The members to cut off: a bare majority of the old voters. */
-  readonly outside: readonly NodeId[];
+  readonly outside: readonly MemberId[];
 }
 
 /**
@@ -55,8 +55,8 @@ export interface JointPlan {
  */
 export function drawJointPlan(
   conf: ConfRoles,
-  leader: NodeId,
-  freshIds: readonly NodeId[],
+  leader: MemberId,
+  freshIds: readonly MemberId[],
   random: SimRandom,
 ): JointPlan | undefined {
   const { voters, votersOutgoing, learners, witnesses } = conf;
@@ -80,7 +80,7 @@ export function drawJointPlan(
 
 /** A {@linkcode JointPlan} whose change is in the log of a leader. */
 export interface JointTrap extends JointPlan {
-  readonly leader: NodeId;
+  readonly leader: MemberId;
   readonly term: Term;
   readonly index: LogIndex;
 }
@@ -102,10 +102,10 @@ export function tellsOfCommit(trap: JointTrap, message: Message): boolean {
 
 /** Draws a bare majority of the voters that does not contain the leader. */
 function drawOutside(
-  voters: readonly NodeId[],
-  leader: NodeId,
+  voters: readonly MemberId[],
+  leader: MemberId,
   random: SimRandom,
-): NodeId[] | undefined {
+): MemberId[] | undefined {
   const others = voters.filter((id) => id !== leader);
   const needed = (voters.length >> 1) + 1;
   if (others.length < needed) return undefined;
@@ -198,7 +198,7 @@ export class Stranding {
    * `type` is `bounce`.
    */
   #disturb(
-    outside: readonly NodeId[],
+    outside: readonly MemberId[],
     type: "bounce" | "campaign",
     fromMs: number,
   ): void {
@@ -217,8 +217,8 @@ export class Stranding {
    * confirm these later reads (H96).
    */
   #strandInRound(
-    leader: NodeId,
-    outside: readonly NodeId[],
+    leader: MemberId,
+    outside: readonly MemberId[],
     lastMs: number,
   ): void {
     const { network, options } = this.#group;
@@ -277,7 +277,7 @@ export class Stranding {
   }
 
   /** Sends a read to an isolated leader. */
-  ask(id: NodeId): void {
+  ask(id: MemberId): void {
     const core = this.#group.memberOf(id)?.core;
     const isReplaced = core?.role === "leader" &&
       core.term < this.#group.oracle.newestTerm;
@@ -291,14 +291,14 @@ export class Stranding {
     this.#group.read(id);
   }
 
-  #strand(outside: readonly NodeId[], lastMs: number): void {
+  #strand(outside: readonly MemberId[], lastMs: number): void {
     const links = this.#linksTo(outside);
     this.#group.network.cut(links);
     this.#after(lastMs, { type: "heal", links });
   }
 
   /** The links between the members in `outside` and all other members. */
-  #linksTo(outside: readonly NodeId[]): Link[] {
+  #linksTo(outside: readonly MemberId[]): Link[] {
     const inside = this.#group.ids.filter((id) => !outside.includes(id));
     return linksBetween(inside, outside);
   }
@@ -326,12 +326,12 @@ export class FigureEight {
   #steps = 0;
   /** Links that are cut during the current phase. */
   #cut: readonly Link[] = [];
-  #first: NodeId = 0;
-  #rival: NodeId = 0;
+  #first: MemberId = 0;
+  #rival: MemberId = 0;
   /** Leaders up to this term were elected before the current phase. */
   #term: Term = 0;
   /** Members that must still store the old entry in the phase `again`. */
-  #receivers: NodeId[] = [];
+  #receivers: MemberId[] = [];
 
   constructor(group: SimGroup, random: SimRandom) {
     this.#group = group;
@@ -376,7 +376,7 @@ export class FigureEight {
     this.#elected(message.from);
   }
 
-  #elected(leader: NodeId): void {
+  #elected(leader: MemberId): void {
     switch (this.#act) {
       case "first": {
         this.#first = leader;
@@ -423,7 +423,7 @@ export class FigureEight {
    * that leader's old entry, cuts the link from the leader to the member. The
    * member then receives no newer entries.
    */
-  #taken(message: { from: NodeId; to: NodeId; index: number; term: Term }) {
+  #taken(message: { from: MemberId; to: MemberId; index: number; term: Term }) {
     const { from, to, index, term } = message;
     if (to !== this.#first || !this.#receivers.includes(from)) return;
     const log = this.#group.memberOf(from)?.disk.durable;
@@ -448,17 +448,17 @@ export class FigureEight {
     else this.#term = Math.max(this.#term, this.#group.oracle.newestTerm);
   }
 
-  #push(id: NodeId): void {
+  #push(id: MemberId): void {
     const member = this.#group.memberOf(id);
     if (member?.core?.role !== "leader") member?.act((core) => core.campaign());
   }
 
   /** Returns all links from a member, but not the links to it. */
-  #outOf(id: NodeId): Link[] {
+  #outOf(id: MemberId): Link[] {
     return linksOf(id, this.#group.ids).filter(({ from }) => from === id);
   }
 
-  #voters(): readonly NodeId[] {
+  #voters(): readonly MemberId[] {
     return this.#group.oracle.committed.lastConf.conf.voters;
   }
 }

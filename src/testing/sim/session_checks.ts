@@ -7,7 +7,7 @@
  */
 import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { isSame } from "../../util/is_same.ts";
-import type { Entry, LogIndex, NodeId } from "../../core/types.ts";
+import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import { CommandCodec, type SessionRef } from "../../rsm/command_codec.ts";
 import { digestOf } from "../../rsm/digest.ts";
@@ -137,7 +137,7 @@ export class SessionChecks {
    * Returns the index at which the command took effect. For a repeated command,
    * this is the index of the first copy.
    */
-  acknowledged(node: NodeId, index: LogIndex, result: unknown): LogIndex {
+  acknowledged(node: MemberId, index: LogIndex, result: unknown): LogIndex {
     const ref = this.#expected[index]?.ref;
     const effect = ref && this.#effects.get(nameOf(ref));
     if (effect === undefined || !isSame(effect.result, result)) {
@@ -191,7 +191,7 @@ export class SessionChecks {
     return this.#expected[index];
   }
 
-  #takesEffect(node: NodeId, ref: SessionRef, effect: Effect): void {
+  #takesEffect(node: MemberId, ref: SessionRef, effect: Effect): void {
     const first = this.#effects.get(nameOf(ref));
     if (first === undefined) this.#effects.set(nameOf(ref), effect);
     else if (first.index !== effect.index) {
@@ -227,7 +227,7 @@ export class SessionChecks {
    * outcome (H104). A command with a reused sequence number was not applied.
    */
   #checkRefusal(
-    node: NodeId,
+    node: MemberId,
     error: Error,
     { type }: Verdict,
     name: string,

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { GroupId, NodeId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import { EmptyHosts } from "./empty_hosts.ts";
 import { SimGroup } from "./group.ts";
 import { SimHost } from "./host.ts";
@@ -49,7 +49,7 @@ type SimulationExtras = Pick<
  */
 export type MemberState = readonly [
   GroupId,
-  NodeId,
+  MemberId,
   string,
   number,
   number,
@@ -205,7 +205,7 @@ export class Simulation {
   }
 
   /** Returns the host with this id. Creates it if necessary. */
-  hostOf(id: NodeId): SimHost {
+  hostOf(id: MemberId): SimHost {
     const known = this.hosts.find((host) => host.id === id);
     if (known !== undefined) return known;
     const host = new SimHost(id, this, this.#random.fork(`host ${id}`));

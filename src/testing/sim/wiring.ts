@@ -5,7 +5,7 @@
  */
 import type { Message } from "../../core/message.ts";
 import { copyEnvelope } from "../../contracts/envelopes.ts";
-import type { NodeId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type {
   Envelope,
@@ -53,7 +53,7 @@ interface Endpoint {
   readonly identity: TransportIdentity;
   readonly handler: TransportHandler;
   /** Hosts that this process considers unreachable. */
-  readonly lost: Set<NodeId>;
+  readonly lost: Set<MemberId>;
   /** Addresses at which no process listened when this process last tried. */
   readonly refused: Set<string>;
 }
@@ -70,12 +70,12 @@ interface Sent {
 }
 
 export interface HostNetwork {
-  transport(host: NodeId, user: SimProcess): Transport;
+  transport(host: MemberId, user: SimProcess): Transport;
   /**
    * Called when the process of a host was killed. Other hosts may then see
    * broken connections.
    */
-  crashed(host: NodeId): void;
+  crashed(host: MemberId): void;
 }
 
 export interface WiringParts {
@@ -87,7 +87,7 @@ export interface WiringParts {
   /** Returns the longest travel time of a piece of a snapshot. */
   readonly pieceMs: () => number;
   /** Called with each message when it is sent. */
-  readonly onSend: (from: NodeId, envelope: Envelope) => void;
+  readonly onSend: (from: MemberId, envelope: Envelope) => void;
   /** Called with each message before it is delivered. */
   readonly onArrival: (packet: Packet) => void;
 }
@@ -95,7 +95,7 @@ export interface WiringParts {
 /** The default network; see {@linkcode addressOf} for the addresses. */
 export class Wiring implements HostNetwork {
   readonly #parts: WiringParts;
-  readonly #endpoints = new Map<NodeId, Endpoint>();
+  readonly #endpoints = new Map<MemberId, Endpoint>();
   /** Messages that were sent and may still arrive. */
   readonly #sent = new WeakMap<Message, Sent>();
 
@@ -103,7 +103,7 @@ export class Wiring implements HostNetwork {
     this.#parts = parts;
   }
 
-  transport(host: NodeId, process: SimProcess): Transport {
+  transport(host: MemberId, process: SimProcess): Transport {
     let isClosed = false;
     return {
       start: (identity, handler) => {
@@ -111,7 +111,7 @@ export class Wiring implements HostNetwork {
           const message = "Cannot start: the transport is closed";
           return Promise.reject(new RaftError("stopped", message));
         }
-        const lost = new Set<NodeId>();
+        const lost = new Set<MemberId>();
         const refused = new Set<string>();
         const endpoint = { process, identity, handler, lost, refused };
         this.#endpoints.set(host, endpoint);
@@ -146,7 +146,7 @@ export class Wiring implements HostNetwork {
     };
   }
 
-  crashed(host: NodeId): void {
+  crashed(host: MemberId): void {
     const { random } = this.#parts;
     this.#endpoints.delete(host);
     if (!random.chance(REFUSED_PERMILLE)) return;
@@ -231,14 +231,14 @@ export class Wiring implements HostNetwork {
     return endpoint?.identity.address === address ? endpoint : undefined;
   }
 
-  #mayLose(from: NodeId, to: NodeId, reason: LossReason): void {
+  #mayLose(from: MemberId, to: MemberId, reason: LossReason): void {
     if (this.#parts.random.chance(NOTICED_PERMILLE)) {
       this.#lose(from, to, reason);
     }
   }
 
   /** Reports to a host that another host is unreachable. */
-  #lose(from: NodeId, to: NodeId, reason: LossReason): void {
+  #lose(from: MemberId, to: MemberId, reason: LossReason): void {
     const { random, time } = this.#parts;
     const delay = random.below(MAX_REDIAL_MS);
     const address = this.#endpoints.get(to)?.identity.address ?? addressOf(to);
@@ -254,7 +254,7 @@ export class Wiring implements HostNetwork {
     });
   }
 
-  #retry(from: NodeId, to: NodeId, endpoint: Endpoint): void {
+  #retry(from: MemberId, to: MemberId, endpoint: Endpoint): void {
     const { network, time } = this.#parts;
     time.later(RETRY_MS, { type: "dialled", host: from, about: { to } }, () => {
       if (this.#endpoints.get(from) !== endpoint) return;
@@ -283,7 +283,7 @@ export class Wiring implements HostNetwork {
    * breaks.
    */
   #sendSnapshot(
-    from: NodeId,
+    from: MemberId,
     address: string,
     { transfer, signal }: {
       readonly transfer: SnapshotTransfer;
@@ -352,7 +352,7 @@ export class Wiring implements HostNetwork {
     });
   }
 
-  #pause(host: NodeId): Promise<void> {
+  #pause(host: MemberId): Promise<void> {
     const { pieceMs, random, time } = this.#parts;
     const delay = 1 + random.below(pieceMs());
     return new Promise((resolve) => {
@@ -364,7 +364,7 @@ export class Wiring implements HostNetwork {
 /**
  * The initial address of a host, or its address after a move to another port.
  */
-export function addressOf(host: NodeId, port = 1): string {
+export function addressOf(host: MemberId, port = 1): string {
   return `member-${host}:${port}`;
 }
 
@@ -379,6 +379,6 @@ async function* inPieces(
   }
 }
 
-function hostAt(address: string): NodeId {
+function hostAt(address: string): MemberId {
   return Number(/^member-(\d+):\d+$/.exec(address)?.[1] ?? 0);
 }

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { EntryId, GroupId, LogIndex, NodeId } from "../../core/types.ts";
+import type { EntryId, GroupId, LogIndex, MemberId } from "../../core/types.ts";
 import type { ReadConsistency } from "../../host/options.ts";
 import type { StateMachine } from "../../contracts/state_machine.ts";
 import type { SimRandom } from "./prng.ts";
@@ -24,7 +24,7 @@ export interface HistoryEntry<Command, Result, Query, Answer> {
   /** Consistency of a query. Commands are always linearizable. */
   readonly consistency: ReadConsistency;
   /** The member that the client called. */
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** Position of the invocation among all invocations and returns. */
   readonly invokedAt: number;
   /**
@@ -55,7 +55,7 @@ export interface MachineOwner {
   /** Number of the group. The first group is 1. */
   readonly group: GroupId;
   /** The id of the member. */
-  readonly node: NodeId;
+  readonly node: MemberId;
 }
 
 /**

@@ -8,7 +8,7 @@
  * @module
  */
 import { joinBytes } from "../../codec/cbor.ts";
-import type { ConfState, LogIndex, NodeId } from "../../core/types.ts";
+import type { ConfState, LogIndex, MemberId } from "../../core/types.ts";
 import type { StopReason } from "../../contracts/status.ts";
 import type { SimGroup } from "./group.ts";
 import type { SimMember } from "./member.ts";
@@ -32,9 +32,9 @@ export class Flaw {
   /** Whether this process has ever computed a wrong checksum. */
   hasShown = false;
   readonly #states: WrongStates;
-  readonly #member: NodeId;
+  readonly #member: MemberId;
 
-  constructor(states: WrongStates, member: NodeId) {
+  constructor(states: WrongStates, member: MemberId) {
     this.#states = states;
     this.#member = member;
   }
@@ -73,17 +73,17 @@ export class WrongStates {
   readonly #group: SimGroup;
   readonly #random: SimRandom;
   /** The flaw of each member's latest machine. */
-  readonly #flaws = new Map<NodeId, Flaw>();
+  readonly #flaws = new Map<MemberId, Flaw>();
   /** The disks of these machines, if they have their own. */
-  readonly #disks = new Map<NodeId, MachineDisk>();
+  readonly #disks = new Map<MemberId, MachineDisk>();
   /** For each flaw, the members that have shown it in a checksum. */
-  readonly #holders = new Map<number, Set<NodeId>>();
+  readonly #holders = new Map<number, Set<MemberId>>();
   /** The voters with a state in each version of the configuration. */
-  readonly #voters = new Map<number, readonly NodeId[]>();
+  readonly #voters = new Map<number, readonly MemberId[]>();
   /** The index of each member's last verdict. */
-  readonly #verdicts = new Map<NodeId, LogIndex>();
+  readonly #verdicts = new Map<MemberId, LogIndex>();
   /** The option `recheck` of each member. Operators never remove it. */
-  readonly #rechecks = new Map<NodeId, LogIndex>();
+  readonly #rechecks = new Map<MemberId, LogIndex>();
   #faultCount = 0;
   #lastFlaw = 0;
   /** The flaws up to this one have no effect any more. */
@@ -113,7 +113,7 @@ export class WrongStates {
   }
 
   /** Returns true if a flaw changes the checksum that a member computes now. */
-  shows(flaw: number, member: NodeId): boolean {
+  shows(flaw: number, member: MemberId): boolean {
     if (flaw <= this.#corrected) return false;
     this.#holders.get(flaw)?.add(member);
     return true;
@@ -163,7 +163,7 @@ export class WrongStates {
     this.#corrected = this.#lastFlaw;
   }
 
-  recheckOf(id: NodeId): LogIndex | undefined {
+  recheckOf(id: MemberId): LogIndex | undefined {
     return this.#rechecks.get(id);
   }
 
@@ -215,7 +215,7 @@ export class WrongStates {
     });
   }
 
-  #isUp(id: NodeId): boolean {
+  #isUp(id: MemberId): boolean {
     return this.#group.memberOf(id)?.handle !== undefined;
   }
 

@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
-import type { Entry, NodeId, Role } from "../../../src/core/types.ts";
+import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Committed } from "../../../src/host/options.ts";
 import type { ProposalCore } from "../../../src/host/calls/proposal.ts";
@@ -24,7 +24,7 @@ import {
 /** A leader that records the sizes of the batches it gets. */
 class FakeLeader implements ProposalCore {
   role: Role = "leader";
-  leader: NodeId | null = 1;
+  leader: MemberId | null = 1;
   term = 1;
   readonly appliedIndex = 0;
   readonly commitIndex = 0;

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert } from "@std/assert";
-import type { Message, NodeId } from "../../../src/core/mod.ts";
+import type { MemberId, Message } from "../../../src/core/mod.ts";
 import type { RawNode } from "../../../src/core/raw_node.ts";
 import { Freshness } from "../../../src/host/member/status.ts";
 import { DriftingRun } from "../../core/drifting_run.ts";
@@ -45,7 +45,7 @@ class Observed {
     for (const id of run.ids) this.#check(id);
   }
 
-  #freshnessOf(id: NodeId): Freshness {
+  #freshnessOf(id: MemberId): Freshness {
     const node = this.run.cluster.node(id);
     let known = this.#freshness.get(node);
     if (known === undefined) {
@@ -73,7 +73,7 @@ class Observed {
    * If the member reports an age of n ms, checks that it has applied all
    * entries that were committed more than n ms ago.
    */
-  #check(id: NodeId): void {
+  #check(id: MemberId): void {
     const { cluster, time } = this.run;
     const node = cluster.node(id);
     const freshness = this.#freshnessOf(id);

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertInstanceOf } from "@std/assert";
 import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
-import type { Entry, NodeId, Role } from "../../../src/core/types.ts";
+import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Committed } from "../../../src/host/options.ts";
 import type {
@@ -17,7 +17,7 @@ const BYTES = new Uint8Array(10);
 /** A core with outcomes that the test chooses. */
 class FakeCore implements ProposalCore {
   role: Role = "leader";
-  leader: NodeId | null = 1;
+  leader: MemberId | null = 1;
   term = 1;
   readonly appliedIndex = 0;
   readonly commitIndex = 0;

@@ -9,7 +9,7 @@ import {
   EMPTY_CONF,
   type Entry,
   type LogIndex,
-  type NodeId,
+  type MemberId,
   type Term,
 } from "../../../src/core/types.ts";
 import { seededRandom } from "../../../src/host/engine/clock.ts";
@@ -39,8 +39,8 @@ interface Stored {
 /** A group with three voters. Member 3 is down. */
 interface Situation {
   /** The members that have moved, in the order of their log entries. */
-  readonly moved: readonly NodeId[];
-  readonly witness?: NodeId | undefined;
+  readonly moved: readonly MemberId[];
+  readonly witness?: MemberId | undefined;
   readonly one: Stored;
   readonly two: Stored;
   readonly options?: TestOptions | undefined;
@@ -49,7 +49,7 @@ interface Situation {
 /** Index of the first entry with a new address. */
 const FIRST_MOVE = 3;
 
-function newAddress(id: NodeId): string {
+function newAddress(id: MemberId): string {
   return `new-${id}:1`;
 }
 
@@ -57,7 +57,7 @@ function newAddress(id: NodeId): string {
  * Returns the log of the group: two entries, then the new addresses of the
  * moved members, then one more entry.
  */
-function logOf(moved: readonly NodeId[]): Entry[] {
+function logOf(moved: readonly MemberId[]): Entry[] {
   const moves = moved.map((node, at): Entry => ({
     type: "confChange",
     term: 2,
@@ -78,7 +78,7 @@ function logOf(moved: readonly NodeId[]): Entry[] {
 /** Writes the data of a member to its disk. The host must be down. */
 async function store(
   world: World,
-  id: NodeId,
+  id: MemberId,
   { moved, witness }: Pick<Situation, "moved" | "witness">,
   { last, commit, term = 2 }: Stored,
 ): Promise<void> {
@@ -110,8 +110,8 @@ async function store(
 /** Starts a member from its disk, at its new address if it has moved. */
 async function start(
   world: World,
-  id: NodeId,
-  moved: readonly NodeId[],
+  id: MemberId,
+  moved: readonly MemberId[],
   options: TestOptions = {},
 ): Promise<TestGroup> {
   const place = world.place(id);
@@ -150,7 +150,7 @@ function elect(situation: Situation): Promise<void> {
  * index on the disk either includes all committed entries in the log, or ends
  * before the first new address.
  */
-function statesOf(moved: readonly NodeId[], term: Term): Stored[] {
+function statesOf(moved: readonly MemberId[], term: Term): Stored[] {
   const states: Stored[] = [{ last: "outdated", commit: 1, term }];
   const before = FIRST_MOVE - 1;
   const committed = before + moved.length;

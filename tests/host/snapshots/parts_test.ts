@@ -7,7 +7,7 @@ import {
   EMPTY_CONF,
   type Entry,
   type LogIndex,
-  type NodeId,
+  type MemberId,
   type Role,
   type SnapshotMeta,
   type Term,
@@ -60,7 +60,7 @@ function metaAt(index: number): SnapshotMeta {
 
 async function* noChunks(): AsyncGenerator<Uint8Array> {}
 
-function transferTo(to: NodeId): SnapshotTransfer {
+function transferTo(to: MemberId): SnapshotTransfer {
   const chunks = () => noChunks();
   return { group: 1, from: 1, to, term: 1, meta: metaAt(1), chunks };
 }
@@ -71,13 +71,13 @@ type Peer = Pick<ProgressStatus, "id" | "state" | "matchIndex">;
 class Bench {
   readonly clock = new ManualClock();
   readonly line = new FakeLine();
-  readonly reports: (readonly [NodeId, boolean])[] = [];
+  readonly reports: (readonly [MemberId, boolean])[] = [];
   /** Members to which the sender has handed over the leadership. */
-  readonly successors: NodeId[] = [];
+  readonly successors: MemberId[] = [];
   readonly core: {
     role: Role;
     term: Term;
-    conf: { witnesses: NodeId[] };
+    conf: { witnesses: MemberId[] };
     progress: Peer[];
     commitIndex: LogIndex;
     status: () => {
@@ -85,8 +85,8 @@ class Bench {
       commitIndex: LogIndex;
       lastIndex: LogIndex;
     };
-    reportSnapshot: (peer: NodeId, ok: boolean) => void;
-    transferLeadership: (to: NodeId) => "pending";
+    reportSnapshot: (peer: MemberId, ok: boolean) => void;
+    transferLeadership: (to: MemberId) => "pending";
   } = {
     role: "leader",
     term: 1,
@@ -141,7 +141,7 @@ class Bench {
     });
   }
 
-  async send(to: NodeId, index = 10): Promise<void> {
+  async send(to: MemberId, index = 10): Promise<void> {
     const message: InstallSnapshot = {
       type: "installSnapshot",
       from: 1,

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import type { ConfState, Entry, NodeId } from "../../../src/core/types.ts";
+import type { ConfState, Entry, MemberId } from "../../../src/core/types.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
@@ -12,7 +12,7 @@ import { type TestGroup, withWorld, type World } from "../support/world.ts";
 
 const HOME = "home:1";
 
-function confOf(address: string, removed: readonly NodeId[] = []): ConfState {
+function confOf(address: string, removed: readonly MemberId[] = []): ConfState {
   return {
     ...EMPTY_CONF,
     voters: [1],

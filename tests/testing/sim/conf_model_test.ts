@@ -5,7 +5,7 @@ import type {
   ConfChange,
   ConfChangeStep,
   ConfState,
-  NodeId,
+  MemberId,
 } from "../../../src/core/types.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
@@ -25,7 +25,7 @@ const TYPES = [
   "remove",
 ] as const;
 
-function conf(voters: NodeId[], votersOutgoing: NodeId[] = []): ConfState {
+function conf(voters: MemberId[], votersOutgoing: MemberId[] = []): ConfState {
   return { ...EMPTY_CONF, voters, votersOutgoing };
 }
 
@@ -85,7 +85,7 @@ describe("quorumsOverlap()", () => {
       const [left, right] = [conf(draw()), conf(draw())];
       const splits = Array.from(
         { length: 32 },
-        (_, set) => (id: NodeId) => ((set >> id - 1) & 1) === 1,
+        (_, set) => (id: MemberId) => ((set >> id - 1) & 1) === 1,
       );
       const disjoint = splits.some((isIn) =>
         isQuorum(left, isIn) && isQuorum(right, (id) => !isIn(id))

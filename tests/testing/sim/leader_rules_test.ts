@@ -7,7 +7,7 @@ import type { CoreStatus, ProgressStatus } from "../../../src/core/status.ts";
 import {
   type ConfState,
   EMPTY_CONF,
-  type NodeId,
+  type MemberId,
 } from "../../../src/core/types.ts";
 import { isMajority, rolesAfter } from "../../../src/testing/sim/conf_model.ts";
 import {
@@ -31,7 +31,7 @@ const CONF: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3], witnesses: [3] };
 const ELECTION_TICKS = 4;
 
 /** The leader's view of a member that keeps up. */
-function inStep(id: NodeId, matchIndex: number): ProgressStatus {
+function inStep(id: MemberId, matchIndex: number): ProgressStatus {
   return {
     id,
     state: "replicate",
@@ -58,7 +58,7 @@ class Leader {
   commitIndex = 0;
   lastIndex = 10;
   progress = [inStep(1, 10), inStep(2, 10), inStep(3, 0)];
-  transferTarget: NodeId | null = null;
+  transferTarget: MemberId | null = null;
   stalled = false;
 
   status(): Partial<CoreStatus> {
@@ -88,7 +88,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
     return checks;
   }
 
-  function sent(to: NodeId, last: number): Ready {
+  function sent(to: MemberId, last: number): Ready {
     const message: AppendEntries = {
       type: "appendEntries",
       from: 1,
@@ -313,7 +313,7 @@ describe("drawJointPlan() (thesis §4.3)", () => {
     for (let i = 0; i < 50; i++) {
       const plan = drawJointPlan(conf, 1, [6, 7], random);
       assert(plan !== undefined);
-      const isOutside = (id: NodeId) => plan.outside.includes(id);
+      const isOutside = (id: MemberId) => plan.outside.includes(id);
       const after = rolesAfter(conf, plan.change);
       assertEquals(isOutside(1), false);
       assert(isMajority(after.votersOutgoing, isOutside));

@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import type { RawNode } from "../../../src/core/raw_node.ts";
 import type { Ready } from "../../../src/core/ready.ts";
-import { EMPTY_CONF, type NodeId } from "../../../src/core/types.ts";
+import { EMPTY_CONF, type MemberId } from "../../../src/core/types.ts";
 import type { GroupDisk } from "../../../src/testing/sim/disk.ts";
 import { MarkCounter } from "../../../src/testing/sim/marks.ts";
 import { type CheckName, Violation } from "../../../src/testing/sim/mod.ts";
@@ -64,26 +64,26 @@ class Group {
   }
 
   /** Changes fields of a member's core and passes the core to the oracle. */
-  step(id: NodeId, after: Partial<Core>): void {
+  step(id: MemberId, after: Partial<Core>): void {
     const { core, member } = this.#of(id);
     Object.assign(core, after);
     this.oracle.observe(member, core as unknown as RawNode);
   }
 
   /** Makes a member win an election with its own vote and one other vote. */
-  elect(id: NodeId, term: number): void {
+  elect(id: MemberId, term: number): void {
     this.oracle.votes(term, id % 3 + 1, id);
     this.step(id, { role: "leader", term });
   }
 
   /** Passes a Ready of a member to the oracle. */
-  write(id: NodeId, ready: Partial<Ready>): void {
+  write(id: MemberId, ready: Partial<Ready>): void {
     const { core, member } = this.#of(id);
     const all = { entries: [], ...ready } as unknown as Ready;
     this.oracle.readyTaken(member, core as unknown as RawNode, all);
   }
 
-  #of(id: NodeId): { readonly core: Core; readonly member: MemberView } {
+  #of(id: MemberId): { readonly core: Core; readonly member: MemberView } {
     const core = this.cores[id - 1];
     const member = this.members[id - 1];
     if (core === undefined || member === undefined) {

@@ -4,7 +4,7 @@
  */
 import { describe, it } from "node:test";
 import { assert } from "@std/assert";
-import type { NodeId } from "../../../src/core/types.ts";
+import type { MemberId } from "../../../src/core/types.ts";
 import type { SimProcess } from "../../../src/testing/sim/process.ts";
 import type { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
 import {
@@ -29,7 +29,7 @@ import {
 import { newRealLinks } from "../../verification/simulator/real_links.ts";
 
 /** The id of the host at an address. */
-function hostAt(address: string): NodeId {
+function hostAt(address: string): MemberId {
   return Number(/\d+/.exec(address)?.[0]);
 }
 
@@ -41,7 +41,7 @@ function hostAt(address: string): NodeId {
 class Readdressed implements Transport {
   readonly #network: HostNetwork;
   readonly #process: SimProcess;
-  #id: NodeId = 0;
+  #id: MemberId = 0;
   #transport: Transport | undefined;
 
   constructor(network: HostNetwork, process: SimProcess) {

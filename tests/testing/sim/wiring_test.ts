@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { EMPTY_CONF, type NodeId } from "../../../src/core/types.ts";
+import { EMPTY_CONF, type MemberId } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { linksBetween } from "../../../src/testing/sim/network.ts";
 import type { SimProcess } from "../../../src/testing/sim/process.ts";
@@ -27,7 +27,7 @@ class Listener implements TransportHandler {
   readonly process: SimProcess;
   readonly transport: Transport;
 
-  constructor(wiring: Wiring, id: NodeId, time: VirtualTime, port = 1) {
+  constructor(wiring: Wiring, id: MemberId, time: VirtualTime, port = 1) {
     this.process = newProcess(time, { host: id });
     this.transport = wiring.transport(id, this.process);
     const address = addressOf(id, port);

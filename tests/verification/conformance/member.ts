@@ -11,7 +11,7 @@ import {
   type EntryId,
   INITIAL_HARD_STATE,
   type LogIndex,
-  type NodeId,
+  type MemberId,
   RawNode,
   type SnapshotMeta,
 } from "../../../src/core/mod.ts";
@@ -75,7 +75,7 @@ interface Machine {
 
 /** A node. Its storage and its state machine survive a restart of its core. */
 export class Member {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly config: KitConfig;
   /** The core. Each restart creates a new one. */
   node: RawNode;
@@ -100,7 +100,7 @@ export class Member {
   /** Number of ticks so far. Leases are measured in ticks. */
   #now = 0;
 
-  constructor(id: NodeId, start: StartOperation, translator: Translator) {
+  constructor(id: MemberId, start: StartOperation, translator: Translator) {
     this.id = id;
     this.config = start.config;
     this.#translator = translator;

@@ -5,7 +5,7 @@
  */
 import type {
   CoreStatus,
-  NodeId,
+  MemberId,
   ProgressStatus,
   RawNode,
 } from "../../../src/core/mod.ts";
@@ -18,7 +18,7 @@ import type { World } from "./world.ts";
 export function observeNode(
   world: World,
   work: StorageWork,
-  id: NodeId,
+  id: MemberId,
 ): KitNode {
   const { node, reported, machine } = world.member(id);
   const { hardState, entries } = reported;
@@ -49,7 +49,7 @@ export function observeNode(
 /** Returns a leader's view of its peers; `null` if the node does not lead. */
 export function observeProgress(
   world: World,
-  id: NodeId,
+  id: MemberId,
 ): Record<string, KitProgress> | null {
   const { role, progress } = world.member(id).node.status();
   if (role !== "leader") return null;

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../../src/core/mod.ts";
+import type { MemberId } from "../../../src/core/mod.ts";
 import type { KitChange, KitError, KitId, Operation } from "./kit_types.ts";
 import type { StorageWork } from "./storage_work.ts";
 import { proposeEmptyInstead, stepAll, type World } from "./world.ts";
@@ -175,7 +175,7 @@ function stabilize(
 /** Sends a snapshot that the core did not request. */
 function sendSnapshot(
   world: World,
-  { from, to }: { readonly from: NodeId; readonly to: NodeId },
+  { from, to }: { readonly from: MemberId; readonly to: MemberId },
 ): void {
   const sender = world.member(from);
   world.send([{

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { Message, NodeId, Term } from "../../../src/core/mod.ts";
+import type { MemberId, Message, Term } from "../../../src/core/mod.ts";
 import type {
   KitEntry,
   KitError,
@@ -56,7 +56,7 @@ function emptyTrace(): Trace {
 /** All nodes and the network between them. */
 export class World {
   readonly translator: Translator = new Translator();
-  readonly members: Map<NodeId, Member> = new Map();
+  readonly members: Map<MemberId, Member> = new Map();
   /** The events of the current step. */
   trace: Trace = emptyTrace();
   /** Messages in flight, in the order in which they were sent. */
@@ -68,19 +68,19 @@ export class World {
   }
 
   /** Creates a node. */
-  start(id: NodeId, operation: StartOperation): void {
+  start(id: MemberId, operation: StartOperation): void {
     this.members.set(id, new Member(id, operation, this.translator));
   }
 
   /** Returns an existing node. */
-  member(id: NodeId): Member {
+  member(id: MemberId): Member {
     const member = this.members.get(id);
     if (member === undefined) throw new RangeError(`there is no node ${id}`);
     return member;
   }
 
   /** Ids of all nodes, ascending. */
-  get ids(): NodeId[] {
+  get ids(): MemberId[] {
     return [...this.members.keys()].sort((a, b) => a - b);
   }
 
@@ -120,7 +120,7 @@ export class World {
    * @param type Delivers only messages of this type.
    * @returns The number of messages.
    */
-  deliver(to: NodeId, type?: string): number {
+  deliver(to: MemberId, type?: string): number {
     const receiver = this.members.get(to);
     if (receiver === undefined) return 0;
     const mine = this.#take((message) => isFor(message, to, type));
@@ -143,7 +143,7 @@ export class World {
    * Drops the messages in flight to a node, except those that the node sent to
    * itself.
    */
-  drop(to: NodeId, type?: string): void {
+  drop(to: MemberId, type?: string): void {
     const lost = this.#take((message) =>
       isFor(message, to, type) && message.from !== to &&
       message.from !== "storage"
@@ -168,7 +168,7 @@ function withoutExtras(message: Message): Message {
     : message;
 }
 
-function isFor(message: KitMessage, to: NodeId, type?: string): boolean {
+function isFor(message: KitMessage, to: MemberId, type?: string): boolean {
   return message.to === to && (type === undefined || message.type === type);
 }
 

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { Entry, Message, NodeId } from "../../../src/core/mod.ts";
+import type { Entry, MemberId, Message } from "../../../src/core/mod.ts";
 
 /** An event that happens to one member. */
 export type Input =
@@ -24,7 +24,7 @@ export type Input =
 
 /** An input for one member. */
 export interface Action {
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly input: Input;
   /**
    * With `stalls`, the disk does not complete the writes of this input. See

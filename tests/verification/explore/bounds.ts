@@ -8,7 +8,7 @@ import {
   type ConfState,
   type CoreConfig,
   EMPTY_CONF,
-  type NodeId,
+  type MemberId,
 } from "../../../src/core/mod.ts";
 
 /** The type of the membership change in a search. */
@@ -97,7 +97,7 @@ export const SUITE: readonly Bounds[] = [
 export interface Scenario {
   readonly bounds: Bounds;
   /** Ids of all members, including those that join later; ascending. */
-  readonly ids: readonly NodeId[];
+  readonly ids: readonly MemberId[];
   /** The configuration at index 0. */
   readonly conf: ConfState;
   /** The membership change; `undefined` for none. */
@@ -128,7 +128,7 @@ export function scenarioOf(bounds: Bounds): Scenario {
   };
 }
 
-function changeOf(kind: ChangeKind, last: NodeId): ConfChange | undefined {
+function changeOf(kind: ChangeKind, last: MemberId): ConfChange | undefined {
   switch (kind) {
     case "none":
       return undefined;

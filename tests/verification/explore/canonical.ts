@@ -4,7 +4,7 @@
  * `explore_test.ts` verifies this.
  * @module
  */
-import type { Entry, NodeId } from "../../../src/core/mod.ts";
+import type { Entry, MemberId } from "../../../src/core/mod.ts";
 import type { Progress } from "../../../src/core/progress.ts";
 import type { Raft } from "../../../src/core/raft.ts";
 import { describeEntry } from "./actions.ts";
@@ -113,7 +113,7 @@ export function entriesOf({ log }: Raft): Entry[] {
   return entries;
 }
 
-function progressKey(id: NodeId, progress: Progress | undefined): unknown {
+function progressKey(id: MemberId, progress: Progress | undefined): unknown {
   if (progress === undefined) return [id];
   if (progress.inflights.full) {
     throw new Error(`Cannot explore: too many appends to ${id} are in flight`);

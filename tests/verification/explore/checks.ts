@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { ConfState, NodeId, Term } from "../../../src/core/mod.ts";
+import type { ConfState, MemberId, Term } from "../../../src/core/mod.ts";
 import { describeEntry } from "./actions.ts";
 import { entriesOf } from "./canonical.ts";
 import type { Decision, Member } from "./member.ts";
@@ -16,7 +16,7 @@ import { Violation } from "./violation.ts";
 export interface Facts {
   /** Two objects have the same id if all their other fields are equal. */
   readonly id: number;
-  readonly node: NodeId;
+  readonly node: MemberId;
   /** The entries in memory. */
   readonly log: readonly string[];
   /** The entries on disk. */
@@ -155,7 +155,7 @@ function checkDecision(leader: Facts, members: readonly Facts[]): void {
   );
 }
 
-function hasMajorities(conf: ConfState, holders: readonly NodeId[]): boolean {
+function hasMajorities(conf: ConfState, holders: readonly MemberId[]): boolean {
   return [conf.voters, conf.votersOutgoing].every((voters) =>
     voters.length === 0 ||
     2 * voters.filter((id) => holders.includes(id)).length > voters.length

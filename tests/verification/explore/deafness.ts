@@ -7,8 +7,8 @@
 import type {
   AppendEntries,
   LogIndex,
+  MemberId,
   Message,
-  NodeId,
   Role,
   Term,
 } from "../../../src/core/mod.ts";
@@ -29,12 +29,12 @@ export interface Hearing {
   readonly role: Role;
   readonly term: Term;
   /** Voters whose answers are already counted. */
-  readonly counted: readonly NodeId[];
+  readonly counted: readonly MemberId[];
   /** On a leader, the `matchIndex` of each member. */
-  readonly match: readonly (readonly [NodeId, LogIndex])[];
+  readonly match: readonly (readonly [MemberId, LogIndex])[];
 }
 
-function matchOf({ match }: Hearing, id: NodeId): LogIndex {
+function matchOf({ match }: Hearing, id: MemberId): LogIndex {
   return match.find(([member]) => member === id)?.[1] ?? 0;
 }
 

@@ -5,7 +5,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../../src/core/mod.ts";
+import type { MemberId } from "../../../src/core/mod.ts";
 import { type Input, PLAIN_INPUTS } from "./actions.ts";
 import type { Scenario } from "./bounds.ts";
 import { memberKey } from "./canonical.ts";
@@ -40,7 +40,7 @@ export interface LocalState {
   readonly rank: number;
   /** Whether there are pending writes. */
   readonly isStalled: boolean;
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly hearing: Hearing;
   readonly facts: Facts;
   /** The next state for each step. */
@@ -101,7 +101,7 @@ export function newShared(scenario: Scenario, hooks: Hooks): Shared {
 
 /** The graph of the states of one member. */
 export class LocalStates {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly #shared: Shared;
   readonly #mailbox: Mailbox;
   /** All combinations of sent messages. The first one is empty. */

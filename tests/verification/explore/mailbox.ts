@@ -5,7 +5,7 @@
  *
  * @module
  */
-import type { Message, NodeId, Term } from "../../../src/core/mod.ts";
+import type { MemberId, Message, Term } from "../../../src/core/mod.ts";
 import {
   hasNoEffect,
   type Hearing,
@@ -32,7 +32,7 @@ const MAX_MEMBERS = 16;
 
 /** The sender of messages, with its current state. */
 export interface Sender {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly hearing: Hearing;
 }
 

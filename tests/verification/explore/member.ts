@@ -9,8 +9,8 @@ import {
   type Entry,
   type HardState,
   INITIAL_HARD_STATE,
+  type MemberId,
   type Message,
-  type NodeId,
   RawNode,
   type RawNodeOptions,
   type Ready,
@@ -60,7 +60,7 @@ export interface Decision {
 
 /** A member in a search. Only `perform` changes it. */
 export class Member {
-  readonly id: NodeId;
+  readonly id: MemberId;
   readonly #scenario: Scenario;
   readonly #hooks: Hooks;
   node: RawNode;
@@ -85,7 +85,7 @@ export class Member {
   /** The newest entry that this member has committed as the current leader. */
   decision: Decision | undefined;
 
-  constructor(id: NodeId, scenario: Scenario, hooks: Hooks) {
+  constructor(id: MemberId, scenario: Scenario, hooks: Hooks) {
     this.id = id;
     this.#scenario = scenario;
     this.#hooks = hooks;

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../../src/core/mod.ts";
+import type { MemberId } from "../../../src/core/mod.ts";
 import type { Action } from "./actions.ts";
 import type { Scenario } from "./bounds.ts";
 import { checkAll, checkMember, type Facts, factsOf } from "./checks.ts";
@@ -25,7 +25,7 @@ export function replay(
   hooks: Hooks = {},
   onState: (action: Action, facts: readonly Facts[]) => void = () => {},
 ): void {
-  const members = new Map<NodeId, Member>(
+  const members = new Map<MemberId, Member>(
     scenario.ids.map((id) => [id, new Member(id, scenario, hooks)]),
   );
   const sent = new Set<string>();

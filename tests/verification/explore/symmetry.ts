@@ -4,14 +4,14 @@
  *
  * @module
  */
-import type { Entry, Message, NodeId } from "../../../src/core/mod.ts";
+import type { Entry, MemberId, Message } from "../../../src/core/mod.ts";
 import type { Input } from "./actions.ts";
 import type { Scenario } from "./bounds.ts";
 import { BROKEN, type LocalStates, ROOT, stepOf } from "./local_states.ts";
 import { EMPTY_SET, type Mailbox } from "./mailbox.ts";
 
 /** Maps each member to its new id. */
-export type Renaming = ReadonlyMap<NodeId, NodeId>;
+export type Renaming = ReadonlyMap<MemberId, MemberId>;
 
 /**
  * Returns all renamings that do not change the scenario, starting with the
@@ -28,7 +28,7 @@ export function renamingsOf(scenario: Scenario): readonly Renaming[] {
   );
 }
 
-function permutations(ids: readonly NodeId[]): NodeId[][] {
+function permutations(ids: readonly MemberId[]): MemberId[][] {
   if (ids.length === 0) return [[]];
   return ids.flatMap((id) =>
     permutations(ids.filter((other) => other !== id))
@@ -84,7 +84,7 @@ function renameEntry(entry: Entry, renaming: Renaming): Entry {
   return { ...entry, change: { ...entry.change, steps } };
 }
 
-function rename(id: NodeId, renaming: Renaming): NodeId {
+function rename(id: MemberId, renaming: Renaming): MemberId {
   return renaming.get(id) ?? id;
 }
 

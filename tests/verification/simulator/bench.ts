@@ -8,7 +8,7 @@ import {
   type ConfState,
   EMPTY_CONF,
   INITIAL_HARD_STATE,
-  type NodeId,
+  type MemberId,
   type RawNodeOptions,
 } from "../../../src/core/mod.ts";
 import { GroupDisk } from "../../../src/testing/sim/disk.ts";
@@ -81,7 +81,7 @@ export function newView(committed: LogPrefix = new LogPrefix()): GroupDisk {
 
 /** Options of a core with an empty log, by default the only voter. */
 export function newCoreOptions(
-  id: NodeId,
+  id: MemberId,
   conf: ConfState = { ...EMPTY_CONF, voters: [id] },
 ): RawNodeOptions {
   const disk = { hardState: INITIAL_HARD_STATE, entries: [] };

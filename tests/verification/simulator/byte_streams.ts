@@ -5,7 +5,7 @@
  * @module
  */
 import { EventEmitter } from "node:events";
-import type { NodeId } from "../../../src/core/types.ts";
+import type { MemberId } from "../../../src/core/types.ts";
 import type { MarkCounter } from "../../../src/testing/sim/marks.ts";
 import type { Carried, SimNetwork } from "../../../src/testing/sim/network.ts";
 import type { SimRandom } from "../../../src/testing/sim/prng.ts";
@@ -51,12 +51,12 @@ export interface StreamWorld {
   /** Pipes that contain bytes on their way to the other machine. */
   readonly pipes: Set<Pipe>;
   /** Returns true if a machine sends nothing at all, not even resets. */
-  isSilent(host: NodeId): boolean;
+  isSilent(host: MemberId): boolean;
 }
 
 /** The host and process at one end of a connection. */
 export interface StreamOwner {
-  readonly host: NodeId;
+  readonly host: MemberId;
   readonly process: SimProcess;
   /**
    * Removes and returns the messages that the next write may contain. Only

@@ -7,7 +7,7 @@ import {
   type ConfState,
   EMPTY_CONF,
   type Entry,
-  type NodeId,
+  type MemberId,
 } from "../../../src/core/types.ts";
 import { Omission } from "../../../src/core/member_state.ts";
 import { Peers } from "../../../src/host/member/peers.ts";
@@ -145,7 +145,7 @@ describe("Simulator with a broken protocol", () => {
   it("commitOnQuorum detects a commit without a majority of the old voters (§4.3)", async () => {
     const quorumIndex = function (
       this: Tracker,
-      acked: (id: NodeId) => number | undefined,
+      acked: (id: MemberId) => number | undefined,
     ): number {
       const sorted = this.conf.voters.map((id) => acked(id) ?? 0)
         .sort((left, right) => right - left);
@@ -275,7 +275,7 @@ describe("Simulator with a broken protocol", () => {
 });
 
 /** A member with the configuration `conf` and an empty log. */
-function memberBy(id: NodeId, conf: ConfState): MemberView {
+function memberBy(id: MemberId, conf: ConfState): MemberView {
   const core = new RawNode(newCoreOptions(id, conf));
   return { id, life: 1, disk: newView(), core };
 }

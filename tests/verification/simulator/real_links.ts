@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { NodeId } from "../../../src/core/types.ts";
+import type { MemberId } from "../../../src/core/types.ts";
 import { hasData } from "../../../src/contracts/envelopes.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import {
@@ -88,7 +88,7 @@ interface Listener {
 /** An attempt to connect. */
 interface Call {
   readonly owner: StreamOwner;
-  readonly to: NodeId;
+  readonly to: MemberId;
   readonly port: number;
   readonly resolve: (channel: ByteChannel) => void;
   readonly reject: (error: unknown) => void;
@@ -105,11 +105,11 @@ class RealLinks implements HostNetwork {
   readonly #parts: WiringParts;
   readonly #world: StreamWorld;
   readonly #options: LinkOptions;
-  readonly #listeners = new Map<NodeId, Listener>();
+  readonly #listeners = new Map<MemberId, Listener>();
   /** Machines without power. */
-  readonly #silent = new Set<NodeId>();
+  readonly #silent = new Set<MemberId>();
   /** Transports of the running processes. */
-  readonly #transports = new Map<NodeId, WatchedTransport>();
+  readonly #transports = new Map<MemberId, WatchedTransport>();
 
   constructor(parts: WiringParts) {
     this.#parts = parts;
@@ -135,7 +135,7 @@ class RealLinks implements HostNetwork {
     network.alsoCarries(() => this.#onTheirWay());
   }
 
-  transport(host: NodeId, process: SimProcess): Transport {
+  transport(host: MemberId, process: SimProcess): Transport {
     const watch: Watch = {
       parts: this.#parts,
       process,
@@ -151,7 +151,7 @@ class RealLinks implements HostNetwork {
     return transport;
   }
 
-  crashed(host: NodeId): void {
+  crashed(host: MemberId): void {
     this.#listeners.delete(host);
     this.#transports.delete(host);
     const isClosed = this.#world.random.chance(CLOSED_PERMILLE);
@@ -257,7 +257,7 @@ class RealLinks implements HostNetwork {
   /** Sends one packet of the handshake repeatedly until it arrives. */
   #travel(
     call: Call,
-    link: { readonly from: NodeId; readonly to: NodeId },
+    link: { readonly from: MemberId; readonly to: MemberId },
     arrive: () => void,
   ): void {
     const { network, random, time } = this.#world;
@@ -276,7 +276,7 @@ class RealLinks implements HostNetwork {
   }
 }
 
-function channelOf(stream: ByteStream, other: NodeId): ByteChannel {
+function channelOf(stream: ByteStream, other: MemberId): ByteChannel {
   return new DuplexChannel(stream, {
     remote: `member-${other}:0`,
     destroy: () => stream.destroy(),
@@ -334,7 +334,7 @@ interface Watch {
   readonly parts: WiringParts;
   readonly process: SimProcess;
   /** The `life` of a host's running process; 0 if none is running. */
-  readonly lifeOf: (host: NodeId) => number;
+  readonly lifeOf: (host: MemberId) => number;
   /** Whether any byte was damaged in this run. */
   readonly isDamaged: () => boolean;
 }

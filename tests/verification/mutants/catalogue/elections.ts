@@ -159,8 +159,8 @@ const VOTES: readonly Mutant[] = [
     patches: [
       {
         file: TRACKER,
-        find: `readonly votes: Map<NodeId, boolean> = new Map();`,
-        replace: `readonly votes: Map<NodeId, boolean> = new Map();
+        find: `readonly votes: Map<MemberId, boolean> = new Map();`,
+        replace: `readonly votes: Map<MemberId, boolean> = new Map();
   #grants = 0;`,
       },
       {

@@ -243,9 +243,9 @@ const MEMBERS: readonly Mutant[] = [
     what: "removed members are never notified of their removal",
     patches: [{
       file: DEPARTURE,
-      find: `function tellRemoved(raft: Raft, to: NodeId): void {
+      find: `function tellRemoved(raft: Raft, to: MemberId): void {
 `,
-      replace: `function tellRemoved(raft: Raft, to: NodeId): void {
+      replace: `function tellRemoved(raft: Raft, to: MemberId): void {
   if (to > 0) return;
 `,
     }],

@@ -174,10 +174,10 @@ const APPENDS: readonly Mutant[] = [
     patches: [{
       file: REPLICATION,
       find:
-        `function acknowledge(raft: Raft, to: NodeId, index: LogIndex): void {
+        `function acknowledge(raft: Raft, to: MemberId, index: LogIndex): void {
   raft.sendAfterPersist({`,
       replace:
-        `function acknowledge(raft: Raft, to: NodeId, index: LogIndex): void {
+        `function acknowledge(raft: Raft, to: MemberId, index: LogIndex): void {
   raft.send({`,
     }],
   },

@@ -5,7 +5,7 @@
  */
 import type { KvCommand, KvResult } from "../../../../src/machines/kv/mod.ts";
 import type {
-  NodeId,
+  MemberId,
   Term,
   TraceLine,
 } from "../../../../src/testing/sim/mod.ts";
@@ -39,7 +39,7 @@ interface Lease {
 }
 
 interface Leader {
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly term: Term;
   readonly since: number;
   /** Time of the leader's last disturbance, or of its election. */
@@ -60,7 +60,7 @@ export interface AppliedCommand {
 
 /** A command that a machine has returned because a lease has expired. */
 export interface Decision {
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly term: Term;
   readonly command: KvCommand;
 }
@@ -200,7 +200,7 @@ export class LeaseChecks {
   }
 
   /** Converts a time on the clock of a member to virtual time. */
-  #trueMs(node: NodeId, ms: number): number {
+  #trueMs(node: MemberId, ms: number): number {
     return ms * 1000 / (this.#ratePermille[node - 1] ?? 1000);
   }
 }

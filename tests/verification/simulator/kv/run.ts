@@ -17,7 +17,7 @@ import {
   drawOptions,
   type DueCommands,
   type MachineOwner,
-  type NodeId,
+  type MemberId,
   overridden,
   type SimOverrides,
   SimRandom,
@@ -89,7 +89,7 @@ export async function simulateKv(
 /** The machines of all members, and the checks. */
 class SimulatedStore {
   /** The machine of each member since its last start. */
-  readonly #machines = new Map<NodeId, KvMachine>();
+  readonly #machines = new Map<MemberId, KvMachine>();
   /** Applies each command once, and keeps all changes. */
   readonly #reference = new KvMachine({ history: ALL_CHANGES });
   readonly #history: number;

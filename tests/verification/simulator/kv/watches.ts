@@ -11,7 +11,7 @@ import type {
   KvRevision,
   KvWatchFilter,
 } from "../../../../src/machines/kv/mod.ts";
-import type { NodeId, SimRandom } from "../../../../src/testing/sim/mod.ts";
+import type { MemberId, SimRandom } from "../../../../src/testing/sim/mod.ts";
 
 /** Share of events after which a client changes to another member. */
 const MOVE_PERMILLE = 5;
@@ -30,7 +30,7 @@ interface WatchClient {
 }
 
 interface Connection {
-  readonly node: NodeId;
+  readonly node: MemberId;
   readonly machine: KvMachine;
   readonly ending: AbortController;
   /** Results of the watch that were not checked yet. */
@@ -43,7 +43,7 @@ interface Connection {
  */
 export class WatchClients {
   readonly #random: SimRandom;
-  readonly #machines: ReadonlyMap<NodeId, KvMachine>;
+  readonly #machines: ReadonlyMap<MemberId, KvMachine>;
   /** A machine that has applied all commands and keeps all changes. */
   readonly #reference: KvMachine;
   readonly #clients: readonly WatchClient[];
@@ -52,7 +52,7 @@ export class WatchClients {
 
   constructor(
     random: SimRandom,
-    machines: ReadonlyMap<NodeId, KvMachine>,
+    machines: ReadonlyMap<MemberId, KvMachine>,
     reference: KvMachine,
   ) {
     this.#random = random;
@@ -94,7 +94,7 @@ export class WatchClients {
   }
 
   /** Lets all clients read the remaining changes from a member. */
-  async finish(node: NodeId): Promise<void> {
+  async finish(node: MemberId): Promise<void> {
     for (const client of this.#clients) {
       this.#connect(client, node);
       // If changes were compacted, the client must connect a second time.
@@ -113,7 +113,7 @@ export class WatchClients {
     }
   }
 
-  #connect(client: WatchClient, node: NodeId): void {
+  #connect(client: WatchClient, node: MemberId): void {
     const machine = this.#machines.get(node);
     client.connection?.ending.abort();
     client.connection = undefined;
