@@ -19,7 +19,7 @@ export type { NewMember } from "./host/calls/membership_change.ts";
 export type { MembershipOutcome } from "./host/calls/memberships.ts";
 export type { SessionProposeOptions } from "./host/calls/session.ts";
 export type { LeaderWork } from "./host/calls/while_leading.ts";
-export type { Clock } from "./host/engine/clock.ts";
+export type { Clock } from "./util/clock.ts";
 export type { CoreOptions, ReadConsistency } from "./host/options.ts";
 export type { GroupOf } from "./host/raft_group.ts";
 export type { DestroyOptions } from "./host/raft_host.ts";

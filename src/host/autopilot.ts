@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { majority } from "../core/tracker.ts";
 import type { ConfState, MemberId } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
@@ -15,8 +14,9 @@ import {
 } from "../util/option_checks.ts";
 import type { GroupStatus } from "../contracts/status.ts";
 import type { MembershipChange } from "./calls/membership_change.ts";
-import { type Clock, systemClock } from "./engine/clock.ts";
+import { type Clock, systemClock } from "../util/clock.ts";
 import type { RaftGroup } from "./raft_group.ts";
+import { sleep } from "../util/timers.ts";
 
 /**
  * A group with fewer than three voters does not survive the loss of a voter.
@@ -210,9 +210,9 @@ class Autopilot {
     const lookMs = Math.min(goneMs / LOOKS, MOST_LOOK_MS);
     while (!lost.aborted) {
       const [now, wall] = [clock.now(), clock.wallNow()];
-      await pause(clock, lookMs, lost);
+      await sleep(lookMs, { clock, signal: lost });
       // If the process was delayed, let it read the network first (H116).
-      await pause(clock, 1, lost);
+      await sleep(1, { clock, signal: lost });
       if (lost.aborted) return;
       // After a suspension of all hosts, all members seem to be silent. So
       // discard the measured times. Also compare the wall clock, because the
@@ -355,18 +355,4 @@ function keepsDataQuorums(
 ): boolean {
   const left = witnesses.filter((id) => id !== without);
   return left.length < majority(voters.length - 1);
-}
-
-/** Waits for `ms`, or until the signal aborts. */
-function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const end = () => {
-      clock.clearTimer(timer);
-      removeOnAbort(signal, end);
-      resolve();
-    };
-    const timer = clock.setTimer(end, ms);
-    addOnAbort(signal, end);
-    if (signal.aborted) end();
-  });
 }

@@ -7,7 +7,7 @@
  */
 import type { MemberId } from "../core/types.ts";
 import type { Transfers } from "./calls/transfers.ts";
-import type { Clock } from "./engine/clock.ts";
+import type { Clock } from "../util/clock.ts";
 import type { HostObserver } from "./engine/turns.ts";
 
 /**

@@ -16,7 +16,7 @@ import type { SessionLimitOptions, SessionLimits } from "../rsm/limits.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
-import type { Clock } from "./engine/clock.ts";
+import type { Clock } from "../util/clock.ts";
 
 export const DEFAULT_TICK_MS = 50;
 export const DEFAULT_STATE_CHECK_MS = 10_000;

@@ -20,7 +20,8 @@ import {
   type OptionTable,
   SWITCH,
 } from "../util/option_checks.ts";
-import { systemClock, uniqueInteger } from "./engine/clock.ts";
+import { systemClock } from "../util/clock.ts";
+import { uniqueInteger } from "../util/random.ts";
 import {
   checkMachineIndex,
   checkMembers,

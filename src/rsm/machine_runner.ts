@@ -52,6 +52,7 @@ import type {
   SnapshotSource,
   StateMachine,
 } from "../contracts/state_machine.ts";
+import { noop } from "../util/tasks.ts";
 
 export type { SessionNote, SessionRef } from "./command_codec.ts";
 export { type ApplyOutcome, MAX_RESULT_BYTES } from "./outcomes.ts";
@@ -631,8 +632,6 @@ export class MachineRunner<C, R, Q, A> {
     }
   }
 }
-
-function noop(): void {}
 
 function isThenable<A>(value: unknown): value is PromiseLike<A> {
   return value instanceof Object &&

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { noop } from "./tasks.ts";
 
 /** The functions to call when a signal aborts. */
 interface Watch {
@@ -65,7 +66,7 @@ export function joinSignals(
 ): JoinedSignal {
   const joined = new AbortController();
   const releases = signals.map((signal) => {
-    if (signal === undefined) return ignore;
+    if (signal === undefined) return noop;
     const abort = () => joined.abort(signal.reason);
     addOnAbort(signal, abort);
     if (signal.aborted) abort();
@@ -86,7 +87,7 @@ export function unlessAborted<T>(
     const abort = () => reject(signal.reason);
     if (signal.aborted) {
       abort();
-      work.then(ignore, ignore);
+      work.then(noop, noop);
       return;
     }
     addOnAbort(signal, abort);
@@ -125,6 +126,3 @@ export function interruptible<T>(
   };
   return items;
 }
-
-/** Does nothing. Use it for the result of a promise that nobody needs. */
-export function ignore(): void {}

@@ -7,7 +7,7 @@ import { DEFAULT_CONFIG } from "../core/config.ts";
 import type { GroupId } from "../core/types.ts";
 import { envelopesBytes } from "../contracts/envelopes.ts";
 import { RaftError } from "../contracts/errors.ts";
-import { systemClock } from "../host/engine/clock.ts";
+import { systemClock } from "../util/clock.ts";
 import { DEFAULT_TICK_MS } from "../host/options.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import type {

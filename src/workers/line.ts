@@ -12,7 +12,7 @@ import {
   RaftError,
   type RaftErrorOptions,
 } from "../contracts/errors.ts";
-import type { Clock } from "../host/engine/clock.ts";
+import type { Clock } from "../util/clock.ts";
 import { ByteSources } from "./byte_sources.ts";
 
 /** Carries messages to another thread and back. */

@@ -25,7 +25,8 @@ import {
   type SessionProposeOptions,
 } from "../host/calls/session.ts";
 import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
-import { type Clock, LeaseGuard } from "../host/engine/clock.ts";
+import type { Clock } from "../util/clock.ts";
+import { LeaseGuard } from "../host/engine/lease_guard.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { isLeadership } from "../host/member/events.ts";
 import { stopError } from "../host/member/shutdown.ts";

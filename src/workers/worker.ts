@@ -7,7 +7,7 @@
 import type { RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import { type Clock, systemClock } from "../host/engine/clock.ts";
+import { type Clock, systemClock } from "../util/clock.ts";
 import { RecordedNode } from "../host/engine/recorder.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
 import { type DestroyOptions, RaftHost, SEAMS } from "../host/raft_host.ts";

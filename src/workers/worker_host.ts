@@ -10,7 +10,7 @@ import type { GroupId } from "../core/types.ts";
 import { copyEnvelope } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
-import { systemClock } from "../host/engine/clock.ts";
+import { systemClock } from "../util/clock.ts";
 import { Outbox } from "../host/engine/connections.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { startReloadable } from "../host/hot_reload.ts";

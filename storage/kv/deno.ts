@@ -50,6 +50,7 @@ import type {
   OrderedKv,
 } from "./ordered_kv.ts";
 import { toOwnBytes } from "./own_bytes.ts";
+import { sleep } from "../../src/util/timers.ts";
 
 /** A part of a Deno KV key that can be used in a prefix. */
 export type DenoKvKeyPart = string | number | bigint | boolean | Uint8Array;
@@ -320,7 +321,7 @@ class DenoKv implements OrderedKv {
         if (text.includes("disk is full")) throw fullError(this.name, error);
         const isBusy = text.includes("database is locked");
         if (!isBusy || attempt === MAX_ATTEMPTS) throw error;
-        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+        await sleep(RETRY_MS);
       }
     }
   }

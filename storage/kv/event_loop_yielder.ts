@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { sleep } from "../../src/util/timers.ts";
 
 /**
  * Maximum time without yielding, in milliseconds. Much shorter than the
@@ -20,7 +21,7 @@ export class EventLoopYielder {
   async breathe(): Promise<void> {
     if (performance.now() - this.#lastTurnMs < MAX_BURST_MS) return;
     // `setImmediate` is not enough, because Deno then reads no sockets.
-    await new Promise((resolve) => setTimeout(resolve, 0));
+    await sleep(0);
     this.#lastTurnMs = performance.now();
   }
 }

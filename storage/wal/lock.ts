@@ -32,9 +32,9 @@ import net from "node:net";
 import os from "node:os";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
-import { setTimeout as delay } from "node:timers/promises";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { errorCode, isShortage } from "./errors.ts";
+import { sleep } from "../../src/util/timers.ts";
 
 /** Name of a lock file: id of the holder's origin, process id, random part. */
 const LOCK_NAME = /^lock-([0-9a-f]{8})-(\d{1,15})-[0-9a-f]{8}$/;
@@ -118,7 +118,7 @@ export async function lockDirectory(
       throw error;
     }
     await lock.release();
-    await delay(Math.random() * MAX_PAUSE_MS);
+    await sleep(Math.random() * MAX_PAUSE_MS);
   }
   throw new RaftError(
     "locked",
@@ -168,7 +168,7 @@ async function findLeftLocks(
   const isUnsure = unknown.length > 0;
   const endMs = performance.now() + patienceMs;
   while (isUnsure && performance.now() < endMs) {
-    await delay(renewMs / 4);
+    await sleep(renewMs / 4);
     for (const file of unknown) {
       const time = timeOf(file);
       if (time === undefined || time === times.get(file.path)) continue;
@@ -196,7 +196,7 @@ async function removeLocks(
   { patienceMs }: LockTiming,
 ): Promise<void> {
   for (const path of times.keys()) fs.rmSync(path, { force: true });
-  if (isUnsure) await delay(patienceMs);
+  if (isUnsure) await sleep(patienceMs);
 }
 
 function listLocks(folder: string): LockFile[] {
@@ -231,7 +231,7 @@ async function settledStateOf(
     const state = await stateOf(file);
     const isEnding = state === "held" && file.pid === process.pid;
     if (!isEnding || performance.now() >= endMs) return state;
-    await delay(20);
+    await sleep(20);
   }
 }
 

@@ -8,7 +8,7 @@ import {
   runAutopilot,
 } from "../../src/host/autopilot.ts";
 import type { NewMember } from "../../src/host/calls/membership_change.ts";
-import { seededRandom } from "../../src/host/engine/clock.ts";
+import { seededRandom } from "../../src/util/random.ts";
 import { Journal } from "./support/machines.ts";
 import {
   addressOf,

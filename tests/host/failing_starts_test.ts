@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { systemClock } from "../../src/host/engine/clock.ts";
+import { systemClock } from "../../src/util/clock.ts";
 import type { GroupOptions, RaftHostOptions } from "../../src/host/options.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import { startNode } from "../../src/member/start_node.ts";

@@ -5,10 +5,11 @@ import {
   entropicRandom,
   requestNumberBase,
   seededRandom,
-  systemClock,
-  Ticker,
-} from "../../src/host/engine/clock.ts";
-import { Tasks, WritePipeline } from "../../src/host/engine/io.ts";
+} from "../../src/util/random.ts";
+import { systemClock } from "../../src/util/clock.ts";
+import { Ticker } from "../../src/util/timers.ts";
+import { noop, Tasks } from "../../src/util/tasks.ts";
+import { WritePipeline } from "../../src/host/engine/io.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import { ManualClock } from "./support/manual_clock.ts";
 import { microtasks } from "./support/world.ts";
@@ -104,7 +105,7 @@ describe("systemClock()", () => {
 
 describe("Tasks", () => {
   it("passes every failure to its handler, and also waits for tasks that other tasks start (H125)", async () => {
-    const tasks = new Tasks();
+    const tasks = new Tasks(noop);
     const seen: unknown[] = [];
     const second = async () => {
       await Promise.resolve();
@@ -130,6 +131,7 @@ describe("Ticker", () => {
     const ticker = new Ticker({
       clock,
       tickMs: 50,
+      phase: 0.5,
       onTick: () => ticks.push(clock.now()),
     });
     ticker.start();
@@ -163,16 +165,23 @@ describe("Ticker", () => {
     assertEquals(ticks, [25, 10_026, 10_075]);
   });
 
+  it("waits a whole interval after a late tick if it has no phase", () => {
+    const clock = new ManualClock();
+    const ticks: number[] = [];
+    const onTick = () => ticks.push(clock.now());
+    new Ticker({ clock, tickMs: 50, onTick }).start();
+    clock.skip(99);
+    while (clock.fireNext(200));
+    assertEquals(ticks, [99, 149, 199]);
+  });
+
   it("never ticks early, even if a timer fires early", () => {
     const clock = new ManualClock();
     const early = {
       now: () => clock.now(),
-      wallNow: () => clock.wallNow(),
       setTimer: (callback: () => void, delayMs: number) =>
         clock.setTimer(callback, Math.ceil(delayMs / 2)),
       clearTimer: (timer: number) => clock.clearTimer(timer),
-      schedule: (callback: () => void) => clock.schedule(callback),
-      random: () => 0,
     };
     const ticks: number[] = [];
     new Ticker({
@@ -196,7 +205,7 @@ describe("WritePipeline", () => {
     const writes = new WritePipeline({
       clock: new ManualClock(),
       storage,
-      tasks: new Tasks(),
+      tasks: new Tasks(noop),
       onFailure: (error) => failures.push(error),
     });
     return { writes, failures };

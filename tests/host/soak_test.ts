@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../src/contracts/errors.ts";
-import { systemClock } from "../../src/host/engine/clock.ts";
+import { systemClock } from "../../src/util/clock.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";

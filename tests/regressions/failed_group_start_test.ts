@@ -11,7 +11,7 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { systemClock } from "../../src/host/engine/clock.ts";
+import { systemClock } from "../../src/util/clock.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { FakeNetwork } from "../host/support/fake_network.ts";

@@ -1,5 +1,5 @@
 /** Workers that run in the thread of the test, which can interrupt them. */
-import { systemClock } from "../../src/host/engine/clock.ts";
+import { systemClock } from "../../src/util/clock.ts";
 import type {
   Transport,
   TransportHandler,

@@ -35,7 +35,11 @@ import {
   SWITCH,
 } from "../../src/util/option_checks.ts";
 import { LinkTransport } from "../link/link_transport.ts";
-import { LINK_OPTIONS, resolveLinkOptions } from "../link/options.ts";
+import {
+  LINK_OPTIONS,
+  type LinkOptions,
+  resolveLinkOptions,
+} from "../link/options.ts";
 import {
   type ExposureOptions,
   isLocalOnly,
@@ -43,7 +47,7 @@ import {
   refuseExposed,
 } from "../node/exposure.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
-import { Tasks } from "../link/timing.ts";
+import { noop, Tasks } from "../../src/util/tasks.ts";
 import { dialHttp2 } from "./http2_client.ts";
 import { type Http2ServerOptions, listenHttp2 } from "./http2_server.ts";
 import { PostClient } from "./posts.ts";
@@ -56,7 +60,6 @@ import type {
   ListenEvents,
   Listening,
 } from "../link/channel.ts";
-import type { LinkOptions } from "../link/options.ts";
 
 export type { LinkTransport } from "../link/link_transport.ts";
 export type { LinkOptions, Secrets } from "../link/options.ts";
@@ -131,7 +134,7 @@ export class HttpTransport extends LinkTransport {
   /** Stops the transport. Idempotent. */
   override async close(): Promise<void> {
     await super.close();
-    await this.#carrier.ending.settle();
+    await this.#carrier.ending.idle();
   }
 }
 
@@ -143,7 +146,7 @@ class HttpCarrier implements Carrier {
    */
   readonly respond: RequestHandler;
   /** The last requests of closed connections. */
-  readonly ending: Tasks = new Tasks(() => {});
+  readonly ending: Tasks = new Tasks(noop);
   readonly #server: Http2ServerOptions;
   readonly #isMounted: boolean;
   readonly #isLocalOnly: boolean;

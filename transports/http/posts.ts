@@ -30,12 +30,10 @@ import {
   type HostPort,
   type RefusalCode,
 } from "../link/channel.ts";
-import {
-  runtimeClock,
-  type Tasks,
-  Ticker,
-  withDeadline,
-} from "../link/timing.ts";
+import { systemClock } from "../../src/util/clock.ts";
+import type { Tasks } from "../../src/util/tasks.ts";
+import { Ticker } from "../../src/util/timers.ts";
+import { withDeadline } from "../link/timing.ts";
 import { CONTENT_TYPE, errorOf, STATUS_OF } from "./streams.ts";
 
 /** Header with the id of a connection that consists of single requests. */
@@ -98,7 +96,11 @@ export class PostClient implements ByteChannel {
   constructor(at: HostPort, options: PostClientOptions) {
     this.remote = formatAddress(at);
     this.#options = options;
-    this.#poller = new Ticker(runtimeClock, POLL_MS, () => this.#poll());
+    this.#poller = new Ticker({
+      clock: systemClock(),
+      tickMs: POLL_MS,
+      onTick: () => this.#poll(),
+    }).start();
   }
 
   read(): Promise<Uint8Array> {
@@ -150,7 +152,7 @@ export class PostClient implements ByteChannel {
   destroy(): void {
     if (this.#failure !== undefined) return;
     this.#fail(new Error("Cannot use a connection: it was destroyed"));
-    if (this.#count > 0) this.#options.tasks.run(this.#sayEnd());
+    if (this.#count > 0) this.#options.tasks.start(this.#sayEnd());
   }
 
   #fail(error: Error): void {
@@ -199,7 +201,7 @@ export class PostClient implements ByteChannel {
   /** Without this request, the server would wait for its time limits. */
   async #sayEnd(): Promise<void> {
     const outer = new AbortController().signal;
-    const deadline = { clock: runtimeClock, ms: END_TIMEOUT_MS, outer };
+    const deadline = { clock: systemClock(), ms: END_TIMEOUT_MS, outer };
     await withDeadline(deadline, async (signal) => {
       const { body } = await this.#post("end", NOTHING, signal);
       await body?.cancel();

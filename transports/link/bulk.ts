@@ -13,6 +13,7 @@
 import { confStateToArray } from "../../src/codec/cbor.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
+  type Hello,
   parseSnapshotAck,
   parseSnapshotChunk,
   parseSnapshotEnd,
@@ -29,18 +30,15 @@ import {
   SIZING_VERSION,
   STAMPING_VERSION,
 } from "../../src/codec/wire.ts";
-import { RejectedError } from "./channel.ts";
+import { type ByteChannel, RejectedError } from "./channel.ts";
 import { crc32 } from "./crc32.ts";
-import { type Dialler, openChannel } from "./handshake.ts";
-import { Ticker } from "./timing.ts";
+import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
+import { Ticker } from "../../src/util/timers.ts";
 import type {
   SnapshotTransfer,
   TransportHandler,
 } from "../../src/contracts/transport.ts";
-import type { Hello } from "../../src/codec/schema.ts";
-import type { ByteChannel } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
-import type { OpenedChannel } from "./handshake.ts";
 import type { LinkConfig } from "./options.ts";
 
 /**
@@ -60,10 +58,14 @@ class Watch {
   #isWaiting = false;
 
   constructor(channel: ByteChannel, config: LinkConfig) {
-    this.#ticker = new Ticker(config.clock, config.keepaliveMs, () => {
-      if (!this.#isWaiting) return;
-      if (++this.#silentTicks > 2 * config.maxMissedPings) channel.destroy();
-    });
+    this.#ticker = new Ticker({
+      clock: config.clock,
+      tickMs: config.keepaliveMs,
+      onTick: () => {
+        if (!this.#isWaiting) return;
+        if (++this.#silentTicks > 2 * config.maxMissedPings) channel.destroy();
+      },
+    }).start();
   }
 
   /** Waits for the next frame. */
@@ -320,9 +322,13 @@ export async function receiveSnapshot(
   // these frames while it is busy. The HTTP server closes a connection that has
   // had no response for `handshakeTimeoutMs`, so send the frames more often.
   const pulseMs = Math.min(config.keepaliveMs, config.handshakeTimeoutMs / 3);
-  const pulse = new Ticker(config.clock, pulseMs, () => {
-    if (!voice.isBusy) voice.say(PONG).catch(() => channel.destroy());
-  });
+  const pulse = new Ticker({
+    clock: config.clock,
+    tickMs: pulseMs,
+    onTick: () => {
+      if (!voice.isBusy) voice.say(PONG).catch(() => channel.destroy());
+    },
+  }).start();
   const version = Math.min(sender.versions.max, config.protocol.max);
   const ask = version < RESUMING_VERSION
     ? undefined

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { type LinkClock, runtimeClock } from "./timing.ts";
+import { systemClock, type TimerClock } from "../../src/util/clock.ts";
 import type { ByteChannel } from "./channel.ts";
 
 /** The part of a duplex stream that a channel uses. */
@@ -34,7 +34,7 @@ export interface DuplexTraits {
   /** Reading waits for this promise. If it rejects, every read fails. */
   readonly ready?: Promise<void>;
   /** Clock for the timeout of `end`. Default: the clock of the runtime. */
-  readonly clock?: LinkClock;
+  readonly clock?: TimerClock;
 }
 
 /** The stream pauses when this many bytes are waiting for the reader. */
@@ -126,7 +126,7 @@ export class DuplexChannel implements ByteChannel {
   async end(): Promise<void> {
     if (this.#failure === undefined) {
       this.#stream.end();
-      const { clock = runtimeClock } = this.#traits;
+      const { clock = systemClock() } = this.#traits;
       const timer = clock.setTimer(() => this.destroy(), END_TIMEOUT_MS);
       // Keep reading. Otherwise, this side would not notice that the peer has
       // ended its stream.

@@ -27,7 +27,9 @@ import {
   type Verdict,
 } from "./handshake.ts";
 import { WrongSecretError } from "./secret.ts";
-import { LEAST_BYTES_PER_MS, type Tasks, Ticker } from "./timing.ts";
+import { LEAST_BYTES_PER_MS } from "./timing.ts";
+import type { Tasks } from "../../src/util/tasks.ts";
+import { Ticker } from "../../src/util/timers.ts";
 import type {
   TransportHandler,
   TransportIdentity,
@@ -115,8 +117,11 @@ export class Inbound {
   constructor(context: InboundContext) {
     this.#context = context;
     const { clock, keepaliveMs, maxMissedPings } = context.config;
-    const sweepMs = keepaliveMs * maxMissedPings;
-    this.#sweeper = new Ticker(clock, sweepMs, () => this.#sweep());
+    this.#sweeper = new Ticker({
+      clock,
+      tickMs: keepaliveMs * maxMissedPings,
+      onTick: () => this.#sweep(),
+    }).start();
   }
 
   /** Starts to serve a connection. */
@@ -147,7 +152,7 @@ export class Inbound {
     this.#makeRoom();
     this.#open.add(connection);
     this.#halfOpen.add(connection);
-    tasks.run(this.#serve(connection));
+    tasks.start(this.#serve(connection));
   }
 
   /** Closes all connections from `address`. */
@@ -411,7 +416,7 @@ export class Inbound {
     }
     connection.isAnswering = true;
     connection.answeredAtMs = this.#context.config.clock.now();
-    this.#context.tasks.run(write(connection, frame));
+    this.#context.tasks.start(write(connection, frame));
   }
 
   /**

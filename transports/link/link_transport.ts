@@ -5,13 +5,26 @@
  * @module
  */
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
-import { checkPeerAddress, parseAddress } from "./channel.ts";
+import {
+  type Carrier,
+  checkPeerAddress,
+  type HostPort,
+  type ListenEvents,
+  type Listening,
+  parseAddress,
+} from "./channel.ts";
 import { sendSnapshot } from "./bulk.ts";
 import { ByteBudget } from "./frame_reader.ts";
 import { Inbound } from "./inbound.ts";
-import { type LinkOptions, resolveLinkOptions } from "./options.ts";
+import {
+  type LinkConfig,
+  type LinkOptions,
+  resolveLinkOptions,
+} from "./options.ts";
 import { type LinkContext, OutboundLink } from "./outbound.ts";
-import { type LinkClock, Pause, runtimeClock, Tasks } from "./timing.ts";
+import { systemClock, type TimerClock } from "../../src/util/clock.ts";
+import { sleep } from "../../src/util/timers.ts";
+import { Tasks } from "../../src/util/tasks.ts";
 import type {
   CredentialStatus,
   Envelope,
@@ -21,8 +34,6 @@ import type {
   TransportHandler,
   TransportIdentity,
 } from "../../src/contracts/transport.ts";
-import type { Carrier, HostPort, ListenEvents, Listening } from "./channel.ts";
-import type { LinkConfig } from "./options.ts";
 
 /**
  * Maximum size of everything in a message with one command, except the command.
@@ -72,7 +83,7 @@ export class LinkTransport implements Transport {
   constructor(
     carrier: Carrier,
     options: LinkOptions = {},
-    clock: LinkClock = runtimeClock,
+    clock: TimerClock = systemClock(),
   ) {
     this.#carrier = carrier;
     this.#config = resolveLinkOptions(options, clock);
@@ -198,7 +209,7 @@ export class LinkTransport implements Transport {
       tasks,
       contact: (address) => this.#links.get(address)?.contact(),
       closeOutdated: (secrets) => {
-        if (credentials !== undefined) tasks.run(credentials.review());
+        if (credentials !== undefined) tasks.start(credentials.review());
         if (secrets === undefined) return;
         for (const link of this.#links.values()) link.closeOutdated(secrets);
       },
@@ -238,7 +249,7 @@ export class LinkTransport implements Transport {
         return await this.#carrier.listen(at, events);
       } catch (error) {
         if (!isAddressInUse(error) || clock.now() >= end) throw error;
-        await new Pause(clock).wait(10);
+        await sleep(10, { clock });
       }
     }
   }
@@ -255,7 +266,7 @@ export class LinkTransport implements Transport {
     const { context, inbound, listening } = started;
     for (const link of this.#links.values()) link.close();
     inbound.close();
-    await Promise.all([context.tasks.settle(), ...this.#transfers]);
+    await Promise.all([context.tasks.idle(), ...this.#transfers]);
     // Close the listener last, because `close` may wait until all connections
     // have ended.
     await listening.close();

@@ -8,7 +8,7 @@ import {
   DEFAULT_MAX_FRAME_BYTES,
   PROTOCOL_VERSIONS,
 } from "../../src/codec/wire.ts";
-import { type LinkClock, runtimeClock } from "./timing.ts";
+import { systemClock, type TimerClock } from "../../src/util/clock.ts";
 
 /** Options of a network transport. All have defaults. */
 export interface LinkOptions {
@@ -141,7 +141,7 @@ export type LinkConfig =
       NonNullable<LinkOptions[K]>;
   }
   & {
-    readonly clock: LinkClock;
+    readonly clock: TimerClock;
     /**
      * Returns the current secrets. Throws if they are not valid.
      */
@@ -164,7 +164,7 @@ const MIN_SECRET_BYTES = 32;
  */
 export function resolveLinkOptions(
   options: LinkOptions,
-  clock: LinkClock = runtimeClock,
+  clock: TimerClock = systemClock(),
 ): LinkConfig {
   const config: LinkConfig = {
     maxFrameBytes: options.maxFrameBytes ?? DEFAULT_MAX_FRAME_BYTES,

@@ -18,17 +18,12 @@ import {
   RECEIVING,
   writeFrames,
 } from "../../src/codec/wire.ts";
-import { DialError, RejectedError } from "./channel.ts";
+import { type ByteChannel, DialError, RejectedError } from "./channel.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
-import {
-  Backoff,
-  LEAST_BYTES_PER_MS,
-  Pause,
-  type Tasks,
-  Ticker,
-} from "./timing.ts";
+import { Backoff, LEAST_BYTES_PER_MS } from "./timing.ts";
+import { sleep, Ticker } from "../../src/util/timers.ts";
+import type { Tasks } from "../../src/util/tasks.ts";
 import type { Envelope, PeerState } from "../../src/contracts/transport.ts";
-import type { ByteChannel } from "./channel.ts";
 
 /** Maximum number of queued frames for a disconnected peer. */
 const MAX_WAITING_FRAMES = 16;
@@ -104,7 +99,8 @@ export class OutboundLink {
   readonly #address: string;
   readonly #context: LinkContext;
   readonly #backoff: Backoff;
-  readonly #pause: Pause;
+  /** Ends the pause before the next attempt to connect. */
+  #pause: AbortController | undefined;
   readonly #closing = new AbortController();
   /** Ends the current attempt to connect. */
   #attempt = new AbortController();
@@ -187,12 +183,11 @@ export class OutboundLink {
     this.#address = address;
     this.#context = context;
     this.#role = role;
-    const { clock, minBackoffMs, maxBackoffMs, maxQueueBytes, random } =
+    const { minBackoffMs, maxBackoffMs, maxQueueBytes, random } =
       context.config;
     this.#maxQueueBytes = role === "main"
       ? maxQueueBytes
       : Math.min(maxQueueBytes, MAX_OVERTAKING_QUEUE_BYTES);
-    this.#pause = new Pause(clock);
     const range = { minMs: minBackoffMs, maxMs: maxBackoffMs };
     this.#backoff = new Backoff(range, random);
   }
@@ -236,7 +231,7 @@ export class OutboundLink {
     if (this.#now() >= this.#hangsFromMs) this.#attempt.abort();
     if (this.#wasReached) return;
     this.#backoff.reset();
-    this.#pause.cut();
+    this.#pause?.abort();
   }
 
   /**
@@ -259,7 +254,7 @@ export class OutboundLink {
     this.#second?.close();
     this.#waiting = [];
     this.#channel?.destroy();
-    this.#pause.cut();
+    this.#pause?.abort();
   }
 
   /**
@@ -340,7 +335,7 @@ export class OutboundLink {
     }
     if (!this.#running) {
       this.#running = true;
-      this.#context.tasks.run(this.#run());
+      this.#context.tasks.start(this.#run());
     }
     return isQueued;
   }
@@ -379,7 +374,11 @@ export class OutboundLink {
       // message that needs an answer, and make this host dial any address many
       // times.
       const silentMs = this.#now() - this.#lastSendMs;
-      await this.#pause.wait(Math.max(this.#backoff.next(), silentMs));
+      this.#pause = new AbortController();
+      await sleep(Math.max(this.#backoff.next(), silentMs), {
+        clock: this.#context.config.clock,
+        signal: this.#pause.signal,
+      });
     }
     this.#running = false;
     this.#waiting = [];
@@ -393,7 +392,7 @@ export class OutboundLink {
     const now = this.#now();
     // The next attempt may be seconds away if `send` was not called for a while.
     if (now - this.#lastSendMs > this.#context.config.maxBackoffMs) {
-      this.#pause.cut();
+      this.#pause?.abort();
     }
     this.#lastSendMs = now;
   }
@@ -456,11 +455,11 @@ export class OutboundLink {
     const connected = { type: "connected", ...peer } as const;
     this.#tell(connected);
     this.#sendWaiting();
-    const ticker = new Ticker(
-      config.clock,
-      config.keepaliveMs,
-      () => this.#ping(),
-    );
+    const ticker = new Ticker({
+      clock: config.clock,
+      tickMs: config.keepaliveMs,
+      onTick: () => this.#ping(),
+    }).start();
     try {
       for (;;) {
         const frame = await reader.next();
@@ -561,7 +560,7 @@ export class OutboundLink {
   #flush(): void {
     const channel = this.#channel;
     if (channel === undefined || this.#inFlightBytes > 0) return;
-    if (this.#out.length > 0) this.#context.tasks.run(this.#write(channel));
+    if (this.#out.length > 0) this.#context.tasks.start(this.#write(channel));
   }
 
   async #write(channel: ByteChannel): Promise<void> {

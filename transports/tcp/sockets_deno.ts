@@ -7,10 +7,17 @@
 import { isIP } from "node:net";
 import { unlessAborted } from "../../src/util/aborts.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
-import { type ByteChannel, type Carrier, DialError } from "../link/channel.ts";
-import type { HostPort, ListenEvents, Listening } from "../link/channel.ts";
-import { formatAddress } from "../link/channel.ts";
+import {
+  type ByteChannel,
+  type Carrier,
+  DialError,
+  formatAddress,
+  type HostPort,
+  type ListenEvents,
+  type Listening,
+} from "../link/channel.ts";
 import { mayUseAddresses, names } from "../node/names.ts";
+import { sleep } from "../../src/util/timers.ts";
 
 /**
  * Size of the first read buffer. It holds every handshake, so a peer that has
@@ -85,19 +92,15 @@ async function acceptAll(
   for (let count = 1;; count++) {
     try {
       events.accept(new DenoChannel(await listener.accept()));
-      if (count % MAX_ACCEPTED === 0) await pause(0);
+      if (count % MAX_ACCEPTED === 0) await sleep(0);
     } catch (error) {
       if (error instanceof Deno.errors.BadResource) return;
       if (error instanceof Deno.errors.Interrupted) return;
       // The process has no free file descriptor, or the peer left before it was
       // accepted. Keep listening. The pause avoids a busy loop.
-      await pause(10);
+      await sleep(10);
     }
   }
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
 function closeQuietly(resource: { close(): void }): void {

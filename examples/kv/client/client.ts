@@ -3,8 +3,8 @@
  *
  * @module
  */
+import { noop } from "../../../src/util/tasks.ts";
 import {
-  ignore,
   interruptible,
   joinSignals,
   unlessAborted,
@@ -415,7 +415,7 @@ export class KvClient {
     } catch (error) {
       // The group may have created the lease, or may still do so. Do not wait for
       // the revocation, because no member may answer.
-      granting.then((lease) => lease.revoke()).catch(ignore);
+      granting.then((lease) => lease.revoke()).catch(noop);
       throw error;
     }
   }

@@ -3,8 +3,8 @@
  *
  * @module
  */
+import { noop } from "../../../src/util/tasks.ts";
 import {
-  ignore,
   type JoinedSignal,
   joinSignals,
   unlessAborted,
@@ -150,7 +150,7 @@ export class Connection {
       const pause = new Promise((resolve) =>
         setTimeout(resolve, REFUSAL_PAUSE_MS)
       );
-      await unlessAborted(pause, this.#request.signal).catch(ignore);
+      await unlessAborted(pause, this.#request.signal).catch(noop);
     }
   }
 

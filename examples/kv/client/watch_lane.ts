@@ -7,7 +7,8 @@
  *
  * @module
  */
-import { ignore, unlessAborted } from "../../../src/util/aborts.ts";
+import { noop } from "../../../src/util/tasks.ts";
+import { unlessAborted } from "../../../src/util/aborts.ts";
 import { KvError, type Members } from "./members.ts";
 import {
   badStream,
@@ -110,7 +111,7 @@ export class WatchLane {
       const pause = hasFailed
         ? this.#members.pause(++this.#failures)
         : sleep(openedAt + MIN_STREAM_MS - performance.now());
-      await unlessAborted(pause, signal).catch(ignore);
+      await unlessAborted(pause, signal).catch(noop);
     }
     this.#isRunning = false;
   }

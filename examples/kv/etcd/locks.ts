@@ -11,7 +11,7 @@
  * @module
  */
 import type { KvItem, KvOperation } from "../../../src/machines/kv/mod.ts";
-import { ignore } from "../../../src/util/aborts.ts";
+import { noop } from "../../../src/util/tasks.ts";
 import { Refusal, refusal } from "./errors.ts";
 import { bytesOf } from "./keys.ts";
 import { newLease } from "./leases.ts";
@@ -177,7 +177,7 @@ async function acquire(
       // such check: its write has just proved that its lease exists.
       await store.catchUp().catch((error) => {
         // The client gets an error. Its key must not take the lock afterwards.
-        leave().catch(ignore);
+        leave().catch(noop);
         throw error;
       });
       place = placeOf(store, name, key);

@@ -7,10 +7,10 @@ import type { MemberAddress, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { OptionTable } from "../../util/option_checks.ts";
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
-import { unlessAborted } from "../../util/aborts.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { MembershipChange } from "./membership_change.ts";
 import type { Wait } from "./pending_call.ts";
+import { sleep } from "../../util/timers.ts";
 
 /** Milliseconds between two attempts while another change is in progress. */
 const BUSY_MS = 50;
@@ -69,10 +69,8 @@ export async function whileBusy<T>(
         );
       }
     }
-    const pause = new Promise<void>((resolve) => {
-      clock.setTimer(resolve, BUSY_MS);
-    });
-    await (signal === undefined ? pause : unlessAborted(pause, signal));
+    await sleep(BUSY_MS, { clock, signal });
+    signal?.throwIfAborted();
   }
 }
 

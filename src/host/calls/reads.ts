@@ -9,7 +9,7 @@ import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { HostMetrics } from "../../contracts/host_metrics.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { OwnershipGate } from "../engine/ownership.ts";
 import {
   type ForwardableWait,

@@ -4,7 +4,8 @@
  *
  * @module
  */
-import { addOnAbort, ignore, removeOnAbort } from "../../util/aborts.ts";
+import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
+import { noop } from "../../util/tasks.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { describeFound, type OptionTable } from "../../util/option_checks.ts";
@@ -18,7 +19,8 @@ import type { SessionLimits } from "../../rsm/limits.ts";
 import type { MachineRunner, SessionRef } from "../../rsm/machine_runner.ts";
 import { clientForgotten } from "../../rsm/outcomes.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
-import { type Clock, uniqueInteger } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
+import { uniqueInteger } from "../../util/random.ts";
 import type { Committed, ProposeOptions, WaitOptions } from "../options.ts";
 import {
   checkProposeOptions,
@@ -439,7 +441,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     const { propose, runner } = this.#context;
     const note = runner.resultNote(session);
     if (note === undefined) return;
-    await propose(encodeNote(note), options).catch(ignore);
+    await propose(encodeNote(note), options).catch(noop);
   }
 
   /**

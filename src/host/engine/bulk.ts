@@ -5,11 +5,13 @@
  *
  * @module
  */
-import { ignore, unlessAborted } from "../../util/aborts.ts";
+import { noop } from "../../util/tasks.ts";
+import { unlessAborted } from "../../util/aborts.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { GroupEvent } from "../../contracts/status.ts";
 import type { SnapshotTransfer, Transport } from "../../contracts/transport.ts";
-import type { Clock } from "./clock.ts";
+import type { Clock, TimerClock } from "../../util/clock.ts";
+import { sleep } from "../../util/timers.ts";
 
 /**
  * Largest number of snapshots that all groups together send at the same time.
@@ -47,13 +49,13 @@ const MAX_CALL_MS = 1_000;
  * Further groups wait in order. The function that wakes a group identifies it.
  */
 export class SnapshotSlots {
-  readonly #clock: Pick<Clock, "setTimer" | "clearTimer">;
+  readonly #clock: TimerClock;
   readonly #running = new Set<() => void>();
   /** Woken groups that have not begun, with the timers that end their turns. */
   readonly #called = new Map<() => void, number>();
   readonly #waiting = new Set<() => void>();
 
-  constructor(clock: Pick<Clock, "setTimer" | "clearTimer">) {
+  constructor(clock: TimerClock) {
     this.#clock = clock;
   }
 
@@ -110,7 +112,7 @@ export class BulkLane {
   /** Limits the snapshots that the groups take of their own machines. */
   readonly slots: SnapshotSlots;
   readonly #transport: Pick<Transport, "sendSnapshot">;
-  readonly #clock: Pick<Clock, "now" | "setTimer" | "clearTimer">;
+  readonly #clock: TimerClock;
   /** The address of each running transfer. */
   readonly #running: string[] = [];
   /** Transfers that cannot start yet. */
@@ -118,7 +120,7 @@ export class BulkLane {
 
   constructor(
     transport: Pick<Transport, "sendSnapshot">,
-    clock: Pick<Clock, "now" | "setTimer" | "clearTimer">,
+    clock: TimerClock,
   ) {
     this.#transport = transport;
     this.#clock = clock;
@@ -228,7 +230,7 @@ const REST_MS = 1;
 
 /** How fast to read chunks. */
 export interface PaceOptions {
-  readonly clock: Pick<Clock, "schedule" | "setTimer" | "clearTimer">;
+  readonly clock: Clock;
   /**
    * When this signal aborts, reading stops immediately, even during a pause.
    */
@@ -278,7 +280,7 @@ export async function* paced(
     }
   } finally {
     // Do not wait for the source: it may hang.
-    if (!isOver) source.return?.().then(ignore, ignore);
+    if (!isOver) source.return?.().then(noop, noop);
   }
 }
 
@@ -287,16 +289,12 @@ export async function* paced(
  *
  * @throws The signal's reason.
  */
-function yieldTurn(options: PaceOptions): Promise<void> {
-  const { clock, inBackground, signal } = options;
-  if (inBackground !== true) {
-    return new Promise((go) => clock.schedule(go));
-  }
-  let timer = 0;
-  const rested = new Promise<void>((go) => {
-    timer = clock.setTimer(go, REST_MS);
-  });
-  return unlessAborted(rested, signal).finally(() => clock.clearTimer(timer));
+async function yieldTurn(
+  { clock, inBackground, signal }: PaceOptions,
+): Promise<void> {
+  if (inBackground !== true) return new Promise((go) => clock.schedule(go));
+  await sleep(REST_MS, { clock, signal });
+  signal.throwIfAborted();
 }
 
 /** The event that reports the progress of a snapshot. */

@@ -17,7 +17,7 @@ import type {
   SnapshotTransfer,
   Transport,
 } from "../../contracts/transport.ts";
-import type { Clock } from "./clock.ts";
+import type { Clock } from "../../util/clock.ts";
 
 /**
  * Payload bytes after which a new frame begins. If its queue is full, the

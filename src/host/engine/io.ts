@@ -19,37 +19,8 @@ import {
 import type { HostMetrics } from "../../contracts/host_metrics.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type { GroupWrite, Storage } from "../../contracts/storage.ts";
-import type { Clock } from "./clock.ts";
-
-/**
- * The asynchronous work that no caller awaits, such as storage writes. Every
- * task has a function that handles its failure (H125).
- */
-export class Tasks {
-  /** One promise for each running task. It resolves even if the task fails. */
-  readonly #running = new Set<Promise<void>>();
-
-  /** Number of running tasks. */
-  get size(): number {
-    return this.#running.size;
-  }
-
-  /**
-   * Adds a task. If `work` rejects, calls `onError` with the reason. `onError`
-   * must not throw.
-   */
-  start(work: Promise<void>, onError: (error: unknown) => void): void {
-    const task: Promise<void> = work.catch(onError).then(() => {
-      this.#running.delete(task);
-    });
-    this.#running.add(task);
-  }
-
-  /** Resolves when no task is running. Also waits for tasks added meanwhile. */
-  async idle(): Promise<void> {
-    while (this.#running.size > 0) await Promise.all(this.#running);
-  }
-}
+import type { Clock } from "../../util/clock.ts";
+import type { Tasks } from "../../util/tasks.ts";
 
 /**
  * Adds writes to the pipeline. `written` is called in the order in which the

@@ -14,8 +14,9 @@
 import { envelopesBytes } from "../../contracts/envelopes.ts";
 import type { OpenedStorage } from "../../contracts/storage.ts";
 import type { TransportHandler } from "../../contracts/transport.ts";
-import { type Clock, Ticker } from "./clock.ts";
-import type { Tasks } from "./io.ts";
+import type { Clock } from "../../util/clock.ts";
+import { Ticker } from "../../util/timers.ts";
+import type { Tasks } from "../../util/tasks.ts";
 
 /**
  * Largest size of the messages that wait for a confirmation, in bytes. Further
@@ -56,6 +57,7 @@ export class OwnershipGate {
     this.#ticker = new Ticker({
       clock: host.clock,
       tickMs: IDLE_CHECK_MS,
+      phase: host.clock.random(),
       onTick: () => this.#check(),
     });
     this.#ticker.start();

@@ -23,7 +23,9 @@ import type {
   TransportHandler,
 } from "../../contracts/transport.ts";
 import { BulkLane } from "./bulk.ts";
-import { type Clock, LeaseGuard, Ticker } from "./clock.ts";
+import type { Clock } from "../../util/clock.ts";
+import { LeaseGuard } from "./lease_guard.ts";
+import { Ticker } from "../../util/timers.ts";
 import {
   Connections,
   Outbox,
@@ -31,7 +33,8 @@ import {
   type Sender,
 } from "./connections.ts";
 import { EventStream } from "./event_stream.ts";
-import { MAX_SETTLED_PER_TURN, Tasks, WritePipeline } from "./io.ts";
+import { MAX_SETTLED_PER_TURN, WritePipeline } from "./io.ts";
+import { Tasks } from "../../util/tasks.ts";
 import { OwnershipGate } from "./ownership.ts";
 import { Refusals } from "./refusals.ts";
 
@@ -148,7 +151,7 @@ export class HostEngine implements TransportHandler {
     ({ type }) =>
       type === "stopped" || type === "repaired" || type === "damaged",
   );
-  readonly tasks: Tasks = new Tasks();
+  readonly tasks: Tasks = new Tasks((error) => this.storageFailed(error));
   readonly ownership: OwnershipGate = new OwnershipGate(this);
   readonly pipeline: WritePipeline;
   readonly connections: Connections;
@@ -225,6 +228,7 @@ export class HostEngine implements TransportHandler {
     this.#ticker = new Ticker({
       clock: options.clock,
       tickMs: options.tickMs,
+      phase: clock.random(),
       onTick: (lateMs) => {
         this.metrics?.ticked(lateMs);
         this.pipeline.ticked(lateMs);
@@ -235,6 +239,7 @@ export class HostEngine implements TransportHandler {
     this.#absenceTicker = new Ticker({
       clock: options.clock,
       tickMs: LOOKOUT_MS,
+      phase: clock.random(),
       onTick: () => this.#checkForMembers(),
     });
   }

@@ -5,7 +5,7 @@
  */
 import type { AppendEntries, Message } from "../../core/message.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 
 /**
  * Milliseconds for which an append without entries is held back. This delays

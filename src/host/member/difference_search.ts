@@ -18,7 +18,7 @@ import type {
 } from "../../rsm/command_codec.ts";
 import { hashValue } from "../../rsm/digest.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 
 /**
  * Number of items in a block. The last block of a state has fewer items, and may

@@ -14,7 +14,7 @@ import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
 import type { Proposals } from "../calls/proposals.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { Sender } from "../engine/connections.ts";
 import type { HostEngine } from "../engine/turns.ts";
 import { isVoteRequest } from "./conflicts.ts";

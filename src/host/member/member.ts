@@ -30,9 +30,10 @@ import { Memberships } from "../calls/memberships.ts";
 import { Proposals } from "../calls/proposals.ts";
 import { Reads } from "../calls/reads.ts";
 import { Transfers } from "../calls/transfers.ts";
-import { requestNumberBase } from "../engine/clock.ts";
+import { requestNumberBase } from "../../util/random.ts";
 import type { Sender } from "../engine/connections.ts";
-import { Applier, Durability, Loads, Tasks } from "../engine/io.ts";
+import { Applier, Durability, Loads } from "../engine/io.ts";
+import { Tasks } from "../../util/tasks.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
 import type { GroupSettings } from "../options.ts";
 import {
@@ -115,7 +116,9 @@ export class Member<C, R, Q, A> implements Participant {
   /** Shortest election timeout in milliseconds. */
   readonly #electionMs: number;
   /** Background work of this member. */
-  readonly #tasks: Tasks = new Tasks();
+  readonly #tasks: Tasks = new Tasks((error) =>
+    this.inTurn(() => this.fail(error))
+  );
   /** Functions to run in the host's next turn. */
   #work: (() => void)[] = [];
   /** Set by the first call of `stop`. After that, new calls are rejected. */

@@ -14,8 +14,9 @@ import {
 } from "../../contracts/errors.ts";
 import type { StopReason } from "../../contracts/status.ts";
 import type { Transfers } from "../calls/transfers.ts";
-import type { Clock } from "../engine/clock.ts";
-import type { Tasks, WritePipeline } from "../engine/io.ts";
+import type { Clock } from "../../util/clock.ts";
+import type { Tasks } from "../../util/tasks.ts";
+import type { WritePipeline } from "../engine/io.ts";
 
 /**
  * Milliseconds to wait for the running `apply` or `restore` of a machine. Its

@@ -30,8 +30,8 @@ import {
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import type { Proposals } from "../calls/proposals.ts";
-import type { Clock } from "../engine/clock.ts";
-import type { Tasks } from "../engine/io.ts";
+import type { Clock } from "../../util/clock.ts";
+import type { Tasks } from "../../util/tasks.ts";
 import { DEFAULT_STATE_CHECK_MS, type GroupSettings } from "../options.ts";
 import { DifferenceSearch } from "./difference_search.ts";
 import { type Report, tally } from "./opinions.ts";

@@ -8,7 +8,7 @@ import type { LogIndex, Term } from "../../core/types.ts";
 import { digestOf } from "../../rsm/digest.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Proposals } from "../calls/proposals.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 
 /** Largest number of proposed commands whose results are not known. */
 const MAX_COMMANDS = 10_000;

@@ -9,7 +9,7 @@ import {
   type BackupManifest,
 } from "../../codec/backup_format.ts";
 import { setChunks } from "../../codec/backup_set.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import { paced } from "../engine/bulk.ts";
 import type { Capture } from "./taker.ts";
 

@@ -162,7 +162,9 @@ export async function measureLog(
   const range = { group, from: firstIndex, through: lastIndex };
   const known = isKnown
     ? tail
-    : await storage.read({ ...range, maxBytes: SAMPLE_BYTES }).catch(ignore);
+    : await storage.read({ ...range, maxBytes: SAMPLE_BYTES }).catch(
+      ignoreDamage,
+    );
   return new LogSize({ firstIndex, lastIndex, known });
 }
 
@@ -170,7 +172,7 @@ export async function measureLog(
  * Ignores a damaged entry, because an estimate of the size is sufficient. The
  * member reports the damage if it needs the entry.
  */
-function ignore(error: unknown): Entry[] {
+function ignoreDamage(error: unknown): Entry[] {
   if (isRaftError(error)) return [];
   throw error;
 }

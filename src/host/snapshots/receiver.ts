@@ -13,7 +13,7 @@ import type { GroupId, LogIndex, SnapshotMeta } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import type { SnapshotTransfer } from "../../contracts/transport.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import { measured, type MeasureOptions, paced } from "../engine/bulk.ts";
 import type { SnapshotTaker } from "./taker.ts";

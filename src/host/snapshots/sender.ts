@@ -24,8 +24,8 @@ import {
   type MeasureOptions,
   paced,
 } from "../engine/bulk.ts";
-import type { Clock } from "../engine/clock.ts";
-import type { Tasks } from "../engine/io.ts";
+import type { Clock } from "../../util/clock.ts";
+import type { Tasks } from "../../util/tasks.ts";
 
 /**
  * When the leader sends a snapshot, it keeps the log entries after this

@@ -20,7 +20,8 @@ import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import type { StopError } from "../calls/pending_call.ts";
-import type { Applier, Tasks } from "../engine/io.ts";
+import type { Applier } from "../engine/io.ts";
+import type { Tasks } from "../../util/tasks.ts";
 import {
   type BulkLane,
   measured,
@@ -29,7 +30,7 @@ import {
   type PaceOptions,
   type SnapshotProgress,
 } from "../engine/bulk.ts";
-import type { Clock } from "../engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { SnapshotSettings } from "../options.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
 import { type Admission, SnapshotReceiver } from "./receiver.ts";

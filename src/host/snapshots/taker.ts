@@ -15,8 +15,8 @@ import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import type { SnapshotSettings } from "../options.ts";
-import type { Clock } from "../engine/clock.ts";
-import type { Tasks } from "../engine/io.ts";
+import type { Clock } from "../../util/clock.ts";
+import type { Tasks } from "../../util/tasks.ts";
 import {
   type BulkLane,
   measured,

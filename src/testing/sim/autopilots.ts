@@ -12,7 +12,7 @@ import {
   type MembershipChange,
   stepsOf,
 } from "../../host/calls/membership_change.ts";
-import type { Clock } from "../../host/engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import { rolesAfter } from "./conf_model.ts";
 import type { SimGroup } from "./group.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { seededRandom } from "../../host/engine/clock.ts";
+import { seededRandom } from "../../util/random.ts";
 import { mix32 } from "./trace_hash.ts";
 
 /** A seeded stream of random numbers. */

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { Clock } from "../../host/engine/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { SimRandom } from "./prng.ts";
 import type { VirtualTime } from "./virtual_time.ts";
 

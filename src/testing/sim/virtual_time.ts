@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { systemClock } from "../../host/engine/clock.ts";
+import { systemClock } from "../../util/clock.ts";
 import { scheduler } from "../../util/scheduler.ts";
 import { fail } from "./violation.ts";
 

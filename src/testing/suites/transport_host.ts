@@ -13,6 +13,7 @@ import type {
 } from "../../contracts/transport.ts";
 import { joinBytes } from "../../codec/cbor.ts";
 import { SAMPLES } from "./transport_samples.ts";
+import { sleep } from "../../util/timers.ts";
 
 /** The options that a case needs for its transport. */
 export interface TransportSetup {
@@ -80,7 +81,7 @@ export async function eventually(
         `The transport violates its contract: timeout while waiting for: ${what}`,
       );
     }
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+    await sleep(PAUSE_MS);
   }
 }
 

@@ -47,6 +47,7 @@ import {
   type WholeSnapshotFile,
 } from "./snapshot_file.ts";
 import { SnapshotFileWriter } from "./writer.ts";
+import { noop } from "../../../src/util/tasks.ts";
 
 export type {
   DamagedSnapshotFile,
@@ -473,5 +474,3 @@ function closedError(path: string): RaftError {
     `Cannot change the snapshots in "${path}": the storage was closed`,
   );
 }
-
-function noop(): void {}

@@ -12,6 +12,7 @@ import {
   CHUNK_HEADER_BYTES,
   type SnapshotFooter,
 } from "./format.ts";
+import { noop } from "../../../src/util/tasks.ts";
 
 /** The destination of a writer. Each function is called at most once. */
 export interface WriterTarget {
@@ -172,5 +173,3 @@ function overError(path: string): RangeError {
     `Cannot write to the snapshot "${path}": it was already committed, suspended or aborted`,
   );
 }
-
-function noop(): void {}

@@ -5,7 +5,7 @@ import {
   MemberSession,
   type SessionContext,
 } from "../../../src/host/calls/session.ts";
-import { systemClock } from "../../../src/host/engine/clock.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 

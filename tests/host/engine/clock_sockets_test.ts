@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { it } from "node:test";
 import { assert } from "@std/assert";
-import { systemClock } from "../../../src/host/engine/clock.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 
 /** Deno reads the sockets after 61 immediates in a row, at the latest. */
 const MAX_CALLBACKS = 40;

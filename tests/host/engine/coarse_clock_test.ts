@@ -1,8 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { systemClock } from "../../../src/host/engine/clock.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 import type { DueCommands } from "../../../src/contracts/state_machine.ts";
-import { runtimeClock } from "../../../transports/link/timing.ts";
 import { Journal } from "../support/machines.ts";
 import { withWorld, type World } from "../support/world.ts";
 
@@ -52,20 +51,19 @@ describe("a clock that rounds delays down to whole milliseconds", () => {
       assert(timerCount() <= 200, `${timerCount()} timers`);
     }));
 
-  it("gets only whole delays from the clocks of hosts and connections", () => {
+  it("gets only whole delays from the system clock", () => {
     const delays: unknown[] = [];
     const original = setTimeout;
     Reflect.set(globalThis, "setTimeout", (_: unknown, ms: unknown) => {
       delays.push(ms);
     });
     try {
-      for (const clock of [systemClock(), runtimeClock]) {
-        clock.setTimer(() => {}, 0.25);
-        clock.setTimer(() => {}, 7);
-      }
+      const clock = systemClock();
+      clock.setTimer(() => {}, 0.25);
+      clock.setTimer(() => {}, 7);
     } finally {
       Reflect.set(globalThis, "setTimeout", original);
     }
-    assertEquals(delays, [1, 7, 1, 7]);
+    assertEquals(delays, [1, 7]);
   });
 });

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
-import { systemClock } from "../../../src/host/engine/clock.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 import type { HostEvent } from "../../../src/contracts/status.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
 import type { WalFileSystem } from "../../../storage/wal/file_system.ts";

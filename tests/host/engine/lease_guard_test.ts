@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { LeaseGuard } from "../../../src/host/engine/clock.ts";
+import { LeaseGuard } from "../../../src/host/engine/lease_guard.ts";
 
 /**
  * Compares the clocks every 50 ms while the wall clock gains `gain` ms each

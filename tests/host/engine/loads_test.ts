@@ -2,7 +2,8 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Load } from "../../../src/core/ready.ts";
 import type { Entry } from "../../../src/core/types.ts";
-import { Loads, Tasks } from "../../../src/host/engine/io.ts";
+import { Loads } from "../../../src/host/engine/io.ts";
+import { noop, Tasks } from "../../../src/util/tasks.ts";
 
 /** Loads entries. Returns the resulting calls to the core and the member. */
 async function outcome(
@@ -10,7 +11,7 @@ async function outcome(
   options: { readonly appliedIndex: number; readonly fails: boolean },
 ): Promise<string[]> {
   const told: string[] = [];
-  const tasks = new Tasks();
+  const tasks = new Tasks(noop);
   const loads = new Loads({
     group: 1,
     core: {

@@ -12,7 +12,7 @@ import {
   type MemberId,
   type Term,
 } from "../../../src/core/types.ts";
-import { seededRandom } from "../../../src/host/engine/clock.ts";
+import { seededRandom } from "../../../src/util/random.ts";
 import { Journal } from "../support/machines.ts";
 import {
   addressOf,

@@ -16,7 +16,7 @@ import { AppliedHistory } from "../../../src/host/calls/forwarding.ts";
 import { BulkLane, paced } from "../../../src/host/engine/bulk.ts";
 import { SnapshotReceiver } from "../../../src/host/snapshots/receiver.ts";
 import { SnapshotSender } from "../../../src/host/snapshots/sender.ts";
-import { Tasks } from "../../../src/host/engine/io.ts";
+import { noop, Tasks } from "../../../src/util/tasks.ts";
 import type { SnapshotReader } from "../../../src/contracts/storage.ts";
 import type { SnapshotTransfer } from "../../../src/contracts/transport.ts";
 import { ManualClock } from "../support/manual_clock.ts";
@@ -131,7 +131,7 @@ class Bench {
       },
       lane: new BulkLane(this.line, this.clock),
       clock: this.clock,
-      tasks: new Tasks(),
+      tasks: new Tasks(noop),
       electionMs: 100,
       addressOf: (id) => `host-${id}`,
       successor: () => 3,

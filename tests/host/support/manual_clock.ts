@@ -3,7 +3,8 @@
  *
  * @module
  */
-import { type Clock, seededRandom } from "../../../src/host/engine/clock.ts";
+import type { Clock } from "../../../src/util/clock.ts";
+import { seededRandom } from "../../../src/util/random.ts";
 
 interface Timer {
   readonly id: number;

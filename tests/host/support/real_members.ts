@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { systemClock } from "../../../src/host/engine/clock.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 import type { RaftHostOptions } from "../../../src/host/options.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
 import { Journal } from "./machines.ts";

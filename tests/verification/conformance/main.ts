@@ -5,7 +5,7 @@
  */
 import { resolve } from "node:path";
 import process from "node:process";
-import { entropicRandom } from "../../../src/host/engine/clock.ts";
+import { entropicRandom } from "../../../src/util/random.ts";
 import { parseArguments, USAGE } from "./arguments.ts";
 import { KitError, readKit } from "./kit_files.ts";
 import { type Outcome, runKit } from "./run_kit.ts";

@@ -303,7 +303,7 @@ const REST: readonly Mutant[] = [
       "the ticker waits for a fraction of a millisecond that the clock drops",
     tests: ["tests/host/engine/coarse_clock_test.ts"],
     patches: [{
-      file: "src/host/engine/clock.ts",
+      file: "src/util/timers.ts",
       find: `const wholeMs = Math.ceil(delayMs);`,
       replace: `const wholeMs = delayMs;`,
     }],

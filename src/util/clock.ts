@@ -1,0 +1,135 @@
+/**
+ * The clock: the source of time, timers and random numbers that tests and the
+ * simulator replace.
+ *
+ * @module
+ */
+import { entropicRandom } from "./random.ts";
+import { scheduler } from "./scheduler.ts";
+
+/**
+ * The clock of a host. Applications use {@linkcode systemClock}. Tests pass a
+ * clock that they control.
+ *
+ * A correct clock follows these rules:
+ *
+ * 1. `now` never goes backwards.
+ * 2. A callback never runs inside the call that requested it.
+ * 3. Callbacks given to `schedule` run in order, in a later macrotask. So one
+ *    turn of the host can process everything that has arrived.
+ * 4. A timer fires at most once and never early. It may fire late. The clock may
+ *    round a delay down to whole milliseconds, as Cloudflare Workers do.
+ */
+export interface Clock {
+  /** Returns the monotonic time in milliseconds, possibly with a fraction. */
+  now(): number;
+  /**
+   * Returns the wall clock time in milliseconds. A user may set this clock at
+   * any time. The host only uses it to detect that the monotonic clock was
+   * suspended.
+   */
+  wallNow(): number;
+  /** Calls `callback` once, after at least `delayMs` milliseconds. */
+  setTimer(callback: () => void, delayMs: number): number;
+  /** Cancels a timer. Does nothing if the timer has fired. */
+  clearTimer(timer: number): void;
+  /** Calls `callback` as soon as the current macrotask is over. */
+  schedule(callback: () => void): void;
+  /**
+   * Returns a random number in [0, 1). It determines election timeouts and
+   * request numbers. Members that start at the same instant must get different
+   * numbers. A restarted member must not get the same numbers as before.
+   */
+  random(): number;
+}
+
+/** The part of a {@linkcode Clock} that timers need. */
+export type TimerClock = Pick<Clock, "now" | "setTimer" | "clearTimer">;
+
+/**
+ * Longest delay of a timer. `setTimeout` fires immediately if the delay is
+ * longer (H119).
+ */
+const MAX_TIMER_MS = 2_147_483_647;
+
+/**
+ * If callbacks keep scheduling new callbacks for this many milliseconds, the
+ * next callback waits for a timer. Without this pause, Deno would not read its
+ * sockets, and messages could wait for up to a second.
+ */
+const MAX_BURST_MS = 5;
+
+/**
+ * Returns the clock of the runtime. It uses `performance.now`, `setTimeout` and
+ * `setImmediate`, or a message channel if `setImmediate` is missing. The random
+ * numbers are seeded with the runtime's entropy.
+ */
+export function systemClock(): Clock {
+  return new SystemClock();
+}
+
+class SystemClock implements Clock {
+  // These two are created at their first use. Cloudflare Workers refuse to
+  // provide entropy while a module loads, and a message channel costs resources.
+  #random: (() => number) | undefined;
+  #schedule: ((callback: () => void) => void) | undefined;
+  /** Timers that have not fired, by their number. */
+  readonly #timers = new Map<number, ReturnType<typeof setTimeout>>();
+  /** Scheduled callbacks that have not run, in order. */
+  readonly #scheduled: (() => void)[] = [];
+  #isRunning = false;
+  /** When the first callback of the current burst was scheduled. */
+  #burstSince = 0;
+  /** Number of the newest timer. */
+  #lastTimer = 0;
+
+  now(): number {
+    return performance.now();
+  }
+
+  wallNow(): number {
+    return Date.now();
+  }
+
+  setTimer(callback: () => void, delayMs: number): number {
+    const timer = ++this.#lastTimer;
+    const fire = () => {
+      this.#timers.delete(timer);
+      callback();
+    };
+    // Runtimes drop the fraction of a delay, so the timer would fire early.
+    const delay = Math.min(Math.ceil(Math.max(delayMs, 0)), MAX_TIMER_MS);
+    this.#timers.set(timer, setTimeout(fire, delay));
+    return timer;
+  }
+
+  clearTimer(timer: number): void {
+    const handle = this.#timers.get(timer);
+    if (handle === undefined) return;
+    this.#timers.delete(timer);
+    clearTimeout(handle);
+  }
+
+  schedule(callback: () => void): void {
+    this.#schedule ??= scheduler();
+    this.#scheduled.push(callback);
+    const now = this.now();
+    if (!this.#isRunning) this.#burstSince = now;
+    if (now - this.#burstSince < MAX_BURST_MS) this.#schedule(this.#runNext);
+    else {
+      this.#burstSince = now;
+      setTimeout(this.#runNext, 0);
+    }
+  }
+
+  readonly random = (): number => (this.#random ??= entropicRandom())();
+
+  readonly #runNext = (): void => {
+    this.#isRunning = true;
+    try {
+      this.#scheduled.shift()?.();
+    } finally {
+      this.#isRunning = false;
+    }
+  };
+}

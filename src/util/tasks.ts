@@ -1,0 +1,47 @@
+/**
+ * Promises that no caller awaits.
+ *
+ * @module
+ */
+
+/** Does nothing. Use it for the result of a promise that nobody needs. */
+export function noop(): void {}
+
+/**
+ * The asynchronous work that no caller awaits, such as storage writes. Every
+ * task has a function that handles its failure (H125).
+ */
+export class Tasks {
+  /** One promise for each running task. It resolves even if the task fails. */
+  readonly #running = new Set<Promise<void>>();
+  readonly #onError: (error: unknown) => void;
+
+  /** @param onError Handles the failures of tasks without their own handler. */
+  constructor(onError: (error: unknown) => void) {
+    this.#onError = onError;
+  }
+
+  /** Number of running tasks. */
+  get size(): number {
+    return this.#running.size;
+  }
+
+  /**
+   * Adds a task. If `work` rejects, calls `onError` with the reason. `onError`
+   * must not throw.
+   */
+  start(
+    work: Promise<void>,
+    onError: (error: unknown) => void = this.#onError,
+  ): void {
+    const task: Promise<void> = work.catch(onError).then(() => {
+      this.#running.delete(task);
+    });
+    this.#running.add(task);
+  }
+
+  /** Resolves when no task is running. Also waits for tasks added meanwhile. */
+  async idle(): Promise<void> {
+    while (this.#running.size > 0) await Promise.all(this.#running);
+  }
+}

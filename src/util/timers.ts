@@ -1,0 +1,118 @@
+/**
+ * Pauses and periodic calls.
+ *
+ * @module
+ */
+import { addOnAbort, removeOnAbort } from "./aborts.ts";
+import { systemClock, type TimerClock } from "./clock.ts";
+
+/** Resolves after `ms` milliseconds, or as soon as the signal aborts. */
+export function sleep(
+  ms: number,
+  { clock = systemClock(), signal }: {
+    readonly clock?: TimerClock | undefined;
+    readonly signal?: AbortSignal | undefined;
+  } = {},
+): Promise<void> {
+  return new Promise((resolve) => {
+    const end = () => {
+      clock.clearTimer(timer);
+      if (signal !== undefined) removeOnAbort(signal, end);
+      resolve();
+    };
+    const timer = clock.setTimer(end, ms);
+    if (signal?.aborted === true) end();
+    else if (signal !== undefined) addOnAbort(signal, end);
+  });
+}
+
+/** Options of {@linkcode Ticker}. */
+export interface TickerOptions {
+  readonly clock: TimerClock;
+  readonly tickMs: number;
+  /**
+   * Gives the ticks a fixed rate, and shifts them by this fraction of `tickMs`.
+   * The tick after a late one then comes sooner. A random phase makes hosts that
+   * start together tick at different times (H16).
+   *
+   * Without a phase, two ticks are always at least `tickMs` apart.
+   */
+  readonly phase?: number;
+  /** Gets the number of milliseconds by which the tick is late. */
+  readonly onTick: (lateMs: number) => void;
+}
+
+/**
+ * Calls `onTick` periodically. Unlike `setInterval`, it skips missed ticks.
+ *
+ * After a long delay, a ticker with a fixed rate first lets the process read the
+ * network. Otherwise, its next ticks could make a peer seem silent although the
+ * messages of this peer wait in a socket buffer (H116).
+ */
+export class Ticker {
+  readonly #options: TickerOptions;
+  /** Time from which ticks with a fixed rate are counted. */
+  readonly #epoch: number | undefined;
+  /** Time of the next tick. Only valid while the timer runs. */
+  #nextAt = 0;
+  #timer: number | null = null;
+  /**
+   * True while a late tick is postponed, so that the host can first read the
+   * network.
+   */
+  #drained = false;
+
+  constructor(options: TickerOptions) {
+    this.#options = options;
+    const { clock, phase, tickMs } = options;
+    if (phase !== undefined) this.#epoch = clock.now() + phase * tickMs;
+  }
+
+  /** Starts the ticks, unless they are running. */
+  start(): this {
+    if (this.#timer === null) this.#arm(this.#options.clock.now());
+    return this;
+  }
+
+  /** Stops the ticks. */
+  stop(): void {
+    if (this.#timer === null) return;
+    this.#options.clock.clearTimer(this.#timer);
+    this.#timer = null;
+    this.#drained = false;
+  }
+
+  #arm(now: number): void {
+    const { tickMs } = this.#options;
+    const epoch = this.#epoch ?? now;
+    const passed = Math.floor((now - epoch) / tickMs);
+    this.#nextAt = epoch + (passed + 1) * tickMs;
+    this.#wait(this.#epoch === undefined ? tickMs : this.#nextAt - now);
+  }
+
+  #wait(delayMs: number): void {
+    // A clock that rounds down would never get past the last fraction of a
+    // millisecond: it would fire timers of 0 ms forever (H119).
+    const wholeMs = Math.ceil(delayMs);
+    this.#timer = this.#options.clock.setTimer(() => this.#fire(), wholeMs);
+  }
+
+  #fire(): void {
+    const { clock, onTick, tickMs } = this.#options;
+    const now = clock.now();
+    if (now < this.#nextAt) {
+      this.#wait(this.#nextAt - now);
+      return;
+    }
+    const hasStalled = this.#epoch !== undefined && now - this.#nextAt > tickMs;
+    if (hasStalled && !this.#drained) {
+      this.#drained = true;
+      this.#wait(1);
+      return;
+    }
+    this.#drained = false;
+    const lateMs = now - this.#nextAt;
+    this.#arm(now);
+    onTick(lateMs);
+  }
+}
