@@ -236,13 +236,8 @@ export function decodeConfChange(bytes: Uint8Array): ConfChange {
 /**
  * Converts a configuration to plain arrays, for CBOR in the storage and on the
  * network.
- *
- * @param hasOrigin Set this if the reader's version supports origins.
  */
-export function confStateToArray(
-  conf: ConfState,
-  hasOrigin: boolean = true,
-): unknown[] {
+export function confStateToArray(conf: ConfState): unknown[] {
   return [
     conf.voters,
     conf.votersOutgoing,
@@ -255,7 +250,7 @@ export function confStateToArray(
     conf.version,
     conf.staging,
     conf.incarnations.map(({ id, incarnation }) => [id, incarnation]),
-    ...(hasOrigin ? originToArray(conf) : []),
+    ...originToArray(conf),
   ];
 }
 

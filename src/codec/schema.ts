@@ -1,13 +1,13 @@
 /**
- * Zod schemas for all data from outside. No other module of the library imports
- * zod. The module exports only `parse…` functions.
+ * Zod schemas for configurations and for data from the network. The module
+ * exports only `parse…` functions, never the schemas.
  *
  * @module
  */
 import * as z from "zod";
 import type { ConfChange, ConfState } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
-import type { Envelope, Relay } from "../contracts/transport.ts";
+import type { Relay } from "../contracts/transport.ts";
 
 const MAX_MEMBERS = 1_000;
 /** The highest `origin` of a configuration. */
@@ -39,7 +39,10 @@ const confChange = z.tuple([
   z.array(confStep).max(MAX_MEMBERS),
 ]);
 
-const confParts = [
+/** 0 means that the cluster id is unknown. */
+const origin = z.int().min(0).max(MAX_ORIGIN);
+
+const confState = z.tuple([
   ids,
   ids,
   ids,
@@ -48,23 +51,13 @@ const confParts = [
   z.boolean(),
   z.array(id).max(1_000_000),
   z.array(z.tuple([id, address])).max(2 * MAX_MEMBERS),
-] as const;
-
-const origin = z.int().min(1).max(MAX_ORIGIN);
-
-const confState = z.union([
-  z.tuple([
-    ...confParts,
-    z.int().min(0),
-    ids,
-    z.array(z.tuple([id, incarnation])).max(2 * MAX_MEMBERS),
-    // Missing if the origin is unknown.
-    origin.optional(),
-    // Only after a restore from a backup.
-    z.int().min(1).optional(),
-  ]),
-  // The format before versions, staging and incarnations were added.
-  z.tuple(confParts),
+  z.int().min(0),
+  ids,
+  z.array(z.tuple([id, incarnation])).max(2 * MAX_MEMBERS),
+  // Missing if the cluster id is unknown.
+  origin.positive().optional(),
+  // Only after a restore from a backup.
+  z.int().min(1).optional(),
 ]);
 
 /** Validates the id of a data directory. */
@@ -107,9 +100,9 @@ export function parseConfState(input: unknown): ConfState {
     autoLeave,
     removed,
     addresses,
-    version = 0,
-    staging = [],
-    incarnations = [],
+    version,
+    staging,
+    incarnations,
     origin = 0,
     restoredThrough,
   ] = confState.parse(input);
@@ -176,14 +169,6 @@ const relay = z.tuple([
 ]);
 
 /**
- * The number and the origin of a group. Before protocol version 4, messages
- * contain only the number.
- */
-const groupAndOrigin = z.tuple([id, origin]);
-/** Since protocol version 6. The origin is 0 if unknown. */
-const groupAndRelay = z.tuple([id, z.int().min(0).max(MAX_ORIGIN), relay]);
-
-/**
  * Validates an id in a message. This function and some others run for
  * every message. So they check the value without the schema, which is ten times
  * as fast. They use the schema only to create the error for an invalid value.
@@ -227,34 +212,19 @@ export function relayToArray(value: Relay): unknown[] {
   return [RELAYS.indexOf(value.type), value.address, disk];
 }
 
-function relayFromArray([code, at, disk]: z.infer<typeof relay>): Relay {
+/** Validates the relay of a message or a snapshot, which may be `null`. */
+export function parseRelay(input: unknown): Relay | undefined {
+  if (input === null) return undefined;
+  const [code, at, disk] = relay.parse(input);
   const type = RELAYS[code] ?? "to";
   return type === "from"
     ? { type, address: at, incarnation: disk }
     : { type, address: at };
 }
 
-/**
- * Validates an item of a message: the id of its group, and its origin and relay
- * if it has them.
- */
-export function parseGroup(input: unknown): Omit<Envelope, "message"> {
-  if (!Array.isArray(input)) return { group: parseId(input) };
-  if (input.length < 3) {
-    const [group, origin] = isGroupAndOrigin(input)
-      ? input
-      : groupAndOrigin.parse(input);
-    return { group, origin };
-  }
-  const [group, origin, way] = groupAndRelay.parse(input);
-  const relay = relayFromArray(way);
-  return origin === 0 ? { group, relay } : { group, origin, relay };
-}
-
-function isGroupAndOrigin(items: unknown[]): items is [number, number] {
-  const [group, origin] = items;
-  return isNatural(group) && group > 0 && isNatural(origin) && origin > 0 &&
-    origin <= MAX_ORIGIN;
+/** Validates an item of a message: the cluster id, or 0. */
+export function parseOrigin(input: unknown): number {
+  return isNatural(input) && input <= MAX_ORIGIN ? input : origin.parse(input);
 }
 
 const frameItems = z.custom<readonly unknown[][]>(
@@ -324,7 +294,7 @@ export interface Accept {
   /** Id of the acceptor's data directory, or `null` if unknown. */
   readonly incarnation: string | null;
   /** Missing if the acceptor announces no features. */
-  readonly features?: readonly string[];
+  readonly features?: readonly string[] | undefined;
 }
 
 /** The response of a host that refuses a connection. */
@@ -385,31 +355,25 @@ const hello = z.tuple([
   address.nullable(),
   address,
   z.int().min(0).max(PURPOSES.length - 1),
-  incarnation.nullish(),
+  incarnation.nullable(),
 ], z.unknown());
 const accept = z.tuple([
   version,
   address.nullable(),
-  incarnation.nullish(),
-  featureNames.optional(),
+  incarnation.nullable(),
+  featureNames.nullable(),
 ], z.unknown());
 const refusal = z.tuple([shortText, shortText], z.unknown());
 const crc = z.int().min(0).max(0xffff_ffff);
-const snapshotHead = [id, id, id, id, id, id, z.unknown()] as const;
-const snapshotToken = z.string().min(1).max(512).nullable();
-// Versions before 6 do not contain a relay, and versions before 5 do not contain
-// the size of the data. Version 2 supports neither tokens nor checksums of
-// chunks.
-const snapshotStart = z.union([
-  z.tuple([...snapshotHead, snapshotToken, natural.nullable(), relay]),
-  z.tuple([...snapshotHead, snapshotToken, natural.nullable()]),
-  z.tuple([...snapshotHead, snapshotToken]),
-  z.tuple(snapshotHead),
+const snapshotToken = z.string().min(1).max(512);
+const snapshotStart = z.tuple([
+  ...[id, id, id, id, id, id] as const,
+  z.unknown(),
+  snapshotToken.nullable(),
+  natural.nullable(),
+  z.unknown(),
 ]);
-const snapshotChunk = z.union([
-  z.tuple([natural, z.instanceof(Uint8Array), crc]),
-  z.tuple([natural, z.instanceof(Uint8Array)]),
-]);
+const snapshotChunk = z.tuple([natural, bytes, crc]);
 const snapshotEnd = z.tuple([natural, crc]);
 const snapshotAck = z.tuple([z.boolean(), shortText]);
 
@@ -449,8 +413,14 @@ export function parseHello(input: unknown): Hello {
     clientAddress,
     target,
     purpose: PURPOSES[purpose] ?? "messages",
-    incarnation: disk ?? null,
+    incarnation: disk,
   };
+}
+
+/** The inverse of {@linkcode parseAccept}. */
+export function acceptToArray(value: Accept): unknown[] {
+  const { clientAddress, features = null, incarnation, version } = value;
+  return [version, clientAddress, incarnation, features];
 }
 
 /** Validates a decoded {@linkcode Accept}. */
@@ -459,8 +429,8 @@ export function parseAccept(input: unknown): Accept {
   return {
     version: chosen,
     clientAddress,
-    incarnation: disk ?? null,
-    ...(features === undefined ? {} : { features }),
+    incarnation: disk,
+    ...(features === null ? {} : { features }),
   };
 }
 
@@ -477,7 +447,8 @@ export function parseSnapshotStart(input: unknown): SnapshotStart {
   const meta = { index, term: snapshotTerm, conf: parseConfState(conf) };
   const data = { token: token ?? undefined, bytes: bytes ?? undefined };
   const start = { group, from, to, term, meta, ...data };
-  return way === undefined ? start : { ...start, relay: relayFromArray(way) };
+  const relay = parseRelay(way);
+  return relay === undefined ? start : { ...start, relay };
 }
 
 /** Validates the offset from which a receiver wants to get a snapshot. */
@@ -486,12 +457,12 @@ export function parseSnapshotWanted(input: unknown): number {
 }
 
 /**
- * Validates a chunk of a snapshot: offset, bytes, and since version 3 the
- * CRC-32 of everything sent in this transfer, including this chunk.
+ * Validates a chunk of a snapshot: offset, bytes, and the CRC-32 of everything
+ * sent in this transfer, including this chunk.
  */
 export function parseSnapshotChunk(
   input: unknown,
-): readonly [number, Uint8Array, number?] {
+): readonly [number, Uint8Array, number] {
   return snapshotChunk.parse(input);
 }
 

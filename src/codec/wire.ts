@@ -35,28 +35,7 @@ export const DEFAULT_MAX_FRAME_BYTES: number = 16 << 20;
 export const MAX_HANDSHAKE_BYTES = 4_096;
 
 /** The supported protocol versions. */
-export const PROTOCOL_VERSIONS = { min: 2, max: 6 } as const;
-
-/**
- * The first version in which the receiver of a snapshot requests a start
- * offset, and in which each chunk has a checksum.
- */
-export const RESUMING_VERSION = 3;
-
-/**
- * The first version in which heartbeats and their responses have the field
- * `stamp`, and in which every message can contain the origin of the group.
- */
-export const STAMPING_VERSION = 4;
-
-/** The first version in which the start of a snapshot contains its size. */
-export const SIZING_VERSION = 5;
-
-/**
- * The first version in which a host can pass on messages and snapshots between
- * two other hosts.
- */
-export const RELAYING_VERSION = 6;
+export const PROTOCOL_VERSIONS = { min: 1, max: 1 } as const;
 
 /**
  * The byte after the length, with the version in the upper half and the kind in
@@ -78,7 +57,6 @@ export const FRAME_KIND = {
   snapshotChunk: 0x15,
   snapshotEnd: 0x16,
   snapshotAck: 0x17,
-  /** Since version 3. */
   snapshotWanted: 0x18,
 } as const;
 
@@ -104,16 +82,10 @@ const CONTROL_LIMITS = { maxDepth: 6, maxItems: 1 << 20 } as const;
 const ENVELOPES_HEAD_BYTES = 3;
 const FRAME_START_BYTES = FRAME_HEADER_BYTES + ENVELOPES_HEAD_BYTES;
 
-/** Options of {@linkcode decodeFrame}. */
+/** Options of {@linkcode writeFrames} and {@linkcode decodeFrame}. */
 export interface FrameLimits {
   /** Maximum length of a frame. Default {@linkcode DEFAULT_MAX_FRAME_BYTES}. */
   readonly maxFrameBytes?: number | undefined;
-}
-
-/** Options of {@linkcode writeFrames}. */
-export interface FrameOptions extends FrameLimits {
-  /** The protocol version of the receiver. Default: the newest version. */
-  readonly version?: number | undefined;
 }
 
 /**
@@ -121,17 +93,14 @@ export interface FrameOptions extends FrameLimits {
  * either all envelopes or none.
  *
  * @returns `true` if they were written, `false` if a single envelope is too
- * large or has a relay that the receiver's version does not support.
+ * large.
  */
 export function writeFrames(
   writer: CborWriter,
   envelopes: readonly Envelope[],
-  options: FrameOptions = {},
+  limits: FrameLimits = {},
 ): boolean {
-  const maxBytes = options.maxFrameBytes ?? DEFAULT_MAX_FRAME_BYTES;
-  const { version = PROTOCOL_VERSIONS.max } = options;
-  const hasStamps = version >= STAMPING_VERSION;
-  const hasRelays = version >= RELAYING_VERSION;
+  const maxBytes = limits.maxFrameBytes ?? DEFAULT_MAX_FRAME_BYTES;
   const undo = writer.length;
   let start = beginFrame(writer);
   let firstItem = writer.items;
@@ -139,8 +108,7 @@ export function writeFrames(
   for (const envelope of envelopes) {
     const envelopeStart = writer.length;
     const envelopeItems = writer.items;
-    const fits = (hasRelays || envelope.relay === undefined) &&
-      writeEnvelope(writer, envelope, hasStamps);
+    const fits = writeEnvelope(writer, envelope);
     count++;
     if (
       fits && writer.length - start - 4 <= maxBytes &&
@@ -190,10 +158,10 @@ function endFrame(
  */
 export function encodeFrame(
   envelopes: readonly Envelope[],
-  options: FrameOptions = {},
+  limits: FrameLimits = {},
 ): Uint8Array {
   const writer = new CborWriter();
-  const isWritten = writeFrames(writer, envelopes, options);
+  const isWritten = writeFrames(writer, envelopes, limits);
   const frame = writer.finish();
   if (isWritten && readLength(frame, 0) + 4 === frame.length) return frame;
   throw new RaftError(

@@ -1,8 +1,8 @@
 /**
- * The form of messages on the network: `[tag, group, from, to, term, …]`. Since
- * protocol version 4, `[group, origin]` can replace `group`, and since version 6
- * `[group, origin, relay]`. {@linkcode LAYOUTS} lists the remaining items of
- * every message.
+ * The form of messages on the network:
+ * `[tag, group, from, to, term, cluster id, relay, …]`. The cluster id is 0 if it
+ * is unknown, and the relay is `null` for a direct message. {@linkcode LAYOUTS}
+ * lists the remaining items of every message.
  *
  * @module
  */
@@ -31,29 +31,25 @@ import {
   parseBytesList,
   parseEntryList,
   parseFlag,
-  parseGroup,
   parseId,
   parseIncarnation,
   parseNatural,
+  parseOrigin,
   parseProposedChange,
+  parseRelay,
   relayToArray,
   type WireEntries,
 } from "./schema.ts";
 import type { Envelope } from "../contracts/transport.ts";
 
+/** Number of items before the fields in {@linkcode LAYOUTS}. */
+const HEAD_WIDTH = 7;
+
 /** How one field of a message is written and read. */
 interface Field<T> {
   /** Number of array items that the field takes up in a message. */
   readonly width: number;
-  /** True if protocol versions below 4 do not have the field. */
-  readonly isStamp?: boolean;
-  /** True for a last field that is left out if its value is `undefined`. */
-  readonly isRare?: boolean;
-  /**
-   * @param hasStamps Whether the receiver knows the fields with `isStamp`. They
-   *   exist since protocol version 4.
-   */
-  readonly write: (writer: CborWriter, value: T, hasStamps: boolean) => void;
+  readonly write: (writer: CborWriter, value: T) => void;
   /**
    * @param items The whole message.
    * @param at Position of the field's first item.
@@ -88,19 +84,18 @@ const flag: Field<boolean> = {
   read: (items, at) => parseFlag(items[at]),
 };
 
-const rareFlag: Field<true | undefined> = {
+/** A flag that is either present or missing. */
+const optionalFlag: Field<true | undefined> = {
   width: 1,
-  isRare: true,
-  write: (writer) => writer.bool(true),
-  read: (items, at) => at < items.length && parseFlag(items[at]) || undefined,
+  write: (writer, value) => writer.bool(value === true),
+  read: (items, at) => parseFlag(items[at]) || undefined,
 };
 
-const rareIncarnation: Field<string | undefined> = {
+const optionalIncarnation: Field<string | undefined> = {
   width: 1,
-  isRare: true,
-  write: (writer, value) => writer.value(value),
+  write: (writer, value) => writer.value(value ?? null),
   read: (items, at) =>
-    at < items.length ? parseIncarnation(items[at]) : undefined,
+    items[at] === null ? undefined : parseIncarnation(items[at]),
 };
 
 /** A number that can be missing. It is then sent as 0. */
@@ -108,14 +103,6 @@ const optional: Field<number | undefined> = {
   width: 1,
   write: (writer, value) => writer.uint(value ?? 0),
   read: (items, at) => parseNatural(items[at]) || undefined,
-};
-
-const stamp: Field<number | undefined> = {
-  width: 1,
-  isStamp: true,
-  write: (writer, value) => writer.uint(value ?? 0),
-  read: (items, at) =>
-    items[at] === undefined ? undefined : parseNatural(items[at]),
 };
 
 const entryId: Field<EntryId | undefined> = {
@@ -152,17 +139,17 @@ function choice<const Texts extends readonly string[]>(
 function nullable<T>(field: Field<T>): Field<T | null> {
   return {
     ...field,
-    write: (writer, value, hasStamps) =>
-      value === null ? writer.uint(0) : field.write(writer, value, hasStamps),
+    write: (writer, value) =>
+      value === null ? writer.uint(0) : field.write(writer, value),
     read: (items, at) => items[at] === 0 ? null : field.read(items, at),
   };
 }
 
 const founding: Field<ConfState | undefined> = {
   width: 1,
-  write(writer, conf, hasStamps) {
+  write(writer, conf) {
     if (conf === undefined) writer.null();
-    else writer.value(confStateToArray(conf, hasStamps));
+    else writer.value(confStateToArray(conf));
   },
   read: (items, at) =>
     items[at] === null ? undefined : confStateFromArray(items[at]),
@@ -170,10 +157,10 @@ const founding: Field<ConfState | undefined> = {
 
 const snapshot: Field<SnapshotMeta> = {
   width: 3,
-  write(writer, { conf, index, term }, hasStamps) {
+  write(writer, { conf, index, term }) {
     writer.uint(index);
     writer.uint(term);
-    writer.value(confStateToArray(conf, hasStamps));
+    writer.value(confStateToArray(conf));
   },
   read: (items, at) => ({
     index: parseNatural(items[at]),
@@ -226,8 +213,8 @@ const entries: Field<readonly Entry[]> = {
   read: (items, at) =>
     readEntries(repack(parseEntryList(items[at])), {
       term: parseNatural(items[4]),
-      prevLogIndex: parseNatural(items[5]),
-      prevLogTerm: parseNatural(items[6]),
+      prevLogIndex: parseNatural(items[HEAD_WIDTH]),
+      prevLogTerm: parseNatural(items[HEAD_WIDTH + 1]),
     }),
 };
 
@@ -249,28 +236,28 @@ const LAYOUTS: {
     commitIndex: natural,
     entries,
     founding,
-    recheck: rareFlag,
+    recheck: optionalFlag,
   }],
   appendEntriesResponse: [6, {
     reject: flag,
     index: natural,
     hintIndex: natural,
     hintTerm: natural,
-    recheck: rareFlag,
+    recheck: optionalFlag,
   }],
   heartbeat: [7, {
     commitIndex: natural,
     round: natural,
     sentAt: natural,
     leaderCommit: optional,
-    stamp,
+    stamp: optional,
   }],
   heartbeatResponse: [8, {
     round: natural,
     sentAt: natural,
     leaseMs: natural,
     priority: natural,
-    stamp,
+    stamp: optional,
   }],
   installSnapshot: [9, { snapshot }],
   timeoutNow: [10, {}],
@@ -301,7 +288,7 @@ const LAYOUTS: {
   removed: [16, {
     reason: choice(["removed", "replacedDisk", "otherGroup", "otherMembers"]),
     version: natural,
-    incarnation: rareIncarnation,
+    incarnation: optionalIncarnation,
   }],
   quiesce: [17, { commitIndex: natural }],
 };
@@ -315,16 +302,11 @@ const MOST_OVERHEAD = 4;
 export const SMALL_BUFFER_BYTES = 4_096;
 
 /**
- * Number of items at the start of every message: tag, group, from, to and term.
- */
-const HEAD_WIDTH = 5;
-
-/**
  * A field of any type. `write` is declared as a method, because TypeScript then
  * accepts fields of all types.
  */
 interface AnyField extends Omit<Field<unknown>, "write"> {
-  write(writer: CborWriter, value: unknown, hasStamps: boolean): void;
+  write(writer: CborWriter, value: unknown): void;
 }
 
 /** The layout of one type of message. */
@@ -332,10 +314,8 @@ interface Form {
   readonly type: string;
   readonly tag: number;
   readonly fields: readonly (readonly [name: string, field: AnyField])[];
-  /** Number of items in a message: without and with its optional last field. */
-  readonly widths: readonly [number, number];
-  /** Name of the field with `isRare`. A message with a stamp has none. */
-  readonly rare: string | undefined;
+  /** Number of items in a message. */
+  readonly width: number;
 }
 
 const FORMS: readonly Form[] = Object.entries(LAYOUTS).map(
@@ -343,10 +323,7 @@ const FORMS: readonly Form[] = Object.entries(LAYOUTS).map(
     const fields = Object.entries<AnyField>(layout);
     let width = HEAD_WIDTH;
     for (const [, field] of fields) width += field.width;
-    const stamps = fields.filter(([, { isStamp }]) => isStamp === true).length;
-    const rare = fields.find(([, { isRare }]) => isRare === true)?.[0];
-    const least = width - (rare === undefined ? stamps : 1);
-    return { type, tag, fields, widths: [least, width], rare };
+    return { type, tag, fields, width };
   },
 );
 const BY_TYPE = new Map(FORMS.map((form) => [form.type, form]));
@@ -355,35 +332,26 @@ const BY_TAG = new Map<unknown, Form>(FORMS.map((form) => [form.tag, form]));
 /**
  * Appends an envelope.
  *
- * @param hasStamps Whether the receiver's version supports stamps and origins.
  * @returns False if the message has more entries or commands than allowed.
  */
 export function writeEnvelope(
   writer: CborWriter,
   { group, origin = 0, message, relay }: Envelope,
-  hasStamps: boolean,
 ): boolean {
   const form = BY_TYPE.get(message.type);
   if (form === undefined) fail(`unknown type ${message.type}`);
   // The cast is safe, because the layout has every field of the message.
   const values = message as unknown as Readonly<Record<string, unknown>>;
-  const { rare } = form;
-  const isFull = rare === undefined ? hasStamps : values[rare] !== undefined;
-  writer.array(form.widths[isFull ? 1 : 0]);
+  writer.array(form.width);
   writer.uint(form.tag);
-  if (relay !== undefined) writer.value([group, origin, relayToArray(relay)]);
-  else if (hasStamps && origin !== 0) {
-    writer.array(2);
-    writer.uint(group);
-    writer.uint(origin);
-  } else writer.uint(group);
+  writer.uint(group);
   writer.uint(message.from);
   writer.uint(message.to);
   writer.uint(message.term);
-  for (const [name, field] of form.fields) {
-    if (!isFull && (field.isStamp === true || name === rare)) continue;
-    field.write(writer, values[name], hasStamps);
-  }
+  writer.uint(origin);
+  if (relay === undefined) writer.null();
+  else writer.value(relayToArray(relay));
+  for (const [name, field] of form.fields) field.write(writer, values[name]);
   if (message.type === "appendEntries") {
     return message.entries.length <= MAX_MESSAGE_ENTRIES;
   }
@@ -401,12 +369,11 @@ export function writeEnvelope(
 export function readEnvelope(items: readonly unknown[]): Envelope {
   const form = BY_TAG.get(items[0]);
   if (form === undefined) fail("its tag is unknown");
-  const { fields, type, widths } = form;
-  if (!widths.includes(items.length)) {
-    fail(`${type} has ${items.length} items`);
-  }
-  const address = parseGroup(items[1]);
-  const { group, origin, relay } = address;
+  const { fields, type, width } = form;
+  if (items.length !== width) fail(`${type} has ${items.length} items`);
+  const group = parseId(items[1]);
+  const origin = parseOrigin(items[5]);
+  const relay = parseRelay(items[6]);
   const values: Record<string, unknown> = {
     type,
     from: parseId(items[2]),
@@ -425,12 +392,10 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   }
   // The cast is safe, because the layout has every field of the message.
   const message = values as unknown as Message;
-  if (relay !== undefined || origin === undefined) {
-    return { ...address, message };
-  }
-  // Nearly all messages have an origin and no relay. For these messages,
-  // listing the fields is much faster than the spread above.
-  return { group, origin, message };
+  const envelope = origin === 0
+    ? { group, message }
+    : { group, origin, message };
+  return relay === undefined ? envelope : { ...envelope, relay };
 }
 
 function readEntries(

@@ -245,8 +245,8 @@ export type GroupEvent =
     readonly bytes: number;
     /**
      * Size of the whole snapshot in bytes, or `null` if it is still unknown. It
-     * is unknown while a snapshot is being taken, and for snapshots from hosts
-     * with protocol version 4 or lower. In the last event, it equals `bytes`.
+     * is unknown while a snapshot is being taken, or if the transport does not
+     * pass on the size. In the last event, it equals `bytes`.
      */
     readonly total: number | null;
   }

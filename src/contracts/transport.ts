@@ -270,8 +270,7 @@ export interface Transport {
    *
    * @returns `true` if the frame was queued, `false` if it was dropped. The
    * proposals in a dropped frame never arrive. Its messages without entries may
-   * still arrive. The transport drops messages with `relay` if the peer's
-   * protocol version does not support them.
+   * still arrive.
    */
   send(address: string, envelopes: readonly Envelope[]): boolean;
   /**

@@ -162,10 +162,9 @@ export interface Heartbeat extends MessageHeader {
    */
   readonly leaderCommit?: LogIndex | undefined;
   /**
-   * A stamp from the receiver's answer to an earlier heartbeat; 0 if there is
-   * none yet. All writes that were acknowledged before the receiver created the
-   * stamp have an index of at most `leaderCommit`. Absent if the leader uses a
-   * wire protocol below version 4.
+   * A stamp from the receiver's answer to an earlier heartbeat; absent or 0 if
+   * there is none yet. All writes that were acknowledged before the receiver
+   * created the stamp have an index of at most `leaderCommit`.
    */
   readonly stamp?: number | undefined;
 }

@@ -106,33 +106,43 @@ describe("decodeFrame()", () => {
 
   it("rejects 0 as the id of a group or a member (H15)", () => {
     for (const at of [1, 2, 3]) {
-      const fields = [7, 1, 1, 2, 3, 0, 0, 0, 0];
+      const fields = [7, 1, 1, 2, 3, 0, null, 0, 0, 0, 0, 0];
       fields[at] = 0;
       assertMalformed(framed([fields]));
     }
-    assertEquals(decodeFrame(framed([[7, 1, 1, 2, 3, 0, 0, 0, 0]])).length, 1);
+    assertEquals(
+      decodeFrame(framed([[7, 1, 1, 2, 3, 0, null, 0, 0, 0, 0, 0]])).length,
+      1,
+    );
   });
 
   it("rejects unknown tags, missing or additional fields, and fields of the wrong type (H136)", () => {
-    const heartbeat = [7, 1, 1, 2, 3, 0, 0, 0, 0];
+    const heartbeat = [7, 1, 1, 2, 3, 0, null, 0, 0, 0, 0, 0];
     assertMalformed(framed([[0, ...heartbeat.slice(1)]]));
     assertMalformed(framed([[99, ...heartbeat.slice(1)]]));
-    assertMalformed(framed([heartbeat.slice(0, 8)]));
+    assertMalformed(framed([heartbeat.slice(0, -1)]));
     assertMalformed(framed([[...heartbeat, true]]));
-    assertMalformed(framed([[...heartbeat, 0, 0]]));
-    assertMalformed(framed([[...heartbeat.slice(0, 8), true]]));
-    assertMalformed(framed([[...heartbeat.slice(0, 8), "0"]]));
-    assertMalformed(framed([[13, 1, 1, 2, 0, 5, 99, 0, 0]]));
+    assertMalformed(framed([[...heartbeat, 0]]));
+    assertMalformed(framed([[...heartbeat.slice(0, -1), true]]));
+    assertMalformed(framed([[...heartbeat.slice(0, -1), "0"]]));
+    assertMalformed(framed([[13, 1, 1, 2, 0, 0, null, 5, 99, 0, 0]]));
     assertMalformed(framed([[]]));
-    for (const group of [[1], [1, 0], [1, 2 ** 32], [1, 2, 3], [0, 1]]) {
-      assertMalformed(framed([[7, group, ...heartbeat.slice(2)]]));
+    for (
+      const route of [[2 ** 32, null], [null, null], [0, 0], [0, [
+        3,
+        "a:1",
+        null,
+      ]]]
+    ) {
+      const items = [...heartbeat.slice(0, 5), ...route, ...heartbeat.slice(7)];
+      assertMalformed(framed([items]));
     }
     assertMalformed(framed(7));
   });
 
   it("rejects entries that cannot be in a leader's log (H136)", () => {
-    const start = [5, 1, 1, 2, 3, 0, 0, 0];
-    const end = null;
+    const start = [5, 1, 1, 2, 3, 0, null, 0, 0, 0];
+    const end = [null, false];
     const none = new Uint8Array(0);
     const some = new Uint8Array(1);
     for (
@@ -148,15 +158,15 @@ describe("decodeFrame()", () => {
         [1, none, none],
         "text",
       ]
-    ) assertMalformed(framed([[...start, entries, end]]));
+    ) assertMalformed(framed([[...start, entries, ...end]]));
     assertEquals(
-      decodeFrame(framed([[...start, [2, 3, none], end]])).length,
+      decodeFrame(framed([[...start, [2, 3, none], ...end]])).length,
       1,
     );
-    const behind = [5, 1, 1, 2, 3, 4, 2, 0];
-    assertMalformed(framed([[...behind, [2, 1, none], end]]));
+    const behind = [5, 1, 1, 2, 3, 0, null, 4, 2, 0];
+    assertMalformed(framed([[...behind, [2, 1, none], ...end]]));
     assertEquals(
-      decodeFrame(framed([[...behind, [2, 2, none], end]])).length,
+      decodeFrame(framed([[...behind, [2, 2, none], ...end]])).length,
       1,
     );
   });

@@ -5,9 +5,6 @@
  * receiver confirms the snapshot. Meanwhile, the receiver sends pongs, so that
  * the sender does not give up while the receiver's disk is busy.
  *
- * In protocol version 2, a transfer always starts at offset 0, and only the end
- * frame has a checksum.
- *
  * @module
  */
 import { confStateToArray } from "../../src/codec/cbor.ts";
@@ -25,10 +22,6 @@ import {
   decodeControl,
   encodeControlFrame,
   FRAME_KIND,
-  RELAYING_VERSION,
-  RESUMING_VERSION,
-  SIZING_VERSION,
-  STAMPING_VERSION,
 } from "../../src/codec/wire.ts";
 import { type ByteChannel, RejectedError } from "./channel.ts";
 import { crc32 } from "./crc32.ts";
@@ -111,19 +104,15 @@ export async function sendSnapshot(
     // Read and write at the same time. The receiver can report a failure before
     // it has received the whole snapshot.
     const { verdict, wanted } = readAnswers(opened, watch);
-    const { version } = opened.accept;
-    if (transfer.relay !== undefined && version < RELAYING_VERSION) {
-      throw failed(address, "the peer does not support relays");
-    }
-    const start = startToArray(transfer, version);
     const maxBytes = Math.min(
       MAX_CHUNK_BYTES,
       dialler.config.maxFrameBytes - CHUNK_OVERHEAD_BYTES,
     );
-    const source = { maxBytes, signal, start };
-    const written = version >= RESUMING_VERSION
-      ? writeWanted(channel, transfer, { ...source, wanted })
-      : writeWhole(channel, transfer, source);
+    const written = writeSnapshot(channel, transfer, {
+      maxBytes,
+      signal,
+      wanted,
+    });
     const problem = await Promise.race([
       verdict,
       written.then(() => verdict, (error) => {
@@ -235,60 +224,43 @@ async function write(
 
 function startToArray(
   { group, from, to, term, meta, token, bytes, relay }: SnapshotTransfer,
-  version: number,
 ): unknown[] {
-  const conf = confStateToArray(meta.conf, version >= STAMPING_VERSION);
   return [
-    ...[group, from, to, term, meta.index, meta.term, conf],
-    ...version >= RESUMING_VERSION ? [token ?? null] : [],
-    ...version >= SIZING_VERSION ? [bytes ?? null] : [],
-    ...relay === undefined ? [] : [relayToArray(relay)],
+    ...[group, from, to, term],
+    ...[meta.index, meta.term, confStateToArray(meta.conf)],
+    token ?? null,
+    bytes ?? null,
+    relay === undefined ? null : relayToArray(relay),
   ];
 }
 
 /** How to write a snapshot. */
 interface Writing {
-  readonly start: readonly unknown[];
+  /** Resolves with the offset to start from. */
+  readonly wanted: Promise<number>;
   /** Maximum size of a chunk in bytes. */
   readonly maxBytes: number;
   readonly signal: AbortSignal;
 }
 
-async function writeWanted(
+async function writeSnapshot(
   channel: ByteChannel,
   transfer: SnapshotTransfer,
-  { start, wanted, ...cut }: Writing & { readonly wanted: Promise<number> },
+  { wanted, ...cut }: Writing,
 ): Promise<void> {
-  await write(channel, FRAME_KIND.snapshotStart, start);
+  await write(channel, FRAME_KIND.snapshotStart, startToArray(transfer));
   let offset = await wanted;
   let checksum = 0;
-  for await (const piece of pieces(transfer.chunks(offset), cut)) {
-    checksum = crc32(piece, checksum);
-    const chunk = [offset, piece, checksum];
+  for await (const bytes of splitChunks(transfer.chunks(offset), cut)) {
+    checksum = crc32(bytes, checksum);
+    const chunk = [offset, bytes, checksum];
     await write(channel, FRAME_KIND.snapshotChunk, chunk);
-    offset += piece.length;
+    offset += bytes.length;
   }
   await write(channel, FRAME_KIND.snapshotEnd, [offset, checksum]);
 }
 
-/** Writes a snapshot for protocol version 2. */
-async function writeWhole(
-  channel: ByteChannel,
-  transfer: SnapshotTransfer,
-  { start, ...cut }: Writing,
-): Promise<void> {
-  await write(channel, FRAME_KIND.snapshotStart, start);
-  let offset = 0;
-  let checksum = 0;
-  for await (const piece of pieces(transfer.chunks(), cut)) {
-    await write(channel, FRAME_KIND.snapshotChunk, [offset, piece]);
-    offset += piece.length;
-    checksum = crc32(piece, checksum);
-  }
-  await write(channel, FRAME_KIND.snapshotEnd, [offset, checksum]);
-}
-
-async function* pieces(
+async function* splitChunks(
   chunks: AsyncIterable<Uint8Array>,
   { maxBytes, signal }: Pick<Writing, "maxBytes" | "signal">,
 ): AsyncGenerator<Uint8Array, void, undefined> {
@@ -314,10 +286,10 @@ export interface Receiver {
 export async function receiveSnapshot(
   { handler, config }: Receiver,
   { channel, reader }: { channel: ByteChannel; reader: FrameReader },
-  sender: Pick<Hello, "address" | "incarnation" | "versions">,
+  sender: Pick<Hello, "address" | "incarnation">,
 ): Promise<void> {
   const watch = new Watch(channel, config);
-  const voice = new Voice(channel);
+  const writer = new FrameWriter(channel);
   // If the sender uses single HTTP requests, the receiver answers them with
   // these frames while it is busy. The HTTP server closes a connection that has
   // had no response for `handshakeTimeoutMs`, so send the frames more often.
@@ -326,18 +298,15 @@ export async function receiveSnapshot(
     clock: config.clock,
     tickMs: pulseMs,
     onTick: () => {
-      if (!voice.isBusy) voice.say(PONG).catch(() => channel.destroy());
+      if (!writer.isBusy) writer.write(PONG).catch(() => channel.destroy());
     },
   }).start();
-  const version = Math.min(sender.versions.max, config.protocol.max);
-  const ask = version < RESUMING_VERSION
-    ? undefined
-    : (offset: number) =>
-      voice.say(encodeControlFrame(FRAME_KIND.snapshotWanted, offset));
+  const ask = (offset: number) =>
+    writer.write(encodeControlFrame(FRAME_KIND.snapshotWanted, offset));
   try {
     const problem = await take({ handler, reader, watch, ask }, sender);
     pulse.stop();
-    await voice.say(
+    await writer.write(
       encodeControlFrame(FRAME_KIND.snapshotAck, [
         problem === "",
         problem.slice(0, 500).toWellFormed(),
@@ -347,7 +316,7 @@ export async function receiveSnapshot(
   } finally {
     pulse.stop();
     watch.stop();
-    await voice.silence();
+    await writer.drained();
   }
 }
 
@@ -355,7 +324,7 @@ export async function receiveSnapshot(
  * Writes frames in sequence, because a channel supports only one write at a
  * time.
  */
-class Voice {
+class FrameWriter {
   readonly #channel: ByteChannel;
   #last: Promise<void> = Promise.resolve();
   #waiting = 0;
@@ -370,19 +339,19 @@ class Voice {
   }
 
   /** Resolves when the frame is written. Rejects if the channel fails. */
-  async say(frame: Uint8Array): Promise<void> {
+  async write(frame: Uint8Array): Promise<void> {
     this.#waiting++;
-    const said = this.#last.then(() => this.#channel.write(frame));
-    this.#last = said.catch(() => {});
+    const written = this.#last.then(() => this.#channel.write(frame));
+    this.#last = written.catch(() => {});
     try {
-      await said;
+      await written;
     } finally {
       this.#waiting--;
     }
   }
 
   /** Resolves when all frames so far are written or have failed. */
-  silence(): Promise<void> {
+  drained(): Promise<void> {
     return this.#last;
   }
 }
@@ -391,10 +360,8 @@ class Voice {
 interface Intake {
   readonly reader: FrameReader;
   readonly watch: Watch;
-  /**
-   * Asks the sender to start at `offset`. `undefined` in protocol version 2.
-   */
-  readonly ask: ((offset: number) => Promise<void>) | undefined;
+  /** Asks the sender to start at `offset`. */
+  readonly ask: (offset: number) => Promise<void>;
 }
 
 /**
@@ -437,7 +404,7 @@ async function* readChunks(
   progress: Progress,
 ): AsyncGenerator<Uint8Array> {
   try {
-    yield* readPieces(intake, fromOffset);
+    yield* readCheckedChunks(intake, fromOffset);
     progress.isWhole = true;
   } catch (error) {
     if (error instanceof RaftError) progress.violation = error;
@@ -445,12 +412,12 @@ async function* readChunks(
   }
 }
 
-async function* readPieces(
+async function* readCheckedChunks(
   { reader, watch, ask }: Intake,
   fromOffset: number,
 ): AsyncGenerator<Uint8Array> {
-  await ask?.(fromOffset);
-  let offset = ask === undefined ? 0 : fromOffset;
+  await ask(fromOffset);
+  let offset = fromOffset;
   let checksum = 0;
   for (;;) {
     const frame = await watch.next(reader);
@@ -470,21 +437,20 @@ async function* readPieces(
     checksum = crc32(bytes, checksum);
     // A partial snapshot is kept when the connection breaks. So check each
     // chunk before it is used (H65).
-    const isWhole = ask === undefined || sum === checksum;
+    const isWhole = sum === checksum;
     // A member receives one snapshot at a time. Refuse empty chunks, because
     // they would let a sender block other snapshots forever.
     const isEmpty = bytes.length === 0;
     if (at !== offset || !isWhole || isEmpty) throw damaged(at, offset);
     offset += bytes.length;
-    const known = Math.max(0, fromOffset - at);
-    if (known < bytes.length) yield bytes.subarray(known);
+    yield bytes;
   }
 }
 
-function damaged(said: number, counted: number): RaftError {
+function damaged(declared: number, counted: number): RaftError {
   return new RaftError(
     "malformedFrame",
-    `Cannot receive a snapshot: the data at offset ${said} is damaged, empty or out of order, expected offset ${counted}`,
+    `Cannot receive a snapshot: the data at offset ${declared} is damaged, empty or out of order, expected offset ${counted}`,
   );
 }
 

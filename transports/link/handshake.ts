@@ -8,6 +8,7 @@
 import { randomBytes } from "node:crypto";
 import {
   type Accept,
+  acceptToArray,
   type Hello,
   helloToArray,
   parseAccept,
@@ -141,7 +142,7 @@ async function greet(
   const reader = new FrameReader(channel, { maxBytes, budget });
   try {
     await channel.write(encodeControlFrame(FRAME_KIND.hello, hello));
-    const accept = readAccept(await nextAnswer(reader));
+    const accept = readAccept(await nextAnswer(reader), config.protocol);
     reader.maxBytes = config.maxFrameBytes;
     return { channel, reader, accept };
   } catch (error) {
@@ -168,10 +169,17 @@ async function nextAnswer(reader: FrameReader): Promise<Frame> {
   throw new RejectedError(`Cannot connect: ${code}: ${message}`);
 }
 
-function readAccept({ kind, body }: Frame): Accept {
-  if (kind === FRAME_KIND.accept) return decodeControl(body, parseAccept);
+function readAccept({ kind, body }: Frame, versions: ProtocolRange): Accept {
+  if (kind !== FRAME_KIND.accept) {
+    throw new RejectedError(
+      `Cannot connect: the peer answered with a frame of kind ${kind}`,
+    );
+  }
+  const accept = decodeControl(body, parseAccept);
+  const { version } = accept;
+  if (version >= versions.min && version <= versions.max) return accept;
   throw new RejectedError(
-    `Cannot connect: the peer answered with a frame of kind ${kind}`,
+    `Cannot connect: wrongVersion: the peer chose version ${version}, expected ${versions.min} to ${versions.max}`,
   );
 }
 
@@ -216,12 +224,9 @@ export function judge(
   const objection = objectTo(hello, identity, versions);
   if (objection !== null) return refuse(objection);
   const version = Math.min(hello.versions.max, versions.max);
-  const frame = encodeControlFrame(FRAME_KIND.accept, [
-    version,
-    identity.clientAddress ?? null,
-    identity.incarnation ?? null,
-    ...(identity.features === undefined ? [] : [identity.features]),
-  ]);
+  const { clientAddress = null, features, incarnation = null } = identity;
+  const accept = { version, clientAddress, incarnation, features };
+  const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
   return { frame, objection: null };
 }
 

@@ -14,7 +14,6 @@ import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
 import {
   encodeControlFrame,
   FRAME_KIND,
-  type FrameOptions,
   RECEIVING,
   writeFrames,
 } from "../../src/codec/wire.ts";
@@ -122,8 +121,6 @@ export class OutboundLink {
   #secret: string | undefined;
   /** True if the latest check found that `#secret` was removed. */
   #isOutdated = false;
-  /** Encoding options for the connected peer. */
-  #frames: FrameOptions = {};
   /** Frames that wait for a connection, the oldest first. */
   #waiting: (readonly Envelope[])[] = [];
   #waitingBytes = 0;
@@ -205,7 +202,7 @@ export class OutboundLink {
     const before = this.#out.length;
     const waiting = before + this.#inFlightBytes;
     if (waiting >= this.#maxQueueBytes) return false;
-    if (!writeFrames(this.#out, envelopes, this.#frames)) return false;
+    if (!writeFrames(this.#out, envelopes, this.#context.config)) return false;
     // If nothing else waits, accept any size. Otherwise, envelopes that need more
     // than `maxQueueBytes` could never be sent.
     const queued = this.#out.length + this.#inFlightBytes;
@@ -450,8 +447,7 @@ export class OutboundLink {
     this.#isProbing = false;
     this.#writtenBytes = this.#answeredBytes = 0;
     this.#pingedBytes = this.#patientUntilMs = undefined;
-    const { version, ...peer } = accept;
-    this.#frames = { maxFrameBytes: config.maxFrameBytes, version };
+    const { version: _version, ...peer } = accept;
     const connected = { type: "connected", ...peer } as const;
     this.#tell(connected);
     this.#sendWaiting();
@@ -503,7 +499,7 @@ export class OutboundLink {
   #sendWaiting(): void {
     const answers = this.#answers.length > 0 ? [this.#answers] : [];
     for (const envelopes of [...answers, ...this.#waiting]) {
-      writeFrames(this.#out, envelopes, this.#frames);
+      writeFrames(this.#out, envelopes, this.#context.config);
     }
     this.#answers = [];
     this.#waiting = [];

@@ -212,7 +212,18 @@ describe("a connection of single requests", () => {
 function startOfSnapshot(): Uint8Array {
   const { group, from, to, term, meta } = sampleSnapshot().transfer;
   const conf = confStateToArray(meta.conf);
-  const start = [group, from, to, term, meta.index, meta.term, conf, null];
+  const start = [
+    group,
+    from,
+    to,
+    term,
+    meta.index,
+    meta.term,
+    conf,
+    null,
+    null,
+    null,
+  ];
   const data = new Uint8Array([1, 2, 3]);
   return new Uint8Array([
     ...encodeControlFrame(FRAME_KIND.snapshotStart, start),

@@ -451,7 +451,9 @@ describe("a peer of the HTTP transport", () => {
       stream.once("data", () => {
         stream.pause();
         stream.respond({ ":status": 200, "content-type": CONTENT_TYPE });
-        stream.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+        stream.write(
+          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+        );
       });
     });
     const options = { maxFrameBytes: 1 << 20, maxQueueBytes: 2 << 20 };
@@ -484,7 +486,9 @@ describe("a peer of the HTTP transport", () => {
         ":status": 200,
         "content-type": CONTENT_TYPE,
       });
-      stream.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+      stream.write(
+        encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+      );
       setTimeout(() => stream.session?.goaway(), 5);
     });
     const dialler = await host();

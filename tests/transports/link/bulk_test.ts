@@ -1,6 +1,5 @@
 /**
- * Tests snapshot transfers: broken connections, partial snapshots, and hosts
- * with different protocol versions (H65).
+ * Tests snapshot transfers: broken connections and partial snapshots (H65).
  */
 import { crc32 } from "node:zlib";
 import { describe, it } from "node:test";
@@ -25,7 +24,6 @@ import { microtasks } from "../../host/support/world.ts";
 import { freeAddress, PATIENT } from "../../support/ports.ts";
 
 const SAMPLE = sampleSnapshot();
-const OLD = { protocol: { min: 2, max: 2 } };
 
 /** Creates a host that receives snapshots and never connects to other hosts. */
 function receiver(): Host {
@@ -35,13 +33,13 @@ function receiver(): Host {
   return host;
 }
 
-function start(version: number): Uint8Array {
+function start(): Uint8Array {
   const { group, from, to, term, meta, token } = SAMPLE.transfer;
   const what = [meta.index, meta.term, confStateToArray(meta.conf)];
   const head = [group, from, to, term, ...what];
   return encodeControlFrame(
     FRAME_KIND.snapshotStart,
-    version === 2 ? head : [...head, token],
+    [...head, token, null, null],
   );
 }
 
@@ -53,10 +51,9 @@ function end(offset: number, checksum: number): Uint8Array {
   return encodeControlFrame(FRAME_KIND.snapshotEnd, [offset, checksum]);
 }
 
-/** Sends frames of a protocol version to a host and returns its answers. */
+/** Sends frames to a host and returns its answers. */
 async function feed(
   host: Host,
-  version: number,
   frames: readonly Uint8Array[],
   { said = [], config = resolveLinkOptions({}) }: {
     /** Gets the answers while the transfer runs. */
@@ -64,7 +61,7 @@ async function feed(
     readonly config?: LinkConfig;
   } = {},
 ): Promise<Uint8Array[]> {
-  const rest = [start(version), ...frames];
+  const rest = [start(), ...frames];
   const channel = {
     remote: "test",
     read: () => Promise.resolve(rest.shift() ?? null),
@@ -77,7 +74,7 @@ async function feed(
   await receiveSnapshot(
     { handler: host, config },
     { channel, reader },
-    { address: "s:1", incarnation: null, versions: { min: 2, max: version } },
+    { address: "s:1", incarnation: null },
   );
   return said;
 }
@@ -91,7 +88,7 @@ describe("a snapshot transfer", () => {
     const host = receiver();
     const spoilt = piece(3, B, crc32(AB) ^ 1);
     const error = await assertRejects(
-      () => feed(host, 3, [piece(0, A, crc32(A)), spoilt]),
+      () => feed(host, [piece(0, A, crc32(A)), spoilt]),
       RaftError,
     );
     assertEquals(error.code, "malformedFrame");
@@ -100,17 +97,17 @@ describe("a snapshot transfer", () => {
 
   it("can only resume at the end of the kept data", async () => {
     const host = receiver();
-    await feed(host, 3, [piece(0, A, crc32(A))]);
+    await feed(host, [piece(0, A, crc32(A))]);
     assertEquals(host.kept, A);
     for (const at of [0, 2, 4]) {
       const error = await assertRejects(
-        () => feed(host, 3, [piece(at, B, crc32(B))]),
+        () => feed(host, [piece(at, B, crc32(B))]),
         RaftError,
       );
       assertEquals(error.code, "malformedFrame");
       assertEquals(host.kept, A);
     }
-    const said = await feed(host, 3, [piece(3, B, crc32(B)), end(5, crc32(B))]);
+    const said = await feed(host, [piece(3, B, crc32(B)), end(5, crc32(B))]);
     assertEquals(said, [
       encodeControlFrame(FRAME_KIND.snapshotWanted, 3),
       encodeControlFrame(FRAME_KIND.snapshotAck, [true, ""]),
@@ -123,106 +120,51 @@ describe("a snapshot transfer", () => {
     for (const last of ends) {
       const host = receiver();
       const frames = [piece(0, AB, crc32(AB)), ...last];
-      await feed(host, 3, frames).catch(() => {});
+      await feed(host, frames).catch(() => {});
       assertEquals(host.snapshots, []);
     }
   });
 
-  it("requires a checksum in every chunk from version 3 on", async () => {
+  it("requires a checksum in every chunk", async () => {
     const host = receiver();
-    await assertRejects(() => feed(host, 3, [piece(0, A)]), RaftError);
+    await assertRejects(() => feed(host, [piece(0, A)]), RaftError);
     assertEquals(host.kept.length, 0);
   });
 
   it("is refused if it contains an empty chunk", async () => {
-    for (const version of [2, 3]) {
-      const host = receiver();
-      const empty = version === 2
-        ? piece(0, new Uint8Array(0))
-        : piece(0, new Uint8Array(0), 0);
-      const error = await assertRejects(
-        () => feed(host, version, [empty]),
-        RaftError,
-      );
-      assertEquals(error.code, "malformedFrame");
-    }
+    const empty = piece(0, new Uint8Array(0), 0);
+    const error = await assertRejects(
+      () => feed(receiver(), [empty]),
+      RaftError,
+    );
+    assertEquals(error.code, "malformedFrame");
   });
-
-  it("can restart at offset 0 in protocol version 2", async () => {
-    const host = receiver();
-    await feed(host, 2, [piece(0, A)]);
-    assertEquals(host.kept, A);
-    const frames = [piece(0, AB.subarray(0, 4)), piece(4, AB.subarray(4))];
-    const said = await feed(host, 2, [...frames, end(5, crc32(AB))]);
-    const taken = encodeControlFrame(FRAME_KIND.snapshotAck, [true, ""]);
-    assertEquals(said, [taken]);
-    assertEquals(host.snapshots.map(({ bytes }) => bytes), [AB]);
-  });
-});
-
-describe("hosts with different protocol versions", () => {
-  const cases = [2, 3, 4].flatMap((max) => {
-    const old = { protocol: { min: 2, max } };
-    return [
-      [old, {}, `version ${max} to the newest version`],
-      [{}, old, `the newest version to version ${max}`],
-    ] as const;
-  });
-  for (const [sender, taker, names] of cases) {
-    it(`send complete snapshots from ${names}`, async () => {
-      const hosts = await Promise.all(
-        [sender, taker].map(async (setup) =>
-          new Host(new TcpTransport({ ...PATIENT, ...setup }), {
-            deployment: "d",
-            address: await freeAddress(),
-          })
-        ),
-      );
-      const [a, b] = hosts;
-      assert(a !== undefined && b !== undefined);
-      try {
-        for (const host of hosts) await host.start();
-        const { transfer, bytes } = SAMPLE;
-        b.kept = bytes.slice(0, 1000);
-        await a.sendSnapshot(b, transfer);
-        assertEquals(b.snapshots[0]?.bytes, bytes);
-        // One of the hosts uses an old protocol version, in which the sender
-        // does not announce the size of the snapshot.
-        assertEquals(b.snapshots[0]?.transfer.bytes, undefined);
-      } finally {
-        for (const host of hosts) await host.transport.close();
-      }
-    });
-  }
 });
 
 describe("a snapshot in large chunks", () => {
-  for (const protocol of [undefined, OLD.protocol]) {
-    const version = protocol?.max ?? "the newest";
-    it(`is split into frames of the configured size (protocol version: ${version})`, async () => {
-      const setup = { maxFrameBytes: 4_096, protocol };
-      const [a, b] = await Promise.all(
-        [1, 2].map(async () =>
-          new Host(new TcpTransport({ ...PATIENT, ...setup }), {
-            deployment: "d",
-            address: await freeAddress(),
-          })
-        ),
-      );
-      assert(a !== undefined && b !== undefined);
-      const bytes = Uint8Array.from({ length: 10_000 }, (_, at) => at * 7);
-      async function* whole(): AsyncGenerator<Uint8Array> {
-        yield bytes;
-      }
-      try {
-        for (const host of [a, b]) await host.start();
-        await a.sendSnapshot(b, { ...SAMPLE.transfer, chunks: whole });
-        assertEquals(b.snapshots[0]?.bytes, bytes);
-      } finally {
-        for (const host of [a, b]) await host.transport.close();
-      }
-    });
-  }
+  it("is split into frames of the configured size", async () => {
+    const setup = { maxFrameBytes: 4_096 };
+    const [a, b] = await Promise.all(
+      [1, 2].map(async () =>
+        new Host(new TcpTransport({ ...PATIENT, ...setup }), {
+          deployment: "d",
+          address: await freeAddress(),
+        })
+      ),
+    );
+    assert(a !== undefined && b !== undefined);
+    const bytes = Uint8Array.from({ length: 10_000 }, (_, at) => at * 7);
+    async function* whole(): AsyncGenerator<Uint8Array> {
+      yield bytes;
+    }
+    try {
+      for (const host of [a, b]) await host.start();
+      await a.sendSnapshot(b, { ...SAMPLE.transfer, chunks: whole });
+      assertEquals(b.snapshots[0]?.bytes, bytes);
+    } finally {
+      for (const host of [a, b]) await host.transport.close();
+    }
+  });
 });
 
 describe("a slow snapshot transfer", () => {
@@ -232,7 +174,7 @@ describe("a slow snapshot transfer", () => {
     let finish = () => {};
     host.snapshot = () => new Promise((resolve) => finish = resolve);
     const said: Uint8Array[] = [];
-    const receiving = feed(host, 3, [], {
+    const receiving = feed(host, [], {
       said,
       config: resolveLinkOptions({ keepaliveMs: 60_000 }, clock),
     });

@@ -340,7 +340,9 @@ describe("a peer of the TCP transport", () => {
     listener.onData = (socket, bytes) => {
       // Accept the hello, but answer no pings.
       if (bytes[4] === FRAME_KIND.hello) {
-        socket.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+        socket.write(
+          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+        );
       }
     };
     const beat = [{ group: 1, message: SAMPLES.heartbeat }];
@@ -368,7 +370,9 @@ describe("a peer of the TCP transport", () => {
       first ??= socket;
       // Accept the hello, but answer no pings.
       if (bytes[4] === FRAME_KIND.hello) {
-        socket.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+        socket.write(
+          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+        );
       } else if (socket !== first) {
         hasOvertaken ||= bytes[4] === FRAME_KIND.messages;
       }
@@ -410,7 +414,9 @@ describe("a peer of the TCP transport", () => {
       );
     listener.onData = (socket, bytes) => {
       if (bytes[4] === FRAME_KIND.hello) {
-        socket.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+        socket.write(
+          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+        );
       } else if (states().includes("late")) {
         socket.write(encodeControlFrame(FRAME_KIND.pong, 0));
       }
@@ -431,7 +437,9 @@ describe("a peer of the TCP transport", () => {
     const listener = await RawListener.open();
     listener.onData = (socket, bytes) => {
       if (bytes[4] !== FRAME_KIND.hello) return;
-      socket.write(encodeControlFrame(FRAME_KIND.accept, [1, null]));
+      socket.write(
+        encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+      );
       socket.pause();
     };
     const data = new Uint8Array(256 << 10);

@@ -188,7 +188,7 @@ const BULK_MUTANTS: readonly Mutant[] = [
     tests: BULK_TESTS,
     patches: [{
       file: BULK,
-      find: `const isWhole = ask === undefined || sum === checksum;`,
+      find: `const isWhole = sum === checksum;`,
       replace: `const isWhole = ask === undefined || sum !== undefined;`,
     }],
   },
@@ -224,8 +224,8 @@ const BULK_MUTANTS: readonly Mutant[] = [
     tests: CONTRACT_TESTS,
     patches: [{
       file: BULK,
-      find: `pieces(transfer.chunks(offset), cut)`,
-      replace: `pieces(transfer.chunks(), cut)`,
+      find: `splitChunks(transfer.chunks(offset), cut)`,
+      replace: `splitChunks(transfer.chunks(), cut)`,
     }],
   },
   {
