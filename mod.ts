@@ -38,7 +38,7 @@
  * const [first, second, third] = await Promise.all(hosts.map((host, position) =>
  *   host.startGroup({
  *     group: 1,
- *     node: position + 1,
+ *     id: position + 1,
  *     members,
  *     machine: newCounter(),
  *   })

@@ -70,7 +70,7 @@ async function startHosts(): Promise<Hosts> {
     groups.push(
       await host.startGroup({
         group: 1,
-        node: id,
+        id,
         members,
         machine: new CountingMachine(),
       }),

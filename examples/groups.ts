@@ -34,7 +34,7 @@ const counters = await Promise.all(
     const options = { group: at + 1, members, quiesceTicks: 20 };
     const [first] = await Promise.all(
       hosts.map((host, i) =>
-        host.startGroup({ ...options, node: i + 1, machine: newCounter() })
+        host.startGroup({ ...options, id: i + 1, machine: newCounter() })
       ),
     );
     return first;

@@ -56,7 +56,7 @@ export interface GroupStatus {
   /** Number of the group. */
   readonly group: GroupId;
   /** Id of the member that reports the status. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** Role of the member in its current term. */
   readonly role: Role;
   /** Current term of the member. */
@@ -229,15 +229,15 @@ export type GroupEvent =
     readonly type: "snapshotProgress";
     /**
      * - `taking`: the member stores a snapshot of its own state.
-     * - `sending`: the member sends a snapshot to the follower `node`.
-     * - `receiving`: the member receives a snapshot from the leader `node`.
+     * - `sending`: the member sends a snapshot to the follower `id`.
+     * - `receiving`: the member receives a snapshot from the leader `id`.
      * - `restoring`: the machine reads the received snapshot.
      */
     readonly kind: "taking" | "sending" | "receiving" | "restoring";
     /** Index of the snapshot. */
     readonly index: LogIndex;
     /** Id of the other member, or `null` if no other member is involved. */
-    readonly node: MemberId | null;
+    readonly id: MemberId | null;
     /**
      * Number of bytes processed so far. Includes the bytes that the follower
      * had received in an earlier transfer.
@@ -270,7 +270,7 @@ export type GroupEvent =
   }
   | {
     readonly type: "peer";
-    readonly node: MemberId;
+    readonly id: MemberId;
     readonly state: "connected" | "unreachable" | "rejected";
     readonly reason: string | null;
   }
@@ -346,7 +346,7 @@ export type HostEvent =
     /** A member stopped. */
     readonly type: "stopped";
     readonly group: GroupId;
-    readonly node: MemberId;
+    readonly id: MemberId;
     readonly reason: StopReason;
   }
   | {

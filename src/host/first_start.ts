@@ -35,7 +35,7 @@ const READ_BYTES = 1 << 20;
 /** The options that apply only to a member without data. */
 export type FirstOptions = Pick<
   GroupOptions<unknown, unknown, unknown, unknown>,
-  "node" | "members" | "join"
+  "id" | "members" | "join"
 >;
 
 /**
@@ -61,7 +61,7 @@ function isBlank({ damage, hardState, lastIndex }: StoredGroup): boolean {
  */
 export function isSuperseded(
   stored: StoredGroup,
-  { node, members = [], join = false }: FirstOptions,
+  { id: node, members = [], join = false }: FirstOptions,
 ): boolean {
   const isComplete = join || members.some(({ id }) => id === node);
   if (!isBlank(stored) || !isComplete) return false;
@@ -103,11 +103,11 @@ export function hostAddress(
   const chosen = isNew ? address : known[0] ?? address;
   if (chosen !== undefined) return chosen;
   const isUnlisted = first?.members !== undefined && first.join !== true &&
-    !first.members.some(({ id }) => id === first.node);
+    !first.members.some(({ id }) => id === first.id);
   if (!moved && isUnlisted) {
     const ids = first.members.map(({ id }) => id).join(", ") || "none";
     throw new RangeError(
-      `Cannot start a member: \`members\` has no address for member ${first.node}, and the storage contains no address yet. \`members\` lists: ${ids}`,
+      `Cannot start a member: \`members\` has no address for member ${first.id}, and the storage contains no address yet. \`members\` lists: ${ids}`,
     );
   }
   throw new RangeError(
@@ -127,7 +127,7 @@ export function hostAddress(
  * directory for this member.
  */
 export function checkOwner(
-  { group, node }: { readonly group: GroupId; readonly node: MemberId },
+  { group, id: node }: { readonly group: GroupId; readonly id: MemberId },
   stored: StoredGroup,
   host: {
     readonly address: string;
@@ -289,7 +289,7 @@ export function firstState(
 ): StoredGroup {
   return {
     group: name.group,
-    node: options.node,
+    node: options.id,
     hardState: INITIAL_HARD_STATE,
     snapshot: { index: 0, term: 0, conf: firstConf(options, name) },
     firstIndex: 1,
@@ -301,10 +301,10 @@ export function firstState(
 }
 
 function firstConf(
-  { node, members = [], join = false }: FirstOptions,
+  { id, members = [], join = false }: FirstOptions,
   name: GroupName,
 ): ConfState {
-  if (!join) return foundingConf(name, node, members);
+  if (!join) return foundingConf(name, id, members);
   if (members.length === 0) return EMPTY_CONF;
   throw new RangeError(
     `Cannot start a group: members lists ${members.length} members, expected none for a member that joins`,
@@ -319,7 +319,7 @@ function foundingConf(
   if (!members.some(({ id }) => id === node)) {
     const ids = members.map(({ id }) => id).join(", ") || "none";
     throw new RangeError(
-      `Cannot start a group: it has no data yet, and node ${node} is missing from members: ${ids}`,
+      `Cannot start a group: it has no data yet, and member ${node} is missing from members: ${ids}`,
     );
   }
   const addresses = sortedById(members);
@@ -354,7 +354,7 @@ function sortedById(members: readonly MemberAddress[]): MemberAddress[] {
  * operator who has edited the list probably expects them to be members.
  */
 export function describeIgnoredMembers(
-  { conf, group, node }: GroupStatus,
+  { conf, group, id: node }: GroupStatus,
   peers: Pick<Peers, "addressOf">,
   { deployment, members = [] }: {
     readonly deployment: string;

@@ -104,8 +104,8 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return this.#member.group;
   }
 
-  get node(): MemberId {
-    return this.#member.node;
+  get id(): MemberId {
+    return this.#member.id;
   }
 
   get ready(): Promise<void> {

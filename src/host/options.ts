@@ -142,7 +142,7 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
   /** Number of the group, from 1 to 2^53 - 2. It is the same on every host. */
   readonly group: GroupId;
   /** Id of this member, 1 or more. It never changes. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /**
    * The voters of a new group, including this member. Omit it if the member
    * joins a running group. The group elects its first leader only after every
@@ -374,7 +374,7 @@ export interface SnapshotSettings {
 /** The options of a group with all defaults filled in. */
 export interface GroupSettings {
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly timeoutMs: number;
   readonly maxPendingCount: number;
   readonly maxPendingBytes: number;

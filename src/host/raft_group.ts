@@ -46,7 +46,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
   readonly group: GroupId;
 
   /** Id of this member. */
-  readonly node: MemberId;
+  readonly id: MemberId;
 
   /**
    * Resolves when the member has replayed its log and caught up with the leader

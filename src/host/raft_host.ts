@@ -526,16 +526,16 @@ export class RaftHost implements AsyncDisposable {
 
   /** Returns the initial state of a new group. Writes nothing. */
   #founding(
-    { group, node }: GroupSettings,
+    { group, id }: GroupSettings,
     options: FirstOptions,
   ): StoredGroup {
     const { deployment } = this.#options;
     const serial = uniqueInteger(() => this.#engine.clock.random());
     const state = firstState(options, { deployment, group, serial });
-    if (this.#tombstones.has(group, node)) {
+    if (this.#tombstones.has(group, id)) {
       throw new RaftError(
         "removedMember",
-        `Cannot start group ${group} as member ${node}: this member was destroyed on this host. Use a new member number`,
+        `Cannot start group ${group} as member ${id}: this member was destroyed on this host. Use a new member number`,
       );
     }
     return state;
@@ -551,7 +551,7 @@ export class RaftHost implements AsyncDisposable {
     const { moved } = this.#options;
     const members = moved === true ? options.members : undefined;
     const coreOptions = {
-      id: settings.node,
+      id: settings.id,
       // `LocalGroup` applies `forwardProposals` to the calls of the program. The
       // comparison of the states needs forwarding in any case.
       config: { ...settings.core, forwardProposals: true },

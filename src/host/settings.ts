@@ -160,7 +160,7 @@ type OwnGroupOptions = Omit<
 
 const OWN_GROUP_OPTIONS: OptionTable<OwnGroupOptions> = {
   group: null,
-  node: null,
+  id: null,
   members: null,
   join: SWITCH,
   leaseReads: SWITCH,
@@ -251,7 +251,7 @@ export function groupSettings<C, R, Q, A>(
 ): GroupSettings {
   checkOptions("Cannot start a group", options, GROUP_OPTIONS);
   checkGroupId("start", options.group);
-  checkCount("Cannot start a group", "node", options.node);
+  checkCount("Cannot start a group", "id", options.id);
   checkMachine("Cannot start a group", options.machine);
   const settings = {
     timeoutMs: options.timeoutMs ?? 10_000,
@@ -267,7 +267,7 @@ export function groupSettings<C, R, Q, A>(
   const sizes = sizeLimits(options, maxCommandBytes);
   return {
     group: options.group,
-    node: options.node,
+    id: options.id,
     ...settings,
     maxMessageBytes: maxCommandBytes,
     snapshots: snapshotSettings(options),

@@ -70,7 +70,7 @@ export type { ForceAtStart, RestoreAtStart };
 export interface MemberOptions<C, R, Q, A>
   extends
     Partial<Omit<RaftHostOptions, "deployment" | "storage" | "transport">>,
-    Omit<GroupOptions<C, R, Q, A>, "group" | "node" | "members">,
+    Omit<GroupOptions<C, R, Q, A>, "group" | "id" | "members">,
     Pick<TcpTransportOptions, "secret" | "tls"> {
   /** Number of this member, from 1. It never changes. */
   readonly id: MemberId;
@@ -147,7 +147,6 @@ type OwnOptions = Omit<
 >;
 
 const OWN_OPTIONS: OptionTable<OwnOptions> = {
-  id: null,
   directory: null,
   listen: null,
   secret: null,
@@ -157,14 +156,11 @@ const OWN_OPTIONS: OptionTable<OwnOptions> = {
   forceNewCluster: null,
 };
 
-// `startMember` has the option `id` instead of `node`.
-const { node: _node, ...groupOptions } = GROUP_OPTIONS;
-
 /** Lists all options of {@linkcode startMember}. */
 const MEMBER_OPTIONS: Readonly<Record<string, readonly unknown[] | null>> = {
   ...OWN_OPTIONS,
   ...HOST_OPTIONS,
-  ...groupOptions,
+  ...GROUP_OPTIONS,
 };
 
 /**
@@ -238,13 +234,13 @@ export async function startMember<C, R, Q = void, A = unknown>(
     address,
     deployment,
     group,
-    node: id,
+    id,
     members: list,
     storage: storage ?? new RecoveringStorage({
       ...recovery,
       directory: directory ?? "",
       group,
-      node: id,
+      id,
       address,
       members: list ?? [],
     }),

@@ -157,8 +157,8 @@ export class GroupThread {
           // If the group was running, the thread has ended.
           if (group === undefined || group.status().stopped !== null) return;
           const reason = group.lost(error);
-          const { group: id, node } = group;
-          this.#onEvent({ type: "stopped", group: id, node, reason });
+          const { id } = group;
+          this.#onEvent({ type: "stopped", group: group.group, id, reason });
         });
     });
   }

@@ -106,8 +106,8 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return this.#view.status.group;
   }
 
-  get node(): MemberId {
-    return this.#view.status.node;
+  get id(): MemberId {
+    return this.#view.status.id;
   }
 
   get ready(): Promise<void> {
@@ -137,7 +137,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     this.update({
       ...this.#view,
       status,
-      explanation: explainStop(status.node, reason),
+      explanation: explainStop(status.id, reason),
       lastEvents: [{ type: "stopped", reason }],
     });
     return reason;
@@ -180,9 +180,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       staleMs: isCertain ? grow(status.staleMs) : null,
       members: status.members.map((member) => ({
         ...member,
-        lastContactMs: member.id === status.node
-          ? 0
-          : grow(member.lastContactMs),
+        lastContactMs: member.id === status.id ? 0 : grow(member.lastContactMs),
       })),
     };
   }

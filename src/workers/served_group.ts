@@ -167,7 +167,7 @@ export class ServedGroup {
    * member is ready.
    */
   async newClient({ signal, timeoutMs }: WaitOptions): Promise<NewClient> {
-    const { group, node, ready } = this.group;
+    const { group, id, ready } = this.group;
     const begin = performance.now();
     const waitMs = deadlineOf(0, timeoutMs, this.#options.timeoutMs);
     const late = AbortSignal.timeout(Math.min(waitMs, MAX_TIMER_MS));
@@ -178,7 +178,7 @@ export class ServedGroup {
       if (!late.aborted) throw error;
       throw new RaftError(
         "timeout",
-        `Cannot propose: member ${node} of group ${group} was not ready before the deadline`,
+        `Cannot propose: member ${id} of group ${group} was not ready before the deadline`,
         { outcome: "notAppended" },
       );
     } finally {

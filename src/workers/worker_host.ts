@@ -306,14 +306,14 @@ export class WorkerHost<M extends Machines = Machines>
    * Wakes the other members of a group whose leader has failed. While they
    * sleep, they do not notice the failure, because this host is still connected.
    */
-  #wakeOthers({ conf, group, node, role, term }: GroupStatus): void {
+  #wakeOthers({ conf, group, id: self, role, term }: GroupStatus): void {
     if (role !== "leader") return;
     const { addresses, origin } = conf;
     for (const { address, id } of addresses) {
-      if (id === node) continue;
+      if (id === self) continue;
       const send = (message: Message) =>
         this.#outbox.add(address, { group, origin, message });
-      ping({ id: node, term, config: { priority: 0 }, send }, id);
+      ping({ id: self, term, config: { priority: 0 }, send }, id);
     }
     this.#clock.schedule(() => this.#outbox.flush());
   }

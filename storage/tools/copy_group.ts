@@ -48,7 +48,7 @@ export interface GroupTarget {
   /** Id of the copy. @default {the id of the source} */
   readonly group?: GroupId | undefined;
   /** Id of the member that will own the data. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly hardState: HardState;
   /** Entries to append after the copied ones. */
   readonly more: readonly Entry[];
@@ -67,9 +67,9 @@ export async function copyGroup(
 ): Promise<void> {
   const { stored } = source;
   const { snapshot } = stored;
-  const { storage, group = stored.group, node, hardState, more } = target;
+  const { storage, group = stored.group, id, hardState, more } = target;
   const conf = snapshot.index === 0 ? snapshot.conf : EMPTY_CONF;
-  await createGroup(storage, { group, node, conf });
+  await createGroup(storage, { group, id, conf });
   if (snapshot.index > 0) {
     await copySnapshot(source, { storage, group }, progress);
   }
@@ -103,16 +103,16 @@ export async function copyGroup(
 /** Creates a group with an empty log. */
 export async function createGroup(
   storage: Pick<Storage, "write">,
-  { group, node, conf }: {
+  { group, id, conf }: {
     readonly group: number;
-    readonly node: MemberId;
+    readonly id: MemberId;
     readonly conf: ConfState;
   },
 ): Promise<void> {
   const snapshot = { index: 0, term: 0, conf };
   await storage.write([{
     group,
-    create: { node, snapshot },
+    create: { node: id, snapshot },
     hardState: { term: 0, vote: null, commit: 0 },
     entries: [],
   }]);

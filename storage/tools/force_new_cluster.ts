@@ -64,7 +64,7 @@ export interface ForcedGroup {
   /**
    * New id of the member. The group must never have had a member with this id.
    */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** Address of the member. @default {the address of the survivor} */
   readonly address?: string | undefined;
 }
@@ -114,7 +114,7 @@ const OPTIONS: OptionTable<ForceOptions> = {
 
 const GROUP_OPTIONS: OptionTable<ForcedGroup> = {
   group: null,
-  node: null,
+  id: null,
   address: null,
 };
 
@@ -123,9 +123,9 @@ export interface ForcedGroupPlan {
   /** Id of the group. */
   readonly group: GroupId;
   /** Id of the member that owns the data. */
-  readonly formerNode: MemberId;
+  readonly formerId: MemberId;
   /** Id of the only member of the new group. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** Address of that member. */
   readonly address: string;
   /** Index of the last entry that survives. */
@@ -247,7 +247,6 @@ function forcing(
     for (const { group, ...forced } of plan.groups) {
       const stored = log.opened.groups.find((it) => it.group === group);
       if (stored === undefined) continue;
-      const { node } = forced;
       const source = { storage: log.storage, stored };
       const closing = { ...forced, incarnation, skip: plan.skipRevisions };
       const more = closingEntries(closing, stored);
@@ -255,8 +254,14 @@ function forcing(
       const term = last?.term ?? 0;
       const commit = last?.index ?? 0;
       const hardState = { term, vote: null, commit };
-      const id = plan.asGroup ?? group;
-      const target = { storage, group: id, node, hardState, more };
+      const { id } = forced;
+      const target = {
+        storage,
+        group: plan.asGroup ?? group,
+        id,
+        hardState,
+        more,
+      };
       await copyGroup(source, target, progress);
     }
     await copyHostRecords(log, plan, storage);
@@ -288,7 +293,7 @@ async function copyHostRecords(
     entries.push(verdictEntry(entries.length + 1, id, record.verdict));
   }
   if (entries.length === 0) return;
-  await createGroup(storage, { group, node: 1, conf: EMPTY_CONF });
+  await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
   await storage.write([{ group, entries }]);
 }
 
@@ -367,7 +372,7 @@ function requireRenamed(
 async function planGroup(
   log: ReadOnlyLog,
   stored: StoredGroup,
-  { group, node, address }: ForcedGroup,
+  { group, id, address }: ForcedGroup,
 ): Promise<ForcedGroupPlan> {
   const { conf } = newestConf(stored);
   const seen = new Set([...idsOf(conf), stored.node]);
@@ -390,9 +395,9 @@ async function planGroup(
     );
   }
   const removed = [...seen].sort((a, b) => a - b);
-  if (!Number.isSafeInteger(node) || node < 1 || seen.has(node)) {
+  if (!Number.isSafeInteger(id) || id < 1 || seen.has(id)) {
     throw new RangeError(
-      `Cannot force a new cluster: id ${node} is not new in group ${group}, expected an id other than ${
+      `Cannot force a new cluster: id ${id} is not new in group ${group}, expected an id other than ${
         removed.join(", ")
       }`,
     );
@@ -405,8 +410,8 @@ async function planGroup(
   }
   return {
     group,
-    formerNode: stored.node,
-    node,
+    formerId: stored.node,
+    id,
     address: at,
     lastIndex: stored.lastIndex,
     lastTerm: stored.termRuns.at(-1)?.term ?? stored.prevTerm,
@@ -423,7 +428,7 @@ async function planGroup(
  */
 function closingEntries(
   forced: {
-    readonly node: MemberId;
+    readonly id: MemberId;
     readonly address: string;
     readonly removed: readonly MemberId[];
     readonly incarnation: string;
@@ -431,7 +436,7 @@ function closingEntries(
   },
   stored: StoredGroup,
 ): Entry[] {
-  const { node, address, removed, incarnation, skip } = forced;
+  const { id: node, address, removed, incarnation, skip } = forced;
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
   const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
   const term = Math.max(hardState.term, lastTerm) + 1;

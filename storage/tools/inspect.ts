@@ -26,7 +26,7 @@ export interface GroupInspection {
   /** Id of the group. */
   readonly group: GroupId;
   /** Id of the member that owns the data. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** The stored term, vote and commit index. */
   readonly hardState: HardState;
   /** Index of the first entry in the log. */
@@ -153,11 +153,12 @@ export async function inspectGroup(
   storage: Pick<WalStorage, "snapshotReader">,
   stored: StoredGroup,
 ): Promise<GroupInspection> {
-  const { group, node, hardState, firstIndex, lastIndex, termRuns } = stored;
+  const { group, node: id, hardState, firstIndex, lastIndex, termRuns } =
+    stored;
   const { index: confIndex, conf } = newestConf(stored);
   return {
     group,
-    node,
+    id,
     hardState,
     firstIndex,
     lastIndex,

@@ -57,7 +57,7 @@ const FORCE_OPTIONS: OptionTable<ForceAtStart> = {
 export interface RecoveryOptions {
   readonly directory: string;
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly address: string | undefined;
   readonly members: readonly MemberAddress[];
   readonly restore: RestoreAtStart | undefined;
@@ -125,7 +125,7 @@ async function restoreOnce(
     file,
     group,
     members,
-    node,
+    id,
     sameDeployment,
     skipRevisions,
   }: RestoreOptions,
@@ -139,7 +139,7 @@ async function restoreOnce(
     directory,
     deployment,
     group,
-    node,
+    id,
     members,
     sameDeployment,
     skipRevisions,
@@ -152,7 +152,7 @@ async function restoreOnce(
  * operation.
  */
 async function forceOnce(
-  { address, directory, group, node }: RecoveryOptions,
+  { address, directory, group, id }: RecoveryOptions,
   { incarnation, others, skipRevisions }: ForceAtStart,
   deployment: string,
 ): Promise<void> {
@@ -168,7 +168,7 @@ async function forceOnce(
   await removeParts(path);
   await forceNewCluster({
     directory,
-    groups: [{ group, node, address }],
+    groups: [{ group, id, address }],
     deployment,
     others,
     skipRevisions,

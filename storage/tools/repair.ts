@@ -43,7 +43,7 @@ export interface SavedGroup {
   /** Id of the group. */
   readonly group: GroupId;
   /** Id of the member that owns the data. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** Index of the last entry that is kept. */
   readonly lastIndex: LogIndex;
   /** Ids of the other members. They may have the dropped entries. */
@@ -182,7 +182,7 @@ function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
   const others = allMembers(conf).filter((id) => id !== node);
   const isBound = conf.incarnations.some(({ id }) => id === node);
   const needsNewCluster = isBound || others.length > 0;
-  const saved = { group, node, lastIndex, others, needsNewCluster };
+  const saved = { group, id: node, lastIndex, others, needsNewCluster };
   return [{ source, newest, saved }];
 }
 
@@ -249,7 +249,7 @@ async function copyAll(
       newest.conf.voters.includes(node);
     const last = { index: lastIndex, term };
     const more = isAlone ? [skipEntry(last, readSkip())] : [];
-    const target = { storage, node, hardState, more };
+    const target = { storage, id: node, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;
     // The member must not vote, because it may have forgotten votes and entries.
@@ -281,7 +281,7 @@ async function bury(
   const group = TOMBSTONE_GROUP;
   const stored = await storage.readGroup(group);
   if (stored === undefined) {
-    await createGroup(storage, { group, node: 1, conf: EMPTY_CONF });
+    await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
   }
   const first = (stored?.lastIndex ?? 0) + 1;
   const entries = members.map((member, at) =>

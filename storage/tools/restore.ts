@@ -52,7 +52,7 @@ export interface RestoreOptions {
    */
   readonly group?: GroupId | undefined;
   /** Id of this member. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /**
    * All initial members, including this one. Restore the same backup with the
    * same list for each of them.
@@ -92,7 +92,7 @@ const OPTIONS: OptionTable<RestoreOptions> = {
   directory: null,
   deployment: null,
   group: null,
-  node: null,
+  id: null,
   members: null,
   sameDeployment: SWITCH,
   skipRevisions: null,
@@ -153,7 +153,7 @@ export async function restore(
   options: RestoreOptions,
 ): Promise<RestoreOutcome> {
   checkOptions("Cannot restore", options, OPTIONS);
-  const { file, directory, deployment, node, progress } = options;
+  const { file, directory, deployment, id, progress } = options;
   requireEmpty(directory);
   const checked = await verifyBackup(file);
   const { digest, groups, manifest } = checked;
@@ -177,7 +177,7 @@ export async function restore(
       const read = await readBackup(readFile(file), async (reader) => {
         const conf = confFor(reader.manifest, digest, options);
         const { group = reader.manifest.group } = options;
-        const target = { storage, group, node, conf, steps };
+        const target = { storage, group, id, conf, steps };
         await restoreGroup(reader, target, (bytes) => progress?.(done + bytes));
         done += reader.bytes;
       });
@@ -193,7 +193,7 @@ export async function restore(
 interface GroupTarget {
   readonly storage: Pick<Storage, "write" | "snapshotWriter">;
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly conf: ConfState;
   /** Revisions to skip, in units of `SKIP_STEP`. */
   readonly steps: number;
@@ -201,7 +201,7 @@ interface GroupTarget {
 
 async function restoreGroup(
   reader: BackupReader,
-  { conf, group, node, steps, storage }: GroupTarget,
+  { conf, group, id, steps, storage }: GroupTarget,
   progress: Progress,
 ): Promise<void> {
   const { index, term } = reader.manifest;
@@ -216,10 +216,10 @@ async function restoreGroup(
   const chunks = reader.chunks();
   if (index === 0) {
     // A stale backup can contain a group that has applied nothing yet.
-    await createGroup(storage, { group, node, conf });
+    await createGroup(storage, { group, id, conf });
     for await (const _ of chunks);
   } else {
-    await createGroup(storage, { group, node, conf: EMPTY_CONF });
+    await createGroup(storage, { group, id, conf: EMPTY_CONF });
     const meta = { index, term, conf };
     await installSnapshot(storage, { group, meta, chunks }, progress);
   }
@@ -233,7 +233,7 @@ function confFor(
   digest: string,
   options: RestoreOptions,
 ): ConfState {
-  const { deployment, group = manifest.group, members, node } = options;
+  const { deployment, group = manifest.group, members, id: node } = options;
   const ids = [...new Set(members.map(({ id }) => id))].sort((a, b) => a - b);
   const isValid = ids.length === members.length && ids.includes(node) &&
     ids.every((id) => Number.isSafeInteger(id) && id >= 1);

@@ -20,7 +20,7 @@ import { Refusal } from "./refusal.ts";
 interface Survivor {
   readonly directory: string;
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** Incarnation of the directory. */
   readonly incarnation: string;
   readonly lastTerm: Term;
@@ -94,7 +94,7 @@ function survivorsOf(
     const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
     const isWitness = conf.witnesses.includes(node);
     const log = { directory, incarnation, lastTerm, lastIndex };
-    return { ...log, group, node, conf, isWitness };
+    return { ...log, group, id: node, conf, isWitness };
   });
 }
 
@@ -123,8 +123,8 @@ function newerData(own: Survivor, other: Survivor): string | undefined {
   if (isAhead(other, own)) {
     return `${newer}: its log ends at entry ${other.lastIndex} of term ${other.lastTerm}, this one at entry ${own.lastIndex} of term ${own.lastTerm}`;
   }
-  return other.conf.removed.includes(own.node)
-    ? `${newer}: version ${other.conf.version} of its configuration removed member ${own.node}`
+  return other.conf.removed.includes(own.id)
+    ? `${newer}: version ${other.conf.version} of its configuration removed member ${own.id}`
     : undefined;
 }
 
@@ -147,23 +147,23 @@ function refuseQuorum(group: readonly Survivor[]): void {
   );
   const { conf } = newest;
   const bound = new Map(conf.incarnations.map((it) => [it.id, it.incarnation]));
-  const usable = group.filter(({ incarnation, node }) =>
-    (bound.get(node) ?? incarnation) === incarnation
+  const usable = group.filter(({ incarnation, id }) =>
+    (bound.get(id) ?? incarnation) === incarnation
   );
   // A witness never leads, but it votes only for members with the same log or a
   // newer one. So a quorum may be unable to elect a leader.
   const canWin = (candidate: Survivor) => {
-    if (candidate.isWitness || !isVoter(conf, candidate.node)) return false;
+    if (candidate.isWitness || !isVoter(conf, candidate.id)) return false;
     const granting = usable.filter((it) => !isAhead(it, candidate));
-    const ids = new Set(granting.map(({ node }) => node));
+    const ids = new Set(granting.map(({ id }) => id));
     const { voters, votersOutgoing } = conf;
     return jointVote(voters, votersOutgoing, (id) => ids.has(id)) === "won";
   };
   if (!usable.some(canWin)) return;
-  const nodes = new Set(usable.map(({ node }) => node));
+  const members = new Set(usable.map(({ id }) => id));
   throw new Refusal(
     `Cannot force a new cluster: members ${
-      [...nodes].sort((a, b) => a - b).join(", ")
+      [...members].sort((a, b) => a - b).join(", ")
     } of group ${newest.group} are a quorum of ${
       conf.voters.join(", ")
     }, start them without this command`,

@@ -251,8 +251,8 @@ describe("the dashboard of a cluster", () => {
     Object.assign(state.members[1], {
       address: script,
       transfers: [
-        { kind: "receiving", node: 1, bytes: 3 * 2 ** 20, total: 4 * 2 ** 20 },
-        { kind: "taking", node: null, bytes: 512, total: null },
+        { kind: "receiving", id: 1, bytes: 3 * 2 ** 20, total: 4 * 2 ** 20 },
+        { kind: "taking", id: null, bytes: 512, total: null },
       ],
     });
     state.verdict.advice = [script];

@@ -122,7 +122,7 @@ class Trial {
     await this.world.until("a leader is ready", () => {
       leader = this.members.find((member) => {
         const { ready, role } = member.status();
-        return role === "leader" && ready && !this.gone.has(member.node);
+        return role === "leader" && ready && !this.gone.has(member.id);
       });
       return leader !== undefined;
     });
@@ -134,7 +134,7 @@ class Trial {
   async follower(): Promise<TestGroup> {
     const leader = await this.leader();
     const id = leader.status().conf.voters.find((voter) =>
-      voter !== leader.node && !this.gone.has(voter)
+      voter !== leader.id && !this.gone.has(voter)
     );
     assert(id !== undefined);
     return this.member(id);
@@ -153,7 +153,7 @@ describe("runAutopilot() when a voter is gone", () => {
   it("replaces the voter by a standby in one change, but only after the configured time", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
-      const { node } = await trial.follower();
+      const { id: node } = await trial.follower();
       const { conf } = (await trial.leader()).status();
       trial.run();
       await world.advance(5_000);
@@ -176,18 +176,18 @@ describe("runAutopilot() when a voter is gone", () => {
   it("removes it if there are more voters than wanted", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world, [1, 2, 3, 4]);
-      const { node } = await trial.follower();
+      const { id } = await trial.follower();
       trial.run();
-      trial.gone.add(node);
+      trial.gone.add(id);
       await world.advance(SURELY_GONE_MS);
-      assertEquals((await trial.voters()).includes(node), false);
+      assertEquals((await trial.voters()).includes(id), false);
       assertEquals(trial.types, ["changed"]);
     }));
 
   it("replaces a lost voter if its removal would let the witnesses alone be a quorum", () =>
     withWorld(5, async (world) => {
       const trial = await Trial.start(world, [1, 2], {}, [3, 4]);
-      const { node } = await trial.follower();
+      const { id: node } = await trial.follower();
       trial.run();
       trial.gone.add(node);
       await world.advance(SURELY_GONE_MS);
@@ -203,7 +203,7 @@ describe("runAutopilot() when a voter is gone", () => {
   it("replaces a lost data member before it removes a lost witness", () =>
     withWorld(7, async (world) => {
       const trial = await Trial.start(world, [1, 2, 3], {}, [4, 5, 6]);
-      const { node } = await trial.follower();
+      const { id: node } = await trial.follower();
       trial.run();
       trial.gone.add(node).add(4);
       await world.advance(SURELY_GONE_MS);
@@ -218,32 +218,32 @@ describe("runAutopilot() when a voter is gone", () => {
   it("keeps it if the witnesses alone would be a quorum of the others, and there is no standby", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world, [1, 2], {}, [3, 4]);
-      const { node } = await trial.follower();
+      const { id } = await trial.follower();
       trial.run();
-      trial.gone.add(node);
+      trial.gone.add(id);
       await world.advance(2 * GONE_MS);
       assertEquals(await trial.voters(), [1, 2, 3, 4]);
       assertEquals(trial.events, [{
         type: "blocked",
-        change: { remove: [node] },
+        change: { remove: [id] },
         message:
-          `remove member ${node}: no answer for 10 s; the witnesses alone would be a quorum, so add a member first`,
+          `remove member ${id}: no answer for 10 s; the witnesses alone would be a quorum, so add a member first`,
       }]);
     }));
 
   it("keeps it if there is no standby, and reports the problem only once", () =>
     withWorld(3, async (world) => {
       const trial = await Trial.start(world);
-      const { node } = await trial.follower();
+      const { id } = await trial.follower();
       trial.run();
-      trial.gone.add(node);
+      trial.gone.add(id);
       await world.advance(10 * GONE_MS);
       assertEquals(await trial.voters(), VOTERS);
       assertEquals(trial.events, [{
         type: "blocked",
-        change: { remove: [node] },
+        change: { remove: [id] },
         message:
-          `remove member ${node}: no answer for 10 s; 2 of 3 voters would be left, so add a member first`,
+          `remove member ${id}: no answer for 10 s; 2 of 3 voters would be left, so add a member first`,
       }]);
     }));
 
@@ -252,7 +252,7 @@ describe("runAutopilot() when a voter is gone", () => {
       const trial = await Trial.start(world, [1, 2, 3, 4, 5]);
       trial.run();
       for (let count = 0; count < 2; count++) {
-        trial.gone.add((await trial.follower()).node);
+        trial.gone.add((await trial.follower()).id);
       }
       await world.advance(SURELY_GONE_MS);
       assertEquals((await trial.voters()).length, 4);
@@ -265,24 +265,24 @@ describe("runAutopilot() when a voter is gone", () => {
   it("only reports the change in a dry run", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
-      const { node } = await trial.follower();
+      const { id } = await trial.follower();
       trial.run({ dryRun: true });
-      trial.gone.add(node);
+      trial.gone.add(id);
       await world.advance(3 * GONE_MS);
       assertEquals(await trial.voters(), VOTERS);
       assertEquals(trial.types, ["planned"]);
-      assertEquals(trial.events[0]?.change, { promote: [4], remove: [node] });
+      assertEquals(trial.events[0]?.change, { promote: [4], remove: [id] });
     }));
 
   it("removes no voter if an operator has just removed another one", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world, [1, 2, 3, 4]);
-      const { node } = await trial.follower();
-      trial.gone.add(node);
+      const { id } = await trial.follower();
+      trial.gone.add(id);
       const other = await trial.follower();
       // Both changes together would leave two voters.
       await trial.runAfter((leader) =>
-        leader.changeMembership({ remove: [other.node] })
+        leader.changeMembership({ remove: [other.id] })
       );
       assertEquals(trial.types[0], "failed");
       assertEquals((await trial.voters()).length, 3);
@@ -291,8 +291,8 @@ describe("runAutopilot() when a voter is gone", () => {
   it("repeats a change that fails, without waiting for the set time again", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
-      const { node } = await trial.follower();
-      trial.gone.add(node);
+      const { id } = await trial.follower();
+      trial.gone.add(id);
       let failures = 0;
       await trial.runAfter(async () => {
         if (failures++ > 0) return;
@@ -303,15 +303,15 @@ describe("runAutopilot() when a voter is gone", () => {
       });
       await world.advance(GONE_MS);
       assertEquals(trial.types, ["failed", "changed"]);
-      assertEquals((await trial.voters()).includes(node), false);
+      assertEquals((await trial.voters()).includes(id), false);
     }));
 
   it("does not forward its change to the next leader", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
-      const { node } = await trial.follower();
-      trial.gone.add(node);
-      const { node: next } = await trial.follower();
+      const { id } = await trial.follower();
+      trial.gone.add(id);
+      const { id: next } = await trial.follower();
       await trial.runAfter((leader) => leader.transferLeadership(next));
       assertEquals(await trial.voters(), VOTERS);
     }));
@@ -357,7 +357,7 @@ describe("runAutopilot() with standbys", () => {
       await world.advance(1_000);
       trial.gone.add(4);
       const [leader, next] = [await trial.leader(), await trial.follower()];
-      await world.value(leader.transferLeadership(next.node));
+      await world.value(leader.transferLeadership(next.id));
       trial.run();
       await world.advance(SURELY_GONE_MS);
       assertEquals((await trial.leader()).status().conf.learners, []);
@@ -388,32 +388,32 @@ describe("runAutopilot() when it cannot know how long a member is gone", () => {
   it("measures the time again from the start on a new leader", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
-      const { node } = await trial.follower();
+      const { id } = await trial.follower();
       trial.run();
-      trial.gone.add(node);
+      trial.gone.add(id);
       await world.advance(GONE_MS - 1_000);
       const [leader, next] = [await trial.leader(), await trial.follower()];
-      await world.value(leader.transferLeadership(next.node));
+      await world.value(leader.transferLeadership(next.id));
       await world.advance(GONE_MS - 1_000);
       assertEquals(await trial.voters(), VOTERS);
       await world.advance(SURELY_GONE_MS);
-      assertEquals((await trial.voters()).includes(node), false);
+      assertEquals((await trial.voters()).includes(id), false);
     }));
 
   for (const clock of ["runs on", "stands still"] as const) {
     it(`measures the time again from the start after a suspension during which the monotonic clock ${clock}`, () =>
       withWorld(4, async (world) => {
         const trial = await Trial.start(world);
-        const { node } = await trial.follower();
+        const { id } = await trial.follower();
         trial.run();
-        trial.gone.add(node);
+        trial.gone.add(id);
         await world.advance(GONE_MS - 2_000);
         if (clock === "runs on") world.clock.skip(3_600_000);
         else world.clock.wallOffset += 3_600_000;
         await world.advance(GONE_MS - 1_000);
         assertEquals(await trial.voters(), VOTERS);
         await world.advance(SURELY_GONE_MS);
-        assertEquals((await trial.voters()).includes(node), false);
+        assertEquals((await trial.voters()).includes(id), false);
       }));
   }
 
@@ -426,7 +426,7 @@ describe("runAutopilot() when it cannot know how long a member is gone", () => {
       await world.advance(10 * GONE_MS);
       assertEquals(world.network.sent.length, sent);
       // After the sleep, the first messages of this member are late.
-      trial.gone.add((await trial.follower()).node);
+      trial.gone.add((await trial.follower()).id);
       const leader = await trial.leader();
       await world.value(leader.propose("a"));
       await world.advance(GONE_MS / 2);

@@ -96,7 +96,7 @@ describe("a new group", () => {
         const list = order.map((other, at) => (
           { id: at + 1, address: addressOf(other) }
         ));
-        const options = { node: 1, members: list };
+        const options = { id: 1, members: list };
         members.push(await world.member(host, new Journal(), options));
       }
       await assertNoLeader(world, members);
@@ -116,7 +116,7 @@ describe("a group whose `members` were extended", () => {
       assertEquals(await world.value(old.read(null)), ["100"]);
       for (const member of added) {
         assertExplains(member, "member 1 at", "already has the data");
-        assertExplains(old, `lists member ${member.node} at`, "never had");
+        assertExplains(old, `lists member ${member.id} at`, "never had");
       }
     }));
 

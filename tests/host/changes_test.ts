@@ -124,12 +124,12 @@ describe("an unreachable peer", () => {
 
   it("is probed after the transport has reported it as unreachable", () =>
     withGroup(3, async ({ world, leader }) => {
-      const peer = leader.node % 3 + 1;
+      const peer = leader.id % 3 + 1;
       await world.value(leader.propose("a"));
       await world.advance(200);
       assertEquals(stateOf(leader, peer), "replicate");
       world.network.isolate(addressOf(peer));
-      world.network.peerState(addressOf(leader.node), addressOf(peer), {
+      world.network.peerState(addressOf(leader.id), addressOf(peer), {
         type: "unreachable",
         reason: "refused",
         refused: true,
@@ -140,7 +140,7 @@ describe("an unreachable peer", () => {
 
   it("gets each entry once although its queue was full", () =>
     withGroup(3, async ({ world, leader }) => {
-      const peer = leader.node % 3 + 1;
+      const peer = leader.id % 3 + 1;
       await world.value(leader.propose("a"));
       await world.advance(200);
       const sent: number[] = [];
@@ -188,7 +188,7 @@ describe("log entries that are no longer in memory", () => {
   ): Promise<readonly [TestGroup, TestGroup]> {
     const leader = await world.leader(members);
     const follower = followerOf(members, leader);
-    world.network.isolate(addressOf(follower.node));
+    world.network.isolate(addressOf(follower.id));
     for (let number = 0; number < 30; number++) {
       await world.value(leader.propose(`${number}`));
     }
@@ -211,7 +211,7 @@ describe("log entries that are no longer in memory", () => {
     withWorld(3, async (world) => {
       const members = await world.group(small);
       const [leader, follower] = await laggard(world, members);
-      world.place(leader.node).disk.failReads = true;
+      world.place(leader.id).disk.failReads = true;
       world.network.heal();
       await world.until(
         "another member leads",

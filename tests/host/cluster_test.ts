@@ -66,10 +66,10 @@ describe("a group of three", () => {
   it("serves linearizable reads on every member by default", () =>
     withGroup(3, async ({ world, members }) => {
       for (const writer of members) {
-        await world.value(writer.propose(`by ${writer.node}`));
+        await world.value(writer.propose(`by ${writer.id}`));
         for (const reader of members) {
           const lines = await world.value(reader.read(null));
-          assertEquals(lines.at(-1), `by ${writer.node}`);
+          assertEquals(lines.at(-1), `by ${writer.id}`);
         }
       }
     }));
@@ -100,8 +100,8 @@ describe("a group of three", () => {
   it("connects its followers to each other before an election needs it", () =>
     withGroup(3, async ({ world, members, leader }) => {
       await world.settle();
-      const followers = followersOf(members, leader).map(({ node }) =>
-        world.place(node).address
+      const followers = followersOf(members, leader).map(({ id }) =>
+        world.place(id).address
       );
       for (const from of followers) {
         const reached = world.network.sent.filter((frame) =>
@@ -115,7 +115,7 @@ describe("a group of three", () => {
   it("continues with a new leader when the old one is cut off", () =>
     withGroup(3, async ({ world, members, leader: old }) => {
       await world.value(old.propose("before"));
-      world.network.isolate(world.place(old.node).address);
+      world.network.isolate(world.place(old.id).address);
       const cutAt = world.clock.now();
       const rest = followersOf(members, old);
       const next = await world.leader(rest);
@@ -160,10 +160,10 @@ describe("a group of three", () => {
     withGroup(3, async ({ world, members, leader }) => {
       const [target] = followersOf(members, leader);
       assert(target !== undefined);
-      const moved = leader.transferLeadership(target.node);
+      const moved = leader.transferLeadership(target.id);
       const during = leader.propose("during");
       await world.value(moved);
-      assertEquals(leader.status().leader, target.node);
+      assertEquals(leader.status().leader, target.id);
       assertEquals((await world.value(during)).result, 1);
     }));
 

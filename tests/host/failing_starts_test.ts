@@ -38,7 +38,7 @@ function optionsFor(directory: string, address: string): Options {
     transport: new TcpTransport(),
     tickMs: 10,
     group: 1,
-    node: 1,
+    id: 1,
     members: [{ id: 1, address }],
     machine: new Journal(),
   };
@@ -88,7 +88,7 @@ describe("startNode() with a missing or wrong option", () => {
     ],
     ["no group", { group: undefined }, "group is undefined"],
     ["a string as group", { group: "1" }, 'group is "1" (a string), expected'],
-    ["no node", { node: undefined }, "node is undefined"],
+    ["no id", { id: undefined }, "id is undefined"],
     ["no deployment", { deployment: undefined }, "deployment is undefined"],
     ["a number as address", { address: 9001 }, "address is number"],
     ["no storage", { storage: undefined }, "storage is undefined"],
@@ -136,7 +136,7 @@ describe("a failed start", () => {
       await startsAs({
         ...optionsFor(directory, address),
         deployment: "other",
-        node: 7,
+        id: 7,
         members: [{ id: 7, address }],
       });
     }));
@@ -162,7 +162,7 @@ describe("a failed start", () => {
         assert(await failure(wrong) instanceof Error);
         clock.random = works;
         const members = [{ id: 2, address }];
-        const member = await host.startGroup({ ...group, node: 2, members });
+        const member = await host.startGroup({ ...group, id: 2, members });
         assertEquals(member.status().conf.voters, [2]);
       } finally {
         await host.stop();

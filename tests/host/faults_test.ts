@@ -60,7 +60,7 @@ describe("explain()", () => {
     withWorld(3, async (world) => {
       const leader = await world.leader(await world.group());
       assertEquals(leader.explain(), { serving: true, reasons: [] });
-      const lost = 1 + leader.node % 3;
+      const lost = 1 + leader.id % 3;
       world.network.drop = ({ from }) => from === addressOf(lost);
       await world.advance(10_000);
       const { reasons, serving } = leader.explain();
@@ -93,8 +93,8 @@ describe("explain()", () => {
     withWorld(3, async (world) => {
       const members = await world.group();
       const leader = await world.leader(members);
-      const lost = 1 + leader.node % 3;
-      world.network.peerState(addressOf(leader.node), addressOf(lost), {
+      const lost = 1 + leader.id % 3;
+      world.network.peerState(addressOf(leader.id), addressOf(lost), {
         type: "connected",
         clientAddress: null,
         incarnation: null,
@@ -108,7 +108,7 @@ describe("explain()", () => {
         leader.explain().reasons[1],
         `member ${lost} does not answer, although its host at "${
           addressOf(lost)
-        }" is connected: check that group 1 runs there, that the configuration of member ${lost} contains member ${leader.node}, that member ${lost} can connect to member ${leader.node}, and that no other process runs as member ${leader.node}`,
+        }" is connected: check that group 1 runs there, that the configuration of member ${lost} contains member ${leader.id}, that member ${lost} can connect to member ${leader.id}, and that no other process runs as member ${leader.id}`,
       );
     }));
 
@@ -120,7 +120,7 @@ describe("explain()", () => {
       world.network.heal();
       await transfers(world);
       const reason = (done: string) =>
-        `member ${follower.node} is still receiving a snapshot${done}: until it has all data, it cannot confirm new writes`;
+        `member ${follower.id} is still receiving a snapshot${done}: until it has all data, it cannot confirm new writes`;
       assertEquals(leader.explain().reasons, [reason("")]);
       assertEquals(follower.explain().reasons, [reason("")]);
       for (let count = 0; count < 5; count++) {
@@ -176,7 +176,7 @@ describe("explain()", () => {
   it("names a follower whose disk hangs, on the leader", () =>
     withGroup(3, async ({ world, leader }) => {
       await world.advance(1_000);
-      const id = leader.node % 3 + 1;
+      const id = leader.id % 3 + 1;
       const { disk } = world.place(id);
       const before = leader.status().lastIndex;
       disk.hold = true;
@@ -226,8 +226,8 @@ describe("explain()", () => {
         assertEquals([serving, reasons.length], [true, 1]);
         assertStringIncludes(
           `${reasons[0]}`,
-          `member ${other.node} at "${
-            addressOf(other.node)
+          `member ${other.id} at "${
+            addressOf(other.id)
           }" belongs to another group with the number 1`,
         );
       }
@@ -241,8 +241,8 @@ describe("a failing storage", () => {
       const two = await world.group({ group: 2 });
       const leader = await world.leader(one);
       await world.leader(two);
-      const place = world.place(leader.node);
-      const other = two[leader.node - 1];
+      const place = world.place(leader.id);
+      const other = two[leader.id - 1];
       assert(other !== undefined);
       const collected = collectEvents(leader);
       place.disk.fail = true;
@@ -270,7 +270,7 @@ describe("a failing storage", () => {
 
   it("leaves the outcome of a proposal unknown, and the other members continue", () =>
     withGroup(3, async ({ world, members, leader }) => {
-      world.place(leader.node).disk.fail = true;
+      world.place(leader.id).disk.fail = true;
       const error = await world.error(leader.propose("a"));
       assertInstanceOf(error, RaftError);
       assertEquals(error.outcome, "unknown");
@@ -315,7 +315,7 @@ describe("a failing storage", () => {
 
   it("makes the leader lose its leadership if a write hangs, even though heartbeats are still sent (H20)", () =>
     withGroup(3, async ({ world, members, leader }) => {
-      const { disk } = world.place(leader.node);
+      const { disk } = world.place(leader.id);
       disk.hold = true;
       watch(leader.propose("a"));
       await world.settle();
@@ -508,7 +508,7 @@ describe("a host", () => {
       assert(stopped !== undefined);
       await world.value(stopped.stop());
       await world.advance(10_000);
-      const place = world.place(stopped.node);
+      const place = world.place(stopped.id);
       const senders = told(place, "ignored").map(({ from }) => from);
       assertEquals(new Set(senders).size, senders.length, `${senders}`);
       assert(place.host.status().ignoredCount > 20);
@@ -604,7 +604,7 @@ function startSole(
     transport: network.transport(),
     clock,
     group: 1,
-    node: 1,
+    id: 1,
     members: [{ id: 1, address: "only:1" }],
     machine: new Journal(),
   });

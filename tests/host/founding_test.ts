@@ -42,7 +42,7 @@ describe("a founding member that starts late", () => {
           appends++ > 0
         );
       const late = await world.member(4, new Journal(), {
-        node: 3,
+        id: 3,
         members: [at(1), at(2), ...update],
       });
       await world.until(
@@ -95,7 +95,7 @@ describe("a member that was added with the address of another group's member", (
     withWorld(5, async (world) => {
       world.network.tellsIncarnations = true;
       const wrong = at(4, addressOf(5));
-      const options = { node: 4, members: [wrong] };
+      const options = { id: 4, members: [wrong] };
       const foreign = await world.member(5, new Journal(), options);
       await write(world, await world.leader([foreign]), ["f"]);
       const leader = await world.leader(await start(world));

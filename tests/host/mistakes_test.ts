@@ -83,7 +83,7 @@ describe("startMember()", () => {
     [{ id: "1" }, 'id is "1" (a string), expected a whole number'],
     [{ tickMS: 10 }, 'there is no option "tickMS", did you mean "tickMs"?'],
     [{ listn: "a:1" }, 'there is no option "listn", did you mean "listen"?'],
-    [{ node: 1 }, 'there is no option "node", expected one of id, directory, '],
+    [{ colour: 1 }, 'there is no option "colour", expected one of '],
     [{ electionTicks: "10" }, "electionTicks is 10 (a string)"],
     [{ timeoutMs: 10n }, "timeoutMs is 10 (a bigint)"],
     [{ machine: Journal }, "Create one: use `new` with a class"],

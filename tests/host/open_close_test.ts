@@ -135,7 +135,7 @@ describe("a start that fails", () => {
       const machine = new Opened({ open: broken });
       const { address, host } = world.place(1);
       const members = [{ id: 1, address }];
-      const start = host.startGroup({ group: 1, node: 1, members, machine });
+      const start = host.startGroup({ group: 1, id: 1, members, machine });
       assertEquals(tell(await world.error(start))[0], "machineFailed");
       assertEquals([machine.calls, host.groups()], [[], []]);
     }));
@@ -147,7 +147,7 @@ describe("a start that fails", () => {
       });
       const { address, host } = world.place(1);
       const members = [{ id: 1, address }];
-      const start = host.startGroup({ group: 1, node: 1, members, machine });
+      const start = host.startGroup({ group: 1, id: 1, members, machine });
       assertEquals(tell(await world.error(start))[0], "identityMismatch");
       assertEquals(machine.calls, ["open", "close"]);
     }));
@@ -159,7 +159,7 @@ describe("a start that fails", () => {
       await world.restartHost(1);
       const machine = new Opened({ restore: () => NEVER });
       const { host } = world.place(1);
-      watch(host.startGroup({ group: 1, node: 1, machine }));
+      watch(host.startGroup({ group: 1, id: 1, machine }));
       await world.settle();
       await world.value(host.stop());
       assertEquals(machine.calls, ["open", "restore", "close"]);

@@ -74,7 +74,7 @@ function hostOptions() {
 }
 
 function groupOptions() {
-  return { group: 2, node: 1, members: [ADDRESS], machine: new Journal() };
+  return { group: 2, id: 1, members: [ADDRESS], machine: new Journal() };
 }
 
 const takers: readonly Taker[] = [
@@ -281,7 +281,7 @@ const takers: readonly Taker[] = [
         file: "none",
         directory: "none",
         deployment: "next",
-        node: 1,
+        id: 1,
         members: [ADDRESS],
         ...options,
       }),

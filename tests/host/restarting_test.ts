@@ -15,10 +15,10 @@ import {
   type World,
 } from "./support/world.ts";
 
-/** Starts a group on host 1 whose only member has the id `node`. */
-async function alone(world: World, node = 1): Promise<TestGroup> {
-  const members = [{ id: node, address: addressOf(1) }];
-  return await world.member(1, new Journal(), { node, members });
+/** Starts a group on host 1 whose only member has the given id. */
+async function alone(world: World, id = 1): Promise<TestGroup> {
+  const members = [{ id: id, address: addressOf(1) }];
+  return await world.member(1, new Journal(), { id, members });
 }
 
 async function codeOf(
@@ -91,8 +91,8 @@ describe("a stopped group", () => {
     withGroup(3, async ({ world, leader }) => {
       await world.value(leader.propose("a"));
       await world.value(leader.stop());
-      assertEquals(world.place(leader.node).host.status().groupCount, 0);
-      const again = await world.member(leader.node);
+      assertEquals(world.place(leader.id).host.status().groupCount, 0);
+      const again = await world.member(leader.id);
       const { term } = again.status();
       assert(term >= leader.status().term, "the member lost its term");
       await world.until("the member is ready", () => again.status().ready);
@@ -289,7 +289,7 @@ describe("RaftHost.destroyGroup()", () => {
   it("never lets the destroyed member vote again (H80)", () =>
     withGroup(3, async ({ world, members, leader }) => {
       await world.value(leader.propose("a"));
-      const id = leader.node === 3 ? 2 : 3;
+      const id = leader.id === 3 ? 2 : 3;
       const place = world.place(id);
       await world.value(members[id - 1]?.stop() ?? Promise.reject());
       await world.value(place.host.destroyGroup(1));
@@ -300,7 +300,7 @@ describe("RaftHost.destroyGroup()", () => {
       // The same host can run a new member with another id.
       await world.value(leader.changeMembership({ remove: [id] }));
       const other = await world.member(id, new Journal(), {
-        node: 4,
+        id: 4,
         join: true,
         members: undefined,
       });

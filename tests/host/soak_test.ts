@@ -40,7 +40,7 @@ class Deployment {
       machines.map((machine, position) =>
         host.startGroup({
           group: position + 1,
-          node: id,
+          id,
           members: IDS.map((node) => ({ id: node, address: `host-${node}:1` })),
           machine,
           snapshotEntries: 12,

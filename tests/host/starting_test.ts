@@ -56,11 +56,11 @@ describe("RaftHost.startGroup() refuses", () => {
     const [what, options, message] of [
       ["a group id below 1", { group: 0 }, "group is 0"],
       ["a group id that is not an integer", { group: 1.5 }, "group is 1.5"],
-      ["a node id below 1 (H15)", { node: 0 }, "node is 0"],
+      ["an id below 1 (H15)", { id: 0 }, "id is 0"],
       [
-        "a node that is missing from the members",
-        { node: 7 },
-        "node 7 is missing from members",
+        "an id that is missing from the members",
+        { id: 7 },
+        "member 7 is missing from members",
       ],
       [
         "a member id below 1",
@@ -82,7 +82,7 @@ describe("RaftHost.startGroup() refuses", () => {
         { members: [...two, { id: 3, address: "" }] },
         "address has 0 characters",
       ],
-      ["an empty list of members", { members: [] }, "node 1 is missing from"],
+      ["an empty list of members", { members: [] }, "member 1 is missing from"],
       [
         "commands that are too large for the transport",
         { maxEntryBytes: 17 << 20 },
@@ -126,7 +126,7 @@ describe("RaftHost.startGroup() refuses", () => {
     withWorld(2, async (world) => {
       await world.member(1);
       await world.restartHost(1);
-      const error = await refusal(world, { node: 2 });
+      const error = await refusal(world, { id: 2 });
       assertInstanceOf(error, RaftError);
       assertEquals(error.code, "identityMismatch");
     }));
@@ -185,7 +185,7 @@ describe("RaftHost.startGroup()", () => {
       const { host } = world.place(1);
       const member = memberAt(1);
       const machines = [1, 2, 3].map(() => new Journal());
-      const options = { node: 1, members: [member] };
+      const options = { id: 1, members: [member] };
       const starting = machines.map((machine, at) =>
         host.startGroup(Object.assign(options, { group: at + 1, machine }))
       );
@@ -330,8 +330,8 @@ describe("RaftGroup.status()", () => {
   it("returns address, client address, progress and last contact of every member", () =>
     withGroup(3, async ({ world, leader }) => {
       world.network.peerState(
-        addressOf(leader.node),
-        addressOf(leader.node % 3 + 1),
+        addressOf(leader.id),
+        addressOf(leader.id % 3 + 1),
         { type: "connected", clientAddress: "web:80", incarnation: null },
       );
       await world.value(leader.propose("a"));
@@ -352,10 +352,10 @@ describe("RaftGroup.status()", () => {
         status.members.map(({ id, clientAddress }) => [id, clientAddress]),
       );
       assertEquals(
-        clients.get(leader.node),
-        `client-of-${addressOf(leader.node)}`,
+        clients.get(leader.id),
+        `client-of-${addressOf(leader.id)}`,
       );
-      assertEquals(clients.get(leader.node % 3 + 1), "web:80");
+      assertEquals(clients.get(leader.id % 3 + 1), "web:80");
     }));
 
   it("returns the maximum age of a follower's state", () =>
@@ -373,7 +373,7 @@ describe("RaftGroup.status()", () => {
         null,
         null,
       ]);
-      world.network.isolate(addressOf(follower.node));
+      world.network.isolate(addressOf(follower.id));
       await world.advance(5_000);
       const stale = follower.status();
       assert(stale.staleMs !== null && stale.staleMs >= 5_000);
@@ -386,13 +386,13 @@ describe("RaftGroup.status()", () => {
         const { follower: learner, leader } = await world.ledGroup({
           quiesceTicks,
         });
-        const { node } = learner;
-        await world.value(leader.changeMembership({ demote: [node] }));
+        const { id } = learner;
+        await world.value(leader.changeMembership({ demote: [id] }));
         await world.advance(10_000);
         assertEquals(learner.status().quiesced, quiesceTicks > 0);
         assertEquals(learner.status().ready, true);
         const { events, ended, stop } = collectEvents(learner);
-        world.network.isolate(addressOf(node));
+        world.network.isolate(addressOf(id));
         learner.propose("a").catch(() => {});
         await world.advance(10_000);
         const { leader: known, ready } = learner.status();
@@ -406,7 +406,7 @@ describe("RaftGroup.status()", () => {
         const leaders = events.flatMap((event) =>
           event.type === "leader" ? [event.leader] : []
         );
-        assertEquals(leaders, [leader.node, null, leader.node]);
+        assertEquals(leaders, [leader.id, null, leader.id]);
       }));
   }
 
@@ -441,7 +441,7 @@ describe("an address that the transport cannot reach", () => {
     try {
       const group = await host.startGroup({
         group: 1,
-        node: 1,
+        id: 1,
         members: [{ id: 1, address }],
         machine: new Journal(),
       });
@@ -454,7 +454,7 @@ describe("an address that the transport cannot reach", () => {
         }
         const members = [{ id: 1, address }, place];
         const machine = new Journal();
-        const other = { group: 2, node: 1, members, machine };
+        const other = { group: 2, id: 1, members, machine };
         await assertRejects(
           () => host.startGroup(other),
           RangeError,

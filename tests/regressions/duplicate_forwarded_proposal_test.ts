@@ -15,10 +15,10 @@ import { addressOf, withGroup } from "../host/support/world.ts";
 describe("a forwarded proposal that is delivered twice (H102, H104)", () => {
   it("is appended once", () =>
     withGroup(3, async ({ world, members, leader }) => {
-      const follower = members.find(({ node }) => node !== leader.node);
+      const follower = members.find(({ id }) => id !== leader.id);
       assert(follower !== undefined);
       await world.value(follower.propose("once"));
-      const to = addressOf(leader.node);
+      const to = addressOf(leader.id);
       const frame = world.network.sent.find((sent) =>
         sent.to === to &&
         sent.envelopes.some(({ message }) => message.type === "propose")

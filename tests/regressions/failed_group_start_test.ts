@@ -29,7 +29,7 @@ describe("the start of a new group", () => {
     });
     const members = [{ id: 1, address: "host-1:1" }];
     const start = (group: number) =>
-      host.startGroup({ node: 1, members, machine: new Journal(), group });
+      host.startGroup({ id: 1, members, machine: new Journal(), group });
     const other = await start(2);
     const works = clock.random;
     clock.random = () => {

@@ -93,7 +93,7 @@ describe("an idle host", () => {
     world.clock.now = () => now += 10;
     const again = await world.place(1).host.startGroup({
       group: 1,
-      node: 1,
+      id: 1,
       members: [memberAt(1)],
       machine,
     });

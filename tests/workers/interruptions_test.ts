@@ -36,7 +36,7 @@ type Machines = typeof machines;
 const address = "127.0.0.1:1";
 const group = {
   group: 1,
-  node: 1,
+  id: 1,
   members: [{ id: 1, address }],
   machine: "list",
 } as const;

@@ -38,7 +38,7 @@ async function start(closeError?: Error) {
   });
   const group = await host.startGroup({
     group: 1,
-    node: 1,
+    id: 1,
     members: [{ id: 1, address }],
     machine: "journal",
   });

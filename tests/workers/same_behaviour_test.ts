@@ -152,7 +152,7 @@ describe("RaftGroup in a worker", () => {
     const address = "127.0.0.1:1";
     const shared = { deployment: "workers", address, tickMs: 10 };
     const members = [{ id: 1, address }];
-    const options = { group: 1, node: 1, members };
+    const options = { group: 1, id: 1, members };
     const plainHost = await RaftHost.start({
       ...shared,
       storage: new MemoryStorage(),

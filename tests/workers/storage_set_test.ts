@@ -33,7 +33,7 @@ async function append(
   });
   const counts: number[] = [];
   for (const group of [1, 2]) {
-    const options = { group, node: 1, members, machine: "journal" } as const;
+    const options = { group, id: 1, members, machine: "journal" } as const;
     const journal = await host.startGroup(options);
     counts.push((await journal.propose("line")).result);
   }

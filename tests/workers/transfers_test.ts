@@ -97,7 +97,7 @@ describe("WorkerHost", () => {
     const options = { group: 1, snapshotTrailing: 0 };
     const first = await plain.startGroup({
       ...options,
-      node: 1,
+      id: 1,
       members: [{ id: 1, address }],
       machine: machines.journal(),
     });
@@ -105,7 +105,7 @@ describe("WorkerHost", () => {
     for (let count = 0; count < 10; count++) await first.propose(line);
     await first.snapshot();
     const second = await host.startGroup({
-      ...{ ...options, node: 2, join: true },
+      ...{ ...options, id: 2, join: true },
       machine: "journal",
     });
     await first.changeMembership({ add: [{ id: 2, address: other }] });
@@ -122,7 +122,7 @@ describe("WorkerHost", () => {
     const host = await startHost(address, new TcpTransport(), journal);
     const list = await host.startGroup({
       group: 1,
-      node: 1,
+      id: 1,
       members: [{ id: 1, address }],
       machine: "journal",
     });

@@ -124,9 +124,9 @@ describe("WorkerHost", () => {
   async function startGroup(group: number) {
     const options = { group, members };
     const [first, second, third] = await Promise.all([
-      hosts[0]?.startGroup({ ...options, node: 1, machine: "journal" }),
-      hosts[1]?.startGroup({ ...options, node: 2, machine: "journal" }),
-      plain.startGroup({ ...options, node: 3, machine: machines.journal() }),
+      hosts[0]?.startGroup({ ...options, id: 1, machine: "journal" }),
+      hosts[1]?.startGroup({ ...options, id: 2, machine: "journal" }),
+      plain.startGroup({ ...options, id: 3, machine: machines.journal() }),
     ]);
     assert(first !== undefined && second !== undefined);
     return { first, second, third };
@@ -229,7 +229,7 @@ describe("WorkerHost", () => {
 
   it("rejects wrong calls like a host without workers", async () => {
     const { first } = await startGroup(12);
-    const options = { group: 13, node: 1, members } as const;
+    const options = { group: 13, id: 1, members } as const;
     await assertRejects(
       () =>
         Reflect.apply(hosts[0]?.startGroup ?? String, hosts[0], [{
@@ -269,7 +269,7 @@ describe("WorkerHost", () => {
     assertEquals((await first.closed).code, "stopped");
     const again = await hosts[0]?.startGroup({
       group: 15,
-      node: 1,
+      id: 1,
       machine: "journal",
     });
     assertEquals(await again?.read(undefined), ["a"]);
@@ -290,7 +290,7 @@ describe("WorkerHost with one member", () => {
         for (const group of groups) {
           const options = {
             group,
-            node: 1,
+            id: 1,
             members,
             machine: "journal",
           } as const;
@@ -311,13 +311,13 @@ describe("WorkerHost with one member", () => {
           snapshotTrailing: 0,
         } as const;
         const members = [{ id: 1, address }];
-        const first = await host.startGroup({ ...options, node: 1, members });
+        const first = await host.startGroup({ ...options, id: 1, members });
         const line = "x".repeat(100_000);
         for (let count = 0; count < 20; count++) await first.propose(line);
         await first.snapshot();
         const second = await joining.startGroup({
           ...options,
-          node: 2,
+          id: 2,
           join: true,
         });
         await first.changeMembership({ add: [{ id: 2, address: other }] });
@@ -341,10 +341,10 @@ describe("WorkerHost with one member", () => {
       const ends = await Promise.all([start(left, right), start(right, left)]);
       try {
         const [first, second, third] = await Promise.all([
-          host.startGroup({ ...options, node: 1, machine: "journal" }),
+          host.startGroup({ ...options, id: 1, machine: "journal" }),
           ...ends.map((end, at) => {
             const machine = machines.journal();
-            return end.startGroup({ ...options, node: at + 2, machine });
+            return end.startGroup({ ...options, id: at + 2, machine });
           }),
         ]);
         assert(second !== undefined && third !== undefined);
@@ -370,7 +370,7 @@ describe("WorkerHost with one member", () => {
   it("reports why a member has stopped", async () => {
     const address = await freeAddress();
     const members = [{ id: 1, address }];
-    const options = { group: 1, node: 1, members, machine: "journal" } as const;
+    const options = { group: 1, id: 1, members, machine: "journal" } as const;
     await withHost(address, async (host) => {
       const journal = await host.startGroup(options);
       await assertRejects(() => journal.propose("throw"), RaftError);
@@ -395,7 +395,7 @@ describe("WorkerHost with one member", () => {
       for await (const event of host.events()) seen.push(event);
     })();
     const start = (from: WorkerHost<Machines>, group: number) =>
-      from.startGroup({ group, node: 1, members, machine: "journal" });
+      from.startGroup({ group, id: 1, members, machine: "journal" });
     const [first, second, third] = [
       await start(host, 1),
       await start(host, 2),
@@ -429,7 +429,7 @@ describe("WorkerHost with one member", () => {
     await withHost(address, async (host) => {
       const [first, second] = await Promise.all(
         [1, 2].map((group) =>
-          host.startGroup({ group, node: 1, members, machine: "journal" })
+          host.startGroup({ group, id: 1, members, machine: "journal" })
         ),
       );
       await first?.propose("crash").catch(() => {});
@@ -459,10 +459,10 @@ describe("WorkerHost with one member", () => {
       const plain = await Promise.all(others.map((one) => startPlain(one)));
       const options = { group: 1, members, quiesceTicks: 10 };
       const machine = "journal";
-      await host.startGroup({ ...options, node: 1, machine, priority: 1 });
+      await host.startGroup({ ...options, id: 1, machine, priority: 1 });
       const groups = await Promise.all(plain.map((one, at) => {
         const machine = machines.journal();
-        return one.startGroup({ ...options, node: at + 2, machine });
+        return one.startGroup({ ...options, id: at + 2, machine });
       }));
       const all = (holds: (status: GroupStatus) => boolean) =>
         until(() => groups.every((group) => holds(group.status())));
@@ -473,7 +473,7 @@ describe("WorkerHost with one member", () => {
         thread.crash();
       } else {
         isBroken = true;
-        const other = { group: 2, node: 1, members, machine } as const;
+        const other = { group: 2, id: 1, members, machine } as const;
         await assertRejects(() => host.startGroup(other), RaftError);
       }
       await all(({ leader }) => leader === 2 || leader === 3);

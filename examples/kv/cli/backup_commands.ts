@@ -68,7 +68,7 @@ export async function runRestore(call: Call): Promise<ExitCode> {
     if (value !== undefined) return value;
     throw usage(`Cannot restore "${file}": --${name} is missing`);
   };
-  const node = Number(required("id"));
+  const id = Number(required("id"));
   const members = membersSchema.safeParse(required("members"));
   if (!members.success) {
     throw usage(
@@ -81,9 +81,9 @@ export async function runRestore(call: Call): Promise<ExitCode> {
   let done = 0;
   const options = {
     file,
-    directory: flags.get("data") ?? join("data", `member-${node}`),
+    directory: flags.get("data") ?? join("data", `member-${id}`),
     deployment: required("deployment"),
-    node,
+    id,
     members: members.data,
     sameDeployment: flags.has("same-deployment"),
     skipRevisions: call.number("skip-revisions"),
@@ -127,11 +127,11 @@ const FORCE: readonly FlagSpec[] = [
   {
     name: "group",
     value: "N",
-    help: "a group in the directory; repeat this flag and --node for each",
+    help: "a group in the directory; repeat this flag and --id for each",
     repeats: true,
   },
   {
-    name: "node",
+    name: "id",
     value: "N",
     help: "new id of the member, never used before, the same for each group",
     repeats: true,
@@ -195,7 +195,7 @@ export const TOOLS: Commands = {
     takes: "DIR",
     help: "create a new cluster from the only survivor",
     flags: FORCE,
-    examples: ["data/member-3 --group 1 --node 4 --deployment kv-2"],
+    examples: ["data/member-3 --group 1 --id 4 --deployment kv-2"],
   }),
 };
 
@@ -224,7 +224,7 @@ function toolCommand(
 }
 
 /**
- * Checks that `--node` has the same value for all groups. A server has the same
+ * Checks that `--id` has the same value for all groups. A server has the same
  * id in all of its groups, so it could not start with different ids.
  *
  * @throws {ExitError} Code 2, if the values differ.
@@ -232,13 +232,13 @@ function toolCommand(
 function refuseDifferentIds(words: readonly string[]): void {
   const { values } = parseArgs({
     args: [...words],
-    options: { node: { type: "string", multiple: true } },
+    options: { id: { type: "string", multiple: true } },
     strict: false,
   });
-  const ids = new Set([values.node ?? []].flat());
+  const ids = new Set([values.id ?? []].flat());
   if (ids.size <= 1) return;
   throw usage(
-    `Cannot use --node: it is ${
+    `Cannot use --id: it is ${
       [...ids].join(" and ")
     }, expected the same id for all groups`,
   );

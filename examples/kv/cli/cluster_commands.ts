@@ -282,7 +282,7 @@ export async function showMetrics(call: Call): Promise<ExitCode> {
 }
 
 const eventsSchema = z.array(
-  z.object({ at: z.number(), node: z.number(), text: z.string() }),
+  z.object({ at: z.number(), id: z.number(), text: z.string() }),
 );
 
 /** `kv events`: prints the latest events of all members, the newest last. */

@@ -264,7 +264,7 @@ export class Dashboard {
     this.#misaddressed.clear();
     const answers = await Promise.all(own.members.map(async ({ id }) => {
       const address = clientAddressOf(id, seen);
-      if (id === own.node || address === null) return undefined;
+      if (id === own.id || address === null) return undefined;
       return await this.#ask(store, id, address);
     }));
     const reports = this.#keep([own, ...answers]);
@@ -274,7 +274,7 @@ export class Dashboard {
       isFull: it.machine.isFull,
     }));
     this.#state = eventText("state", {
-      node: own.node,
+      id: own.id,
       at: Date.now(),
       version: store.group.status().conf.version,
       ...describeCluster(reports, own, groups, this.#misaddressed),
@@ -294,12 +294,12 @@ export class Dashboard {
     const arrivedAt = performance.now();
     for (const report of answers) {
       if (report === undefined) continue;
-      const last = this.#reports.get(report.node)?.behindMs ?? 0;
+      const last = this.#reports.get(report.id)?.behindMs ?? 0;
       const now = Date.now() - report.at;
       // Ignore small changes of the difference. Otherwise, the times of events
       // would change with each report.
       const behindMs = Math.abs(now - last) > CLOCK_MS ? now : last;
-      this.#reports.set(report.node, { report, arrivedAt, behindMs });
+      this.#reports.set(report.id, { report, arrivedAt, behindMs });
     }
     return new Map(
       [...this.#reports].map(([id, { behindMs, report, ...last }]) => [id, {

@@ -132,7 +132,7 @@ function size(bytes) {
 /** Returns the URL of another member's dashboard, or "" if it has none. */
 function pageOf({ clientAddress, id, isMisaddressed, state }) {
   if (isMisaddressed) return "";
-  if (clientAddress === null || id === cluster.node || state === "Down") {
+  if (clientAddress === null || id === cluster.id || state === "Down") {
     return "";
   }
   const isUrl = /^https?:\/\//.test(clientAddress);
@@ -213,8 +213,8 @@ function showMember(card, member) {
   const transfers = $(".transfers", card);
   writeRows(
     transfers,
-    member.transfers.map(({ bytes, kind, node, total }) => [
-      `${TRANSFERS[kind]}${node ?? ""}: ${size(bytes)}${
+    member.transfers.map(({ bytes, kind, id, total }) => [
+      `${TRANSFERS[kind]}${id ?? ""}: ${size(bytes)}${
         total === null ? "" : ` of ${size(total)}`
       }`,
     ]),
@@ -302,9 +302,9 @@ function showEvents(events) {
 
 function show(state) {
   cluster = state;
-  const { groupCount, groups, members, node, verdict } = state;
+  const { groupCount, groups, members, id: self, verdict } = state;
   $("#cluster").hidden = false;
-  write($("#name"), `Key-value cluster, seen by member ${node}`);
+  write($("#name"), `Key-value cluster, seen by member ${self}`);
   write($("#live"), `Live: ${timeOf(state.at)}`);
   const links = linksTo(
     members.filter(({ id }) => verdict.pages.includes(id)),
@@ -334,16 +334,16 @@ function showLost(reason) {
     return showVerdict("bad", title, { advice: [reason] });
   }
   endLive();
-  const { members, node } = cluster;
-  const lost = `This page cannot reach member ${node}: ${reason}.`;
+  const { members, id: self } = cluster;
+  const lost = `This page cannot reach member ${self}: ${reason}.`;
   const restart =
-    `restart member ${node} with the same command as before. This page then continues.`;
+    `restart member ${self} with the same command as before. This page then continues.`;
   // A new member knows no members before it has joined.
   if (members.length === 0) {
-    const advice = [`If member ${node} does not run, ${restart}`];
+    const advice = [`If member ${self} does not run, ${restart}`];
     return showVerdict("warning", lost, { advice });
   }
-  const own = members.find(({ id }) => id === node);
+  const own = members.find(({ id }) => id === self);
   const stopped = own?.stopped ?? null;
   const state = stopped === null ? "Unreachable" : "Down";
   Object.assign(own ?? {}, { state, isLeader: false });
@@ -360,17 +360,17 @@ function showLost(reason) {
     const condition = stopped !== null
       ? "Solve this problem. Then"
       : links.length > 0
-      ? `If that page says that member ${node} is down,`
-      : `If member ${node} does not run,`;
+      ? `If that page says that member ${self} is down,`
+      : `If member ${self} does not run,`;
     advice.push(`${condition} ${restart}`);
   }
   showVerdict(
     isEnough ? "warning" : "bad",
     own === undefined
-      ? `Member ${node} has left the cluster. It served this page.`
+      ? `Member ${self} has left the cluster. It served this page.`
       : stopped === null
       ? lost
-      : `Member ${node} stopped: ${stopped}.`,
+      : `Member ${self} stopped: ${stopped}.`,
     { links, advice },
   );
 }

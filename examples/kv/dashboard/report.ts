@@ -76,7 +76,7 @@ function slotAt(time: number): number {
 /** A snapshot that a member takes, sends, receives or restores. */
 type Transfer = Pick<
   Extract<GroupEvent, { readonly type: "snapshotProgress" }>,
-  "kind" | "node" | "bytes" | "total"
+  "kind" | "id" | "bytes" | "total"
 >;
 
 /** An event in words. */
@@ -84,7 +84,7 @@ export interface EventLine {
   /** Time by the clock of the member, in milliseconds since 1970. */
   readonly at: number;
   /** The member that reports the event. */
-  readonly node: number;
+  readonly id: number;
   readonly text: string;
 }
 
@@ -92,7 +92,7 @@ export interface EventLine {
 export interface Report extends
   Pick<
     GroupStatus,
-    | "node"
+    | "id"
     | "role"
     | "term"
     | "leader"
@@ -135,7 +135,7 @@ export class Reporter {
   report(group: KvGroup, groups: readonly KvGroup[]): Omit<Report, "unready"> {
     const { commitIndex, lastIndex, leader, members, stopped, ...status } =
       group.status();
-    const { node, role, snapshotBytes, term } = status;
+    const { id, role, snapshotBytes, term } = status;
     const { reasons, serving } = group.explain();
     const [problem = null] = groups.flatMap((one) =>
       one.status().snapshotProblem ?? []
@@ -143,7 +143,7 @@ export class Reporter {
     const now = performance.now();
     return {
       format: 3,
-      ...{ node, role, term, leader, commitIndex, lastIndex, snapshotBytes },
+      ...{ id, role, term, leader, commitIndex, lastIndex, snapshotBytes },
       ...{ members, serving },
       reasons: reasons.map(withoutFolders),
       stopped: stopped === null ? null : withoutFolders(stopped.message),
@@ -159,19 +159,19 @@ export class Reporter {
 
   /** Remembers the events of a group until the group stops. */
   async follow(group: KvGroup): Promise<void> {
-    const { node } = group;
-    this.#add(node, "start", `Member ${node} started`);
+    const { id } = group;
+    this.#add(id, "start", `Member ${id} started`);
     for await (const event of group.events()) {
-      const text = this.#describe(event, `Member ${node}`);
-      if (text !== undefined) this.#add(node, event.type, withoutFolders(text));
+      const text = this.#describe(event, `Member ${id}`);
+      if (text !== undefined) this.#add(id, event.type, withoutFolders(text));
     }
   }
 
   /** Adds a line, unless the last event of this type had the same text. */
-  #add(node: number, type: string, text: string): void {
+  #add(id: number, type: string, text: string): void {
     if (this.#last.get(type) === text) return;
     this.#last.set(type, text);
-    this.#events.push({ at: Date.now(), node, text });
+    this.#events.push({ at: Date.now(), id, text });
     if (this.#events.length > MAX_EVENTS) this.#events.shift();
   }
 
@@ -187,13 +187,13 @@ export class Reporter {
       case "membership":
         return `The voters are ${event.conf.voters.join(", ")}`;
       case "peer": {
-        const { node, reason, state } = event;
+        const { id, reason, state } = event;
         if (state === "connected") {
-          this.#connected.add(node);
+          this.#connected.add(id);
           // The next outage may have the same text, but it is a new one.
           this.#last.delete(event.type);
-        } else if (this.#connected.delete(node)) {
-          return `Problem: ${me} cannot reach member ${node}: ${reason}`;
+        } else if (this.#connected.delete(id)) {
+          return `Problem: ${me} cannot reach member ${id}: ${reason}`;
         }
         return undefined;
       }
@@ -207,10 +207,10 @@ export class Reporter {
         if (this.#last.has(event.type)) return undefined;
         return `Problem: ${me} has no new snapshot: ${event.reason}`;
       case "snapshotProgress": {
-        const { bytes, kind, node, total } = event;
-        const transfer = { kind, node, bytes, total, at: performance.now() };
-        if (bytes === total) this.#transfers.delete(`${kind} ${node}`);
-        else this.#transfers.set(`${kind} ${node}`, transfer);
+        const { bytes, kind, id, total } = event;
+        const transfer = { kind, id, bytes, total, at: performance.now() };
+        if (bytes === total) this.#transfers.delete(`${kind} ${id}`);
+        else this.#transfers.set(`${kind} ${id}`, transfer);
         return undefined;
       }
       case "stopped":

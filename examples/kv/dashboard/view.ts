@@ -215,7 +215,7 @@ function stateOf(
   // Say this also after the member has stopped. A restart would not help.
   if (lostLog) return "Lost data";
   const leads = judge.role === "leader";
-  const isHeard = id === judge.node ||
+  const isHeard = id === judge.id ||
     lastContactMs !== null && lastContactMs < SILENT_MS;
   if (!isHeard && !answers) {
     if (role === "staging" && lastContactMs === null) return "Not started";
@@ -227,7 +227,7 @@ function stateOf(
   // Without a leader, only voters exchange messages.
   const isCutOff = leads ||
     judge.leader === null && lastContactMs !== null && isVoter(role) &&
-      judge.members.some((own) => own.id === judge.node && isVoter(own.role));
+      judge.members.some((own) => own.id === judge.id && isVoter(own.role));
   if (isCutOff && !isHeard) return "Cut off";
   return role === "staging" || state === "snapshot" ||
       (behind ?? 0) > MOST_BEHIND
@@ -314,12 +314,12 @@ function judgeCluster(
 }
 
 /** Describes a new member, which knows no cluster before it has its data. */
-function describeNewcomer({ node, reasons }: Report): Verdict {
+function describeNewcomer({ id, reasons }: Report): Verdict {
   return {
     health: "warning",
-    title: `Member ${node} has not joined the cluster yet.`,
+    title: `Member ${id} has not joined the cluster yet.`,
     advice: [
-      `If member ${node} was started with --join, add it to the cluster with kv add.`,
+      `If member ${id} was started with --join, add it to the cluster with kv add.`,
       "Wait until it has received all data.",
     ],
     pages: [],
@@ -330,7 +330,7 @@ function describeNewcomer({ node, reasons }: Report): Verdict {
 /** Describes a cluster in which the judge cannot reach a quorum. */
 function judgeWithoutQuorum(
   voters: readonly MemberView[],
-  { leader, node, reasons }: Report,
+  { leader, id: self, reasons }: Report,
   needed: number,
   { advice, found }: Findings,
 ): Verdict {
@@ -342,9 +342,9 @@ function judgeWithoutQuorum(
     const names = nameOf(apart);
     const [are, them] = apart.length === 1 ? ["is", "it"] : ["are", "them"];
     const title =
-      `Writes do not work here: member ${node} cannot reach ${names}.`;
+      `Writes do not work here: member ${self} cannot reach ${names}.`;
     const open =
-      `Open the page of another member. If writes work there, check the network of member ${node}.`;
+      `Open the page of another member. If writes work there, check the network of member ${self}.`;
     const restart =
       `If no other page opens, ${names} ${are} probably down. Then restart ${them} with the same command as before.`;
     return { health, title, advice: [open, restart], pages: apart, reasons };
@@ -509,9 +509,9 @@ export function mergeEvents(reports: Reports): EventLine[] {
   const first = new Map<string, number>();
   return [...reports.values()].flatMap(({ events }) => events)
     .sort((a, b) => a.at - b.at)
-    .filter(({ node, text }) => {
-      if (!first.has(text)) first.set(text, node);
-      return first.get(text) === node;
+    .filter(({ id, text }) => {
+      if (!first.has(text)) first.set(text, id);
+      return first.get(text) === id;
     })
     .slice(-MAX_EVENTS).reverse();
 }

@@ -18,7 +18,7 @@ spec:
     - name: kv
       image: balsa-kv
       args: [inspect, /data/member]
-      # args: [force-new-cluster, /data/member, --group=1, --node=4, --deployment=kv-2, --yes]
+      # args: [force-new-cluster, /data/member, --group=1, --id=4, --deployment=kv-2, --yes]
       # args: [restore, /data/kv.backup, --id=4, --members=4=kv-1.kv-members:9001, --deployment=kv-2, --data=/data/member]
       securityContext:
         allowPrivilegeEscalation: false

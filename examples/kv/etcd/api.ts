@@ -109,8 +109,8 @@ export class Api {
    * ready, because it has no data.
    */
   isHealthy(): boolean {
-    const { members, node, ready } = this.#store.group.status();
-    const own = members.find(({ id }) => id === node);
+    const { members, id: self, ready } = this.#store.group.status();
+    const own = members.find(({ id }) => id === self);
     return ready && own?.role !== "witness";
   }
 

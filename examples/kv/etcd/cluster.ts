@@ -84,7 +84,7 @@ export function clusterServices(
       Alarm: unary("AlarmRequest", "AlarmResponse", ({ alarm }) => ({
         header: store.header(),
         alarms: store.machine.isFull && alarm !== "CORRUPT"
-          ? [{ memberId: store.group.node, alarm: "NOSPACE" } as const]
+          ? [{ memberId: store.group.id, alarm: "NOSPACE" } as const]
           : [],
       })),
       Snapshot: {
@@ -155,10 +155,10 @@ async function beforeTimeout(work: Promise<void>, ms: number): Promise<void> {
 function statusOf(store: EtcdStore): Reply<"StatusResponse"> {
   const { bytes, isFull, maxBytes } = store.machine;
   const status = store.group.status();
-  const own = status.members.find(({ id }) => id === status.node);
+  const own = status.members.find(({ id }) => id === status.id);
   const errors = [
     ...status.leader === null ? ["etcdserver: no leader"] : [],
-    ...isFull ? [`memberID:${status.node} alarm:NOSPACE `] : [],
+    ...isFull ? [`memberID:${status.id} alarm:NOSPACE `] : [],
   ];
   return {
     header: store.header(),

@@ -65,9 +65,9 @@ export class EtcdStore {
 
   /** Returns the header of an answer. Default: the revision of this member. */
   header(revision: number = this.machine.revision): Reply<"ResponseHeader"> {
-    const { group, node } = this.group;
+    const { group, id } = this.group;
     const { term } = this.group.status();
-    return { clusterId: group, memberId: node, revision, raftTerm: term };
+    return { clusterId: group, memberId: id, revision, raftTerm: term };
   }
 
   /**

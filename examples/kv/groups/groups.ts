@@ -167,7 +167,7 @@ export class Groups {
    * @returns The numbers of the groups that still contain this host.
    */
   async removed(): Promise<readonly number[]> {
-    const { node } = this.#options.first.group;
+    const { id: self } = this.#options.first.group;
     let deadline = 0;
     for (;;) {
       const now = performance.now();
@@ -175,7 +175,7 @@ export class Groups {
         .filter(({ group }) => group.status().stopped === null);
       // A new group cannot elect a leader before its first members start it.
       const unstarted = this.#unstarted().filter(({ members }) =>
-        members.some(({ id }) => id === node)
+        members.some(({ id }) => id === self)
       );
       const rest = [...left, ...unstarted];
       const isLed = left.some(({ group }) => group.status().leader !== null);
@@ -333,7 +333,7 @@ export class Groups {
     // founders. These machines do not have the data of this group, so they must
     // not create the group again.
     const { origin } = group.status().conf;
-    const isFounder = members.some(({ id }) => id === group.node) &&
+    const isFounder = members.some(({ id }) => id === group.id) &&
       (listed.origin ?? origin) === origin;
     return await this.#attempt(`start group ${number}`, async () => {
       const founders = isFounder ? { members } : { join: true } as const;

@@ -60,12 +60,12 @@ export class GroupMembers {
     const { group } = numbered;
     const status = group.status();
     const wanted = first.status();
-    const own = wanted.members.find(({ id }) => id === group.node);
+    const own = wanted.members.find(({ id }) => id === group.id);
     // A host that lags may know only old members of the first group, perhaps
     // from before it was added itself. A removed host never catches up. Do not
     // wait in that case, because the other groups may still need this host.
     const isRemoved = wanted.stopped?.code === "removed" ||
-      wanted.conf.removed.includes(group.node);
+      wanted.conf.removed.includes(group.id);
     if (!wanted.ready && !isRemoved) return false;
     // After all members have moved, this group can record the new addresses
     // before the first group does. Keep them.

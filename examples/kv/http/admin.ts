@@ -46,7 +46,7 @@ export function getStatus({ group }: KvStore, call: Call): Reply {
 
 function statusBody(status: GroupStatus): unknown {
   return {
-    id: status.node,
+    id: status.id,
     group: status.group,
     role: status.role,
     term: status.term,
@@ -229,8 +229,8 @@ export async function takeSnapshot(
   refuseTags(call.request, call.env);
   const body = await store.body(call, new Map());
   if (body.length > 0) jsonOf(body, nothing, "take a snapshot");
-  const id = query.get("member") ?? `${group.node}`;
-  if (id !== `${group.node}`) return await askForSnapshot(store, call, id);
+  const id = query.get("member") ?? `${group.id}`;
+  if (id !== `${group.id}`) return await askForSnapshot(store, call, id);
   try {
     await group.snapshot({ timeoutMs: SNAPSHOT_MS });
   } catch (error) {
@@ -319,10 +319,10 @@ export async function askLeader(
   call: Call,
   body?: string,
 ): Promise<Reply | undefined> {
-  const { leader, members, node } = store.group.status();
+  const { leader, members, id: self } = store.group.status();
   const address = members.find(({ id }) => id === leader)?.clientAddress ??
     null;
-  if (leader === null || leader === node || address === null) return undefined;
+  if (leader === null || leader === self || address === null) return undefined;
   if (isForwarded(call)) return undefined;
   try {
     const response = await store.ask(call, {

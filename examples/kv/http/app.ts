@@ -449,7 +449,7 @@ export class KvApp {
     }
     const status = this.#groups.attached(call.group).group.status();
     const behind = groups === "all" ? findUnready(this.#stores) : undefined;
-    const own = status.members.find(({ id }) => id === status.node);
+    const own = status.members.find(({ id }) => id === status.id);
     if (status.ready && behind === undefined && own?.role === "witness") {
       throw new Problem(
         503,

@@ -51,8 +51,8 @@ export function listGroupStatuses(
   call: Call,
 ): Reply {
   parametersOf(call, []);
-  const { members, node } = first.status();
-  if (members.find(({ id }) => id === node)?.role === "witness") {
+  const { members, id: self } = first.status();
+  if (members.find(({ id }) => id === self)?.role === "witness") {
     throw new Problem(
       503,
       "witness",

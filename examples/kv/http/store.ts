@@ -157,7 +157,7 @@ export class KvStore {
 
   /** The name of this member in the parameter `receiver`. */
   get name(): string {
-    return nameOf({ id: this.group.node, cluster: this.cluster });
+    return nameOf({ id: this.group.id, cluster: this.cluster });
   }
 
   /** @throws {Problem} 421, if a request is for another member. */
@@ -316,7 +316,7 @@ export class KvStore {
       ...options.headers,
       ...(authorization === undefined ? {} : { authorization }),
     };
-    return id === this.group.node
+    return id === this.group.id
       ? await this.#fetch(new Request(url, { headers }))
       : await askMember(
         { id, cluster: this.cluster },

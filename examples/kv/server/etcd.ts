@@ -117,7 +117,7 @@ class MemberUrls {
   }
 
   async get(member: number): Promise<readonly string[]> {
-    if (member === this.#group.node) return [this.own];
+    if (member === this.#group.id) return [this.own];
     const known = this.#known.get(member) ?? { urls: [], askedAt: -Infinity };
     const now = performance.now();
     if (now - known.askedAt >= KEEP_MS) {

@@ -109,7 +109,7 @@ export class MemberStorage extends WalStorage {
         "corrupt",
         `Cannot start: the directory has lost group 1, which lists the other groups. Replace this member. If the other members have no quorum, create a new cluster from a group in this directory: kv force-new-cluster DIR --group ${
           others[0]
-        } --node ID --deployment NAME --as-group 1`,
+        } --id ID --deployment NAME --as-group 1`,
       );
     }
     const isOwn = node === undefined || this.#id === null || node === this.#id;
@@ -138,7 +138,7 @@ export async function postJoin(
   refuseOtherDeployment(deployment, store.deployment);
   const { group, timeoutMs } = store;
   // A witness cannot add members, so it forwards the request to the leader.
-  const response = group.status().conf.witnesses.includes(group.node)
+  const response = group.status().conf.witnesses.includes(group.id)
     ? await askLeader(store, call, `${Buffer.from(body)}`)
     : undefined;
   if (response !== undefined) return response;

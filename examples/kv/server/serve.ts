@@ -415,7 +415,7 @@ async function startKvGroup(
   const hasMoved = config.moved && host.groups().includes(raftGroup);
   const group = await host.startGroup({
     group: raftGroup,
-    node: config.id,
+    id: config.id,
     ...(hasMoved ? { members: config.members } : founders),
     machine,
     timeoutMs: config.timeoutMs,

@@ -28,7 +28,7 @@
  * });
  * const group = await host.startGroup({
  *   group: 1,
- *   node: 1,
+ *   id: 1,
  *   members: [{ id: 1, address: host.address }],
  *   machine: newCounter(),
  * });

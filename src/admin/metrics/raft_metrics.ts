@@ -181,7 +181,7 @@ const GAUGES: readonly Gauge[] = [
         status,
         ({ id, lastContactMs }) =>
           !status.quiesced &&
-            (status.leader === status.node || status.leader === id)
+            (status.leader === status.id || status.leader === id)
             ? secondsOf(lastContactMs)
             : null,
       ),
@@ -200,7 +200,7 @@ const GAUGES: readonly Gauge[] = [
     "On a leader: 1 for the state of the replication to the other member.",
     (status) =>
       status.members.flatMap(({ id: member, state }) =>
-        state === null || member === status.node
+        state === null || member === status.id
           ? []
           : oneOf({ member, state }, STATES)
       ),
@@ -224,10 +224,10 @@ function oneOf(current: Labels, values: readonly string[]): Series {
 
 /** Returns a series for each other member. */
 function ofOthers(
-  { members, node }: GroupStatus,
+  { members, id: self }: GroupStatus,
   read: (member: MemberStatus) => number | null,
 ): Series {
-  return members.filter(({ id }) => id !== node)
+  return members.filter(({ id }) => id !== self)
     .map((member) => [{ member: member.id }, read(member)] as const);
 }
 
@@ -417,10 +417,10 @@ export class RaftMetrics implements HostMetrics {
 
   /** Counts the bytes of a transfer since its previous event. */
   #transferred(tracked: TrackedGroup, event: SnapshotProgress): void {
-    const { bytes, index, kind, node, total } = event;
+    const { bytes, index, kind, id, total } = event;
     if (kind !== "sending" && kind !== "receiving") return;
     const transfers = tracked.transfers ??= new Map();
-    const key = `${kind} ${node}`;
+    const key = `${kind} ${id}`;
     const last = transfers.get(key);
     const before = last?.index === index ? last.bytes : 0;
     const direction = kind === "sending" ? "sent" : "received";

@@ -62,7 +62,7 @@ type StorageFinding = HostEvent & { readonly type: "repaired" | "damaged" };
 /** The interface between a host's turns and a member. */
 export interface Participant {
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly peers: RelayPeers;
   /** True if the next turn calls {@linkcode collect}. Set by the engine. */
   marked: boolean;
@@ -338,8 +338,8 @@ export class HostEngine implements TransportHandler {
     this.#members.delete(member.group);
     this.#incomplete.delete(member);
     this.#letSleep(member);
-    const { group, node } = member;
-    this.events.emit({ type: "stopped", group, node, reason });
+    const { group, id } = member;
+    this.events.emit({ type: "stopped", group, id, reason });
   }
 
   // Called by the transport. These methods only queue what has arrived; the

@@ -86,13 +86,13 @@ export class MachineWatch {
 
   /** Describes a call that takes long. Returns `null` if there is none. */
   describe(): string | null {
-    const { engine: { tickMs }, runner, settings: { node } } = this.#options;
+    const { engine: { tickMs }, runner, settings: { id } } = this.#options;
     const ms = this.#ticks * tickMs;
     if (runner.pending === undefined) return null;
     if (ms < NOTABLE_MS && !this.isStalled) return null;
     const method = this.#count === 0 ? "restore" : "apply";
     const wait =
-      `the state machine of member ${node} has not returned from ${method} for ${
+      `the state machine of member ${id} has not returned from ${method} for ${
         (ms / 1_000).toFixed(1)
       } s`;
     return this.isStalled

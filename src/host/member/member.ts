@@ -83,7 +83,7 @@ export interface MemberOptions<C, R, Q, A> {
  */
 export class Member<C, R, Q, A> implements Participant {
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly core: RawNode;
   readonly runner: MachineRunner<C, R, Q, A>;
   readonly peers: Peers;
@@ -131,10 +131,10 @@ export class Member<C, R, Q, A> implements Participant {
 
   constructor(options: MemberOptions<C, R, Q, A>) {
     const { core, engine, runner, settings } = options;
-    const { group, node, timeoutMs } = settings;
+    const { group, id: node, timeoutMs } = settings;
     const { clock, pipeline, storage } = engine;
     this.group = group;
-    this.node = node;
+    this.id = node;
     this.core = core;
     this.runner = runner;
     this.#engine = engine;
@@ -426,28 +426,28 @@ export class Member<C, R, Q, A> implements Participant {
   undelivered(message: Message): void {
     if (this.isStopped) return;
     this.core.reportUnsent(message);
-    if (message.type === "propose" && message.from === this.node) {
+    if (message.type === "propose" && message.from === this.id) {
       const outcome = { type: "dropped", reason: "noLeader" } as const;
       this.#answered({ ticket: message.ticket, outcome });
     }
   }
 
   peerState(address: string, state: PeerState): void {
-    const node = this.peers.idAt(address);
-    if (node === undefined || this.isStopped) return;
+    const id = this.peers.idAt(address);
+    if (id === undefined || this.isStopped) return;
     const reason = state.type === "connected" ? null : state.reason;
-    const event = { type: "peer", node, state: state.type, reason } as const;
+    const event = { type: "peer", id, state: state.type, reason } as const;
     this.#announcer.events.emit(event);
     if (state.type === "connected") {
-      if (this.core.absent.includes(node)) this.checkAbsentMembers();
+      if (this.core.absent.includes(id)) this.checkAbsentMembers();
       return;
     }
-    this.peers.unreachable(node);
+    this.peers.unreachable(id);
     this.inTurn(() => {
-      this.core.reportUnreachable(node);
+      this.core.reportUnreachable(id);
       const hasEnded = state.type === "unreachable" && state.refused;
-      if (hasEnded) this.core.suspectLeader(node);
-      this.proposals.peerLost(node, this.#engine.clock.now(), hasEnded);
+      if (hasEnded) this.core.suspectLeader(id);
+      this.proposals.peerLost(id, this.#engine.clock.now(), hasEnded);
     });
   }
 

@@ -159,11 +159,11 @@ export function stopReasonOf(error: unknown): StopReason {
 
 /** Returns the error for calls to a member that is stopping or has stopped. */
 export function stopError(
-  { group, node }: { readonly group: GroupId; readonly node: MemberId },
+  { group, id }: { readonly group: GroupId; readonly id: MemberId },
   reason: StopReason | null,
   outcome: ProposalOutcome | undefined,
 ): RaftError {
-  const who = `member ${node} of group ${group}`;
+  const who = `member ${id} of group ${group}`;
   if (reason === null) {
     return new RaftError(
       "stopped",

@@ -81,7 +81,7 @@ export function describeMember(sources: StatusSources): GroupStatus {
     : leader !== null && (isRecent || freshness.caughtUp(appliedIndex));
   return {
     group: member.group,
-    node: core.id,
+    id: core.id,
     role: core.role,
     term: core.term,
     leader,
@@ -341,21 +341,21 @@ export function explain(
   status: GroupStatus,
   observations: Observations,
 ): Explanation {
-  const { conf, leader, members, node, ready, stopped } = status;
-  if (stopped !== null) return explainStop(node, stopped);
+  const { conf, leader, members, id: self, ready, stopped } = status;
+  if (stopped !== null) return explainStop(self, stopped);
   const snapshots = describeSnapshots(status, observations);
   if (conf.voters.length === 0) {
     const [snapshot] = snapshots;
     return snapshot === undefined
-      ? explainWaiting(node, observations)
+      ? explainWaiting(self, observations)
       : failing(snapshot);
   }
   if (leader === null && observations.peers.isBootstrapping) {
     return explainBootstrap(status, observations);
   }
-  const leads = leader === node;
+  const leads = leader === self;
   const silent = members.filter(({ id }) =>
-    id !== node && !observations.isAlive(id)
+    id !== self && !observations.isAlive(id)
   );
   const { isMachineStalled, machineWait } = observations;
   const reasons = [isMachineStalled ? machineWait : null, status.stateProblem]
@@ -371,7 +371,7 @@ export function explain(
   if (leader === null && isMachineStalled) {
     // This member asks nobody for a vote, so their silence means nothing.
     reasons.push(
-      `no leader is known, and member ${node} does not campaign while its state machine hangs: check the other members too`,
+      `no leader is known, and member ${self} does not campaign while its state machine hangs: check the other members too`,
     );
   } else if (!hasQuorum && !isElecting) {
     reasons.push(`${describeSilent(silent)}: no quorum`);
@@ -394,14 +394,14 @@ export function explain(
   reasons.push(...describeLagging(status, observations));
   reasons.push(...describeOwnWork(status, observations));
   const isWitness = members.some(({ id, role }) =>
-    id === node && role === "witness"
+    id === self && role === "witness"
   );
   if (isWitness) {
-    reasons.push(`member ${node} is a witness: it votes, but keeps no data`);
+    reasons.push(`member ${self} is a witness: it votes, but keeps no data`);
   }
   if (!ready && reasons.length === 0) {
     reasons.push(
-      `member ${node} lacks entries that the leader has committed`,
+      `member ${self} lacks entries that the leader has committed`,
     );
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
@@ -435,7 +435,7 @@ function describeLagging(
 
 /** Describes unfinished and failed work of this member. */
 function describeOwnWork(
-  { appliedIndex, commitIndex, node, snapshotProblem }: GroupStatus,
+  { appliedIndex, commitIndex, id, snapshotProblem }: GroupStatus,
   observations: Observations,
 ): string[] {
   const { credentialProblem, isDiskStalled, isMachineStalled, machineWait } =
@@ -443,21 +443,21 @@ function describeOwnWork(
   const reasons = credentialProblem === null ? [] : [credentialProblem];
   if (isDiskStalled) {
     reasons.push(
-      `the disk of member ${node} does not complete a write: check whether it is overloaded or broken`,
+      `the disk of member ${id} does not complete a write: check whether it is overloaded or broken`,
     );
   }
   // A machine that hangs is the first of all reasons.
   if (machineWait !== null && !isMachineStalled) reasons.push(machineWait);
   if (appliedIndex < commitIndex) {
     reasons.push(
-      `member ${node} still has to apply ${
+      `member ${id} still has to apply ${
         commitIndex - appliedIndex
       } committed entries`,
     );
   }
   if (snapshotProblem !== null) {
     reasons.push(
-      `the last snapshot of member ${node} failed: ${snapshotProblem}`,
+      `the last snapshot of member ${id} failed: ${snapshotProblem}`,
     );
   }
   return reasons;
@@ -465,10 +465,10 @@ function describeOwnWork(
 
 /** Explains why a member that has stopped does not serve. */
 export function explainStop(
-  node: MemberId,
+  self: MemberId,
   { message }: StopReason,
 ): Explanation {
-  return failing(`member ${node} has stopped: ${message}`);
+  return failing(`member ${self} has stopped: ${message}`);
 }
 
 function failing(reason: string): Explanation {
@@ -477,11 +477,11 @@ function failing(reason: string): Explanation {
 
 /** Explains why a new member has no configuration yet. */
 function explainWaiting(
-  node: MemberId,
+  self: MemberId,
   { refusal }: Observations,
 ): Explanation {
   const reasons = [
-    `member ${node} waits until the leader of its group contacts it`,
+    `member ${self} waits until the leader of its group contacts it`,
   ];
   // The refused host may be the one of the leader.
   if (refusal !== null) {
@@ -534,12 +534,12 @@ function hasMajority(
  * A follower describes only its connection to the leader.
  */
 function describeConnections(
-  { conf, group, leader, members, node }: GroupStatus,
+  { conf, group, leader, members, id: self }: GroupStatus,
   { connections, isAlive, isMachineStalled, peers }: Observations,
 ): string[] {
-  const follows = leader !== null && leader !== node;
+  const follows = leader !== null && leader !== self;
   return members.flatMap(({ id, address: configured, lastContactMs }) => {
-    if (id === node || follows && id !== leader) return [];
+    if (id === self || follows && id !== leader) return [];
     const address = peers.addressOf(id) ?? configured;
     const state = connections.states.get(address);
     if (state?.type === "rejected") {
@@ -552,21 +552,21 @@ function describeConnections(
     if (state?.type === "unreachable") {
       const name = follows ? `the leader, member ${id}` : `member ${id}`;
       return [
-        `member ${node} cannot connect to ${name} at "${address}": ${
+        `member ${self} cannot connect to ${name} at "${address}": ${
           reasonOf(state)
         }`,
       ];
     }
     if (follows) return [];
     // Without a leader, only voters get messages that they must answer.
-    const mustAnswer = leader === node ||
+    const mustAnswer = leader === self ||
       conf.voters.includes(id) && !isMachineStalled;
     const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
     if (!mustAnswer || !isSilent || !connections.isConnected(address)) {
       return [];
     }
     return [
-      `member ${id} does not answer, although its host at "${address}" is connected: check that group ${group} runs there, that the configuration of member ${id} contains member ${node}, that member ${id} can connect to member ${node}, and that no other process runs as member ${node}`,
+      `member ${id} does not answer, although its host at "${address}" is connected: check that group ${group} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
     ];
   });
 }
@@ -578,17 +578,17 @@ function reasonOf({ reason }: { readonly reason: string }): string {
 
 /** Describes each member that is receiving a snapshot. */
 function describeSnapshots(
-  { members, node }: GroupStatus,
+  { members, id: self }: GroupStatus,
   { isAlive, snapshots: { isReceiving, progress } }: Observations,
 ): string[] {
   const others = members.filter(({ id, state }) =>
-    id !== node && state === "snapshot" && isAlive(id)
+    id !== self && state === "snapshot" && isAlive(id)
   );
-  const { bytes = 0, kind, node: other, total } = progress ?? {};
+  const { bytes = 0, kind, id: other, total } = progress ?? {};
   const receivers = others.map(({ id }) => id);
-  if (isReceiving) receivers.push(node);
+  if (isReceiving) receivers.push(self);
   return receivers.map((id) => {
-    const isOfTransfer = id === node
+    const isOfTransfer = id === self
       ? kind === "receiving"
       : kind === "sending" && other === id;
     const percent = isOfTransfer

@@ -192,8 +192,8 @@ export class SnapshotReceiver {
       token,
     });
     try {
-      const { from: node, meta: { index }, bytes: total = null } = transfer;
-      const start = { kind: "receiving", index, node, total } as const;
+      const { from: id, meta: { index }, bytes: total = null } = transfer;
+      const start = { kind: "receiving", index, id, total } as const;
       const { offset: bytes } = writer;
       const chunks = transfer.chunks(writer.offset);
       const source = measured(

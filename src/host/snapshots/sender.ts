@@ -275,7 +275,7 @@ export class SnapshotSender {
       chunks: (bytes = 0) =>
         measured(
           this.#read(transfer, reader, bytes),
-          { kind: "sending", index, node: to, bytes, total },
+          { kind: "sending", index, id: to, bytes, total },
           this.#options,
         ),
     };

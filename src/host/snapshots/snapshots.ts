@@ -425,7 +425,7 @@ async function restoreStored(
     if (total === 0) runner.skipTo(index);
     else if (pace === undefined) await runner.restore(meta, chunks);
     else {
-      const start = { kind: "restoring", index, node: null } as const;
+      const start = { kind: "restoring", index, id: null } as const;
       const source = measured(
         paced(chunks, pace),
         { ...start, bytes: 0, total },

@@ -380,7 +380,7 @@ export class SnapshotTaker {
       try {
         const pace = { clock, signal: controller.signal, inBackground: true };
         const { index } = meta;
-        const start = { kind: "taking", index, node: null } as const;
+        const start = { kind: "taking", index, id: null } as const;
         const chunks = measured(
           paced(source.chunks(), pace),
           { ...start, bytes: 0, total: null },

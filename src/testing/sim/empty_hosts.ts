@@ -117,12 +117,12 @@ export class EmptyHosts {
 
   async #run(
     process: SimProcess,
-    node: MemberId,
+    id: MemberId,
     members: readonly MemberAddress[],
   ): Promise<void> {
     const { groups, marks, options, time, wiring, workload } = this.#world;
     const disk = new SimDisk({
-      host: node,
+      host: id,
       time,
       options: options.disk,
       random: this.#random.fork("disk"),
@@ -132,15 +132,15 @@ export class EmptyHosts {
     });
     const host = await RaftHost.start({
       deployment: "simulation",
-      address: addressOf(node),
+      address: addressOf(id),
       storage: disk.open(process),
-      transport: wiring.transport(node, process),
+      transport: wiring.transport(id, process),
       clock: process,
       tickMs: options.clock.tickMs,
     });
     for (const { group } of groups) {
-      const machine = workload.machine(new Map(), { group, node });
-      await host.startGroup({ group, node, members, machine, ...options.core });
+      const machine = workload.machine(new Map(), { group, node: id });
+      await host.startGroup({ group, id, members, machine, ...options.core });
     }
   }
 }

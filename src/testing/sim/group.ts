@@ -419,7 +419,7 @@ export class SimGroup {
     member.machine = new WatchedMachine(machine, this, member, random);
     return {
       group: this.group,
-      node: member.id,
+      id: member.id,
       ...(isFounder ? { members: founders } : { join: true }),
       machine: member.machine,
       timeoutMs: options.clients.timeoutMs,

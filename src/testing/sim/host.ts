@@ -207,7 +207,7 @@ export class SimHost {
     if (!member.disk.isThere && !member.isDestroyed) return;
     this.#destroying.add(member);
     const { process } = this;
-    const { group, id: node } = member;
+    const { group, id: id } = member;
     const { marks, workload } = this.#world;
     if (member.disk.isThere) {
       member.isDestroyed = true;
@@ -217,14 +217,14 @@ export class SimHost {
       marks.hit("memberDestroyed");
     }
     const machine = workload.machine(new Map());
-    const options: MemberOptions = { group, node, join: true, machine };
+    const options: MemberOptions = { group, id, join: true, machine };
     const refusal = await process.run(() =>
       raft.startGroup(options).then(() => undefined, (error) => error)
     );
     this.#destroying.delete(member);
     if (!isRaftError(refusal, "removedMember")) {
       throw refusal ??
-        new Error(`Host ${this.id} started member ${node} after destroying it`);
+        new Error(`Host ${this.id} started member ${id} after destroying it`);
     }
     marks.hit("destroyedMemberRefused");
   }
@@ -419,7 +419,7 @@ export class SimHost {
       if (handle.pendingCount > 0) {
         time.fail(
           new Error(
-            `Member ${handle.node} stopped with ${handle.pendingCount} unsettled calls`,
+            `Member ${handle.id} stopped with ${handle.pendingCount} unsettled calls`,
           ),
         );
       }
@@ -438,7 +438,7 @@ export class SimHost {
           return member.team.retire(member, code);
         default:
           time.fail(
-            new Error(`Member ${handle.node} stopped: ${code}: ${message}`, {
+            new Error(`Member ${handle.id} stopped: ${code}: ${message}`, {
               cause: event.reason.cause,
             }),
           );

@@ -72,13 +72,13 @@ export async function runVerifyBackup(
   return EXIT.ok;
 }
 
-/** `restore FILE --data DIR --deployment NAME --node N …` */
+/** `restore FILE --data DIR --deployment NAME --id N …` */
 export async function runRestore(
   args: Arguments,
   io: ToolIo,
 ): Promise<ExitCode> {
   const file = args.positionals[0] ?? "";
-  const node = args.requiredInteger("node");
+  const id = args.requiredInteger("id");
   const list = args.text("members");
   const address = args.text("address");
   if ((list === undefined) === (address === undefined)) {
@@ -87,7 +87,7 @@ export async function runRestore(
     );
   }
   const members = list === undefined
-    ? [{ id: node, address: addressOf("address", address ?? "") }]
+    ? [{ id, address: addressOf("address", address ?? "") }]
     : membersOf("members", list);
   const bar = startBar(io, "restore", sizeOf(file));
   try {
@@ -96,7 +96,7 @@ export async function runRestore(
       directory: args.required("data"),
       deployment: args.required("deployment"),
       group: args.integer("group"),
-      node,
+      id,
       members,
       sameDeployment: args.has("same-deployment"),
       skipRevisions: args.integer("skip-revisions"),

@@ -71,13 +71,13 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
     yield `would drop unreadable data: ${why}`;
   }
   for (const saved of plan.groups) {
-    const { group, node, lastIndex, others, needsNewCluster } = saved;
+    const { group, id, lastIndex, others, needsNewCluster } = saved;
     if (group === TOMBSTONE_GROUP) {
       yield `would keep the records of destroyed members (group ${group}) that are intact: ${lastIndex}`;
       yield FORGOTTEN_MEMBERS;
       continue;
     }
-    yield `would keep group ${group}, member ${node}, up to entry ${lastIndex}`;
+    yield `would keep group ${group}, member ${id}, up to entry ${lastIndex}`;
     yield others.length === 0
       ? "  if there were acknowledged writes after that entry, they are lost"
       : `  acknowledged writes after that entry may exist on members ${
@@ -101,7 +101,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   yield "The dropped data may include votes and acknowledged entries of this member. So the repaired directory gets a new incarnation, and groups that know the old one refuse this member.";
 }
 
-/** `force-new-cluster DIR --group G --node N --deployment NAME …` */
+/** `force-new-cluster DIR --group G --id N --deployment NAME …` */
 export async function runForce(
   args: Arguments,
   io: ToolIo,
@@ -135,9 +135,9 @@ export async function runForce(
       await io.out(
         `done: the new incarnation is ${outcome.incarnation}; the old directory is now ${outcome.kept}`,
       );
-      for (const { node, address } of outcome.groups) {
+      for (const { id, address } of outcome.groups) {
         await io.out(
-          `start member ${node} with members ${node}=${address} and deployment "${outcome.deployment}"`,
+          `start member ${id} with members ${id}=${address} and deployment "${outcome.deployment}"`,
         );
       }
     }
@@ -149,19 +149,19 @@ export async function runForce(
 
 function forcedGroups(args: Arguments): ForcedGroup[] {
   const groups = args.integers("group");
-  const nodes = args.integers("node");
+  const ids = args.integers("id");
   const addresses = args.texts("address")
     .map((text) => addressOf("address", text));
-  const isMatched = groups.length > 0 && nodes.length === groups.length &&
+  const isMatched = groups.length > 0 && ids.length === groups.length &&
     (addresses.length === 0 || addresses.length === groups.length);
   if (!isMatched) {
     throw new UsageError(
-      `Cannot force a new cluster: found ${groups.length} --group, ${nodes.length} --node and ${addresses.length} --address, expected one --node for each --group, and --address for all groups or none`,
+      `Cannot force a new cluster: found ${groups.length} --group, ${ids.length} --id and ${addresses.length} --address, expected one --id for each --group, and --address for all groups or none`,
     );
   }
   return groups.map((group, i) => ({
     group,
-    node: nodes[i] ?? 0,
+    id: ids[i] ?? 0,
     address: addresses[i],
   }));
 }
@@ -170,7 +170,7 @@ function* describeForce(plan: ForcePlan): Generator<string> {
   yield `${plan.directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
   for (const group of plan.groups) {
     const { commit, lastIndex, lastTerm } = group;
-    yield `group ${group.group}: member ${group.formerNode} becomes member ${group.node} at ${group.address}, the only member`;
+    yield `group ${group.group}: member ${group.formerId} becomes member ${group.id} at ${group.address}, the only member`;
     if (plan.asGroup !== null) yield `  it becomes group ${plan.asGroup}`;
     yield `  its log up to entry ${lastIndex} of term ${lastTerm} becomes committed`;
     if (lastIndex > commit) {

@@ -49,13 +49,13 @@ function* describeInspection(found: Inspection): Generator<string> {
 }
 
 function* describeGroup(found: GroupInspection): Generator<string> {
-  const { conf, group, hardState, node, snapshot } = found;
+  const { conf, group, hardState, id, snapshot } = found;
   const { firstIndex, lastIndex, lastTerm } = found;
   if (group === TOMBSTONE_GROUP) {
     yield `group ${group}, destroyed and diverged members: ${lastIndex} records`;
     return;
   }
-  yield `group ${group}, member ${node}`;
+  yield `group ${group}, member ${id}`;
   yield `  term ${hardState.term}, vote ${
     hardState.vote ?? "none"
   }, commit ${hardState.commit}`;

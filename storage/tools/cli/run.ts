@@ -76,21 +76,21 @@ const COMMANDS: Readonly<Record<string, Command>> = {
       data: TEXT,
       deployment: TEXT,
       group: TEXT,
-      node: TEXT,
+      id: TEXT,
       address: TEXT,
       members: TEXT,
       "same-deployment": SWITCH,
       "skip-revisions": TEXT,
     },
     help:
-      "restore FILE --data DIR --deployment NAME --node N\n    (--address HOST:PORT | --members N=HOST:PORT,…) [--group G]\n    [--same-deployment] [--skip-revisions COUNT]\n    create a new cluster from a backup",
+      "restore FILE --data DIR --deployment NAME --id N\n    (--address HOST:PORT | --members N=HOST:PORT,…) [--group G]\n    [--same-deployment] [--skip-revisions COUNT]\n    create a new cluster from a backup",
     run: runRestore,
   },
   "force-new-cluster": {
     takes: ["DIR"],
     flags: {
       group: TEXTS,
-      node: TEXTS,
+      id: TEXTS,
       address: TEXTS,
       "as-group": TEXT,
       deployment: TEXT,
@@ -99,7 +99,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
       yes: SWITCH,
     },
     help:
-      "force-new-cluster DIR --group G --node N --deployment NAME\n    [--address HOST:PORT] [--other DIR]…\n    [--as-group ID] [--skip-revisions COUNT] [--yes]\n    create a new cluster from the only surviving member",
+      "force-new-cluster DIR --group G --id N --deployment NAME\n    [--address HOST:PORT] [--other DIR]…\n    [--as-group ID] [--skip-revisions COUNT] [--yes]\n    create a new cluster from the only surviving member",
     run: runForce,
   },
 };

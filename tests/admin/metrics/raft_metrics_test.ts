@@ -62,7 +62,7 @@ async function startGroup(places: readonly Place[], options: object = {}) {
     places.map(({ host }, at) =>
       host.startGroup({
         group: 1,
-        node: at + 1,
+        id: at + 1,
         members,
         machine: newCounter(),
         ...options,
@@ -107,7 +107,7 @@ function fakeGroup(
     pendingCount: 0,
     status: () => ({
       group,
-      node: 1,
+      id: 1,
       role: "follower",
       term: 1,
       leader: null,
@@ -358,7 +358,7 @@ describe("RaftMetrics", () => {
       type: "snapshotProgress",
       kind: "sending",
       index,
-      node: 2,
+      id: 2,
       bytes,
       total: 100,
     });

@@ -38,7 +38,7 @@ describe("RaftMetrics with a tracer of OpenTelemetry", () => {
     });
     const group = await host.startGroup({
       group: 7,
-      node: 1,
+      id: 1,
       members: [{ id: 1, address: host.address }],
       machine: newCounter(),
       maxPendingCount: 1,

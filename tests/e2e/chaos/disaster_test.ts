@@ -67,7 +67,7 @@ describe("Disaster recovery", () => {
       assert(had.length > acknowledged.length / 3, `${had.length} survived`);
       const { kept } = await forceNewCluster({
         directory: site.path("3"),
-        groups: [{ group: 1, node: 4 }],
+        groups: [{ group: 1, id: 4 }],
         deployment: "kv-2",
       });
       assertEquals((await verify(kept)).verdict.type, "opens");
@@ -159,7 +159,7 @@ describe("Disaster recovery", () => {
           file,
           directory: site.path(`${id}`),
           deployment: "kv-restored",
-          node: id,
+          id,
           members,
         });
       }

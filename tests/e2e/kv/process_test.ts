@@ -75,7 +75,7 @@ async function activateFeature(data: string): Promise<void> {
   });
   try {
     const machine = new KvMachine();
-    const group = await host.startGroup({ group: 1, node: 1, machine });
+    const group = await host.startGroup({ group: 1, id: 1, machine });
     while (!group.status().features.includes("sort")) {
       await group.propose({ type: "delete", key: "none" });
     }
@@ -96,7 +96,7 @@ async function diverge(data: string, id = 1): Promise<number | undefined> {
   });
   const start = (sum: number) => {
     const machine = Object.assign(new KvMachine(), { checksum: () => sum });
-    return host.startGroup({ group: id, node: 1, machine, stateCheckMs: 1 });
+    return host.startGroup({ group: id, id: 1, machine, stateCheckMs: 1 });
   };
   const group = await start(1);
   const { index } = await group.propose({ type: "delete", key: "none" });

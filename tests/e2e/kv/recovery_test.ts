@@ -53,7 +53,7 @@ const recoveries: Readonly<
       file: backup,
       directory,
       deployment: "new",
-      node: member.id,
+      id: member.id,
       members: [member],
     });
     return directory;
@@ -61,7 +61,7 @@ const recoveries: Readonly<
   "force-new-cluster": async ({ survivor, member }) => {
     await forceNewCluster({
       directory: survivor,
-      groups: [{ group: 1, node: member.id, address: member.address }],
+      groups: [{ group: 1, id: member.id, address: member.address }],
       deployment: "new",
     });
     return survivor;

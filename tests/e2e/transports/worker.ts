@@ -43,7 +43,7 @@ function startMember(
     transport,
     tickMs: 100,
     group: 1,
-    node: 2,
+    id: 2,
     members: addresses.map((address, at) => ({ id: at + 1, address })),
     machine: new KvMachine(),
   });

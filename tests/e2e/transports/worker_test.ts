@@ -35,10 +35,10 @@ function startWorker(
   });
 }
 
-function startMember(node: number, addresses: string[], secret: string) {
+function startMember(id: number, addresses: string[], secret: string) {
   return startNode({
     deployment: "edge",
-    address: addresses[node - 1] ?? "",
+    address: addresses[id - 1] ?? "",
     storage: new MemoryStorage(),
     transport: new HttpTransport({
       fetch,
@@ -46,7 +46,7 @@ function startMember(node: number, addresses: string[], secret: string) {
     }),
     tickMs: 100,
     group: 1,
-    node,
+    id,
     members: [1, 3].map((id) => ({ id, address: addresses[id - 1] ?? "" })),
     machine: new KvMachine(),
     snapshotTrailing: 1,
@@ -60,7 +60,7 @@ async function serveWithWorker(secret: string): Promise<void> {
     await freeAddress(),
   ];
   const [first, third] = await Promise.all(
-    [1, 3].map((node) => startMember(node, addresses, secret)),
+    [1, 3].map((id) => startMember(id, addresses, secret)),
   );
   assert(first !== undefined && third !== undefined);
   let worker: Miniflare | undefined;

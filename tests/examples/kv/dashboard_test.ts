@@ -26,7 +26,7 @@ import { assertError, Trio } from "./trio.ts";
 function leading(changes: Partial<Report> = {}): Report {
   return {
     format: 3,
-    ...{ node: 1, role: "leader", term: 4, leader: 1, serving: true },
+    ...{ id: 1, role: "leader", term: 4, leader: 1, serving: true },
     ...{ commitIndex: 20, lastIndex: 20, snapshotBytes: 0, at: 0 },
     ...{ reasons: [], transfers: [], events: [], stopped: null, unready: null },
     ...{ reads: [], writes: [], snapshotProblem: null },
@@ -57,12 +57,12 @@ function member(
 function following(node: number, changes: Partial<Report> = {}): Report {
   const unknown = { matchIndex: null, state: null };
   const members = [1, 2, 3].map((id) => member(id, unknown));
-  return leading({ node, role: "follower", members, ...changes });
+  return leading({ id: node, role: "follower", members, ...changes });
 }
 
 /** Returns reports that have just arrived. */
 function fresh(...reports: readonly Report[]): Reports {
-  return new Map(reports.map((one) => [one.node, { ...one, ageMs: 0 }]));
+  return new Map(reports.map((one) => [one.id, { ...one, ageMs: 0 }]));
 }
 
 const lagging = { lagging: true };
@@ -278,7 +278,7 @@ describe("the verdict of the dashboard", () => {
       [
         following(2, { term: 5, leader: 3 }),
         leading({ serving: false }),
-        leading({ node: 3, term: 5, leader: 3 }),
+        leading({ id: 3, term: 5, leader: 3 }),
       ],
       "Writes work. All 3 members are running.",
       /^Nothing to do\.$/,
@@ -370,7 +370,7 @@ describe("the data of the dashboard", () => {
 
   it("shows an event only once if several members report it", () => {
     const event = (node: number, at: number, text: string) => ({
-      ...{ node, at, text },
+      ...{ id: node, at, text },
     });
     const reports = fresh(
       leading({ events: [event(1, 10, "new leader"), event(1, 40, "later")] }),
@@ -426,7 +426,7 @@ describe("the dashboard", () => {
   }
 
   it("reports each outage of a member", async () => {
-    const peer = { type: "peer", node: 2 } as const;
+    const peer = { type: "peer", id: 2 } as const;
     const connected = { ...peer, state: "connected", reason: null } as const;
     const lost = { ...peer, state: "unreachable", reason: "timeout" } as const;
     const lines = await linesOf([connected, lost, lost, connected, lost]);

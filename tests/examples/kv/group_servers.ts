@@ -112,16 +112,16 @@ export class GroupServers {
     return text;
   }
 
-  async #start(node: number, options: StartOptions): Promise<Server> {
+  async #start(id: number, options: StartOptions): Promise<Server> {
     const { newFirst = () => new KvMachine(), timeoutMs = 20_000 } = options;
     const app = new KvApp({ timeoutMs });
     const http = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
-    const storage = this.#disks.get(node)?.attach() ?? new MemoryStorage();
-    this.#disks.set(node, storage);
+    const storage = this.#disks.get(id)?.attach() ?? new MemoryStorage();
+    this.#disks.set(id, storage);
     const address = `127.0.0.1:${http.address.port}`;
     const host = await RaftHost.start({
       deployment: "groups",
-      address: `host-${node}:1`,
+      address: `host-${id}:1`,
       clientAddress: options.advertise?.(address) ?? address,
       storage,
       transport: this.#network.transport(),
@@ -132,7 +132,7 @@ export class GroupServers {
       founders,
     ) => {
       const machine = group === 1 ? newFirst() : new KvMachine();
-      const options = { group, node, machine, ...founders };
+      const options = { group, id, machine, ...founders };
       return { group: await host.startGroup(options), machine };
     };
     const first = await start({ number: 1, raftGroup: 1 }, {

@@ -97,7 +97,7 @@ export class Trio {
       const machine = new KvMachine({ history, maxBytes, shareValues: true });
       const group = await host.startGroup({
         group: 1,
-        node: id,
+        id,
         members,
         machine,
         snapshotEntries,

@@ -115,7 +115,7 @@ describe("the reported age of stale reads", () => {
 describe("GroupStatus.ready", () => {
   it("stays true on a follower that is slightly behind, and becomes false if its disk keeps hanging", () =>
     withGroup(3, async ({ follower, leader, world }) => {
-      const { disk } = world.place(follower.node);
+      const { disk } = world.place(follower.id);
       await world.advance(1_000);
       disk.hold = true;
       await world.value(leader.propose("a"));

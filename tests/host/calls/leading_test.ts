@@ -17,10 +17,10 @@ import {
 /** Runs `whileLeading` on a member, and logs when its work begins and ends. */
 function lead(group: TestGroup, log: string[], signal?: AbortSignal) {
   return watch(group.whileLeading(async (lost, term) => {
-    log.push(`${group.node} begins`);
+    log.push(`${group.id} begins`);
     assert(term >= 1);
     await new Promise((resolve) => lost.addEventListener("abort", resolve));
-    log.push(`${group.node} ends`);
+    log.push(`${group.id} ends`);
   }, { signal }));
 }
 
@@ -38,16 +38,16 @@ describe("RaftGroup.whileLeading()", () => {
       for (const member of members) lead(member, log);
       const first = await leaderOf(world, members);
       await world.settle();
-      assertEquals(log, [`${first.node} begins`]);
+      assertEquals(log, [`${first.id} begins`]);
       const next = followerOf(members, first);
-      await world.value(first.transferLeadership(next.node));
+      await world.value(first.transferLeadership(next.id));
       await world.until("the next leader begins", () => log.length === 3);
       assertEquals(
         log.toSorted(),
         [
-          `${first.node} begins`,
-          `${first.node} ends`,
-          `${next.node} begins`,
+          `${first.id} begins`,
+          `${first.id} ends`,
+          `${next.id} begins`,
         ].toSorted(),
       );
     }));
@@ -108,7 +108,7 @@ describe("RaftGroup.whileLeading() with work that uses a stopped group", () => {
 describe("RaftGroup.whileLeading() on a member that stops", () => {
   it("resolves when its signal aborts, even if the work uses the same signal", () =>
     withGroup(1, async ({ world, leader }) => {
-      const { disk } = world.place(leader.node);
+      const { disk } = world.place(leader.id);
       const controller = new AbortController();
       const { signal } = controller;
       const done = watch(
@@ -133,7 +133,7 @@ describe("RaftGroup.whileLeading() on a member that stops", () => {
   it("resolves even if the work is waiting for a proposal", () =>
     withWorld(3, async (world) => {
       const leader = await world.leader(await world.group());
-      const { disk } = world.place(leader.node);
+      const { disk } = world.place(leader.id);
       const done = watch(leader.whileLeading(async (signal) => {
         for (let n = 0; n < 9 && !signal.aborted; n++) {
           await leader.propose("x");
@@ -154,7 +154,7 @@ describe("RaftGroup.transferLeadership()", () => {
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, follower);
       const error = await world.error(
-        leader.transferLeadership(follower.node),
+        leader.transferLeadership(follower.id),
       );
       assertEquals(tell(error)[0], "unreachable");
       assertEquals((await world.value(leader.propose("a"))).result, 1);
@@ -164,7 +164,7 @@ describe("RaftGroup.transferLeadership()", () => {
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, follower);
       await world.advance(5_000);
-      const transfer = watch(leader.transferLeadership(follower.node));
+      const transfer = watch(leader.transferLeadership(follower.id));
       const written = watch(leader.propose("a"));
       await world.settle();
       assertEquals(written().type, "resolved");
@@ -175,11 +175,11 @@ describe("RaftGroup.transferLeadership()", () => {
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, follower);
       await world.advance(5_000);
-      const transfer = watch(leader.transferLeadership(follower.node));
+      const transfer = watch(leader.transferLeadership(follower.id));
       await world.settle();
       world.network.heal();
       await world.value(transfer);
-      assertEquals(leader.status().leader, follower.node);
+      assertEquals(leader.status().leader, follower.id);
     }));
 
   it("rejects with notMember if the target is not a member", () =>
@@ -192,8 +192,8 @@ describe("RaftGroup.transferLeadership()", () => {
     withGroup(3, async ({ world, members, leader, follower }) => {
       const error = await world.error(follower.transferLeadership());
       assertEquals(tell(error)[0], "notLeader");
-      await world.value(follower.transferLeadership(follower.node));
-      assertEquals((await world.leader(members)).node, follower.node);
+      await world.value(follower.transferLeadership(follower.id));
+      assertEquals((await world.leader(members)).id, follower.id);
       assert(leader.status().role === "follower");
     }));
 
@@ -201,8 +201,8 @@ describe("RaftGroup.transferLeadership()", () => {
     withGroup(3, async ({ world, members, leader }) => {
       const [caller, target] = members.filter((it) => it !== leader);
       assert(caller !== undefined && target !== undefined);
-      world.network.isolate(world.place(target.node).address);
-      const transfer = caller.transferLeadership(target.node, {
+      world.network.isolate(world.place(target.id).address);
+      const transfer = caller.transferLeadership(target.id, {
         timeoutMs: 5_000,
       });
       const error = await world.error(transfer);
@@ -231,8 +231,8 @@ describe("a leader that stops", () => {
         return to === lost;
       };
       await world.value(leader.stop());
-      const other = members.find(({ node }) =>
-        node !== leader.node && world.place(node).address !== lost
+      const other = members.find(({ id }) =>
+        id !== leader.id && world.place(id).address !== lost
       );
       assertEquals(other?.status().role, "leader");
     }));

@@ -171,10 +171,10 @@ describe("a lease read (thesis §6.4.1)", () => {
         reason: "refused",
         refused: true,
       } as const;
-      const { address } = world.place(leader.node);
+      const { address } = world.place(leader.id);
       for (const member of members) {
         if (member === leader) continue;
-        world.network.peerState(addressOf(member.node), address, state);
+        world.network.peerState(addressOf(member.id), address, state);
       }
       await world.advance(5 * TICK_MS);
       assertEquals(follower.status().term, leader.status().term);
@@ -187,7 +187,7 @@ describe("a lease read (thesis §6.4.1)", () => {
   it("requires checkQuorum and an election timeout of more than two ticks", () => {
     const options = {
       group: 1,
-      node: 1,
+      id: 1,
       members: [{ id: 1, address: "a:1" }],
       machine: new Journal(),
       leaseReads: true,

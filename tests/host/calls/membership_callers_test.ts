@@ -64,12 +64,12 @@ describe("membership changes that two members request", () => {
       const [one, two] = others;
       assert(one !== undefined && two !== undefined);
       const expect = caller.status().conf.version;
-      const change = { add: [memberAt(5)], remove: [one.node] };
+      const change = { add: [memberAt(5)], remove: [one.id] };
       const fate = watch(
         caller.changeMembership(change, { expect, timeoutMs: 30_000 }),
       );
       await world.until("5 is a learner", () => isLearner(leader, 5));
-      await world.value(leader.changeMembership({ remove: [two.node] }));
+      await world.value(leader.changeMembership({ remove: [two.id] }));
       assertEquals(await end(world, fate), ["conflict", "unknown"]);
     }));
 
@@ -118,7 +118,7 @@ describe("a membership change whose signal aborts", () => {
       const controller = new AbortController();
       const { signal } = controller;
       const changing = [caller, leader].map((member) =>
-        watch(member.changeMembership({ remove: [caller.node] }, { signal }))
+        watch(member.changeMembership({ remove: [caller.id] }, { signal }))
       );
       controller.abort(reason);
       await world.settle();
@@ -148,9 +148,9 @@ describe("a replaced leader that does not know its successor yet", () => {
       const { caller, leader: old, others } = await found(world, 5);
       const members = [caller, ...others];
       isolate(world, old);
-      const at = addressOf(old.node);
-      for (const { node } of members) {
-        world.network.peerState(addressOf(node), at, {
+      const at = addressOf(old.id);
+      for (const { id } of members) {
+        world.network.peerState(addressOf(id), at, {
           type: "unreachable",
           refused: true,
           reason: "refused",
@@ -159,7 +159,7 @@ describe("a replaced leader that does not know its successor yet", () => {
       const leads = (one: TestGroup) => one.status().role === "leader";
       await world.until("another member leads", () => members.some(leads));
       const next = members.find(leads);
-      const node = members.find((one) => one !== next)?.node;
+      const node = members.find((one) => one !== next)?.id;
       assert(next !== undefined && node !== undefined);
       await world.value(next.changeMembership({ demote: [node] }));
       await world.value(next.changeMembership({ promote: [node] }));
@@ -182,7 +182,7 @@ describe("a call that removes members", () => {
    * do not learn that the change is committed.
    */
   function hideCommit(world: World, leader: TestGroup): void {
-    const { address } = world.place(leader.node);
+    const { address } = world.place(leader.id);
     let isSent = false;
     world.network.drop = ({ envelopes, from }) => {
       if (from !== address) return false;
@@ -199,18 +199,18 @@ describe("a call that removes members", () => {
     withWorld(2, async (world) => {
       const { caller: last, leader } = await found(world, 2);
       hideCommit(world, leader);
-      const change = { remove: [leader.node] };
+      const change = { remove: [leader.id] };
       const fate = watch(leader.changeMembership(change));
       await world.until(
         "the leader has applied its removal",
-        () => leader.status().conf.removed.includes(leader.node),
+        () => leader.status().conf.removed.includes(leader.id),
       );
       await world.advance(300);
       assertEquals(fate().type, "pending");
       assertEquals(last.status().conf.removed, []);
       world.network.heal();
       assertEquals(await end(world, fate), "resolved");
-      await world.crash(leader.node);
+      await world.crash(leader.id);
       await world.value(last.propose("alone"));
     }));
 
@@ -218,14 +218,14 @@ describe("a call that removes members", () => {
     withWorld(4, async (world) => {
       const { caller, leader } = await found(world, 4);
       hideCommit(world, leader);
-      const change = { remove: [caller.node] };
+      const change = { remove: [caller.id] };
       const first = leader.changeMembership(change, { timeoutMs: 300 });
       const error = await world.error(first);
       assertEquals(tell(error), ["timeout", "unknown"]);
       assertStringIncludes(`${error}`, "keep the removed members running");
-      assertEquals(leader.status().conf.removed, [caller.node]);
+      assertEquals(leader.status().conf.removed, [caller.id]);
       world.network.heal();
       const { conf } = await world.value(leader.changeMembership(change));
-      assertEquals(conf.removed, [caller.node]);
+      assertEquals(conf.removed, [caller.id]);
     }));
 });

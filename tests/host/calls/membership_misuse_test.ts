@@ -66,7 +66,7 @@ describe("a change without a new learner", () => {
         assert(now.type === "rejected", now.type);
         assertEquals(tell(now.error), ["notLeader", "notAppended"]);
         assertInstanceOf(now.error, RaftError);
-        assertEquals(now.error.leader, leader.node);
+        assertEquals(now.error.leader, leader.id);
       }
     }));
 });
@@ -76,9 +76,9 @@ describe("adding an existing voter", () => {
     withWorld(3, async (world) => {
       const { leader, members } = await world.ledGroup({ members: FOUNDERS });
       const { version } = leader.status().conf;
-      for (const { node } of members) {
+      for (const { id } of members) {
         const error = await world.error(
-          leader.changeMembership({ add: [memberAt(node)] }),
+          leader.changeMembership({ add: [memberAt(id)] }),
         );
         assertEquals(tell(error), ["invalidChange", "notAppended"]);
       }
@@ -89,8 +89,8 @@ describe("adding an existing voter", () => {
   it("as a learner is refused, because this would demote it", () =>
     withWorld(3, async (world) => {
       const { leader, members } = await world.ledGroup({ members: FOUNDERS });
-      for (const { node } of members) {
-        const add = [{ ...memberAt(node), role: "learner" }] as const;
+      for (const { id } of members) {
+        const add = [{ ...memberAt(id), role: "learner" }] as const;
         const error = await world.error(leader.changeMembership({ add }));
         assertEquals(tell(error), ["invalidChange", "notAppended"]);
       }
@@ -159,16 +159,16 @@ describe("a call that fails without a quorum", () => {
       const { leader, members } = await world.ledGroup({ members: FOUNDERS });
       const [former, other] = members.filter((member) => member !== leader);
       assert(former !== undefined && other !== undefined);
-      await world.value(leader.changeMembership({ remove: [former.node] }));
+      await world.value(leader.changeMembership({ remove: [former.id] }));
       await world.member(4, new Journal(), JOINING);
       await world.value(leader.changeMembership({ add: [memberAt(4)] }));
-      const own = addressOf(leader.node);
-      for (const id of [former.node, other.node, 4]) {
+      const own = addressOf(leader.id);
+      for (const id of [former.id, other.id, 4]) {
         world.network.breakLink(own, addressOf(id));
         world.network.breakLink(addressOf(id), own);
       }
       await world.until("no leader", () => leader.status().leader === null);
-      const lost = [other.node, 4].map((id) => `${addressOf(id)}: timed out`);
+      const lost = [other.id, 4].map((id) => `${addressOf(id)}: timed out`);
       const wait = { timeoutMs: 1_000 };
       const calls = [
         () => leader.propose("b", wait),
@@ -186,7 +186,7 @@ describe("a change that the caller modifies after the call", () => {
     withWorld(4, async (world) => {
       const { leader } = await world.ledGroup({ members: FOUNDERS });
       const voters = [1, 2, 3];
-      const [first, second] = voters.filter((id) => id !== leader.node);
+      const [first, second] = voters.filter((id) => id !== leader.id);
       assert(first !== undefined && second !== undefined);
       const change = { remove: [first] };
       const options = { leave: "explicit" as "auto" | "explicit" };
@@ -227,7 +227,7 @@ describe("a member that created its own group by mistake", () => {
       // origin (H87), the group's leader would overwrite the data of member 4.
       const written = ["a", "b", "c", "d", "e", "f"];
       await write(world, leader, written);
-      await world.value(leader.transferLeadership(leader.node % 3 + 1));
+      await world.value(leader.transferLeadership(leader.id % 3 + 1));
       const add = { add: [memberAt(4)] };
       const adding = (await world.leader(members)).changeMembership(add);
       const error = await world.error(adding);

@@ -194,7 +194,7 @@ describe("changeMembership()", () => {
         leader.changeMembership({ add: [learner] }),
       );
       assertEquals(first.conf.learners, [4]);
-      const [demoted, removed] = [1, 2, 3].filter((id) => id !== leader.node);
+      const [demoted, removed] = [1, 2, 3].filter((id) => id !== leader.id);
       assert(demoted !== undefined && removed !== undefined);
       const { conf } = await world.value(leader.changeMembership({
         promote: [4],
@@ -202,7 +202,7 @@ describe("changeMembership()", () => {
         remove: [removed],
       }));
       assertEquals(parts(conf), {
-        voters: [leader.node, 4].sort(),
+        voters: [leader.id, 4].sort(),
         votersOutgoing: [],
         learners: [demoted],
         removed: [removed],
@@ -230,7 +230,7 @@ describe("changeMembership()", () => {
   it("informs a removed member immediately, before the member asks (H79)", () =>
     withWorld(3, async (world) => {
       const { leader, follower: gone } = await world.ledGroup();
-      await world.value(leader.changeMembership({ remove: [gone.node] }));
+      await world.value(leader.changeMembership({ remove: [gone.id] }));
       await world.settle();
       const { stopped } = gone.status();
       assertEquals(stopped?.code, "removed");
@@ -245,7 +245,7 @@ describe("changeMembership()", () => {
       const { leader, members } = await world.ledGroup();
       const { term } = leader.status();
       const others = members.filter((member) => member !== leader);
-      await world.value(leader.changeMembership({ remove: [leader.node] }));
+      await world.value(leader.changeMembership({ remove: [leader.id] }));
       const successor = await world.leader(others);
       assertEquals(successor.status().term, term + 1);
       await write(world, successor, ["after"]);
@@ -258,7 +258,7 @@ describe("changeMembership()", () => {
   it('stays in a joint configuration with `leave: "explicit"` until leaveJoint()', () =>
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup();
-      const gone = leader.node === 3 ? 2 : 3;
+      const gone = leader.id === 3 ? 2 : 3;
       const stay = [1, 2, 3].filter((id) => id !== gone);
       const { conf } = await world.value(
         leader.changeMembership({ remove: [gone] }, { leave: "explicit" }),
@@ -282,14 +282,14 @@ describe("changeMembership()", () => {
       let changed: ReturnType<typeof watch<unknown>> | undefined;
       world.network.onSend = () => {
         if (changed !== undefined || next.status().role !== "leader") return;
-        changed = watch(next.changeMembership({ demote: [leader.node] }));
+        changed = watch(next.changeMembership({ demote: [leader.id] }));
       };
-      await world.value(leader.transferLeadership(next.node));
+      await world.value(leader.transferLeadership(next.id));
       await world.until(
         "the change is made",
         () => changed?.().type === "resolved",
       );
-      assertEquals(next.status().conf.learners, [leader.node]);
+      assertEquals(next.status().conf.learners, [leader.id]);
     }));
 
   it("changes the address of a member (H88)", () =>
@@ -297,7 +297,7 @@ describe("changeMembership()", () => {
       const { leader, follower: mover } = await world.ledGroup({
         members: FOUNDERS,
       });
-      const id = mover.node;
+      const id = mover.id;
       await world.value(
         leader.changeMembership({ update: [{ id, address: addressOf(4) }] }),
       );
@@ -331,7 +331,7 @@ describe("changeMembership() on a follower", () => {
   it("enters and leaves a joint configuration", () =>
     withWorld(3, async (world) => {
       const { follower: member } = await world.ledGroup();
-      const other = [1, 2, 3].filter((id) => id !== member.node);
+      const other = [1, 2, 3].filter((id) => id !== member.id);
       const joint = await world.value(
         member.changeMembership({ demote: other.slice(0, 1) }, {
           leave: "explicit",
@@ -346,13 +346,13 @@ describe("changeMembership() on a follower", () => {
   it("succeeds again if a removal is repeated, but never adds the removed id", () =>
     withWorld(3, async (world) => {
       const { follower, leader } = await world.ledGroup();
-      const { node } = follower;
+      const { id } = follower;
       const remove = () =>
-        world.value(leader.changeMembership({ remove: [node] }));
+        world.value(leader.changeMembership({ remove: [id] }));
       const { conf } = await remove();
       assertEquals((await remove()).conf, conf);
       assertEquals(
-        await refusal(world, leader, { promote: [node] }),
+        await refusal(world, leader, { promote: [id] }),
         ["removedMember", "notAppended"],
       );
     }));
@@ -377,11 +377,11 @@ describe("changeMembership() on a follower", () => {
     withWorld(3, async (world) => {
       const { follower: member } = await world.ledGroup();
       const { version } = member.status().conf;
-      const at = addressOf(member.node);
+      const at = addressOf(member.id);
       world.network.drop = ({ envelopes, to }) =>
         to === at &&
         envelopes.some(({ message }) => message.type === "proposeResponse");
-      const node = member.node % 3 + 1;
+      const node = member.id % 3 + 1;
       const { conf } = await world.value(
         member.changeMembership({ demote: [node] }),
       );
@@ -396,7 +396,7 @@ describe("changeMembership() on a follower", () => {
       const [member, third] = members.filter((one) => one !== leader);
       assert(member !== undefined && third !== undefined);
       const { version } = member.status().conf;
-      const at = addressOf(member.node);
+      const at = addressOf(member.id);
       // After the member has sent its request, it receives no more messages.
       let isCut = false;
       world.network.drop = ({ envelopes, from, to }) => {
@@ -404,12 +404,12 @@ describe("changeMembership() on a follower", () => {
           envelopes.some(({ message }) => message.type === "propose");
         return isCut && to === at;
       };
-      const changing = watch(member.changeMembership({ demote: [third.node] }));
+      const changing = watch(member.changeMembership({ demote: [third.id] }));
       await world.until(
         "the leader has made the change",
-        () => isLearner(leader, third.node),
+        () => isLearner(leader, third.id),
       );
-      await world.value(leader.changeMembership({ promote: [third.node] }));
+      await world.value(leader.changeMembership({ promote: [third.id] }));
       // The member sends its request again, because it has no answer.
       await world.advance(700);
       assertEquals(leader.status().conf.version, version + 2);
@@ -421,7 +421,7 @@ describe("changeMembership() on a follower", () => {
   it("waits for a leader until the deadline", () =>
     withWorld(3, async (world) => {
       const { follower: member } = await world.ledGroup();
-      for (const id of [1, 2, 3]) if (id !== member.node) await world.crash(id);
+      for (const id of [1, 2, 3]) if (id !== member.id) await world.crash(id);
       assertEquals(
         await refusal(world, member, { remove: [1] }, { timeoutMs: 5_000 }),
         ["noLeader", "notAppended"],
@@ -434,7 +434,7 @@ describe("changeMembership() refuses", () => {
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup();
       const { version } = leader.status().conf;
-      const change = { demote: [leader.node === 3 ? 2 : 3] };
+      const change = { demote: [leader.id === 3 ? 2 : 3] };
       assertEquals(
         await refusal(world, leader, change, { expect: version + 1 }),
         ["conflict", "notAppended"],
@@ -484,7 +484,7 @@ describe("changeMembership() refuses", () => {
       const { leader, members } = await world.ledGroup();
       await write(world, leader, ["a"]);
       const others = members.filter((member) => member !== leader);
-      const [first, second] = others.map(({ node }) => node);
+      const [first, second] = others.map(({ id }) => id);
       assert(first !== undefined && second !== undefined);
       const move = (id: number, address: string) => ({
         update: [{ id, address }],
@@ -511,7 +511,7 @@ describe("changeMembership() refuses", () => {
       assert(dead !== undefined && alive !== undefined);
       isolate(world, dead);
       await world.advance(2_000);
-      const change = { remove: [alive.node] };
+      const change = { remove: [alive.id] };
       assertEquals(
         await refusal(world, leader, change),
         ["quorumAtRisk", "notAppended"],

@@ -86,7 +86,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       );
       assertEquals(tell(error), ["notLeader", "notAppended"]);
       assertInstanceOf(error, RaftError);
-      assertEquals(error.leader, leader.node);
+      assertEquals(error.leader, leader.id);
     }));
 
   it("notLeader: the group has `forwardProposals: false`, and the error names the leader", () =>
@@ -97,7 +97,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       const error = await world.error(follower.propose("a"));
       assertEquals(tell(error), ["notLeader", "notAppended"]);
       assertInstanceOf(error, RaftError);
-      assertEquals(error.leader, leader.node);
+      assertEquals(error.leader, leader.id);
     }));
 
   it("leadershipLost: a new leader has replaced the entries of a batch (H105)", () =>
@@ -144,7 +144,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
 describe("propose()", () => {
   it("retries if the queue to the leader is full", () =>
     withGroup(3, async ({ world, leader, follower }) => {
-      const { address } = world.place(leader.node);
+      const { address } = world.place(leader.id);
       world.network.full.add(address);
       const proposal = follower.propose("a");
       await world.advance(100);
@@ -216,7 +216,7 @@ describe("propose() errors with the outcome unknown (H104)", () => {
       const fate = watch(follower.propose("a"));
       await world.settle();
       assertEquals(fate().type, "pending");
-      const [from, to] = [follower.node, leader.node].map(addressOf);
+      const [from, to] = [follower.id, leader.id].map(addressOf);
       const reason = "refused";
       const state = { type: "unreachable", reason, refused: true } as const;
       world.network.peerState(from ?? "", to ?? "", state);
@@ -250,13 +250,13 @@ describe("a forwarded proposal", () => {
         forwarded.push(...proposals);
       };
       await world.value(follower.propose("once"));
-      const { node } = leader;
+      const { id } = leader;
       await world.value(leader.stop());
-      const again = await world.member(node, new Journal());
+      const again = await world.member(id, new Journal());
       const others = members.filter((member) => member !== leader);
       const next = await world.leader([again, ...others]);
-      if (next !== again) await world.value(next.transferLeadership(node));
-      const [from, to] = [follower.node, node].map(addressOf);
+      if (next !== again) await world.value(next.transferLeadership(id));
+      const [from, to] = [follower.id, id].map(addressOf);
       world.network.inject(from ?? "", to ?? "", forwarded);
       await world.advance(1_000);
       assertEquals(forwarded.length, 1);
@@ -266,8 +266,8 @@ describe("a forwarded proposal", () => {
 
   it("gets its result even if the response arrives after the entry was applied", () =>
     withGroup(3, async ({ world, members, leader, follower }) => {
-      const from = world.place(leader.node).address;
-      const to = world.place(follower.node).address;
+      const from = world.place(leader.id).address;
+      const to = world.place(follower.id).address;
       lose(world, leader, "proposeResponse");
       const late = watch(follower.propose("late"));
       await world.settle();
@@ -290,7 +290,7 @@ describe("a forwarded proposal", () => {
 
   it("gets the response again if the connection to the leader was lost", () =>
     withGroup(3, async ({ world, leader, follower }) => {
-      const [from, to] = [leader, follower].map(({ node }) => addressOf(node));
+      const [from, to] = [leader, follower].map(({ id }) => addressOf(id));
       lose(world, leader, "proposeResponse");
       const late = watch(follower.propose("late"));
       await world.settle();
@@ -305,8 +305,8 @@ describe("a forwarded proposal", () => {
 
   it("is appended even if it arrives after a later proposal, but only once", () =>
     withGroup(3, async ({ world, leader, follower }) => {
-      const [from, to] = [follower, leader].map(({ node }) =>
-        world.place(node).address
+      const [from, to] = [follower, leader].map(({ id }) =>
+        world.place(id).address
       );
       lose(world, follower, "propose");
       const slow = watch(follower.propose("slow"));

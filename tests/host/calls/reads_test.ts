@@ -28,7 +28,7 @@ describe("read()", () => {
       const error = await world.error(follower.read(null, { forward: false }));
       assertEquals(tell(error), ["notLeader", undefined]);
       assertInstanceOf(error, RaftError);
-      assertEquals(error.leader, leader.node);
+      assertEquals(error.leader, leader.id);
     }));
 
   it("answers repeated reads on the leader and on a follower", () =>

@@ -76,7 +76,7 @@ async function inLives(
         deployment: "sessions",
         address,
         group: 1,
-        node: 1,
+        id: 1,
         members: [{ id: 1, address }],
         machine: machineIn(directory),
         storage: new WalStorage({ directory: join(directory, "wal") }),

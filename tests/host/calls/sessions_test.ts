@@ -104,7 +104,7 @@ describe("Session.propose()", () => {
         );
         assertEquals(tell(error), ["notLeader", "notAppended"]);
         assertInstanceOf(error, RaftError);
-        assertEquals(error.leader, leader.node);
+        assertEquals(error.leader, leader.id);
       }
       assertEquals(await world.value(leader.read(null)), []);
       const there = leader.session("client").propose("a", options);
@@ -125,7 +125,7 @@ describe("a session", () => {
       const sessions = [leader.session(), follower.session()];
       await world.value(Promise.all(sessions.map((one) => one.propose("a"))));
       const { lastIndex } = leader.status();
-      const disks = world.places.filter((_, at) => at + 1 !== leader.node)
+      const disks = world.places.filter((_, at) => at + 1 !== leader.id)
         .map(({ disk }) => disk);
       for (const disk of disks) disk.hold = true;
       const fates = sessions.map((session) => watch(session.propose("b")));

@@ -60,7 +60,7 @@ async function withEcho(
     storage: new MemoryStorage(),
     transport: new MemoryNetwork().transport(),
     group: 1,
-    node: 1,
+    id: 1,
     members: [{ id: 1, address: "host:1" }],
     machine,
   });

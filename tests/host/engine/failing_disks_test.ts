@@ -68,7 +68,7 @@ class Trio {
     recordEvents(host, events);
     const group = await host.startGroup({
       group: 1,
-      node: id,
+      id,
       members: IDS.map(memberAt),
       machine: new Journal(),
     });

@@ -84,8 +84,8 @@ describe("A member whose packets to the leader vanish", () => {
     try {
       await members[0]?.group.propose("a");
       const { leader: leaderId, term } = members[0]?.group.status() ?? {};
-      const leader = members.find(({ group }) => group.node === leaderId);
-      const follower = members.find(({ group }) => group.node !== leaderId);
+      const leader = members.find(({ group }) => group.id === leaderId);
+      const follower = members.find(({ group }) => group.id !== leaderId);
       assert(leader !== undefined && follower !== undefined);
       await follower.group.propose("b");
       leader.filter.blocked = follower.address;

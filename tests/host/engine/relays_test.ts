@@ -35,7 +35,7 @@ async function split(
   const leader = await world.leader(members);
   const [follower, ...others] = members.filter((one) => one !== leader);
   assert(follower !== undefined);
-  const [near, far] = [addressOf(leader.node), addressOf(follower.node)];
+  const [near, far] = [addressOf(leader.id), addressOf(follower.id)];
   if (directions !== "toLeader") world.network.breakLink(near, far);
   if (directions !== "toFollower") world.network.breakLink(far, near);
   return { leader, follower, others };
@@ -78,7 +78,7 @@ describe("A member that cannot reach the leader", () => {
           await world.advance(1_000);
         }
         for (const member of members) {
-          assertEquals(member.status().leader, leader.node);
+          assertEquals(member.status().leader, leader.id);
           assertEquals(member.status().term, term);
         }
         assertEquals(follower.status().ready, true);
@@ -92,7 +92,7 @@ describe("A member that cannot reach the leader", () => {
           const members = await world.group();
           const { follower, leader } = await split(world, members, directions);
           const { term } = leader.status();
-          const ends = [addressOf(follower.node), addressOf(leader.node)];
+          const ends = [addressOf(follower.id), addressOf(leader.id)];
           if (directions === "toFollower") ends.reverse();
           const [from = "", to = ""] = ends;
           const lines: string[] = [];
@@ -121,7 +121,7 @@ describe("A member that cannot reach the leader", () => {
       const frames = await framesWithin(world, 5_000);
       assertEquals(frames.filter(isRelayed), []);
       const answers = frames.filter(({ from, to }) =>
-        from === addressOf(follower.node) && to === addressOf(leader.node)
+        from === addressOf(follower.id) && to === addressOf(leader.id)
       );
       assert(answers.length > 0);
     }));
@@ -130,10 +130,10 @@ describe("A member that cannot reach the leader", () => {
     withWorld(5, async (world) => {
       const members = await world.group();
       const { follower, leader, others } = await split(world, members, "both");
-      const near = addressOf(leader.node);
-      for (const { node } of others.slice(0, 2)) {
-        world.network.breakLink(addressOf(node), near);
-        world.network.breakLink(near, addressOf(node));
+      const near = addressOf(leader.id);
+      for (const { id } of others.slice(0, 2)) {
+        world.network.breakLink(addressOf(id), near);
+        world.network.breakLink(near, addressOf(id));
       }
       const { term } = leader.status();
       await world.value(follower.propose("a"));
@@ -153,7 +153,7 @@ describe("A member that cannot reach the leader", () => {
       assert(first !== undefined);
       await world.value(first.stop());
       await world.advance(10_000);
-      assertEquals(follower.status().leader, leader.node);
+      assertEquals(follower.status().leader, leader.id);
       assertEquals(leader.status().term, term);
       await world.value(follower.propose("a"));
       assertEquals(await world.value(follower.read(null)), ["a"]);
@@ -166,7 +166,7 @@ describe("A member that cannot reach the leader", () => {
       await world.value(follower.propose("a"));
       const [third] = others;
       assert(third !== undefined);
-      world.network.isolate(addressOf(third.node));
+      world.network.isolate(addressOf(third.id));
       await world.until(
         "nobody leads",
         () => members.every((member) => member.status().role !== "leader"),
@@ -183,7 +183,7 @@ describe("A member that cannot reach the leader", () => {
       const { members, leader } = await world.ledGroup(NOTHING_TRAILS);
       const [follower, third] = members.filter((one) => one !== leader);
       assert(follower !== undefined && third !== undefined);
-      const [near, far] = [addressOf(leader.node), addressOf(follower.node)];
+      const [near, far] = [addressOf(leader.id), addressOf(follower.id)];
       world.network.isolate(far);
       const written = lines("a", 10);
       await write(world, leader, written);
@@ -200,7 +200,7 @@ describe("A member that cannot reach the leader", () => {
         from,
         to,
       ]);
-      const middle = addressOf(third.node);
+      const middle = addressOf(third.id);
       assertEquals(ways, [[near, middle], [middle, far]]);
     }));
 
@@ -210,8 +210,8 @@ describe("A member that cannot reach the leader", () => {
       const { follower, leader, others } = await split(world, members, "both");
       const [third] = others;
       assert(third !== undefined);
-      const [near, far] = [addressOf(leader.node), addressOf(follower.node)];
-      const middle = addressOf(third.node);
+      const [near, far] = [addressOf(leader.id), addressOf(follower.id)];
+      const middle = addressOf(third.id);
       world.network.breakLink(middle, near);
       const copies: FakeFrame[] = [];
       world.network.onSend = (frame) => {
@@ -393,10 +393,10 @@ describe("Relaying", () => {
         const { members, leader } = await world.ledGroup({ quiesceTicks });
         const [follower, third] = members.filter((one) => one !== leader);
         assert(follower !== undefined && third !== undefined);
-        const gone = addressOf(follower.node);
+        const gone = addressOf(follower.id);
         world.network.unplug(gone);
-        for (const { node } of [leader, third]) {
-          world.network.breakLink(addressOf(node), gone);
+        for (const { id } of [leader, third]) {
+          world.network.breakLink(addressOf(id), gone);
         }
         await world.advance(10_000);
         const frames = await framesWithin(world, 60_000);
@@ -412,11 +412,11 @@ describe("Relaying", () => {
       const { term } = leader.status();
       const [follower] = members.filter((one) => one !== leader);
       assert(follower !== undefined);
-      const [near, far] = [addressOf(leader.node), addressOf(follower.node)];
+      const [near, far] = [addressOf(leader.id), addressOf(follower.id)];
       const message = {
         type: "heartbeat",
-        from: leader.node,
-        to: follower.node,
+        from: leader.id,
+        to: follower.id,
         term: term + 5,
         commitIndex: 0,
         round: 1,
@@ -426,14 +426,14 @@ describe("Relaying", () => {
       world.network.inject("stranger:1", far, [{ group: 1, relay, message }]);
       await world.settle();
       assertEquals(follower.status().term, term);
-      const ignored = world.place(follower.node).events.filter(({ type }) =>
+      const ignored = world.place(follower.id).events.filter(({ type }) =>
         type === "ignored"
       );
       assertEquals(ignored, [{
         type: "ignored",
         address: "stranger:1",
         group: 1,
-        from: leader.node,
+        from: leader.id,
         reason: "unknownSender",
       }]);
     }));

@@ -25,8 +25,8 @@ async function withSmallFrames(
   try {
     await members[0]?.group.propose("first");
     const id = members[0]?.group.status().leader;
-    const leader = members.find(({ group }) => group.node === id);
-    const follower = members.find(({ group }) => group.node !== id);
+    const leader = members.find(({ group }) => group.id === id);
+    const follower = members.find(({ group }) => group.id !== id);
     assert(leader !== undefined && follower !== undefined);
     await body(leader, follower);
   } finally {

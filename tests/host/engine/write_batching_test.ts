@@ -70,7 +70,7 @@ describe("the event handling of a host", () => {
 
   it("sends the appends before it starts its own write (§10.2.1)", () =>
     withGroup(3, async ({ world, leader }) => {
-      const { disk } = world.place(leader.node);
+      const { disk } = world.place(leader.id);
       await world.advance(500);
       const before = disk.writes.length;
       const writesAtSend: number[] = [];
@@ -118,7 +118,7 @@ describe("the event handling of a host", () => {
 
   it("appends many proposals in order, with a single write", () =>
     withGroup(3, async ({ world, leader }) => {
-      const before = world.place(leader.node).disk.writes.length;
+      const before = world.place(leader.id).disk.writes.length;
       const proposals = Array.from(
         { length: 100 },
         (_, number) => leader.propose(`${number}`),
@@ -129,7 +129,7 @@ describe("the event handling of a host", () => {
         committed.map((_, position) => position + 1),
       );
       assertEquals(
-        world.place(leader.node).disk.writes.length - before,
+        world.place(leader.id).disk.writes.length - before,
         1,
       );
     }));
@@ -137,7 +137,7 @@ describe("the event handling of a host", () => {
   it("does not request a flush if only a commit index changed", () =>
     withGroup(3, async ({ world, leader }) => {
       await world.advance(500);
-      const { disk } = world.place(leader.node);
+      const { disk } = world.place(leader.id);
       const before = disk.writes.length;
       await world.value(leader.propose("a"));
       await world.advance(4 * TICK_MS);
@@ -177,7 +177,7 @@ describe("ticks", () => {
       for (let group = 1; group <= 1_000; group++) {
         const starting = world.place(1).host.startGroup({
           group,
-          node: 1,
+          id: 1,
           members: [{ id: 1, address: world.place(1).address }],
           machine: new Journal(),
         });
@@ -196,7 +196,7 @@ describe("ticks", () => {
       await world.advance(400);
       assertEquals(
         members.map((member) => [member.status().term, member.status().leader]),
-        members.map(() => [term, leader.node]),
+        members.map(() => [term, leader.id]),
       );
     }));
 

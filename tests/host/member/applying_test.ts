@@ -294,7 +294,7 @@ describe("HostEngine with many groups", () => {
 function participant(group: number, parts: Partial<Participant>): Participant {
   const idle: Participant = {
     group,
-    node: 1,
+    id: 1,
     peers: {
       addresses: [],
       addressOf: () => undefined,

@@ -51,7 +51,7 @@ describe("the data directory of a member", () => {
     withWorld(3, async (world) => {
       const { leader, follower } = await bound(world);
       await write(world, leader, lines("a", 10));
-      const again = await world.replaceDisk(follower.node);
+      const again = await world.replaceDisk(follower.id);
       await world.until(
         "the member stopped",
         () => again.status().stopped !== null,
@@ -59,7 +59,7 @@ describe("the data directory of a member", () => {
       const { stopped } = again.status();
       assertEquals(stopped?.code, "replacedDisk");
       assert(stopped?.message.includes("add it under a new id"));
-      const ignored = world.place(leader.node).events.filter((event) =>
+      const ignored = world.place(leader.id).events.filter((event) =>
         event.type === "ignored"
       );
       assert(ignored.some(({ reason }) => reason === "replacedDisk"));
@@ -68,7 +68,7 @@ describe("the data directory of a member", () => {
   it("is reported as lost by the leader, also after the member has stopped, until the old one returns (H80)", () =>
     withWorld(3, async (world) => {
       const { leader, follower } = await bound(world);
-      const id = follower.node;
+      const id = follower.id;
       const lostLog = () =>
         leader.status().members.find((one) => one.id === id)?.lostLog;
       const again = await world.replaceDisk(id);
@@ -117,12 +117,12 @@ describe("the data directory of a member", () => {
       const { follower, leader } = await bound(world);
       const { conf: { version } } = leader.status();
       const message: Message = {
-        ...{ type: "removed", from: leader.node, to: follower.node, term: 0 },
+        ...{ type: "removed", from: leader.id, to: follower.id, term: 0 },
         // A member that replays its log still has an older configuration.
         ...{ reason: "replacedDisk", version: version + 1 },
         incarnation: "0".repeat(32),
       };
-      const link = [addressOf(leader.node), addressOf(follower.node)] as const;
+      const link = [addressOf(leader.id), addressOf(follower.id)] as const;
       world.network.inject(...link, [{ group: 1, message }]);
       await world.advance(1_000);
       assertEquals(follower.status().stopped, null);
@@ -131,11 +131,11 @@ describe("the data directory of a member", () => {
   it("distinguishes the member from a second process with its id and address", () =>
     withWorld(3, async (world) => {
       const { follower, leader, members } = await bound(world);
-      const from = follower.node;
+      const from = follower.id;
       const { address, events } = world.place(from);
       const { conf: { origin }, lastIndex, term } = follower.status();
       // The second process was started with an empty directory.
-      for (const { node: to } of members) {
+      for (const { id: to } of members) {
         if (to === from) continue;
         const message: Message = {
           ...{ type: "requestPreVote", from, to, term: term + 1 },
@@ -159,16 +159,16 @@ describe("the data directory of a member", () => {
       const { leader, follower, members } = await bound(world);
       const third = members.find((it) => it !== leader && it !== follower);
       assert(third !== undefined);
-      await world.crash(third.node);
-      await world.crash(leader.node);
+      await world.crash(third.id);
+      await world.crash(leader.id);
       // The follower must not become leader with the vote of the wiped member.
-      const wiped = await world.replaceDisk(leader.node);
+      const wiped = await world.replaceDisk(leader.id);
       await world.advance(20_000);
       assertEquals(follower.status().role === "leader", false);
       assertEquals(wiped.status().stopped?.code, "replacedDisk");
       // The third member still has its disk, so it and the follower can elect a
       // leader.
-      await world.restart(third.node);
+      await world.restart(third.id);
       await world.until(
         "the group has a leader",
         () => follower.status().leader !== null,
@@ -182,7 +182,7 @@ describe("the data directory of a member", () => {
       await write(world, leader, lines("a", 10));
       // Member 3 returns without entries after the leader has crashed. Its
       // vote is needed to elect a new leader.
-      await world.crash(leader.node);
+      await world.crash(leader.id);
       const late = await world.member(3);
       await world.until(
         "the late member follows a leader",
@@ -194,7 +194,7 @@ describe("the data directory of a member", () => {
   it("can move to another host together with its member (H88)", () =>
     withWorld(3, async (world) => {
       const { leader, follower } = await bound(world);
-      const id = follower.node;
+      const id = follower.id;
       const address = "elsewhere:1";
       await world.value(
         leader.changeMembership({ update: [{ id, address }] }),

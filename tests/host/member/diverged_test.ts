@@ -321,7 +321,7 @@ describe("members that have stopped with different states", () => {
 
   /** Returns the code and the index of the error of a start. */
   async function refusal(world: World, id: number, recheck?: number) {
-    const options = { group: 1, node: id, machine: new Flawed(), recheck };
+    const options = { group: 1, id, machine: new Flawed(), recheck };
     const error = await world.error(world.place(id).host.startGroup(options));
     assert(isRaftError(error));
     return [error.code, error.index];

@@ -149,7 +149,7 @@ describe("RaftGroup.events()", () => {
       const collected = collectEvents(leader);
       const { term } = leader.status();
       await world.value(leader.transferLeadership());
-      await world.value(leader.transferLeadership(leader.node));
+      await world.value(leader.transferLeadership(leader.id));
       await world.leader(members);
       const leading = collected.events.filter(({ type }) => type === "leading");
       assertEquals(leading, [
@@ -166,7 +166,7 @@ describe("RaftGroup.events()", () => {
       const { term } = follower.status();
       const collected = collectEvents(follower);
       for (const other of members) {
-        if (other !== follower) await world.crash(other.node);
+        if (other !== follower) await world.crash(other.id);
       }
       await world.until(
         "the member campaigned three times",
@@ -202,8 +202,8 @@ describe("RaftGroup.events()", () => {
       world.network.peerState(addressOf(1), "stranger:1", unreachable);
       await world.settle();
       assertEquals(collected.events.slice(before), [
-        { type: "peer", node: 2, state: "unreachable", reason: "refused" },
-        { type: "peer", node: 2, state: "connected", reason: null },
+        { type: "peer", id: 2, state: "unreachable", reason: "refused" },
+        { type: "peer", id: 2, state: "connected", reason: null },
       ]);
       collected.stop();
     }));
@@ -217,15 +217,15 @@ describe("RaftGroup.events()", () => {
       for (let count = 0; count < 1_000; count++) {
         for (const state of [CONNECTED, LOST]) {
           world.network.peerState(
-            addressOf(leader.node),
-            addressOf(leader.node % 3 + 1),
+            addressOf(leader.id),
+            addressOf(leader.id % 3 + 1),
             state,
           );
         }
         // Let the fast reader read these events.
         await microtasks();
       }
-      await world.value(leader.transferLeadership(leader.node));
+      await world.value(leader.transferLeadership(leader.id));
       await world.leader(members);
       await world.value(leader.stop());
       await world.value(fast.ended);

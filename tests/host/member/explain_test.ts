@@ -7,11 +7,11 @@ describe("explain() on a follower", () => {
     withGroup(3, async ({ world, members, leader }) => {
       const follower = members.find((member) => member !== leader);
       assert(follower !== undefined);
-      const [from, to] = [addressOf(follower.node), addressOf(leader.node)];
+      const [from, to] = [addressOf(follower.id), addressOf(leader.id)];
       world.network.breakLink(from, to);
       await world.advance(100);
       assertEquals(follower.explain().reasons, [
-        `member ${follower.node} cannot connect to the leader, member ${leader.node} at "${to}": timed out`,
+        `member ${follower.id} cannot connect to the leader, member ${leader.id} at "${to}": timed out`,
       ]);
       const reason = "Cannot connect: wrongSecret";
       world.network.peerState(from, to, { type: "rejected", reason });
@@ -40,14 +40,14 @@ describe("explain() on a follower", () => {
       const follower = members.find((member) => member !== leader);
       assert(follower !== undefined);
       world.network.drop = ({ to, envelopes }) =>
-        to === addressOf(follower.node) &&
+        to === addressOf(follower.id) &&
         envelopes.some(({ message }) => message.type === "appendEntries");
       await world.value(leader.propose("a"));
       await world.advance(3_000);
       assertEquals(follower.explain(), {
         serving: false,
         reasons: [
-          `member ${follower.node} lacks entries that the leader has committed`,
+          `member ${follower.id} lacks entries that the leader has committed`,
         ],
       });
     }));
@@ -75,14 +75,14 @@ describe("explain() without a leader", () => {
 describe("explain() on a leader", () => {
   it("names a member to which the leader cannot connect, although messages of this member arrive", () =>
     withGroup(3, async ({ world, leader }) => {
-      const other = 1 + leader.node % 3;
-      const [from, to] = [addressOf(leader.node), addressOf(other)];
+      const other = 1 + leader.id % 3;
+      const [from, to] = [addressOf(leader.id), addressOf(other)];
       world.network.breakLink(from, to);
       await world.advance(100);
       assertEquals(leader.explain(), {
         serving: true,
         reasons: [
-          `member ${leader.node} cannot connect to member ${other} at "${to}": timed out`,
+          `member ${leader.id} cannot connect to member ${other} at "${to}": timed out`,
         ],
       });
     }));

@@ -89,7 +89,7 @@ describe("a machine that throws", () => {
         assertStrictEquals(reason?.cause, thrown);
         assertEquals(events.at(-1), { type: "stopped", reason });
         const told = world.place(1).events.at(-1);
-        assertEquals(told, { type: "stopped", group: 1, node: 1, reason });
+        assertEquals(told, { type: "stopped", group: 1, id: 1, reason });
       });
     }
   });

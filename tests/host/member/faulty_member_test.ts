@@ -36,8 +36,8 @@ describe("a proposal of a faulty member", () => {
         const { lastIndex } = leader.status();
         await inject(group, {
           type: "propose",
-          from: follower.node,
-          to: leader.node,
+          from: follower.id,
+          to: leader.id,
           term: 0,
           ticket: 1,
           commands: [encodeCbor(["a"]), data],
@@ -61,8 +61,8 @@ describe("a proposal of a faulty member", () => {
         const note = { index: 1, member, checksum: 7 };
         await inject(group, {
           type: "propose",
-          from: follower.node,
-          to: leader.node,
+          from: follower.id,
+          to: leader.id,
           term: 0,
           ticket,
           commands: [encodeNote({ type: "checksum", copiedFrom: [], ...note })],
@@ -70,8 +70,8 @@ describe("a proposal of a faulty member", () => {
         });
         return leader.status().lastIndex - lastIndex;
       };
-      assertEquals(await report(leader.node, 1), 0);
-      assertEquals(await report(follower.node, 2), 1);
+      assertEquals(await report(leader.id, 1), 0);
+      assertEquals(await report(follower.id, 2), 1);
     }));
 });
 

@@ -80,8 +80,8 @@ function withMachines(
   return withWorld(count, async (world) => {
     const machines = world.places.map(() => new Sluggish(world));
     const group = await world.ledGroup({ ...setup, machines });
-    const machineOf = ({ node }: TestGroup) => {
-      const machine = machines[node - 1];
+    const machineOf = ({ id }: TestGroup) => {
+      const machine = machines[id - 1];
       assert(machine !== undefined);
       return machine;
     };
@@ -147,7 +147,7 @@ describe("a leader whose apply() never returns (H20)", () => {
     withMachines(3, async ({ follower, leader, machineOf, others, world }) => {
       machineOf(leader).hanging = "apply";
       await write(world, follower, ["a"]);
-      const change = { remove: [leader.node] };
+      const change = { remove: [leader.id] };
       await world.value(
         follower.changeMembership(change, { timeoutMs: 60_000 }),
       );
@@ -160,7 +160,7 @@ describe("a leader whose apply() never returns (H20)", () => {
       machineOf(leader).hanging = "apply";
       await write(world, follower, ["a"]);
       await world.value(leader.stop());
-      await world.value(world.place(leader.node).host.stop());
+      await world.value(world.place(leader.id).host.stop());
       await world.leader(others);
     }));
 
@@ -168,12 +168,12 @@ describe("a leader whose apply() never returns (H20)", () => {
     withMachines(3, async (scene) => {
       const { leader, machineOf, world } = scene;
       const next = await hangLeader(scene);
-      const refusal = await world.error(next.transferLeadership(leader.node));
+      const refusal = await world.error(next.transferLeadership(leader.id));
       assertEquals(tell(refusal)[0], "unreachable");
       machineOf(leader).hanging = null;
       machineOf(leader).recover();
       await world.advance(100);
-      await world.value(next.transferLeadership(leader.node));
+      await world.value(next.transferLeadership(leader.id));
       assertEquals(await world.value(leader.read(null)), ["a"]);
       assertEquals(leader.explain(), { serving: true, reasons: [] });
     }));
@@ -264,7 +264,7 @@ describe("a machine that hangs in another method", () => {
       const error = await world.error(leader.read(null, { timeoutMs: 500 }));
       assertEquals(tell(error)[0], "timeout");
       await write(world, leader, ["a"]);
-      await world.value(world.place(leader.node).host.stop());
+      await world.value(world.place(leader.id).host.stop());
     }));
 
   it("fails only the snapshot if its chunks hang", () =>
@@ -273,23 +273,23 @@ describe("a machine that hangs in another method", () => {
       const error = await world.error(leader.snapshot({ timeoutMs: 500 }));
       assertEquals(tell(error)[0], "timeout");
       await write(world, leader, ["a"]);
-      await world.value(world.place(leader.node).host.stop());
+      await world.value(world.place(leader.id).host.stop());
     }));
 
   it("is named by explain() and can be stopped if restore() hangs", () =>
     withMachines(3, async ({ follower, leader, world }) => {
-      const { node } = follower;
+      const { id } = follower;
       await world.value(follower.stop());
       await write(world, leader, ["a", "b"]);
       await world.value(leader.snapshot());
       const machine = new Sluggish(world);
       machine.hanging = "restore";
-      const member = await world.member(node, machine, NOTHING_TRAILS);
+      const member = await world.member(id, machine, NOTHING_TRAILS);
       await world.until(
         "the member explains the wait",
         () => reasonsOf(member).includes("has not returned from restore"),
       );
       await write(world, leader, ["c"]);
-      await world.value(world.place(node).host.stop());
+      await world.value(world.place(id).host.stop());
     }, NOTHING_TRAILS));
 });

@@ -8,9 +8,9 @@ describe("a member that has lost acknowledged entries", () => {
     withWorld(3, async (world) => {
       const { leader, follower } = await world.ledGroup();
       await write(world, leader, lines("a", 10));
-      const id = follower.node;
+      const id = follower.id;
       const again = await world.replaceDisk(id);
-      world.network.peerState(addressOf(leader.node), addressOf(id), {
+      world.network.peerState(addressOf(leader.id), addressOf(id), {
         type: "unreachable",
         reason: "closed",
         refused: false,
@@ -42,7 +42,7 @@ describe("a member that has lost acknowledged entries", () => {
       const members = await world.group();
       const [leader, follower] = await leaderAndFollower(world, members);
       await write(world, leader, lines("a", 10));
-      const id = follower.node;
+      const id = follower.id;
       world.network.tellsIncarnations = true;
       const again = await world.replaceDisk(id);
       await world.until(
@@ -58,7 +58,7 @@ describe("a member that has lost acknowledged entries", () => {
   it("is distinguished from a member that has lost only uncommitted entries (H26)", () =>
     withWorld(3, async (world) => {
       const { members, leader, follower } = await world.ledGroup();
-      world.network.isolate(world.place(leader.node).address);
+      world.network.isolate(world.place(leader.id).address);
       const fates = lines("lost", 5).map((line) =>
         leader.propose(line).catch(() => null)
       );
@@ -81,8 +81,8 @@ describe("a member that still has its disk", () => {
       const { leader, follower } = await world.ledGroup();
       for (let life = 0; life < 5; life++) {
         await write(world, leader, lines(`${life}-`, 5));
-        await world.crash(follower.node);
-        const again = await world.restart(follower.node);
+        await world.crash(follower.id);
+        const again = await world.restart(follower.id);
         await world.value(again.ready);
         assertEquals(again.status().stopped, null);
       }

@@ -146,7 +146,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
       const update = [{ id: 2, address: "newer-2:1" }];
       await world.value(leader.changeMembership({ update }));
       const newest = addresses.with(1, "newer-2:1");
-      const others = members.filter(({ node }) => node !== 2);
+      const others = members.filter(({ id }) => id !== 2);
       await untilAllKnow(world, others, newest);
       for (const id of [1, 2, 3]) await world.crash(id);
       const one = await startAt(world, 1, newAddress(1), options);
@@ -222,7 +222,7 @@ describe("a move that mixes up the data directories of two clusters", () => {
         }));
         const groups: TestGroup[] = [];
         for (const [at, host] of hosts.entries()) {
-          const options = { node: at + 1, members };
+          const options = { id: at + 1, members };
           groups.push(await world.member(host, new Journal(), options));
         }
         await write(world, await world.leader(groups), [text]);
@@ -243,7 +243,7 @@ describe("a move that mixes up the data directories of two clusters", () => {
       }));
       const groups: TestGroup[] = [];
       for (const [at, host] of hosts.entries()) {
-        const options = { host: MOVED, group: { node: at + 1, members } };
+        const options = { host: MOVED, group: { id: at + 1, members } };
         groups.push(await startAt(world, host, newAddress(host), options));
       }
       const [stranger, ...rest] = groups;
@@ -275,7 +275,7 @@ describe("a member that has moved", () => {
     );
     await world.crash(1);
     const one = await startAt(world, 1, newAddress(1), { host: MOVED });
-    const rest = members.filter(({ node }) => node !== 1);
+    const rest = members.filter(({ id }) => id !== 1);
     const next = await world.leader([one, ...rest]);
     if (next !== one) await world.value(next.transferLeadership(1));
     await write(world, one, ["b"]);
@@ -314,7 +314,7 @@ describe("a member that has moved", () => {
     withWorld(3, async (world) => {
       const members = await founded(world);
       const leader = await world.leader(members);
-      if (leader.node !== 1) await world.value(leader.transferLeadership(1));
+      if (leader.id !== 1) await world.value(leader.transferLeadership(1));
       const [one, two] = members;
       assert(one !== undefined && two !== undefined);
       await write(world, one, ["b"]);
@@ -404,15 +404,15 @@ describe("a member that has moved", () => {
     withWorld(3, async (world) => {
       const members = await founded(world);
       const leader = await world.leader(members);
-      const { node } = leader;
-      const update = placesOf([node], newAddress);
+      const { id } = leader;
+      const update = placesOf([id], newAddress);
       await world.value(leader.changeMembership({ update }));
       await write(world, leader, ["b"]);
       assertEquals(leader.status().role, "leader");
-      await world.value(leader.transferLeadership(node % 3 + 1));
+      await world.value(leader.transferLeadership(id % 3 + 1));
       await world.advance(1_000);
       for (const member of members.filter((it) => it !== leader)) {
-        assertEquals(addressesIn(member)[node - 1], newAddress(node));
+        assertEquals(addressesIn(member)[id - 1], newAddress(id));
       }
     }));
 
@@ -420,16 +420,16 @@ describe("a member that has moved", () => {
     withWorld(3, async (world) => {
       const members = await founded(world);
       const one = await world.leader(members);
-      const { node } = one;
-      const update = placesOf([node], newAddress);
+      const { id } = one;
+      const update = placesOf([id], newAddress);
       await world.value(one.changeMembership({ update }));
       await write(world, one, ["b"]);
-      await world.value(one.transferLeadership(node % 3 + 1));
-      await world.crash(node);
+      await world.value(one.transferLeadership(id % 3 + 1));
+      await world.crash(id);
       const rest = members.filter((member) => member !== one);
       await write(world, await world.leader(rest), ["c"]);
-      for (const { node: other } of rest) {
-        world.network.peerState(world.place(other).address, addressOf(node), {
+      for (const { id: other } of rest) {
+        world.network.peerState(world.place(other).address, addressOf(id), {
           type: "unreachable",
           reason: "refused",
           refused: true,
@@ -440,10 +440,10 @@ describe("a member that has moved", () => {
       // the leader no vote requests if the moved member's configuration does
       // not contain the leader yet.
       world.network.drop = ({ from, envelopes }) =>
-        from === newAddress(node) &&
+        from === newAddress(id) &&
         envelopes.some(({ message }) => message.type === "requestPreVote");
       const moved = { host: MOVED };
-      const again = await startAt(world, node, newAddress(node), moved);
+      const again = await startAt(world, id, newAddress(id), moved);
       await world.value(again.ready);
     }));
 
@@ -514,10 +514,10 @@ describe("a new member at the address of a removed one", () => {
     members: readonly TestGroup[],
   ): Promise<TestGroup> {
     const first = await world.leader(members);
-    if (first.node === 1) await world.value(first.transferLeadership(2));
+    if (first.id === 1) await world.value(first.transferLeadership(2));
     const leader = await world.leader(members.slice(1));
     await world.value(leader.changeMembership({ remove: [1] }));
-    const nine = await world.replaceDisk(1, { ...joining, node: 9 });
+    const nine = await world.replaceDisk(1, { ...joining, id: 9 });
     const add = [{ id: 9, address: addressOf(1) }];
     await world.value(leader.changeMembership({ add }));
     await world.value(leader.transferLeadership(9));
@@ -529,7 +529,7 @@ describe("a new member at the address of a removed one", () => {
     withWorld(3, async (world) => {
       const nine = await replaceFirst(world, await founded(world));
       await world.value(nine.stop());
-      const again = await world.member(1, new Journal(), { node: 9 });
+      const again = await world.member(1, new Journal(), { id: 9 });
       await world.value(again.ready);
       const toItself = world.network.sent.filter(({ from, to }) => from === to);
       assertEquals(toItself, []);

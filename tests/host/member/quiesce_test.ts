@@ -49,7 +49,7 @@ async function assertSilent(world: World): Promise<void> {
 
 /** Tells the member `to` that no process listens at the address of `gone`. */
 function tellGone(world: World, gone: TestGroup, to: TestGroup): void {
-  const [at, address] = [addressOf(to.node), addressOf(gone.node)];
+  const [at, address] = [addressOf(to.id), addressOf(gone.id)];
   world.network.peerState(at, address, GONE);
 }
 
@@ -81,7 +81,7 @@ describe("a quiesced group", () => {
     it(`replaces a silent leader after a follower has refused a ${what}`, () =>
       withWorld(3, async (world) => {
         const { follower, leader, members } = await asleep(world);
-        world.network.isolate(addressOf(leader.node));
+        world.network.isolate(addressOf(leader.id));
         const error = await world.error(call(follower));
         assert(isRaftError(error, "notLeader"), String(error));
         await world.leader(members.filter((member) => member !== leader));
@@ -103,8 +103,8 @@ describe("a quiesced group", () => {
       const { term } = leader.status();
       await world.value(leader.stop());
       const others = members.filter((member) => member !== leader);
-      const successor = others.find(({ node }) =>
-        node === others[0]?.status().leader
+      const successor = others.find(({ id }) =>
+        id === others[0]?.status().leader
       );
       assertEquals(successor?.status().role, "leader");
       assertEquals(successor?.status().term, term + 1);
@@ -113,7 +113,7 @@ describe("a quiesced group", () => {
   it("elects another leader when its leader's process has ended (H107)", () =>
     withWorld(3, async (world) => {
       const { leader, members } = await asleep(world);
-      await world.value(world.place(leader.node).host.stop());
+      await world.value(world.place(leader.id).host.stop());
       const others = members.filter((member) => member !== leader);
       for (const other of others) tellGone(world, leader, other);
       await world.leader(others);
@@ -125,7 +125,7 @@ describe("a quiesced group", () => {
       const { leader, members } = await world.ledGroup({ ...QUIET, machines });
       let fail = (_error: Error) => {};
       const apply = () => new Promise((_, reject) => fail = reject);
-      Object.assign(machines[leader.node - 1] ?? {}, { apply });
+      Object.assign(machines[leader.id - 1] ?? {}, { apply });
       const proposal = watch(leader.propose("a", { timeoutMs: 60_000 }));
       await world.advance(100 * TICK_MS);
       fail(new Error("There is no memory"));
@@ -137,9 +137,9 @@ describe("a quiesced group", () => {
     withWorld(3, async (world) => {
       const { leader, follower } = await asleep(world);
       const { term } = leader.status();
-      const again = await world.restart(follower.node, new Journal(), QUIET);
+      const again = await world.restart(follower.id, new Journal(), QUIET);
       await world.until("the follower is ready", () => again.status().ready);
-      assertEquals(again.status().leader, leader.node);
+      assertEquals(again.status().leader, leader.id);
       assertEquals(leader.status().term, term);
     }));
 });
@@ -159,7 +159,7 @@ describe("quiesced groups with a missing member (H107)", () => {
     world: World,
   ): Promise<readonly [leader: TestGroup, follower: TestGroup]> {
     const { leader, follower } = await asleep(world);
-    world.network.isolate(addressOf(follower.node));
+    world.network.isolate(addressOf(follower.id));
     await world.value(leader.propose("b"));
     await world.until(
       "the leader is quiesced without the follower",
@@ -191,7 +191,7 @@ describe("quiesced groups with a missing member (H107)", () => {
       for (const id of [1, 2]) {
         world.network.peerState(addressOf(id), addressOf(3), GONE);
       }
-      const left = groups.filter(({ node }) => node !== 3);
+      const left = groups.filter(({ id }) => id !== 3);
       await world.advance(100 * TICK_MS);
       for (let times = 0; times < 100; times++) {
         await world.advance(7 * TICK_MS);
@@ -220,7 +220,7 @@ describe("quiesced groups with a missing member (H107)", () => {
       }
       await world.advance(100 * TICK_MS);
       const leader = groups.findLast((it) =>
-        it.node !== 3 && it.status().role === "leader"
+        it.id !== 3 && it.status().role === "leader"
       );
       assert(leader !== undefined);
       const newcomer = {
@@ -303,7 +303,7 @@ describe("quiesced groups with a missing member (H107)", () => {
   it("find the member immediately when its host connects", () =>
     withWorld(3, async (world) => {
       const [leader, follower] = await leftBehind(world);
-      const [at, address] = [addressOf(leader.node), addressOf(follower.node)];
+      const [at, address] = [addressOf(leader.id), addressOf(follower.id)];
       world.network.peerState(at, address, BACK);
       await world.advance(2 * TICK_MS);
       assertEquals(await read(world, follower), ["a", "b"]);
@@ -314,7 +314,7 @@ describe("a leader whose process is reported as ended", () => {
   it("is replaced immediately, long before the election timeout", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const others = members.filter((member) => member !== leader);
-      world.network.isolate(addressOf(leader.node));
+      world.network.isolate(addressOf(leader.id));
       for (const other of others) tellGone(world, leader, other);
       await world.advance(2 * TICK_MS);
       const roles = others.map((member) => member.status().role);
@@ -330,14 +330,14 @@ describe("a leader whose process is reported as ended", () => {
       }
       assertEquals(leader.status().role, "leader");
       assertEquals(leader.status().term, term);
-      assertEquals(follower.status().leader, leader.node);
+      assertEquals(follower.status().leader, leader.id);
     }));
 
   it("is replaced only after the election timeout if `fastFailover` is false", () =>
     withWorld(3, async (world) => {
       const { members, leader } = await world.ledGroup({ fastFailover: false });
       const others = members.filter((member) => member !== leader);
-      world.network.isolate(addressOf(leader.node));
+      world.network.isolate(addressOf(leader.id));
       for (const other of others) tellGone(world, leader, other);
       await world.advance(4 * TICK_MS);
       assert(others.every((member) => member.status().role === "follower"));

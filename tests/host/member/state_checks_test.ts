@@ -98,7 +98,7 @@ describe("members that compare their states", () => {
         assertEquals(codes(members), expected);
         const message = members[wrong - 1]?.status().stopped?.message ?? "";
         assertStringIncludes(message, `The state of member ${wrong} differs`);
-        const others = members.filter(({ node }) => node !== wrong);
+        const others = members.filter(({ id }) => id !== wrong);
         const [leader] = await leaderAndFollower(world, others);
         await world.value(leader.propose("b"));
       }));
@@ -136,7 +136,7 @@ describe("members whose machines come from defineMachine()", () => {
       // The log has four new entries: the check and one checksum from each
       // member.
       assertEquals(leader.status().lastIndex, before + 4);
-      const again = await world.restart(leader.node, newMachine(false));
+      const again = await world.restart(leader.id, newMachine(false));
       const current = members.map((one) => one === leader ? again : one);
       const next = await world.leader(current);
       await world.value(next.propose("b"));
@@ -156,7 +156,7 @@ describe("members whose machines come from defineMachine()", () => {
         apply: ({ lines }, line) => lines.push(line),
         query: ({ lines }, _: null) => lines,
       });
-      const again = await world.restart(leader.node, newRelease());
+      const again = await world.restart(leader.id, newRelease());
       await world.until("it stops", () => again.status().stopped !== null);
       const { code, message = "" } = again.status().stopped ?? {};
       assertEquals(code, "diverged");

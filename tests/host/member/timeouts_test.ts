@@ -222,7 +222,7 @@ describe("The commands that StateMachine.due returns", () => {
       assert(next !== undefined);
       world.network.heal();
       await world.leader(players.map(({ member }) => member));
-      await world.value(next.member.transferLeadership(former.member.node));
+      await world.value(next.member.transferLeadership(former.member.id));
       const [again] = await leaderFirst(world, players);
       assertEquals(again, former);
       assertEquals(former.machine.lines, ["set a 3000"]);
@@ -302,7 +302,7 @@ describe("StateMachine.due", () => {
         "the group sleeps again",
         () => players.every(({ member }) => member.status().quiesced),
       );
-      world.network.unplug(addressOf(leader.member.node));
+      world.network.unplug(addressOf(leader.member.id));
       const [next] = await leaderFirst(world, others);
       assert(next !== undefined);
       await applied(world, next.machine, "ring b");

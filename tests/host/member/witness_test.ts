@@ -98,7 +98,7 @@ describe("a witness (thesis §11.7.2)", () => {
         "both data members have the entry",
         () => survivor.status().lastIndex === leader.status().lastIndex,
       );
-      await world.crash(leader.node);
+      await world.crash(leader.id);
       await world.until(
         "the other data member leads",
         () => survivor.status().role === "leader",
@@ -198,14 +198,14 @@ describe("a witness (thesis §11.7.2)", () => {
     withWorld(4, async (world) => {
       const { leader } = await withWitness(world);
       await world.member(4, new Journal(), { join: true, members: [] });
-      const [gone] = [1, 2].filter((id) => id !== leader.node);
+      const [gone] = [1, 2].filter((id) => id !== leader.id);
       await world.value(
         leader.changeMembership({ add: [memberAt(4)] }),
       );
       const { conf } = await world.value(
         leader.changeMembership({ remove: [gone ?? 0] }),
       );
-      assertEquals(conf.voters, [leader.node, 3, 4].sort());
+      assertEquals(conf.voters, [leader.id, 3, 4].sort());
       assertEquals(conf.votersOutgoing, []);
     }));
 
@@ -219,7 +219,7 @@ describe("a witness (thesis §11.7.2)", () => {
           await world.error(
             leader.changeMembership({
               add,
-              remove: [leader.node === 1 ? 2 : 1],
+              remove: [leader.id === 1 ? 2 : 1],
             }),
           ),
         ),

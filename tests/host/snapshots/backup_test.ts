@@ -104,7 +104,7 @@ describe("group.backup()", () => {
   it("waits until the state of a received snapshot is restored (H68)", () =>
     withWorld(3, async (world) => {
       const { follower, written } = await behind(world);
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       holdAt(disk, "committed");
       world.network.heal();
       await world.until("the data is stored", () => disk.hold);

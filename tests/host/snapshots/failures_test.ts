@@ -238,10 +238,10 @@ for (const step of ["snapshot", "chunks"] as const) {
         await write(world, leader, lines("a", 20));
         await world.value(leader.snapshot());
         const { events, stop, ended } = collectEvents(leader);
-        const machine = machines[leader.node - 1];
+        const machine = machines[leader.id - 1];
         assert(machine !== undefined);
         machine.failsAt = step;
-        const disk = world.disk(leader.node);
+        const disk = world.disk(leader.id);
         disk.isDamaged = true;
         world.network.heal();
         const codes = () =>
@@ -362,7 +362,7 @@ describe("a machine whose restore() never ends", () => {
       }
       world.network.heal();
       await world.until("the restore started", () => isRestoring);
-      const { host } = world.place(follower.node);
+      const { host } = world.place(follower.id);
       await world.value(host.stop());
       assertEquals(follower.status().stopped?.code, "stopped");
     }));
@@ -396,7 +396,7 @@ describe("a machine whose restore() throws", () => {
       const written = lines("a", 20);
       await write(world, leader, written);
       await world.value(leader.snapshot());
-      const machine = machines[follower.node - 1];
+      const machine = machines[follower.id - 1];
       assert(machine !== undefined);
       machine.failsAt = "restore";
       world.network.heal();
@@ -408,7 +408,7 @@ describe("a machine whose restore() throws", () => {
       assertEquals(stopped?.code, "machineFailed");
       assertStrictEquals(stopped?.cause, machine.thrown);
       await assertServes(world, leader, written);
-      const again = await world.member(follower.node, new Journal());
+      const again = await world.member(follower.id, new Journal());
       await caughtUp(world, leader, again);
     }));
 });

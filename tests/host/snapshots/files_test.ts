@@ -47,7 +47,7 @@ class Trio {
     for (const group of [BUSY, QUIET]) {
       const member = await host.startGroup({
         group,
-        node: id,
+        id,
         members: IDS.map((node) => ({ id: node, address: `host-${node}:1` })),
         machine: new Journal(),
         snapshotTrailing: 3,

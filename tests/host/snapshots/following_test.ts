@@ -97,16 +97,16 @@ describe("a follower that is behind the leader's log", () => {
       await write(world, leader, lines("a", 20));
       await world.value(leader.snapshot());
       const known = leader.status().conf.addresses.map((member) =>
-        member.id === other.node ? { ...member, address: "moved:1" } : member
+        member.id === other.id ? { ...member, address: "moved:1" } : member
       );
       const comer = await world.replaceDisk(3, {
         ...NOTHING_TRAILS,
         members: known,
       });
       await caughtUp(world, leader, comer);
-      await world.value(leader.transferLeadership(other.node));
+      await world.value(leader.transferLeadership(other.id));
       await caughtUp(world, other, comer);
-      assertEquals(comer.status().leader, other.node);
+      assertEquals(comer.status().leader, other.id);
     }));
 
   it("answers reads only from the restored state (H93)", () =>
@@ -143,7 +143,7 @@ describe("a follower that is behind the leader's log", () => {
       world.network.heal();
       await caughtUp(world, leader, follower);
       assertEquals(world.network.bulk.transfers.length, 1);
-      await world.value(leader.transferLeadership(follower.node));
+      await world.value(leader.transferLeadership(follower.id));
       const again = await world.value(
         follower.session("client").propose("once", { sequence: 1 }),
       );
@@ -158,9 +158,9 @@ describe("a follower that is behind the leader's log", () => {
       await caughtUp(world, leader, follower);
       await write(world, leader, lines("b", 10));
       await caughtUp(world, leader, follower);
-      await world.crash(follower.node);
+      await world.crash(follower.id);
       const again = await world.restart(
-        follower.node,
+        follower.id,
         new Journal(),
         NOTHING_TRAILS,
       );
@@ -210,7 +210,7 @@ describe("a snapshot transfer", () => {
         "failed",
         "taken",
       ]);
-      const events = world.disk(follower.node).snapshotEvents;
+      const events = world.disk(follower.id).snapshotEvents;
       assertEquals(events.filter((it) => it === "open").length, 3);
       assertEquals(events.filter((it) => it === "commit").length, 1);
       assertEquals(await held(world, follower), written);
@@ -281,10 +281,10 @@ describe("a snapshot transfer", () => {
       bulk.isHeld = true;
       world.network.heal();
       await transfers(world);
-      await world.value(leader.transferLeadership(other.node));
+      await world.value(leader.transferLeadership(other.id));
       await world.until(
         "the next leader is sending its snapshot",
-        () => bulk.running.some(({ from }) => from.includes(`${other.node}`)),
+        () => bulk.running.some(({ from }) => from.includes(`${other.id}`)),
       );
       assertEquals(bulk.transfers[0]?.fate, "failed");
       bulk.release();

@@ -26,7 +26,7 @@ describe("a member that receives a snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower, written } = scene;
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       holdAt(disk, "committed");
       world.network.heal();
       await world.until("the data is stored", () => disk.hold);
@@ -43,7 +43,7 @@ describe("a member that receives a snapshot", () => {
     withWorld(3, async (world) => {
       const machines = [1, 2, 3].map(() => new Mortal());
       const { follower, leader, written } = await behind(world, machines);
-      const machine = machines[follower.node - 1];
+      const machine = machines[follower.id - 1];
       assert(machine !== undefined);
       let restores = 0;
       let finish = () => {};
@@ -118,11 +118,11 @@ describe("a member that receives a snapshot", () => {
           pass = resolve;
         });
       };
-      await world.crash(follower.node);
-      const again = await world.restart(follower.node, slow, NOTHING_TRAILS);
+      await world.crash(follower.id);
+      const again = await world.restart(follower.id, slow, NOTHING_TRAILS);
       world.network.heal();
       await world.until("the restore started", () => isRestoring);
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       const before = disk.snapshotEvents.length;
       await write(world, leader, ["b"]);
       const forced = watch(again.snapshot());
@@ -149,7 +149,7 @@ describe("a member that crashes while it receives a snapshot", () => {
       assert((bulk.running[0]?.chunkCount ?? 0) > 0);
     },
     "before the data is durable": async (world, { follower }) => {
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       holdAt(disk, "commit");
       world.network.heal();
       await world.until("all data is written", () => disk.hold);
@@ -157,7 +157,7 @@ describe("a member that crashes while it receives a snapshot", () => {
       assertEquals(disk.snapshotEvents.includes("committed"), false);
     },
     "before the log is replaced": async (world, { follower }) => {
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       holdAt(disk, "committed");
       world.network.heal();
       await world.until("the data is stored", () => disk.hold);
@@ -172,12 +172,12 @@ describe("a member that crashes while it receives a snapshot", () => {
         const scene = await behind(world);
         const { leader, follower, written } = scene;
         await arrive(world, scene);
-        await world.crash(follower.node);
+        await world.crash(follower.id);
         assertEquals(await storedIndex(world, follower), 0);
         world.network.bulk.release();
         const machine = new Mortal();
         const again = await world.restart(
-          follower.node,
+          follower.id,
           machine,
           NOTHING_TRAILS,
         );
@@ -201,16 +201,16 @@ describe("a member that crashes while it receives a snapshot", () => {
           pass = resolve;
         });
       };
-      await world.crash(follower.node);
-      await world.restart(follower.node, slow, NOTHING_TRAILS);
+      await world.crash(follower.id);
+      await world.restart(follower.id, slow, NOTHING_TRAILS);
       world.network.heal();
       await world.until("the restore started", () => isRestoring);
-      const died = world.crash(follower.node);
+      const died = world.crash(follower.id);
       pass();
       await died;
       assertEquals(await storedIndex(world, follower), index);
       const machine = new Mortal();
-      const again = await world.restart(follower.node, machine, NOTHING_TRAILS);
+      const again = await world.restart(follower.id, machine, NOTHING_TRAILS);
       assertEquals(again.status().snapshotIndex, index);
       assertEquals(again.status().appliedIndex, index);
       await caughtUp(world, leader, again);

@@ -28,7 +28,7 @@ async function storedBytes(
   const { firstIndex: from, lastIndex: through } = member.status();
   if (through < from) return 0;
   const range = { group: 1, from, through, maxBytes: Infinity };
-  return sizeOf(await world.disk(member.node).storage().read(range));
+  return sizeOf(await world.disk(member.id).storage().read(range));
 }
 
 describe("status().logBytes", () => {

@@ -33,7 +33,7 @@ async function founders(
     members: FOUNDERS,
     machines: [new Journal(), new Journal(), third],
   });
-  if (first.node === 3) await world.value(first.transferLeadership(1));
+  if (first.id === 3) await world.value(first.transferLeadership(1));
   const leader = await world.leader(members);
   const follower = members[2];
   assert(follower !== undefined && follower !== leader);
@@ -61,7 +61,7 @@ describe("a snapshot of a group whose membership changes", () => {
       const { leader, follower } = await founders(world);
       await world.member(4, new Journal(), JOINING);
       isolate(world, follower);
-      const change = { add: [FOURTH], demote: [follower.node] };
+      const change = { add: [FOURTH], demote: [follower.id] };
       await world.value(
         leader.changeMembership(change, { leave: "explicit", force: true }),
       );
@@ -71,8 +71,8 @@ describe("a snapshot of a group whose membership changes", () => {
       world.network.heal();
       await caughtUp(world, leader, follower);
       assertEquals(follower.status().conf, conf);
-      await world.crash(follower.node);
-      const again = await world.restart(follower.node, new Journal(), {
+      await world.crash(follower.id);
+      const again = await world.restart(follower.id, new Journal(), {
         ...NOTHING_TRAILS,
         members: FOUNDERS,
       });
@@ -168,7 +168,7 @@ describe("a snapshot of a group whose membership changes", () => {
       world.network.heal();
       await transfers(world);
       await world.value(
-        leader.changeMembership({ remove: [follower.node] }),
+        leader.changeMembership({ remove: [follower.id] }),
       );
       await world.until(
         "the transfer has ended",

@@ -61,7 +61,7 @@ describe("snapshotProgress", () => {
       const index = await world.value(member.snapshot());
       const { snapshotBytes: bytes, term } = member.status();
       assert(bytes > 10_000);
-      const progress = { kind: "taking", index, node: null, bytes };
+      const progress = { kind: "taking", index, id: null, bytes };
       assertEquals(
         collected.events.filter(({ type }) => type.startsWith("snapshot")),
         [
@@ -93,16 +93,16 @@ describe("snapshotProgress", () => {
       assertWhole(sent, snapshotBytes);
       assertWhole(received, snapshotBytes);
       for (const event of sent.events) {
-        assertEquals([event.index, event.node], [index, follower.node]);
+        assertEquals([event.index, event.id], [index, follower.id]);
       }
       for (const event of received.events) {
-        assertEquals([event.index, event.node], [index, leader.node]);
+        assertEquals([event.index, event.id], [index, leader.id]);
       }
       assertEquals(restored.events, [{
         type: "snapshotProgress",
         kind: "restoring",
         index,
-        node: null,
+        id: null,
         bytes: snapshotBytes,
         total: snapshotBytes,
       }]);
@@ -128,7 +128,7 @@ describe("snapshotProgress", () => {
 });
 
 describe("measured()", () => {
-  const start = { kind: "taking", index: 7, node: null, bytes: 5 } as const;
+  const start = { kind: "taking", index: 7, id: null, bytes: 5 } as const;
 
   async function* slow(
     clock: ManualClock,

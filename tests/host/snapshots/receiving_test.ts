@@ -44,7 +44,7 @@ describe("a received snapshot", () => {
       const answers = world.network.sent.slice(sent).filter(({ envelopes }) =>
         envelopes.some(({ message }) =>
           message.type === "appendEntriesResponse" &&
-          message.from === follower.node &&
+          message.from === follower.id &&
           message.index === before.commitIndex
         )
       );
@@ -59,12 +59,12 @@ describe("a received snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower } = scene;
-      const disk = world.disk(follower.node);
-      const { address } = world.place(follower.node);
+      const disk = world.disk(follower.id);
+      const { address } = world.place(follower.id);
       const refusals: [Partial<SnapshotTransfer>, string, string][] = [
         [{}, "elsewhere:1", "wrongAddress"],
         [{ to: 7 }, "", "wrongReceiver"],
-        [{ from: follower.node }, address, "unknownSender"],
+        [{ from: follower.id }, address, "unknownSender"],
         [{ group: 9 }, "", "is not running on this host"],
         [{ term: 0 }, "", "is lower than"],
       ];
@@ -74,7 +74,7 @@ describe("a received snapshot", () => {
         await assertRejects(() => world.value(attempt), Error, why);
       }
       assertEquals(disk.snapshotEvents, []);
-      const ignored = world.place(follower.node).events.filter(({ type }) =>
+      const ignored = world.place(follower.id).events.filter(({ type }) =>
         type === "ignored"
       );
       assertEquals(ignored.length, 4);
@@ -97,7 +97,7 @@ describe("a received snapshot", () => {
           "its term or its configuration is invalid",
         );
       }
-      assertEquals(world.disk(follower.node).snapshotEvents, []);
+      assertEquals(world.disk(follower.id).snapshotEvents, []);
       assertEquals(follower.status().stopped, null);
     }));
 
@@ -107,14 +107,14 @@ describe("a received snapshot", () => {
       const { follower, leader, members } = scene;
       const other = members.find((it) => it !== leader && it !== follower);
       assert(other !== undefined);
-      const transfer = await transferOf(world, scene, { from: other.node });
-      const { address } = world.place(other.node);
+      const transfer = await transferOf(world, scene, { from: other.id });
+      const { address } = world.place(other.id);
       await assertRejects(
         () => world.value(inject(world, scene, transfer, address)),
         Error,
-        `member ${leader.node} leads term ${transfer.term}`,
+        `member ${leader.id} leads term ${transfer.term}`,
       );
-      assertEquals(world.disk(follower.node).snapshotEvents, []);
+      assertEquals(world.disk(follower.id).snapshotEvents, []);
     }));
 
   it("that contradicts a committed entry stops the member (H64)", () =>
@@ -139,7 +139,7 @@ describe("a received snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { leader, follower, written } = scene;
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       disk.holdsChunks = true;
       const first = watch(inject(world, scene, await transferOf(world, scene)));
       await world.settle();
@@ -169,7 +169,7 @@ describe("a received snapshot", () => {
       const older = await transferOf(world, scene);
       await write(world, leader, ["b"]);
       await world.value(leader.snapshot());
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       disk.holdsChunks = true;
       const newer = await transferOf(world, scene);
       const first = watch(inject(world, scene, newer));
@@ -188,7 +188,7 @@ describe("a received snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { leader, follower, written } = scene;
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       holdAt(disk, "committed");
       const first = watch(inject(world, scene, await transferOf(world, scene)));
       await world.until(
@@ -220,7 +220,7 @@ describe("a received snapshot", () => {
       );
       await world.settle();
       const other = [1, 2, 3].find((id) =>
-        id !== leader.node && id !== follower.node
+        id !== leader.id && id !== follower.id
       );
       await world.value(leader.transferLeadership(other));
       world.network.heal();
@@ -235,7 +235,7 @@ describe("a received snapshot", () => {
         ...NOTHING_TRAILS,
         snapshotEntries: 10,
       });
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       disk.holdsChunks = true;
       await write(world, leader, lines("a", 10));
       await world.until(
@@ -270,7 +270,7 @@ describe("a received snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower } = scene;
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       disk.holdsChunks = true;
       const own = watch(follower.snapshot());
       await world.settle();
@@ -297,7 +297,7 @@ describe("a received snapshot", () => {
       await world.value(follower.stop());
       await world.settle();
       assertEquals(coming().type, "rejected");
-      const events = world.disk(follower.node).snapshotEvents;
+      const events = world.disk(follower.id).snapshotEvents;
       assertEquals(events, ["open", "suspend", "abort"]);
     }));
 });

@@ -53,7 +53,7 @@ async function assertHolds(
 
 /** Returns the number of chunks in the leader's snapshot. */
 async function chunkCount(world: World, scene: Scene): Promise<number> {
-  const storage = world.disk(scene.leader.node).storage();
+  const storage = world.disk(scene.leader.id).storage();
   const reader = await storage.snapshotReader(1);
   assert(reader !== undefined);
   reader.release?.();
@@ -81,7 +81,7 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       const sent = bulk.transfers.reduce((sum, it) => sum + it.chunkCount, 0);
       assertEquals(sent, total);
       assert(bulk.transfers.length > 3, "the connection did not break");
-      assertEquals(world.disk(leader.node).readerCount, 0);
+      assertEquals(world.disk(leader.id).readerCount, 0);
     }));
 
   it("resumes after a restart of its receiver", () =>
@@ -93,10 +93,10 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       const line = breakLines(world);
       world.network.heal();
       await failures(world, 2);
-      await world.crash(follower.node);
+      await world.crash(follower.id);
       line.heal();
       const again = await world.restart(
-        follower.node,
+        follower.id,
         new Mortal(),
         NOTHING_TRAILS,
       );
@@ -115,7 +115,7 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       const { leader, follower, written } = scene;
       const { bulk } = world.network;
       const total = await chunkCount(world, scene);
-      const [near, far] = [addressOf(leader.node), addressOf(follower.node)];
+      const [near, far] = [addressOf(leader.id), addressOf(follower.id)];
       bulk.breaks = ({ chunkCount, from }) =>
         from === near && chunkCount >= CHUNKS_PER_LINE;
       world.network.heal();
@@ -173,7 +173,7 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       const last = bulk.transfers.find(({ fate }) => fate === "taken");
       assert(last !== undefined && last.transfer.meta.index > begun);
       assertEquals(last.fromOffset, 0);
-      assertEquals(world.disk(leader.node).readerCount, 0);
+      assertEquals(world.disk(leader.id).readerCount, 0);
     }));
 });
 
@@ -182,16 +182,16 @@ describe("a snapshot that the leader cannot send, although the quorum needs its 
     withWorld(5, async (world) => {
       const { leader: first, members } = await world.ledGroup(NOTHING_TRAILS);
       // A learner has the lowest id, because it must not be asked to lead.
-      if (first.node === 1) await world.value(first.transferLeadership(2));
+      if (first.id === 1) await world.value(first.transferLeadership(2));
       const leader = await world.leader(members);
       await world.value(leader.changeMembership({ demote: [1] }));
-      const others = members.filter((it) => it !== leader && it.node !== 1);
+      const others = members.filter((it) => it !== leader && it.id !== 1);
       const [successor, receiver, down] = others;
       assert(successor !== undefined && receiver && down);
       isolate(world, receiver);
       await write(world, leader, lines("a", 20));
       await world.value(leader.snapshot());
-      world.network.bulk.breaks = ({ from }) => from === addressOf(leader.node);
+      world.network.bulk.breaks = ({ from }) => from === addressOf(leader.id);
       world.network.heal();
       isolate(world, down);
       const written = watch(leader.propose("b"));
@@ -224,7 +224,7 @@ describe("a stored snapshot that is found damaged when it is sent", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { leader, follower, written } = scene;
-      const disk = world.disk(leader.node);
+      const disk = world.disk(leader.id);
       const { events, stop, ended } = collectEvents(leader);
       const index = leader.status().snapshotIndex;
       disk.isDamaged = true;
@@ -291,7 +291,7 @@ describe("a member without disk space for a snapshot", () => {
   it("reports that it cannot store a received snapshot, and installs the snapshot when there is space again (H56)", () =>
     withWorld(3, async (world) => {
       const { leader, follower, written } = await behind(world);
-      const disk = world.disk(follower.node);
+      const disk = world.disk(follower.id);
       const { events, stop, ended } = collectEvents(follower);
       disk.isFull = true;
       world.network.heal();

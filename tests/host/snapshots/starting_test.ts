@@ -60,7 +60,7 @@ async function start(world: World, storage: Storage): Promise<TestGroup> {
   try {
     const group = await host.startGroup({
       group: 1,
-      node: 1,
+      id: 1,
       members: [{ id: 1, address: HOME }],
       machine: new Journal(),
     });

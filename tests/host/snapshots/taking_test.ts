@@ -347,7 +347,7 @@ describe("automatic snapshots", () => {
       const { leader } = await world.ledGroup(NOTHING_TRAILS);
       await write(world, leader, lines("a", 10));
       const { appliedIndex, term } = leader.status();
-      const disk = world.disk(leader.node);
+      const disk = world.disk(leader.id);
       disk.holdsChunks = true;
       const forced = leader.snapshot();
       await world.settle();
@@ -358,9 +358,9 @@ describe("automatic snapshots", () => {
       disk.releaseChunks();
       assertEquals(await world.value(forced), appliedIndex);
       const all = ["a", "b", "c"].flatMap((prefix) => lines(prefix, 10));
-      await world.crash(leader.node);
+      await world.crash(leader.id);
       const again = await world.restart(
-        leader.node,
+        leader.id,
         new Journal(),
         NOTHING_TRAILS,
       );
@@ -471,7 +471,7 @@ describe("the snapshots of many groups", () => {
 describe("snapshot options", () => {
   const options = {
     group: 1,
-    node: 1,
+    id: 1,
     members: [{ id: 1, address: "a:1" }],
     machine: new Journal(),
   };

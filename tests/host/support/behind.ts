@@ -62,12 +62,12 @@ export async function transferOf(
   { leader, follower }: Scene,
   changes: Partial<SnapshotTransfer> = {},
 ): Promise<SnapshotTransfer> {
-  const reader = await world.disk(leader.node).storage().snapshotReader(1);
+  const reader = await world.disk(leader.id).storage().snapshotReader(1);
   assert(reader !== undefined);
   return {
     group: 1,
-    from: leader.node,
-    to: follower.node,
+    from: leader.id,
+    to: follower.id,
     term: leader.status().term,
     meta: reader.meta,
     token: reader.token,
@@ -81,9 +81,9 @@ export function inject(
   world: World,
   { leader, follower }: Scene,
   transfer: SnapshotTransfer,
-  from: string = world.place(leader.node).address,
+  from: string = world.place(leader.id).address,
 ): Promise<void> {
-  const { address } = world.place(follower.node);
+  const { address } = world.place(follower.id);
   return world.network.injectSnapshot(from, address, transfer);
 }
 
@@ -123,5 +123,5 @@ export async function storedIndex(
   world: World,
   follower: TestGroup,
 ): Promise<number | undefined> {
-  return (await world.disk(follower.node).stored())?.snapshot.index;
+  return (await world.disk(follower.id).stored())?.snapshot.index;
 }

@@ -25,7 +25,7 @@ export async function leaderAndFollower(
 
 /** Cuts off a member's host. */
 export function isolate(world: World, member: TestGroup): void {
-  world.network.isolate(world.place(member.node).address);
+  world.network.isolate(world.place(member.id).address);
 }
 
 /**
@@ -33,7 +33,7 @@ export function isolate(world: World, member: TestGroup): void {
  * followers have the change, but the leader cannot commit it.
  */
 export function loseAnswersToChange(world: World, leader: TestGroup): void {
-  const { address } = world.place(leader.node);
+  const { address } = world.place(leader.id);
   let isCut = false;
   world.network.drop = ({ envelopes, from, to }) => {
     isCut ||= from === address &&
@@ -53,6 +53,6 @@ export function lose(
 ): void {
   world.network.drop = ({ envelopes }) =>
     envelopes.some(({ message }) =>
-      message.from === from.node && message.type === type
+      message.from === from.id && message.type === type
     );
 }

@@ -18,11 +18,11 @@ export interface RealMember {
 }
 
 /**
- * Starts member `node` of a group. The members have the ids 1, 2, 3 and so on, in
+ * Starts member `id` of a group. The members have the ids 1, 2, 3 and so on, in
  * the order of `addresses`. Their snapshots compact the log immediately.
  */
 export async function startReal(
-  node: number,
+  id: number,
   addresses: readonly string[],
   options: Pick<RaftHostOptions, "storage" | "transport" | "tickMs">,
 ): Promise<RealMember> {
@@ -30,11 +30,11 @@ export async function startReal(
     tickMs: 20,
     ...options,
     deployment: "real",
-    address: addresses[node - 1] ?? "",
+    address: addresses[id - 1] ?? "",
   });
   const group = await host.startGroup({
     group: 1,
-    node,
+    id,
     members: addresses.map((address, at) => ({ id: at + 1, address })),
     machine: new Journal(),
     snapshotTrailing: 0,

@@ -134,7 +134,7 @@ export class World {
   ): Promise<TestGroup> {
     const starting = this.place(id).host.startGroup({
       group: 1,
-      node: id,
+      id,
       members: this.places.map((_, position) => memberAt(position + 1)),
       machine,
       ...options,
@@ -164,7 +164,7 @@ export class World {
     absent: readonly TestGroup[],
     others: readonly TestGroup[],
   ): Promise<void> {
-    const isAbsent = (id: number) => absent.some(({ node }) => node === id);
+    const isAbsent = (id: number) => absent.some(({ id: node }) => node === id);
     this.network.drop = ({ envelopes }) =>
       envelopes.some(({ message: { from, to, type } }) =>
         isAbsent(from) && !type.endsWith("VoteResponse") ||
@@ -271,7 +271,7 @@ export class World {
       leader = members.find((member) => member.status().role === "leader");
       return leader !== undefined &&
         members.every((member) =>
-          member.status().leader === leader?.node &&
+          member.status().leader === leader?.id &&
           member.status().term === leader.status().term &&
           member.status().ready
         );

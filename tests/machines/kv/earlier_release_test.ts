@@ -66,7 +66,7 @@ it("a member continues from the data directory of release 4ddac5e", async () => 
   });
   try {
     const machine = new KvMachine();
-    const group = await host.startGroup({ group: 1, node: 1, machine });
+    const group = await host.startGroup({ group: 1, id: 1, machine });
     const answer = await group.read({ type: "list", prefix: "" });
     const items = answer.type === "list" ? answer.items : [];
     assertEquals(

@@ -78,7 +78,7 @@ async function startMember(
   const machine = new KvMachine();
   const starting = world.place(id).host.startGroup({
     group: 1,
-    node: id,
+    id,
     members: world.places.map(({ address }, at) => ({ id: at + 1, address })),
     machine,
     ...options,

@@ -26,7 +26,7 @@ async function start() {
     transport: new MemoryNetwork().transport(),
   });
   const members = [{ id: 1, address }];
-  return await host.startGroup({ group: 1, node: 1, members, machine });
+  return await host.startGroup({ group: 1, id: 1, members, machine });
 }
 
 before(async () => {

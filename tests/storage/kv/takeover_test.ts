@@ -39,10 +39,10 @@ class Cluster {
     this.#engines = ids.map(() => new MemoryKv().open());
   }
 
-  async start(node: number, part: Process["part"]): Promise<TestGroup> {
-    const own: Process = { address: memberAt(node).address, part };
+  async start(id: number, part: Process["part"]): Promise<TestGroup> {
+    const own: Process = { address: memberAt(id).address, part };
     this.processes.push(own);
-    const kv = await (this.#engines[node - 1] ?? Promise.reject());
+    const kv = await (this.#engines[id - 1] ?? Promise.reject());
     const engine = {
       name: "shared",
       limits: kv.limits,
@@ -62,7 +62,7 @@ class Cluster {
     }));
     this.#hosts.push(host);
     const [members, machine] = [this.#members, new Journal()];
-    const options = { group: 1, node, members, machine, timeoutMs: 500 };
+    const options = { group: 1, id, members, machine, timeoutMs: 500 };
     return await this.run(host.startGroup({ ...options, leaseReads: true }));
   }
 

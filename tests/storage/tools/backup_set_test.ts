@@ -71,7 +71,7 @@ describe("a backup of several groups", () => {
       assertEquals([bytes, groups], [14, backups.map((one) => one.manifest)]);
       const directory = site.path("new");
       const members = [{ id: 7, address: addressOf(7) }];
-      const options = { file, directory, deployment: "new", node: 7, members };
+      const options = { file, directory, deployment: "new", id: 7, members };
       await assertRejects(() => restore({ ...options, group: 1 }), RangeError);
       assertEquals(existsSync(directory), false);
       await restore(options);

@@ -100,7 +100,7 @@ describe("balsa", () => {
       ["dump", "a", "--group"],
       ["dump", "a", "--group", "0"],
       ["backup", "localhost", "f"],
-      ["restore", "f", "--node", "1"],
+      ["restore", "f", "--id", "1"],
       ["force-new-cluster", "a", "--group", "1", "--deployment", "x"],
     ];
     for (const args of wrong) {
@@ -123,8 +123,8 @@ describe("balsa", () => {
     const wrong: readonly (readonly string[])[] = [
       ["inspect", ""],
       ["repair", "", "--yes"],
-      ["force-new-cluster", "a", "--group", "1", "--node", "2", "--other", ""],
-      ["restore", "f", "--node", "1", "--address", "a:1", "--data", ""],
+      ["force-new-cluster", "a", "--group", "1", "--id", "2", "--other", ""],
+      ["restore", "f", "--id", "1", "--address", "a:1", "--data", ""],
     ];
     for (const args of wrong) {
       const { code, err } = await balsa(...args);
@@ -134,8 +134,8 @@ describe("balsa", () => {
   });
 
   it("rejects invalid addresses", async () => {
-    const force = ["force-new-cluster", "a", "--group", "1", "--node", "2"];
-    const restore = ["restore", "f", "--data", "d", "--node", "1"];
+    const force = ["force-new-cluster", "a", "--group", "1", "--id", "2"];
+    const restore = ["restore", "f", "--data", "d", "--id", "1"];
     for (
       const address of ["a", "a:", ":1", "a:0", "a:65536", "a b:1", "a:1x"]
     ) {
@@ -261,7 +261,7 @@ describe("Progress bar", () => {
 describe("balsa dump", () => {
   it("prints commands as JSON, and their bytes as text if they are text", () =>
     withSite(async (site) => {
-      const options = { node: 1, members: founders(1) };
+      const options = { id: 1, members: founders(1) };
       const member = await site.start("member", "orders", options);
       const text = new TextEncoder().encode("grün\n");
       await member.group.propose({ type: "put", key: "a", value: text });
@@ -455,8 +455,8 @@ describe("balsa force-new-cluster", () => {
       const directory = await logOn(site);
       const before = fingerprint(site.directory);
       const flags = [
-        ...["--group", "1", "--node", "7"],
-        ...["--group", "2", "--node", "8"],
+        ...["--group", "1", "--id", "7"],
+        ...["--group", "2", "--id", "8"],
         ...["--deployment", "orders-2"],
       ];
       const asked = await balsa("force-new-cluster", directory, ...flags);
@@ -483,7 +483,7 @@ describe("balsa force-new-cluster", () => {
   it("exits with 3 if the options do not name every group of the directory", () =>
     withSite(async (site) => {
       const directory = await logOn(site);
-      const flags = ["--group", "1", "--node", "7", "--deployment", "new"];
+      const flags = ["--group", "1", "--id", "7", "--deployment", "new"];
       const { code, err } = await balsa(
         "force-new-cluster",
         directory,

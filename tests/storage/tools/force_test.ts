@@ -37,7 +37,7 @@ async function stoppedTrio(
   const members = founders(3);
   const trio: Running[] = [];
   for (const { id } of members) {
-    trio.push(await site.start(`${id}`, OLD, { node: id, members }));
+    trio.push(await site.start(`${id}`, OLD, { id, members }));
   }
   const [first, , last] = trio;
   assert(first !== undefined && last !== undefined);
@@ -51,7 +51,7 @@ async function stoppedTrio(
 /** Starts the member of the new cluster. */
 function startAlone(site: Site, address = addressOf(4)): Promise<Running> {
   const members = [{ id: 4, address }];
-  return site.start("3", NEW, { node: 4, address, members });
+  return site.start("3", NEW, { id: 4, address, members });
 }
 
 /** Writes a log for member 3. Its last entries are the given changes. */
@@ -93,7 +93,7 @@ async function writeTombstone(directory: string): Promise<void> {
 function options(site: Site, more: Partial<ForceOptions> = {}): ForceOptions {
   return {
     directory: site.path("3"),
-    groups: [{ group: 1, node: 4, address: addressOf(4) }],
+    groups: [{ group: 1, id: 4, address: addressOf(4) }],
     deployment: NEW,
     ...more,
   };
@@ -109,8 +109,8 @@ describe("force-new-cluster", () => {
       assertEquals((await inspect(kept)).heldBy, null);
       const alone = await startAlone(site);
       assertEquals((await contents(alone.group)).size, 10);
-      for (const node of [5, 6]) {
-        await site.start(`fresh-${node}`, NEW, { node, join: true });
+      for (const id of [5, 6]) {
+        await site.start(`fresh-${id}`, NEW, { id, join: true });
       }
       const add = [5, 6].map((id) => ({ id, address: addressOf(id) }));
       const { conf } = await alone.group.changeMembership({ add });
@@ -135,7 +135,7 @@ describe("force-new-cluster", () => {
       const alone = await startAlone(site);
       assertEquals((await contents(alone.group)).size, 15);
       // New members receive the snapshot.
-      await site.start("fresh-5", NEW, { node: 5, join: true });
+      await site.start("fresh-5", NEW, { id: 5, join: true });
       const add = [{ id: 5, address: addressOf(5) }];
       const { conf } = await alone.group.changeMembership({ add });
       assertEquals(conf.voters, [4, 5]);
@@ -177,11 +177,11 @@ describe("force-new-cluster", () => {
         await writeLog(directory, log);
         await forceNewCluster({
           directory,
-          groups: [{ group: 1, node: 9, address: addressOf(9) }],
+          groups: [{ group: 1, id: 9, address: addressOf(9) }],
           deployment: NEW,
         });
         const members = [{ id: 9, address: addressOf(9) }];
-        const alone = await site.start(`log-${at}`, NEW, { node: 9, members });
+        const alone = await site.start(`log-${at}`, NEW, { id: 9, members });
         await fill(alone.group, "new", 1);
         assertEquals((await contents(alone.group)).size, 1);
         const ids = alone.group.status().members.map(({ id }) => id);
@@ -203,7 +203,7 @@ describe("force-new-cluster", () => {
       await stoppedTrio(site);
       const survivor = addressOf(3);
       await forceNewCluster(options(site, {
-        groups: [{ group: 1, node: 4 }],
+        groups: [{ group: 1, id: 4 }],
       }));
       const alone = await startAlone(site, survivor);
       await fill(alone.group, "new", 3);
@@ -211,8 +211,8 @@ describe("force-new-cluster", () => {
       // The two old members are a quorum of their cluster. They know the
       // survivor's address.
       const old = [
-        await site.start("1", OLD, { node: 1, members: founders(3) }),
-        await site.start("2", OLD, { node: 2, members: founders(3) }),
+        await site.start("1", OLD, { id: 1, members: founders(3) }),
+        await site.start("2", OLD, { id: 2, members: founders(3) }),
       ] as const;
       for (const { group } of old) {
         assertEquals((await contents(group)).size, 10);
@@ -251,7 +251,7 @@ describe("force-new-cluster", () => {
       await stoppedTrio(site);
       await forceNewCluster(options(site));
       const error = await assertRejects(() =>
-        site.start("1", NEW, { node: 1, members: founders(3) })
+        site.start("1", NEW, { id: 1, members: founders(3) })
       );
       assert(isRaftError(error, "identityMismatch"), String(error));
       assertMatch(error.message, /belongs to deployment "orders", expected/);
@@ -276,7 +276,7 @@ describe("force-new-cluster", () => {
       const { kept } = await forceNewCluster(options(site));
       const name = kept.slice(site.directory.length + 1);
       const error = await assertRejects(() =>
-        site.start(name, NEW, { node: 3, members: founders(3) })
+        site.start(name, NEW, { id: 3, members: founders(3) })
       );
       assert(isRaftError(error, "identityMismatch"), String(error));
     }));
@@ -292,7 +292,7 @@ describe("force-new-cluster", () => {
       assert(found !== undefined && group !== undefined);
       assertEquals(group.lastIndex, found.lastIndex);
       assertEquals(group.removed, [1, 2, 3]);
-      assertEquals([group.formerNode, group.node], [3, 4]);
+      assertEquals([group.formerId, group.id], [3, 4]);
       assertEquals([plan.formerDeployment, plan.deployment], [OLD, NEW]);
     }));
 });
@@ -317,8 +317,8 @@ describe("force-new-cluster", () => {
       site.copy("3", "behind");
       const members = founders(3);
       const ahead = [
-        await site.start("1", OLD, { node: 1, members }),
-        await site.start("2", OLD, { node: 2, members }),
+        await site.start("1", OLD, { id: 1, members }),
+        await site.start("2", OLD, { id: 2, members }),
       ];
       const [first] = ahead;
       assert(first !== undefined);
@@ -355,7 +355,7 @@ describe("force-new-cluster", () => {
         await refusal(site, { deployment: OLD }),
         /"orders" is the name/,
       );
-      const groups = [{ group: 1, node: 2 }];
+      const groups = [{ group: 1, id: 2 }];
       assertMatch(await refusal(site, { groups }), /other than 1, 2, 3/);
       assertMatch(await refusal(site, { groups: [] }), /also contains group 1/);
     }));
@@ -364,7 +364,7 @@ describe("force-new-cluster", () => {
     withSite(async (site) => {
       await stoppedTrio(site);
       const members = founders(3);
-      await site.start("3", OLD, { node: 3, members });
+      await site.start("3", OLD, { id: 3, members });
       const error = await assertRejects(() => forceNewCluster(options(site)));
       assert(error instanceof Refusal);
       assertMatch(error.message, /process \d+ is using/);

@@ -345,14 +345,14 @@ describe("repair", () => {
       );
       // Without its data, the member must not start again (H80).
       const start = () =>
-        site.start("log", "orders", { node: 1, members: founders(2) });
+        site.start("log", "orders", { id: 1, members: founders(2) });
       const error = await assertRejects(start, RaftError);
       assertEquals(error.code, "removedMember");
     }));
 
   it("makes a single-member cluster skip the revisions that lost entries may have used", () =>
     withSite(async (site) => {
-      const options = { node: 1, members: founders(1) };
+      const options = { id: 1, members: founders(1) };
       const only = await site.start("member", "orders", options);
       await fill(only.group, "key", 10);
       await site.stop(only);
@@ -374,16 +374,14 @@ describe("repair", () => {
   it("does not turn a member into a cluster of one if the log is damaged before the entry that added the other members (H80)", () =>
     withSite(async (site) => {
       const first = await site.start("1", "orders", {
-        node: 1,
+        id: 1,
         members: founders(1),
       });
       await fill(first.group, "key", 10);
       const [segment = ""] = segments(site.path("1"));
       const written = readFileSync(segment).findLastIndex((byte) => byte !== 0);
       const rest = await Promise.all(
-        [2, 3].map((node) =>
-          site.start(`${node}`, "orders", { node, join: true })
-        ),
+        [2, 3].map((id) => site.start(`${id}`, "orders", { id, join: true })),
       );
       const add = [2, 3].map((id) => ({ id, address: addressOf(id) }));
       await first.group.changeMembership({ add });
@@ -396,14 +394,14 @@ describe("repair", () => {
       // The repair adds no entry, because the log would look newer than others.
       const { groups: [found] } = await inspect(site.path("1"));
       assertEquals(found?.lastIndex, saved?.lastIndex);
-      const start = () => site.start("1", "orders", { node: 1 });
+      const start = () => site.start("1", "orders", { id: 1 });
       const error = await assertRejects(start, RaftError, "directory");
       assertEquals(error.code, "replacedDisk");
-      const groups = [{ group: 1, node: 4 }];
+      const groups = [{ group: 1, id: 4 }];
       const directory = site.path("1");
       await forceNewCluster({ directory, groups, deployment: "orders-2" });
       const { group } = await site.start("1", "orders-2", {
-        node: 4,
+        id: 4,
         address: addressOf(1),
       });
       const { size } = await contents(group);
@@ -413,10 +411,10 @@ describe("repair", () => {
   it("does not let the only voter start if learners may have its lost entries (H80)", () =>
     withSite(async (site) => {
       const voter = await site.start("1", "orders", {
-        node: 1,
+        id: 1,
         members: founders(1),
       });
-      const learner = await site.start("2", "orders", { node: 2, join: true });
+      const learner = await site.start("2", "orders", { id: 2, join: true });
       const added = { id: 2, address: addressOf(2), role: "learner" } as const;
       await voter.group.changeMembership({ add: [added] });
       await fill(voter.group, "key", 20);
@@ -426,14 +424,14 @@ describe("repair", () => {
       flip(segment, end - 2_000);
       const { groups: [saved] } = await repair(site.path("1"));
       assertEquals([saved?.others, saved?.needsNewCluster], [[2], true]);
-      const start = () => site.start("1", "orders", { node: 1 });
+      const start = () => site.start("1", "orders", { id: 1 });
       const error = await assertRejects(start, RaftError, "new cluster");
       assertEquals(error.code, "replacedDisk");
-      const groups = [{ group: 1, node: 3 }];
+      const groups = [{ group: 1, id: 3 }];
       const directory = site.path("1");
       await forceNewCluster({ directory, groups, deployment: "orders-2" });
       const { group } = await site.start("1", "orders-2", {
-        node: 3,
+        id: 3,
         address: addressOf(1),
       });
       assert((await contents(group)).size > 0);
@@ -459,19 +457,19 @@ describe("repair", () => {
       }
       await storage.close();
       flip(segments(directory)[1] ?? "", 2_000);
-      const groups = [{ group: 1, node: 2 }];
+      const groups = [{ group: 1, id: 2 }];
       const force = { directory, groups, deployment: "orders-2" };
       const { groups: [saved] } = await repair(directory);
       assertEquals([saved?.others, saved?.needsNewCluster], [[], true]);
       const plan = await planForceNewCluster(force);
-      assertEquals(plan.groups[0]?.formerNode, 1);
+      assertEquals(plan.groups[0]?.formerId, 1);
     }));
 
   it("rejects a log whose only snapshot is damaged, and names the snapshot (H54)", () =>
     withSite(async (site) => {
       const directory = site.path("member");
       const only = await site.start("member", "orders", {
-        node: 1,
+        id: 1,
         members: founders(1),
         snapshotTrailing: 0,
       });

@@ -43,7 +43,7 @@ import { fingerprint, type Site, withSite } from "./support.ts";
 
 /** Options to force a new cluster from the log of {@linkcode madeLog}. */
 function optionsFor(directory: string): ForceOptions {
-  const groups = [{ group: 1, node: 7 }, { group: 2, node: 7 }];
+  const groups = [{ group: 1, id: 7 }, { group: 2, id: 7 }];
   return { directory, groups, deployment: "orders-2" };
 }
 
@@ -174,7 +174,7 @@ describe("Replacing a directory", () => {
       assertEquals(fingerprint(outcome.kept), before);
       const { deployment, groups } = await inspect(directory);
       assertEquals(deployment, "orders-2");
-      assertEquals(groups.map(({ node }) => node), [7, 7]);
+      assertEquals(groups.map(({ id }) => id), [7, 7]);
       assertEquals(besides(site).length, 1);
     }));
 
@@ -414,7 +414,7 @@ describe("restore", () => {
         file: site.path("no.backup"),
         directory: site.path("log"),
         deployment: "orders-2",
-        node: 1,
+        id: 1,
         members: [{ id: 1, address: "a:1" }],
       };
       await assertRejects(() => restore(options), Refusal, "it is a file");

@@ -36,7 +36,7 @@ async function backUp(group: KvGroup, file: string): Promise<void> {
  */
 async function makeBackup(site: Site): Promise<string> {
   const only = await site.start("old", "orders", {
-    node: 1,
+    id: 1,
     members: founders(1),
   });
   await fill(only.group, "old", 10);
@@ -54,7 +54,7 @@ function options(site: Site, more: Partial<RestoreOptions>): RestoreOptions {
     file: site.path("backup"),
     directory: site.path("new"),
     deployment: "orders-2",
-    node: 7,
+    id: 7,
     members: [{ id: 7, address: addressOf(7) }],
     ...more,
   };
@@ -72,7 +72,7 @@ describe("restore", () => {
       assertEquals((await verify(site.path("new"))).problems, []);
       const members = [{ id: 7, address: addressOf(7) }];
       const { group } = await site.start("new", "orders-2", {
-        node: 7,
+        id: 7,
         members,
       });
       const items = await contents(group);
@@ -99,11 +99,11 @@ describe("restore", () => {
       const groups: KvGroup[] = [];
       for (const { id } of members) {
         const directory = site.path(`${id}`);
-        await restore(options(site, { directory, node: id, members }));
+        await restore(options(site, { directory, id, members }));
       }
       for (const { id } of members) {
         const started = await site.start(`${id}`, "orders-2", {
-          node: id,
+          id,
           members,
         });
         groups.push(started.group);
@@ -119,7 +119,7 @@ describe("restore", () => {
   it("does not bootstrap while a member was restored from another backup, and names it", () =>
     withSite(async (site) => {
       const { group: old } = await site.start("old", "orders", {
-        node: 1,
+        id: 1,
         members: founders(1),
       });
       await fill(old, "old", 10);
@@ -127,10 +127,10 @@ describe("restore", () => {
       await fill(old, "late", 5);
       await backUp(old, site.path("later"));
       const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
-      const restored = (node: number, more = {}) =>
+      const restored = (id: number, more = {}) =>
         restore(options(site, {
-          directory: site.path(`${node}`),
-          node,
+          directory: site.path(`${id}`),
+          id,
           members,
           ...more,
         }));
@@ -138,9 +138,9 @@ describe("restore", () => {
       await restored(5);
       await restored(6, { file: site.path("later") });
       const groups: KvGroup[] = [];
-      for (const { id: node } of members) {
-        const member = { node, members };
-        groups.push((await site.start(`${node}`, "orders-2", member)).group);
+      for (const { id: id } of members) {
+        const member = { id, members };
+        groups.push((await site.start(`${id}`, "orders-2", member)).group);
       }
       const [first] = groups;
       assert(first !== undefined);
@@ -159,16 +159,16 @@ describe("restore", () => {
     withSite(async (site) => {
       await makeBackup(site);
       const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
-      for (const { id: node } of members) {
-        const directory = site.path(`${node}`);
-        const skipRevisions = node * 1_009 * 10 ** 9;
-        const more = { directory, node, members, skipRevisions };
+      for (const { id: id } of members) {
+        const directory = site.path(`${id}`);
+        const skipRevisions = id * 1_009 * 10 ** 9;
+        const more = { directory, id, members, skipRevisions };
         await restore(options(site, more));
       }
       const groups: KvGroup[] = [];
-      for (const { id: node } of members) {
-        const member = { node, members };
-        groups.push((await site.start(`${node}`, "orders-2", member)).group);
+      for (const { id: id } of members) {
+        const member = { id, members };
+        groups.push((await site.start(`${id}`, "orders-2", member)).group);
       }
       const [first] = groups;
       assert(first !== undefined);
@@ -186,11 +186,11 @@ describe("restore", () => {
     withSite(async (site) => {
       await makeBackup(site);
       const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
-      const start = async (node: number, skipRevisions: number) => {
-        const directory = site.path(`${node}`);
-        const more = { directory, node, members, skipRevisions };
+      const start = async (id: number, skipRevisions: number) => {
+        const directory = site.path(`${id}`);
+        const more = { directory, id, members, skipRevisions };
         await restore(options(site, more));
-        return await site.start(`${node}`, "orders-2", { node, members });
+        return await site.start(`${id}`, "orders-2", { id, members });
       };
       const [first, second, third] = await Promise.all([
         start(4, 10 ** 12),
@@ -245,7 +245,7 @@ describe("restore", () => {
       await assertRejects(
         () =>
           restore(
-            options(site, { deployment, sameDeployment, node: 1, members }),
+            options(site, { deployment, sameDeployment, id: 1, members }),
           ),
         RangeError,
         "ids 1 belonged to members",
@@ -284,7 +284,7 @@ describe("force-new-cluster", () => {
       for (const { id } of members) {
         trio.push(
           await site.start(`${id}`, "orders", {
-            node: id,
+            id,
             members,
             snapshotTrailing: 0,
           }),
@@ -305,7 +305,7 @@ describe("force-new-cluster", () => {
       assert(snapshot !== null && snapshot !== undefined);
       await forceNewCluster({
         directory: site.path("3"),
-        groups: [{ group: 1, node: 4 }],
+        groups: [{ group: 1, id: 4 }],
         deployment: "orders-2",
       });
       const { groups: [after] } = await inspect(site.path("3"));
@@ -313,7 +313,7 @@ describe("force-new-cluster", () => {
       assertEquals((await verify(site.path("3"))).problems, []);
       const address = addressOf(3);
       const alone = await site.start("3", "orders-2", {
-        node: 4,
+        id: 4,
         address,
         members: [{ id: 4, address }],
         snapshotTrailing: 0,
@@ -322,7 +322,7 @@ describe("force-new-cluster", () => {
       // This snapshot compacts the log. So the new member receives the snapshot
       // instead of the log.
       await alone.group.snapshot();
-      await site.start("5", "orders-2", { node: 5, join: true });
+      await site.start("5", "orders-2", { id: 5, join: true });
       const { conf } = await alone.group.changeMembership({
         add: [{ id: 5, address: addressOf(5) }],
       });

@@ -68,7 +68,7 @@ async function assertRefused(
   name: string,
   group: number,
 ): Promise<void> {
-  const options = { group, node: 1, members: founders(2) };
+  const options = { group, id: 1, members: founders(2) };
   const start = () => site.start(name, "orders", options);
   const error = await assertRejects(start, RaftError);
   assertEquals(error.code, "removedMember");
@@ -231,7 +231,7 @@ describe("repair of a log with intact entries after the damage", () => {
 describe("repair of a single member with two groups", () => {
   it("loses nothing if a snapshot covers the damaged entry", () =>
     withSite(async (site) => {
-      const options = { node: 1, members: founders(1) };
+      const options = { id: 1, members: founders(1) };
       const start = async () => {
         const running = await site.start("member", "orders", options);
         const machine = new KvMachine();
@@ -443,7 +443,7 @@ describe("repair of a log with a group that was replaced after the damage", () =
       breakSecond(directory);
       const { groups, lostGroups } = await repair(directory);
       const two = groups.find(({ group }) => group === 2);
-      assertEquals([two?.node, two?.lastIndex, lostGroups], [5, 0, []]);
+      assertEquals([two?.id, two?.lastIndex, lostGroups], [5, 0, []]);
     }));
 });
 

@@ -74,7 +74,7 @@ async function run(
 /** Writes a backup with three keys, and returns the option for it. */
 async function makeBackup(site: Site): Promise<Options> {
   const old = await site.start("old", "orders", {
-    node: 1,
+    id: 1,
     members: founders(1),
   });
   await fill(old.group, "old", 3);
@@ -92,8 +92,8 @@ async function makeBackup(site: Site): Promise<Options> {
  */
 async function makeSurvivor(site: Site): Promise<Options> {
   const members = founders(2);
-  const one = await site.start("data", "orders", { node: 1, members });
-  const two = await site.start("lost", "orders", { node: 2, members });
+  const one = await site.start("data", "orders", { id: 1, members });
+  const two = await site.start("lost", "orders", { id: 2, members });
   await fill(one.group, "old", 3);
   await site.stop(two, one);
   const { incarnation } = await inspect(site.path("data"));
@@ -311,7 +311,7 @@ describe("startMember() with forceNewCluster", () => {
       site.copy("data", "copy");
       await forceNewCluster({
         directory: site.path("copy"),
-        groups: [{ group: 1, node: 4 }],
+        groups: [{ group: 1, id: 4 }],
         deployment: "orders-2",
       });
       // The process has renamed the old directory, but not the new one.

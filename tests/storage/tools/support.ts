@@ -83,11 +83,11 @@ export class Site {
     name: string,
     deployment: string,
     options: KvOptions & {
-      readonly node: number;
+      readonly id: number;
       readonly address?: string | undefined;
     },
   ): Promise<Running> {
-    const { address = addressOf(options.node), ...group } = options;
+    const { address = addressOf(options.id), ...group } = options;
     const events: HostEvent[] = [];
     const host = await RaftHost.start({
       deployment,

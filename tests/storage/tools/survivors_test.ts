@@ -45,7 +45,7 @@ const FIVE: ConfState = {
 
 /** The log of a member of group 1. */
 interface Log {
-  readonly node: number;
+  readonly id: number;
   readonly entries: readonly Entry[];
   readonly conf?: ConfState | undefined;
   /** The logs of further groups. */
@@ -62,17 +62,21 @@ function noops(count: number, term = 1): Entry[] {
 }
 
 async function write(site: Site, name: string, log: Log): Promise<void> {
-  const { conf = FIVE, entries, joining = [], node, others = [] } = log;
+  const { conf = FIVE, entries, joining = [], id, others = [] } = log;
   const storage = new WalStorage({ directory: site.path(name) });
   await storage.open({ deployment: OLD });
   const hardState = { term: 9, vote: null, commit: 1 };
-  const create = { node, snapshot: { index: 0, term: 0, conf } };
+  const create = { node: id, snapshot: { index: 0, term: 0, conf } };
   for (const [group, logged] of [[1, entries] as const, ...others]) {
     await storage.write([{ group, create, hardState, entries: logged }]);
   }
   for (const group of joining) {
     const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
-    await storage.write([{ group, create: { node, snapshot }, entries: [] }]);
+    await storage.write([{
+      group,
+      create: { node: id, snapshot },
+      entries: [],
+    }]);
   }
   await storage.close();
 }
@@ -82,7 +86,7 @@ function optionsFor(
   name: string,
   more: Partial<ForceOptions> = {},
 ): ForceOptions {
-  const groups = [{ group: 1, node: 900 }];
+  const groups = [{ group: 1, id: 900 }];
   return { directory: site.path(name), groups, deployment: NEW, ...more };
 }
 
@@ -102,7 +106,7 @@ async function refusal(site: Site, options: ForceOptions): Promise<string> {
 async function lives(site: Site, name: string): Promise<readonly number[]> {
   const address = addressOf(3);
   const members = [{ id: 900, address }];
-  const alone = await site.start(name, NEW, { node: 900, address, members });
+  const alone = await site.start(name, NEW, { id: 900, address, members });
   await fill(alone.group, "new", 2);
   assertEquals((await contents(alone.group)).size, 2);
   const ids = alone.group.status().members.map(({ id }) => id);
@@ -114,10 +118,10 @@ describe("force-new-cluster", () => {
   it("rejects a witness, because it has no data", () =>
     withSite(async (site) => {
       const conf = { ...FIVE, witnesses: [3] };
-      await write(site, "3", { node: 3, entries: noops(3), conf });
+      await write(site, "3", { id: 3, entries: noops(3), conf });
       const omitted: Entry = { type: "omitted", term: 1, index: 4 };
       const entries = [...noops(3), omitted];
-      await write(site, "was one", { node: 3, entries });
+      await write(site, "was one", { id: 3, entries });
       for (const name of ["3", "was one"]) {
         assertMatch(
           await refusal(site, optionsFor(site, name)),
@@ -129,8 +133,8 @@ describe("force-new-cluster", () => {
   it("accepts the best member with data, even if a witness has a longer log", () =>
     withSite(async (site) => {
       const conf = { ...FIVE, witnesses: [2] };
-      await write(site, "2", { node: 2, entries: noops(9), conf });
-      await write(site, "3", { node: 3, entries: noops(4), conf });
+      await write(site, "2", { id: 2, entries: noops(9), conf });
+      await write(site, "3", { id: 3, entries: noops(4), conf });
       const others = [site.path("2")];
       await forceNewCluster(optionsFor(site, "3", { others }));
       assertEquals(await lives(site, "3"), [900]);
@@ -144,9 +148,9 @@ describe("force-new-cluster", () => {
         witnesses: [3],
         addresses: founders(3),
       };
-      await write(site, "2", { node: 2, entries: noops(4), conf });
-      await write(site, "3", { node: 3, entries: noops(4), conf });
-      await write(site, "3 ahead", { node: 3, entries: noops(5), conf });
+      await write(site, "2", { id: 2, entries: noops(4), conf });
+      await write(site, "3", { id: 3, entries: noops(4), conf });
+      await write(site, "3 ahead", { id: 3, entries: noops(5), conf });
       const optionsWith = (other: string) =>
         optionsFor(site, "2", { others: [site.path(other)] });
       assertMatch(
@@ -162,7 +166,7 @@ describe("force-new-cluster", () => {
       const others = (count: number) =>
         new Map([[57, noops(count)], [80, noops(9 - count)]]);
       for (const node of [1, 2, 3]) {
-        const log = { node, entries: noops(1), others: others(node) };
+        const log = { id: node, entries: noops(1), others: others(node) };
         await write(site, `${node}`, log);
         const storage = new WalStorage({ directory: site.path(`${node}`) });
         await storage.open({ deployment: OLD });
@@ -170,12 +174,12 @@ describe("force-new-cluster", () => {
         await storage.close();
       }
       const options = {
-        groups: [{ group: 57, node: 900 }],
+        groups: [{ group: 57, id: 900 }],
         asGroup: 1,
         others: [site.path("1"), site.path("2")],
       };
       const wrong = [
-        { groups: [...options.groups, { group: 80, node: 900 }] },
+        { groups: [...options.groups, { group: 80, id: 900 }] },
         { asGroup: 57 },
         { asGroup: 80 },
       ];
@@ -202,7 +206,7 @@ describe("force-new-cluster", () => {
       // The old directory still contains the other group.
       const rest = {
         directory: outcome.kept,
-        groups: [{ group: 80, node: 9 }],
+        groups: [{ group: 80, id: 9 }],
       };
       const { leftOut } = await forceNewCluster(
         optionsFor(site, "3", { ...rest, asGroup: 1 }),
@@ -212,8 +216,8 @@ describe("force-new-cluster", () => {
 
   it("prefers a higher last term to a longer log (thesis §3.6.1)", () =>
     withSite(async (site) => {
-      await write(site, "2", { node: 2, entries: noops(2, 5) });
-      await write(site, "3", { node: 3, entries: noops(8, 4) });
+      await write(site, "2", { id: 2, entries: noops(2, 5) });
+      await write(site, "3", { id: 3, entries: noops(8, 4) });
       assertMatch(
         await refusal(
           site,
@@ -229,9 +233,9 @@ describe("force-new-cluster", () => {
   it("says that no directory is the best one for all groups", () =>
     withSite(async (site) => {
       const others = (count: number) => new Map([[7, noops(count)]]);
-      await write(site, "2", { node: 2, entries: noops(3), others: others(4) });
-      await write(site, "3", { node: 3, entries: noops(4), others: others(3) });
-      const groups = [1, 7].map((group) => ({ group, node: 900 }));
+      await write(site, "2", { id: 2, entries: noops(3), others: others(4) });
+      await write(site, "3", { id: 3, entries: noops(4), others: others(3) });
+      const groups = [1, 7].map((group) => ({ group, id: 900 }));
       for (const [own, other, group] of [["2", "3", 1], ["3", "2", 7]]) {
         const message = await refusal(
           site,
@@ -254,9 +258,9 @@ describe("force-new-cluster", () => {
       const others = new Map([[TOMBSTONE_GROUP, [
         tombstoneEntry(1, { group: 9, node: 2 }),
       ]]]);
-      await write(site, "2", { node: 2, entries: noops(3), others });
+      await write(site, "2", { id: 2, entries: noops(3), others });
       await write(site, "3", {
-        ...{ node: 3, entries: noops(4) },
+        ...{ id: 3, entries: noops(4) },
         others: new Map([[TOMBSTONE_GROUP, []]]),
       });
       const all = [site.path("2")];
@@ -265,8 +269,8 @@ describe("force-new-cluster", () => {
 
   it("rejects the directory of another member if that directory is in use", () =>
     withSite(async (site) => {
-      await write(site, "2", { node: 2, entries: noops(2) });
-      await write(site, "3", { node: 3, entries: noops(3) });
+      await write(site, "2", { id: 2, entries: noops(2) });
+      await write(site, "3", { id: 3, entries: noops(3) });
       const running = new WalStorage({ directory: site.path("2") });
       await running.open({ deployment: OLD });
       const options = optionsFor(site, "3", { others: [site.path("2")] });
@@ -277,15 +281,15 @@ describe("force-new-cluster", () => {
 
   it("rejects a group that is named twice", () =>
     withSite(async (site) => {
-      await write(site, "3", { node: 3, entries: noops(3) });
-      const groups = [{ group: 1, node: 900 }, { group: 1, node: 901 }];
+      await write(site, "3", { id: 3, entries: noops(3) });
+      const groups = [{ group: 1, id: 900 }, { group: 1, id: 901 }];
       const message = await refusal(site, optionsFor(site, "3", { groups }));
       assertMatch(message, /group 1 appears twice/);
     }));
 
   it("leaves out groups that the survivor had not finished joining", () =>
     withSite(async (site) => {
-      const log = { node: 3, entries: noops(3), joining: [2, 7] };
+      const log = { id: 3, entries: noops(3), joining: [2, 7] };
       await write(site, "3", log);
       const plan = await forceNewCluster(optionsFor(site, "3"));
       assertEquals(plan.leftOut, [2, 7]);
@@ -298,7 +302,7 @@ describe("force-new-cluster", () => {
     withSite(async (site) => {
       const removed = Array.from({ length: 500 }, (_, i) => 10 + i);
       const conf = { ...FIVE, removed };
-      await write(site, "3", { node: 3, entries: noops(3), conf });
+      await write(site, "3", { id: 3, entries: noops(3), conf });
       const { groups: [forced] } = await forceNewCluster(
         optionsFor(site, "3"),
       );

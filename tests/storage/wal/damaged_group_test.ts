@@ -43,7 +43,7 @@ function groupOptions(
 ): GroupOptions<string, number, null, string[]> {
   return {
     group,
-    node: 1,
+    id: 1,
     members: [{ id: 1, address: ADDRESS }],
     machine: new Journal(),
     timeoutMs: 60_000,

@@ -284,7 +284,7 @@ describe("Lock of a data directory", () => {
       });
       const group = await host.startGroup({
         group: 1,
-        node: 1,
+        id: 1,
         members: [{ id: 1, address }],
         machine: new KvMachine(),
       });

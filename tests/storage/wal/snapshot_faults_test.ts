@@ -347,7 +347,7 @@ describe("A destroyed group whose files cannot be removed", () => {
       const members = [{ id: 1, address }];
       return host.startGroup({
         group,
-        node: 1,
+        id: 1,
         members,
         machine: new KvMachine(),
       });
@@ -392,7 +392,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     const start = (group: number) => {
       const members = [{ id: 1, address }];
       const machine = new KvMachine();
-      return host.startGroup({ group, node: 1, members, machine });
+      return host.startGroup({ group, id: 1, members, machine });
     };
     const other = await start(2);
     const error = await assertRejects(() => start(1), RaftError);
@@ -421,7 +421,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     const before = await startHost(interrupted);
     const group = await before.startGroup({
       group: 1,
-      node: 1,
+      id: 1,
       members: [{ id: 1, address }],
       machine: new KvMachine(),
     });

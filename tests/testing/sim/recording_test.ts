@@ -127,16 +127,16 @@ describe("replayRecording()", () => {
       const add = [{ id: 4, address: addressOf(4) }];
       await world.value(old.changeMembership({ add }));
       await world.value(old.transferLeadership());
-      await world.crash(old.node);
+      await world.crash(old.id);
       const rest = [...members, joining].filter((member) => member !== old);
       const leader = await world.leader(rest);
       await write(world, leader, lines("b", 20));
-      const again = await world.restart(old.node);
+      const again = await world.restart(old.id);
       await world.leader([...rest, again]);
       for (const member of [...rest, old, again]) {
         const { core, inputCount, member: described } = await replayOf(member);
-        const { appliedIndex, node, role, term } = member.status();
-        assertEquals(described.node, node);
+        const { appliedIndex, id, role, term } = member.status();
+        assertEquals(described.node, id);
         assertEquals([core.role, core.term], [role, term]);
         assertEquals(core.appliedIndex, appliedIndex);
         assert(inputCount > 10);
@@ -153,12 +153,12 @@ describe("replayRecording()", () => {
       assert(follower !== undefined);
       // The append lacks its first entry. No frame can contain such a message.
       const wrong = { type: "noop", term, index: lastIndex + 2 } as const;
-      world.network.inject(addressOf(leader.node), addressOf(follower.node), [{
+      world.network.inject(addressOf(leader.id), addressOf(follower.id), [{
         group: 1,
         message: {
           type: "appendEntries",
-          from: leader.node,
-          to: follower.node,
+          from: leader.id,
+          to: follower.id,
           term,
           prevLogIndex: lastIndex,
           prevLogTerm: term,

@@ -83,7 +83,7 @@ it("a server without group 1 does not delete the other groups, and their data be
     assertEquals(await groups(), [rest]);
 
     const forced = await run(
-      ...["force-new-cluster", data, "--group", `${rest}`, "--node", "4"],
+      ...["force-new-cluster", data, "--group", `${rest}`, "--id", "4"],
       ...["--deployment", "new", "--as-group", "1", "--yes"],
     );
     assertEquals(forced.code, 0, forced.err);
@@ -107,7 +107,7 @@ it("force-new-cluster names the command that deletes a group without data, and t
       await storage.write([{ group: 1, entries: [], conf: applied }]);
     });
     const { err, out } = await run(
-      ...["force-new-cluster", data, "--group", "1", "--node", "4"],
+      ...["force-new-cluster", data, "--group", "1", "--id", "4"],
       ...["--deployment", "new", "--yes"],
     );
     assertMatch(out, /^group \d+ is dropped: .*kv groups delete N/m, err);

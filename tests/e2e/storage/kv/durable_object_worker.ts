@@ -124,7 +124,7 @@ export class Member {
       transport: new MemoryNetwork().transport(),
       tickMs: 10,
       group: 1,
-      node: 1,
+      id: 1,
       members: [{ id: 1, address: "edge:1" }],
       machine: new KvMachine(),
     });

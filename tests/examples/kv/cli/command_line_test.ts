@@ -175,13 +175,13 @@ describe("the commands for data directories", () => {
       assertStringIncludes(plan.out, "would keep group 2, member 1, up to");
       assertEquals((await runFully("repair", directory, "--yes")).code, 0);
       const force = ["force-new-cluster", directory, "--deployment", "new"];
-      const groups = [1, 2].flatMap((id) => ["--group", `${id}`, "--node=7"]);
-      const different = groups.with(-1, "--node=8");
+      const groups = [1, 2].flatMap((id) => ["--group", `${id}`, "--id=7"]);
+      const different = groups.with(-1, "--id=8");
       const error = await assertRejects(
         () => runFully(...force, ...different, "--yes"),
         ExitError,
       );
-      assertStringIncludes(error.message, "--node: it is 7 and 8");
+      assertStringIncludes(error.message, "--id: it is 7 and 8");
       const forced = await runFully(...force, ...groups, "--yes");
       assertEquals(forced.code, 0, forced.out);
       // Only the log contains the new address, so the server must ask for it.

@@ -294,7 +294,7 @@ async function startWitness({ members: [first], network }: Trio) {
   const machine = new KvMachine();
   const group = await host.startGroup({
     group: 1,
-    node: 4,
+    id: 4,
     join: true,
     machine,
   });

@@ -42,7 +42,7 @@ export async function withMembers(
     const machine = new KvMachine({ history, maxBytes });
     const group = await host.startGroup({
       group: 1,
-      node: id,
+      id,
       members: addresses,
       machine,
     });

@@ -41,7 +41,7 @@ describe("EtcdServer on a witness", () => {
         transport: network.transport(),
       });
       const machine = new KvMachine();
-      const joining = { group: 1, node: 2, join: true, machine };
+      const joining = { group: 1, id: 2, join: true, machine };
       const group = await host.startGroup(joining);
       const listen = { host: "127.0.0.1", port: 0 };
       const server = await EtcdServer.listen({ group, machine, ...listen });

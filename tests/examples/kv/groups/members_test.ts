@@ -72,10 +72,10 @@ class Server {
   }
 
   static async start(
-    node: number,
+    id: number,
     network: MemoryNetwork,
     founders: Founders,
-    address = `host-${node}:1`,
+    address = `host-${id}:1`,
     storage = new MemoryStorage(),
   ): Promise<Server> {
     const host = await RaftHost.start({
@@ -87,7 +87,7 @@ class Server {
     });
     const start = async (group: number, founders: Founders) => {
       const machine = new KvMachine();
-      const options = { group, node, machine, ...founders };
+      const options = { group, id, machine, ...founders };
       return { group: await host.startGroup(options), machine };
     };
     return new Server(host, await start(1, founders), start);
@@ -126,7 +126,7 @@ async function hasMembers(
   }
   const { leader, role, term } = group.status();
   throw new Error(
-    `The members are ${found}, expected ${expected}. Member ${group.node} is ${role} of term ${term} with leader ${leader}. Log: ${
+    `The members are ${found}, expected ${expected}. Member ${group.id} is ${role} of term ${term} with leader ${leader}. Log: ${
       LOG.slice(-10).join("; ")
     }`,
   );
@@ -538,7 +538,7 @@ describe("the groups of a KV server", () => {
     for (const group of [2, 3]) {
       await host.startGroup({
         group,
-        node: 1,
+        id: 1,
         members,
         machine: new KvMachine(),
       });

@@ -159,7 +159,7 @@ describe("POST /members", () => {
       tickMs: 10,
     });
     const machine = new KvMachine();
-    await host.startGroup({ group: 1, node: 4, join: true, machine });
+    await host.startGroup({ group: 1, id: 4, join: true, machine });
     const add = JSON.stringify({ add: [{ id: 4, address }] });
     const added = await post(add, trio.follower);
     assertEquals(added.status, 200, added.text);

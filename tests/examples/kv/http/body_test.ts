@@ -70,7 +70,7 @@ describe("a PUT request with an incomplete body", () => {
     const members = [{ id: 1, address }];
     const group = await host.startGroup({
       group: 1,
-      node: 1,
+      id: 1,
       members,
       machine,
     });

@@ -118,7 +118,7 @@ describe("groups that clients create", () => {
         return new Promise((done) => release = done);
       };
     });
-    const options = { group: 1, node: 4, join: true, machine };
+    const options = { group: 1, id: 4, join: true, machine };
     const group = await host.startGroup(options);
     await restoring;
     const app = new KvApp({ timeoutMs: 300 });
@@ -144,7 +144,7 @@ describe("groups that clients create", () => {
     const members = [{ id: 1, address: "member-1:1" }];
     const attach = async (number: number) => {
       const machine = new KvMachine();
-      const options = { group: number, node: 1, members, machine };
+      const options = { group: number, id: 1, members, machine };
       const group = await host?.startGroup(options);
       if (group === undefined) throw new Error("no host");
       await group.propose({ type: "startAt", revision: number });

@@ -52,7 +52,7 @@ describe("POST /join", () => {
       tickMs: 10,
     });
     const machine = new KvMachine();
-    const options = { group: 1, node: id, join: true, machine };
+    const options = { group: 1, id, join: true, machine };
     const group = await host.startGroup(options);
     for await (const event of group.events()) {
       if (event.type !== "membership") continue;
