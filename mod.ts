@@ -102,7 +102,7 @@ export type {
 } from "./src/host/calls/membership_change.ts";
 export { defineMachine } from "./src/machines/define_machine.ts";
 export type {
-  Applied,
+  CommittedCommand,
   DueCommands,
   Schema,
   SnapshotSource,

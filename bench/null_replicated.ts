@@ -12,7 +12,7 @@
  */
 import { setImmediate } from "node:timers";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import type { Applied } from "@balsa/raft";
+import type { CommittedCommand } from "@balsa/raft";
 import { Hono } from "hono";
 import { Journal } from "./journal.ts";
 import { concat, connect, listen, serveHttp, type Socket } from "./sockets.ts";
@@ -94,7 +94,7 @@ class Data {
       : concat([this.#rest, bytes]);
     const { buffer, byteOffset, length } = received;
     const view = new DataView(buffer, byteOffset, length);
-    const commands: Applied<KvCommand>[] = [];
+    const commands: CommittedCommand<KvCommand>[] = [];
     let at = 0;
     while (at + LENGTHS_BYTES <= length) {
       const keyAt = at + LENGTHS_BYTES;

@@ -7,7 +7,7 @@
 import type { LogIndex, Term } from "../core/types.ts";
 
 /** A committed command with its position in the log. */
-export interface Applied<Command> {
+export interface CommittedCommand<Command> {
   /** Index in the log. Indexes increase, but there can be gaps. */
   readonly index: LogIndex;
   /** Term of the leader that appended the command. */
@@ -16,14 +16,14 @@ export interface Applied<Command> {
   readonly command: Command;
 }
 
-/** The result of `due` of {@linkcode StateMachine}. */
+/** The result of `dueCommands` of {@linkcode StateMachine}. */
 export interface DueCommands<Command> {
   /** The commands that the leader proposes now. */
   readonly commands: readonly Command[];
   /**
-   * When to call `due` again, in milliseconds on the same clock. If this time
-   * has already passed, `due` is called again soon. Default: only after the
-   * next command.
+   * When to call `dueCommands` again, in milliseconds on the same clock. If
+   * this time has already passed, `dueCommands` is called again soon. Default:
+   * only after the next command.
    */
   readonly nextAt?: number | undefined;
 }
@@ -72,11 +72,11 @@ export interface SnapshotSource {
  * `apply`. A member that is far behind may get another `restore` in between. The
  * last call is `close`.
  *
- * **Concurrent calls.** While the promise of an `apply`, `skip` or `restore` is
- * pending, the host calls no other method, but it still validates commands. The
- * promise of a `query` may still be pending when the next `apply` begins. So a
- * query must read its data before its first `await`. The chunks of several
- * snapshots may be read at the same time and during all other calls.
+ * **Concurrent calls.** While the promise of an `apply`, `skipRevisions` or
+ * `restore` is pending, the host calls no other method, but it still validates
+ * commands. The promise of a `query` may still be pending when the next `apply`
+ * begins. So a query must read its data before its first `await`. The chunks of
+ * several snapshots may be read at the same time and during all other calls.
  *
  * **Ownership of bytes.** The machine owns the commands that `apply` gets,
  * including their byte fields. It may keep and change these bytes, but must not
@@ -89,12 +89,12 @@ export interface SnapshotSource {
  * - `command`: the proposal is refused with `invalidCommand`.
  * - `open`: the start fails with `machineFailed`, and `close` is not called.
  * - `close`: the stop is completed, and `stop()` rejects with `machineFailed`.
- * - `apply`, `skip`: the member stops permanently with `machineFailed`, because
- *   the state of the machine is unknown. A restart applies the same command
- *   again. If the error is a `RaftError` with the code `unsupportedFormat`, the
- *   member stops with this code.
+ * - `apply`, `skipRevisions`: the member stops permanently with
+ *   `machineFailed`, because the state of the machine is unknown. A restart
+ *   applies the same command again. If the error is a `RaftError` with the code
+ *   `unsupportedFormat`, the member stops with this code.
  * - `query`: the read rejects with `machineFailed`.
- * - `due`: the member stops with `machineFailed`.
+ * - `dueCommands`: the member stops with `machineFailed`.
  * - `snapshot`, or its chunks: the member continues. It keeps its log, which
  *   grows. It emits the event `snapshotProblem` and tries again later. The
  *   delay grows with each failure.
@@ -135,16 +135,18 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * fails after `open`. `stop()` and `closed` of the group wait for it, at most
    * 10 seconds.
    *
-   * The host first waits for a pending `apply`, `skip` or `restore`, but only for
-   * 5 seconds, because such a call may never return. It does not wait for the
-   * promises of queries.
+   * The host first waits for a pending `apply`, `skipRevisions` or `restore`,
+   * but only for 5 seconds, because such a call may never return. It does not
+   * wait for the promises of queries.
    */
   close?(): void | Promise<void>;
   /**
    * Applies committed commands in order and returns one result for each. An
    * error stops the member.
    */
-  apply(entries: readonly Applied<Command>[]): Result[] | Promise<Result[]>;
+  apply(
+    entries: readonly CommittedCommand<Command>[],
+  ): Result[] | Promise<Result[]>;
   /** Answers a query from the current state without changing it. */
   query(query: Query): Answer | Promise<Answer>;
   /** Captures the state synchronously. If it throws, the member continues. */
@@ -159,14 +161,14 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * revisions, lease ids, fencing tokens. A machine without such numbers does
    * not need this method.
    *
-   * The host calls `skip` after an operator has restored a backup or created a
-   * new cluster from one survivor. The state may then lack the latest commands,
-   * so the next `count` numbers may already have been used. All members call
-   * `skip` at the same log index, `index`. The method must be as deterministic
-   * as `apply`. A machine with its own disk must then store `index` as its
-   * `appliedIndex`.
+   * The host calls `skipRevisions` after an operator has restored a backup or
+   * created a new cluster from one survivor. The state may then lack the latest
+   * commands, so the next `count` numbers may already have been used. All
+   * members call `skipRevisions` at the same log index, `index`. The method
+   * must be as deterministic as `apply`. A machine with its own disk must then
+   * store `index` as its `appliedIndex`.
    */
-  skip?(count: number, index: LogIndex): void | Promise<void>;
+  skipRevisions?(count: number, index: LogIndex): void | Promise<void>;
   /**
    * For a machine with its own disk: index of the last log entry whose effect
    * is stored there. `open` may set it. Other machines omit it.
@@ -176,14 +178,14 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * Returns the commands that are due because time has passed, for example to
    * end expired leases. A machine without timeouts does not need this method.
    *
-   * While the group has a leader, the host of every member calls `due` after it
-   * has applied commands, after a change of the leader, and at the time
-   * `nextAt`. The leader proposes the commands; the other members ignore them.
-   * Return a command in every call until the command is applied. The leader
-   * does not propose a command again while its result is pending. A command may
-   * be applied late, twice or never, and other commands may be applied before
-   * it. So the machine must check in `apply` whether the command is still
-   * correct.
+   * While the group has a leader, the host of every member calls `dueCommands`
+   * after it has applied commands, after a change of the leader, and at the
+   * time `nextAt`. The leader proposes the commands; the other members ignore
+   * them. Return a command in every call until the command is applied. The
+   * leader does not propose a command again while its result is pending. A
+   * command may be applied late, twice or never, and other commands may be
+   * applied before it. So the machine must check in `apply` whether the command
+   * is still correct.
    *
    * Do not store times in the replicated state, because each member has its own
    * clock. Keep them in separate fields, which a snapshot does not contain.
@@ -202,7 +204,7 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * of `RaftHostOptions`. If earlier releases do not know a command, return it
    * only if this list contains the name of its feature.
    */
-  due?(
+  dueCommands?(
     now: number,
     term: Term,
     stalledMs: number,

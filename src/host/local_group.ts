@@ -11,7 +11,8 @@ import type {
 } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { checkOptions, describeFound } from "../util/option_checks.ts";
-import { assertClientId, encodeNote } from "../rsm/command_codec.ts";
+import { assertClientId } from "../rsm/command_codec.ts";
+import { encodeControlEntry } from "../rsm/control_entries.ts";
 import type {
   Explanation,
   GroupEvent,
@@ -192,7 +193,10 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     checkProposeOptions(options);
     this.#assertKeepsData("clear a client", "notAppended");
     assertClientId(client);
-    await this.#proposeEntry(encodeNote({ type: "clear", client }), options);
+    await this.#proposeEntry(
+      encodeControlEntry({ type: "clear", client }),
+      options,
+    );
   }
 
   status(): GroupStatus {
@@ -441,7 +445,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return this.#member.runner.encode(command);
   }
 
-  /** Proposes encoded data: a command or a note. */
+  /** Proposes encoded data: a command or a control entry. */
   #proposeEntry(
     data: Uint8Array,
     options: ProposeOptions,

@@ -8,12 +8,9 @@
  */
 import { RaftError } from "../contracts/errors.ts";
 import { FrameReader } from "../codec/snapshot_frames.ts";
-import {
-  CommandCodec,
-  type Note,
-  type SessionNote,
-  type SessionRef,
-} from "./command_codec.ts";
+import { CommandCodec } from "./command_codec.ts";
+import type { ControlEntry, SessionControlEntry } from "./control_entries.ts";
+import type { SessionRef } from "./session_ref.ts";
 import { digestOf } from "./digest.ts";
 import { describeFound } from "../util/option_checks.ts";
 import {
@@ -54,11 +51,12 @@ import type {
 } from "../contracts/state_machine.ts";
 import { noop } from "../util/tasks.ts";
 
-export type { SessionNote, SessionRef } from "./command_codec.ts";
+export type { SessionControlEntry } from "./control_entries.ts";
+export type { SessionRef } from "./session_ref.ts";
 export { type ApplyOutcome, MAX_RESULT_BYTES } from "./outcomes.ts";
 
 const NONE_STEP: Step = { type: "none" };
-const NOTED_STEP: Step = { type: "noted" };
+const CONTROL_STEP: Step = { type: "control" };
 const APPLY_STEP: Step = { type: "apply", slot: undefined };
 
 /**
@@ -235,12 +233,15 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Returns a note that stores the result of a command in the log, so that the
-   * result survives a restart. Returns `undefined` if no note is needed.
-   * Only a machine with its own disk needs notes: a replay of the log does not
-   * apply its commands again, so it does not reproduce their results.
+   * Returns a control entry that stores the result of a command in the log, so
+   * that the result survives a restart. Returns `undefined` if no control entry
+   * is needed. Only a machine with its own disk needs control entries: a replay
+   * of the log does not apply its commands again, so it does not reproduce
+   * their results.
    */
-  resultNote({ client, sequence }: SessionRef): SessionNote | undefined {
+  resultEntry(
+    { client, sequence }: SessionRef,
+  ): SessionControlEntry | undefined {
     if (this.#machine.appliedIndex === undefined) return undefined;
     const result = this.#sessions.slotOf(client, sequence)?.bytes;
     if (result === undefined || result === null) return undefined;
@@ -253,9 +254,9 @@ export class MachineRunner<C, R, Q, A> {
    * if both copies are in the same batch.
    *
    * The machine usually gets all commands in one call of `apply`. But some
-   * notes must reach the machine between two commands, for example a `skip`.
-   * Returns a promise only if there is such a note, or if the machine returns a
-   * promise.
+   * control entries must reach the machine between two commands, for example a
+   * `skipRevisions`. Returns a promise only if there is such a control entry,
+   * or if the machine returns a promise.
    *
    * @throws {RaftError} `machineFailed` with the indexes of the entries, if the
    * machine threw or an entry cannot be decoded. `invariantBroken` if the
@@ -319,24 +320,29 @@ export class MachineRunner<C, R, Q, A> {
    *
    * @throws {RaftError} `machineFailed` if the machine throws.
    */
-  due(
+  dueCommands(
     now: number,
     term: Term,
     stalledMs: number,
   ): DueCommands<C> | undefined {
     const machine = this.#machine;
     if (
-      machine.due === undefined || this.#pending !== undefined ||
+      machine.dueCommands === undefined || this.#pending !== undefined ||
       this.#failure !== undefined || this.#lacksCommands || this.isReplaying ||
       this.checks?.isSuspect === true
     ) return undefined;
     try {
-      const due: unknown = machine.due(now, term, stalledMs, this.features);
+      const due: unknown = machine.dueCommands(
+        now,
+        term,
+        stalledMs,
+        this.features,
+      );
       if (due === undefined || isDueCommands<C>(due)) return due;
       throw new TypeError(
         `The machine returned ${
           due instanceof Promise ? "a promise" : describeFound(due)
-        } from due, expected an object with the list commands`,
+        } from dueCommands, expected an object with the list commands`,
       );
     } catch (cause) {
       throw this.#fail("check for due commands", cause);
@@ -344,7 +350,7 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Encodes a command that {@linkcode due} has returned.
+   * Encodes a command that {@linkcode dueCommands} has returned.
    *
    * @throws {RaftError} `machineFailed` if the machine's own schema refuses it.
    */
@@ -449,10 +455,10 @@ export class MachineRunner<C, R, Q, A> {
     }
     const held = entry.index <= (this.#machine.appliedIndex ?? 0);
     try {
-      const { command, note, session } = this.#codec.decode(entry.data);
-      if (note !== undefined) {
-        this.#take(note, entry, held ? undefined : batch);
-        return NOTED_STEP;
+      const { command, control, session } = this.#codec.decode(entry.data);
+      if (control !== undefined) {
+        this.#take(control, entry, held ? undefined : batch);
+        return CONTROL_STEP;
       }
       const step = session === undefined
         ? APPLY_STEP
@@ -475,30 +481,34 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Handles a note.
+   * Handles a control entry.
    *
    * @param batch `undefined` if the machine's own disk contains the entry.
    */
   #take(
-    note: Note,
+    control: ControlEntry,
     entry: Entry,
     batch: MachineBatch<C, R> | undefined,
   ): void {
     const machine = this.#machine;
-    switch (note.type) {
+    switch (control.type) {
       case "skip":
-        if (machine.skip !== undefined) this.#changedIndex = entry.index;
-        return batch?.after(() => machine.skip?.(note.count, entry.index));
+        if (machine.skipRevisions !== undefined) {
+          this.#changedIndex = entry.index;
+        }
+        return batch?.after(() =>
+          machine.skipRevisions?.(control.count, entry.index)
+        );
       case "features":
-        assertKnown(note.names, this.knownFeatures);
-        return this.#sessions.take(note, entry.index);
+        assertKnown(control.names, this.knownFeatures);
+        return this.#sessions.take(control, entry.index);
       case "limits":
       case "result":
       case "clear":
-        return this.#sessions.take(note, entry.index);
+        return this.#sessions.take(control, entry.index);
       default:
         if (machine.checksum === undefined || this.checks === undefined) return;
-        batch?.after(() => this.checks?.noted(note, entry, machine));
+        batch?.after(() => this.checks?.reached(control, entry, machine));
     }
   }
 

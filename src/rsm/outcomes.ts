@@ -9,10 +9,14 @@ import { describeFound } from "../util/option_checks.ts";
 import { copyBytes, decodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
-import type { SessionRef, StateNote } from "./command_codec.ts";
+import type { SessionRef } from "./session_ref.ts";
+import type { StateControlEntry } from "./control_entries.ts";
 import type { Admission, Sessions } from "./sessions.ts";
 import type { ResultSlot, StoredResults } from "./stored_results.ts";
-import type { Applied, StateMachine } from "../contracts/state_machine.ts";
+import type {
+  CommittedCommand,
+  StateMachine,
+} from "../contracts/state_machine.ts";
 
 /**
  * The outcome of a committed entry:
@@ -51,15 +55,21 @@ export type ComparableMachine = Pick<
 export interface StateObserver {
   /** True if nothing may depend on the state, because it may be wrong. */
   readonly isSuspect: boolean;
-  /** Called when the machine has reached the log entry that contains `note`. */
-  noted(note: StateNote, entry: EntryId, machine: ComparableMachine): void;
+  /**
+   * Called when the machine has reached the log entry that contains `control`.
+   */
+  reached(
+    control: StateControlEntry,
+    entry: EntryId,
+    machine: ComparableMachine,
+  ): void;
 }
 
 /** What to do with one entry of a batch. */
 export type Step =
   | { readonly type: "none" }
-  /** The entry is a `Note`, not a command. It needs no further work. */
-  | { readonly type: "noted" }
+  /** The entry is a `ControlEntry`, not a command. It needs no further work. */
+  | { readonly type: "control" }
   /** A command without a session. */
   | { readonly type: "apply"; readonly slot: undefined }
   | Extract<Admission, { readonly slot: ResultSlot }>
@@ -70,7 +80,7 @@ type Target<C, R> = Pick<StateMachine<C, R, unknown, unknown>, "apply">;
 /** The commands of a batch that the machine must apply, in order. */
 export class MachineBatch<C, R> {
   /** Commands to apply, in order. */
-  readonly commands: Applied<C>[] = [];
+  readonly commands: CommittedCommand<C>[] = [];
   #breaks: {
     readonly work: () => void | Promise<void>;
     readonly commandsBefore: number;
@@ -229,8 +239,11 @@ function answerFromTable<R>(
   step: Exclude<Step, { readonly type: "apply" }>,
   stored: StoredResults,
 ): ApplyOutcome<R> {
-  // A `Note` has no result, but the member that proposed it needs an outcome.
-  if (step.type === "noted") return { type: "result", result: undefined as R };
+  // A `ControlEntry` has no result, but the member that proposed it needs an
+  // outcome.
+  if (step.type === "control") {
+    return { type: "result", result: undefined as R };
+  }
   if (step.type !== "repeat") {
     return step;
   }

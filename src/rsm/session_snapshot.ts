@@ -36,7 +36,7 @@ import {
   type FrameReader,
   FrameWriter,
 } from "../codec/snapshot_frames.ts";
-import { isClientId, MAX_CLIENT_LENGTH } from "./command_codec.ts";
+import { isClientId, MAX_CLIENT_LENGTH } from "./session_ref.ts";
 import { filterBytes, type ForgottenCapture } from "./forgotten_clients.ts";
 import { limitsFromArray, limitsToArray } from "./limits.ts";
 import {

@@ -10,8 +10,8 @@
  * - *Retired*: the table has only its highest sequence. A command above that
  *   sequence was certainly never applied. All other commands are refused.
  * - *Forgotten*: all commands are refused, see `forgotten_clients.ts`. A client
- *   that a note in the log has cleared is also forgotten, but is still listed
- *   among the retired clients, with the highest possible sequence.
+ *   that a control entry in the log has cleared is also forgotten, but is still
+ *   listed among the retired clients, with the highest possible sequence.
  * - *New*: none of the above, so none of its commands was ever applied.
  *
  * Earlier versions did not notice when a client reused a sequence for another
@@ -23,7 +23,8 @@
  */
 import { hashInteger, hashText } from "../codec/checksum.ts";
 import type { LogIndex } from "../core/types.ts";
-import type { SessionNote, SessionRef } from "./command_codec.ts";
+import type { FeaturesEntry, SessionControlEntry } from "./control_entries.ts";
+import type { SessionRef } from "./session_ref.ts";
 import {
   type ForgottenCapture,
   ForgottenClients,
@@ -253,18 +254,20 @@ export class Sessions {
   }
 
   /**
-   * Applies the committed note at `index`. O(clients) if the note contains new
-   * limits.
+   * Applies the committed control entry at `index`. O(clients) if the control
+   * entry contains new limits.
    */
-  take(note: SessionNote, index: LogIndex): void {
-    if (note.type === "limits") return this.#setLimits(note.limits, index);
-    if (note.type === "clear") return this.#clear(note.client, index);
-    if (note.type === "features") {
-      this.features = [...new Set([...this.features, ...note.names])];
+  take(control: SessionControlEntry | FeaturesEntry, index: LogIndex): void {
+    if (control.type === "limits") {
+      return this.#setLimits(control.limits, index);
+    }
+    if (control.type === "clear") return this.#clear(control.client, index);
+    if (control.type === "features") {
+      this.features = [...new Set([...this.features, ...control.names])];
       return;
     }
-    const slot = this.slotOf(note.client, note.sequence);
-    if (slot !== undefined) this.results.log(slot, note.result, index);
+    const slot = this.slotOf(control.client, control.sequence);
+    if (slot !== undefined) this.results.log(slot, control.result, index);
   }
 
   /** Captures the current table. Takes O(results). */
@@ -410,8 +413,8 @@ export class Sessions {
 
   /** Drops the results of a client and refuses all its further commands. */
   #clear(client: string, index: LogIndex): void {
-    // Only versions that record forgotten clients write `clear` notes. So all
-    // members record forgotten clients from this entry on.
+    // Only versions that record forgotten clients write `clear` control
+    // entries. So all members record forgotten clients from this entry on.
     this.#forgotten ??= new ForgottenClients();
     const { slots } = this.#clients.get(client) ?? { slots: [] };
     this.#resultCount -= slots.length;

@@ -13,9 +13,9 @@
  *   results of all earlier entries.
  * - **Restarts.** A machine with its own disk does not return its results again
  *   when the log is replayed. After a restart, the member has only the results
- *   that notes in the log contain. So results without a note are counted
- *   separately, with the same limit. They never displace results that other
- *   members have.
+ *   that control entries in the log contain. So results without a control entry
+ *   are counted separately, with the same limit. They never displace results
+ *   that other members have.
  *
  * @module
  */
@@ -27,8 +27,8 @@ export interface ResultSlot {
   /**
    * The encoded result. It is `undefined` until the command is applied; only
    * the command's own batch can see this state. It is `null` if the result is
-   * unknown, was too large or was removed. A note in the log can provide it
-   * later.
+   * unknown, was too large or was removed. A control entry in the log can
+   * provide it later.
    */
   bytes: Uint8Array | null | undefined;
   /**
@@ -38,8 +38,9 @@ export interface ResultSlot {
    */
   size: number;
   /**
-   * Index of the log entry that provided the result: the command or a note. 0
-   * if there is no result, or if this member would lose it in a restart.
+   * Index of the log entry that provided the result: the command or a control
+   * entry. 0 if there is no result, or if this member would lose it in a
+   * restart.
    */
   storedAt: LogIndex;
   /**
@@ -160,7 +161,7 @@ export class StoredResults {
     this.#changes.push({ index, dropped });
   }
 
-  /** Stores a result that the note at `index` contains. */
+  /** Stores a result that the control entry at `index` contains. */
   log(slot: ResultSlot, result: Uint8Array, index: LogIndex): void {
     this.#later(index, () => {
       if (slot.storedAt > 0) return;

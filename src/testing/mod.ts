@@ -25,7 +25,7 @@ export type {
   TransportSuiteOptions,
 } from "./suites/transport_host.ts";
 export type {
-  Applied,
+  CommittedCommand,
   Schema,
   SnapshotSource,
   StateMachine,

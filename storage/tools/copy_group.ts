@@ -16,7 +16,7 @@ import { EMPTY_CONF } from "../../src/core/types.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
-import { encodeNote } from "../../src/rsm/command_codec.ts";
+import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
 import { entriesOf } from "./dump.ts";
 
 /** Approximate size of a batch of entries. */
@@ -140,7 +140,7 @@ export function skipEntry(
   last: Pick<Entry, "index" | "term">,
   count: number,
 ): Entry {
-  const data = encodeNote({ type: "skip", count });
+  const data = encodeControlEntry({ type: "skip", count });
   return { type: "command", term: last.term, index: last.index + 1, data };
 }
 

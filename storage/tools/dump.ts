@@ -58,8 +58,8 @@ export interface DumpedEntry {
   readonly command?: unknown;
   /** The client and the sequence number, if a session proposed the command. */
   readonly session?: { readonly client: string; readonly sequence: number };
-  /** In place of `command`: an entry that the library itself has written. */
-  readonly note?: unknown;
+  /** In place of `command`: a control entry, which the library has written. */
+  readonly control?: unknown;
   /** In place of `command`: the bytes in base64, if they cannot be decoded. */
   readonly payload?: string;
   /** The membership change. Only for entries of type `confChange`. */
@@ -148,10 +148,10 @@ function describeEntry(entry: Entry, group: GroupId): DumpedEntry {
   if (entry.type !== "command") return head;
   try {
     if (group === TOMBSTONE_GROUP) {
-      return { ...head, note: toJson(decodeCbor(entry.data)) };
+      return { ...head, control: toJson(decodeCbor(entry.data)) };
     }
-    const { command, note, session } = decodeEntry(entry.data);
-    if (note !== undefined) return { ...head, note: toJson(note) };
+    const { command, control, session } = decodeEntry(entry.data);
+    if (control !== undefined) return { ...head, control: toJson(control) };
     const from = session &&
       { session: { client: session.client, sequence: session.sequence } };
     return { ...head, ...from, command: toJson(command) };

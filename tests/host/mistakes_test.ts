@@ -115,10 +115,14 @@ describe("a machine", () => {
       { snapshot: () => Promise.resolve({}) },
       "returned a promise as its snapshot",
     ],
-    ["due", { due: () => Promise.resolve() }, "returned a promise from due"],
     [
-      "due",
-      { due: () => ({ commands: [7] }) },
+      "dueCommands",
+      { dueCommands: () => Promise.resolve() },
+      "returned a promise from dueCommands",
+    ],
+    [
+      "dueCommands",
+      { dueCommands: () => ({ commands: [7] }) },
       "Cannot propose a due command: ",
     ],
   ];

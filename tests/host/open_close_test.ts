@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { startMember } from "../../src/member/mod.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type {
-  Applied,
+  CommittedCommand,
   SnapshotSource,
 } from "../../src/contracts/state_machine.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
@@ -41,7 +41,9 @@ class Opened extends Journal {
     this.calls.push("close");
   }
 
-  override async apply(entries: readonly Applied<string>[]): Promise<number[]> {
+  override async apply(
+    entries: readonly CommittedCommand<string>[],
+  ): Promise<number[]> {
     this.calls.push("apply");
     await this.#hooks.apply?.();
     return super.apply(entries);

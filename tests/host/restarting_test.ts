@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
-import type { Applied } from "../../src/contracts/state_machine.ts";
+import type { CommittedCommand } from "../../src/contracts/state_machine.ts";
 import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
 import { Journal } from "./support/machines.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
@@ -34,7 +34,7 @@ async function codeOf(
 class StoredJournal extends Journal {
   appliedIndex = 0;
 
-  override apply(entries: readonly Applied<string>[]) {
+  override apply(entries: readonly CommittedCommand<string>[]) {
     this.appliedIndex = entries.at(-1)?.index ?? this.appliedIndex;
     return super.apply(entries);
   }

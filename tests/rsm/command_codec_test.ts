@@ -10,11 +10,11 @@ import * as z from "zod";
 import { encodeCbor } from "../../src/codec/cbor.ts";
 import { toHex } from "../../src/util/describe_data.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
+import { CommandCodec } from "../../src/rsm/command_codec.ts";
 import {
-  CommandCodec,
-  encodeNote,
-  type Note,
-} from "../../src/rsm/command_codec.ts";
+  type ControlEntry,
+  encodeControlEntry,
+} from "../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../src/rsm/limits.ts";
 import { unhex } from "./support.ts";
 
@@ -59,14 +59,14 @@ describe("CommandCodec.encode()", () => {
     );
   });
 
-  it("encodes notes as the golden bytes, and decodes them", () => {
+  it("encodes control entries as the golden bytes, and decodes them", () => {
     const limits = parseLimits({
       maxClients: 1,
       maxForgottenClients: 9,
       maxResultBytes: 258,
     });
     const result = new Uint8Array([1]);
-    const notes: [Note, string][] = [
+    const controls: [ControlEntry, string][] = [
       [
         { type: "limits", limits },
         "8201" + "86" + "010a1904001a0004000009" + "190102",
@@ -110,18 +110,18 @@ describe("CommandCodec.encode()", () => {
         "616206",
       ],
     ];
-    for (const [note, golden] of notes) {
-      const data = encodeNote(note);
+    for (const [control, golden] of controls) {
+      const data = encodeControlEntry(control);
       assertEquals(toHex(data), golden);
-      assertEquals(codec.decode(data), { note });
+      assertEquals(codec.decode(data), { control });
     }
   });
 
   it("reads the session limits that earlier versions wrote, and uses the defaults of later limits", () => {
     const written = ["8201" + "84" + "010a1904001a00040000"];
     written.push("8201" + "85" + "010a1904001a00040000" + "09");
-    const notes = written.map((bytes) => codec.decode(unhex(bytes)).note);
-    assertEquals(notes, [
+    const controls = written.map((bytes) => codec.decode(unhex(bytes)).control);
+    assertEquals(controls, [
       { type: "limits", limits: parseLimits({ maxClients: 1 }) },
       {
         type: "limits",

@@ -10,7 +10,7 @@ import {
   joinBytes,
 } from "../../src/codec/cbor.ts";
 import type {
-  Applied,
+  CommittedCommand,
   Schema,
   SnapshotSource,
   StateMachine,
@@ -62,12 +62,14 @@ export class Journal
     return this.#options.durable === true ? this.#appliedIndex : undefined;
   }
 
-  skip(count: number, index: number): void {
+  skipRevisions(count: number, index: number): void {
     this.calls.push([`skip ${count} at ${index}`]);
     this.#appliedIndex = index;
   }
 
-  apply(entries: readonly Applied<Line>[]): unknown[] | Promise<unknown[]> {
+  apply(
+    entries: readonly CommittedCommand<Line>[],
+  ): unknown[] | Promise<unknown[]> {
     this.calls.push(entries.map(({ command }) => command.text));
     if (this.#options.async !== true) {
       return this.#apply(entries);
@@ -129,7 +131,7 @@ export class Journal
     return encodeCbor([lines.length, lines]).length;
   }
 
-  #apply(entries: readonly Applied<Line>[]): unknown[] {
+  #apply(entries: readonly CommittedCommand<Line>[]): unknown[] {
     const results = entries.map((entry) => this.#applyOne(entry));
     const { surplus = 0 } = this.#options;
     return surplus < 0
@@ -137,7 +139,7 @@ export class Journal
       : results.concat(Array.from({ length: surplus }, () => null));
   }
 
-  #applyOne({ index, command: { text } }: Applied<Line>): unknown {
+  #applyOne({ index, command: { text } }: CommittedCommand<Line>): unknown {
     if (text === "!throw") {
       throw new Error("Told to throw");
     }

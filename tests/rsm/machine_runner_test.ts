@@ -9,7 +9,7 @@ import {
 import { encodeCbor } from "../../src/codec/cbor.ts";
 import { toHex } from "../../src/util/describe_data.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { encodeNote } from "../../src/rsm/command_codec.ts";
+import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
 import { Journal, type Line } from "./journal.ts";
 import {
   applyNow,
@@ -166,9 +166,9 @@ describe("MachineRunner.apply()", () => {
     assertEquals(runner.appliedIndex, 2);
   });
 
-  it("calls the machine's skip() at the right position in the log, and only once", async () => {
+  it("calls the machine's skipRevisions() at the right position in the log, and only once", async () => {
     const skipAt = (index: number) =>
-      commandEntry(index, encodeNote({ type: "skip", count: 5 }));
+      commandEntry(index, encodeControlEntry({ type: "skip", count: 5 }));
     const entriesOf = (runner: Runner): Entry[] => [
       ...entriesFor(runner, [["a", "c/1"], ["b"]]),
       skipAt(3),
@@ -199,7 +199,10 @@ describe("MachineRunner.apply()", () => {
   it("does not continue a batch whose apply() returns after the machine was closed", async () => {
     const journal = new Journal({ async: true });
     const runner = start(journal);
-    const skip = commandEntry(2, encodeNote({ type: "skip", count: 5 }));
+    const skip = commandEntry(
+      2,
+      encodeControlEntry({ type: "skip", count: 5 }),
+    );
     const applied = runner.apply([...entriesFor(runner, [["a"]]), skip]);
     await runner.close();
     journal.release();
@@ -207,14 +210,14 @@ describe("MachineRunner.apply()", () => {
     assertEquals(journal.calls, [["a"]]);
   });
 
-  it("reports the entry if the machine's skip() throws", async () => {
+  it("reports the entry if the machine's skipRevisions() throws", async () => {
     const journal = new Journal();
-    journal.skip = () => {
+    journal.skipRevisions = () => {
       throw new Error("the disk is full");
     };
-    const note = encodeNote({ type: "skip", count: 5 });
+    const control = encodeControlEntry({ type: "skip", count: 5 });
     const applied = async () =>
-      await start(journal).apply([commandEntry(1, note)]);
+      await start(journal).apply([commandEntry(1, control)]);
     const error = await assertRejects(applied, RaftError);
     assertEquals(error.message, "Cannot apply entry 1: the disk is full");
     assertEquals(error.index, 1);

@@ -4,7 +4,7 @@ import {
   type ApplyOutcome,
   MAX_RESULT_BYTES,
 } from "../../src/rsm/machine_runner.ts";
-import { encodeNote } from "../../src/rsm/command_codec.ts";
+import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
 import { copyBytes, encodeCbor } from "../../src/codec/cbor.ts";
 import { parseLimits, type SessionLimitOptions } from "../../src/rsm/limits.ts";
 import { Journal } from "./journal.ts";
@@ -149,8 +149,8 @@ describe("MachineRunner sessions", () => {
     ]];
     const runner = start();
     applyNow(runner, ...specs, ["c", "c/0"]);
-    const note = encodeNote({ type: "limits", limits });
-    const [outcome] = await runner.apply([commandEntry(6, note)]);
+    const control = encodeControlEntry({ type: "limits", limits });
+    const [outcome] = await runner.apply([commandEntry(6, control)]);
     assertEquals(outcome, { type: "result", result: undefined });
     const later: Spec[] = [["a", "a/2"], ["b", "b/0"], ["c", "c/0"]];
     assertEquals(brief(applyNow(runner, ...later)), [
@@ -166,8 +166,8 @@ describe("MachineRunner sessions", () => {
   it("are forgotten when the log clears them, and stay forgotten after a snapshot is restored", async () => {
     const runner = start();
     applyNow(runner, ["a", "c/0"], ["b", "d/0"]);
-    const note = encodeNote({ type: "clear", client: "c" });
-    const [outcome] = await runner.apply([commandEntry(3, note)]);
+    const control = encodeControlEntry({ type: "clear", client: "c" });
+    const [outcome] = await runner.apply([commandEntry(3, control)]);
     assertEquals(outcome, { type: "result", result: undefined });
     const copy = start();
     await copy.restore(metaAt(3), inPieces(await snapshotOf(runner)));
@@ -304,7 +304,10 @@ async function compareBatchings(seed: number): Promise<void> {
       maxClients: 1 + below(random, 5),
       maxResultBytes: 40 + below(random, 100),
     });
-    return commandEntry(entry.index, encodeNote({ type: "limits", limits }));
+    return commandEntry(
+      entry.index,
+      encodeControlEntry({ type: "limits", limits }),
+    );
   });
   const wanted = await whole.apply(entries);
   const codes = brief(wanted);

@@ -1,5 +1,5 @@
 import { describe, it } from "node:test";
-import { encodeNote } from "../../src/rsm/command_codec.ts";
+import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
 import {
   assert,
   assertEquals,
@@ -331,8 +331,8 @@ describe("MachineRunner snapshots", () => {
     const runner = start();
     await runner.restore(metaAt(6), inPieces(unhex(SECOND_VERSION)));
     const limits = parseLimits({ maxResultBytes: 2 * 17 });
-    const note = encodeNote({ type: "limits", limits });
-    await runner.apply([commandEntry(7, note)]);
+    const control = encodeControlEntry({ type: "limits", limits });
+    await runner.apply([commandEntry(7, control)]);
     // The snapshot lists client c before client b.
     const specs: Spec[] = [["c", "c/1"], ["e", "c/2"], ["b", "b/1"], [
       "d",
@@ -408,19 +408,19 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
     );
   });
 
-  it("returns the first result again after a restart if the log contains a note with this result", async () => {
+  it("returns the first result again after a restart if the log contains a control entry with this result", async () => {
     const disk = new Journal({ durable: true });
     const first = start(disk);
     const log = entriesFor(first, [["a", "c/1"], ["b", "c/2"], ["b", "c/2"]]);
     await first.apply(log.slice(0, 2));
-    const note = first.resultNote({ client: "c", sequence: 1 });
-    assertEquals(note?.type, "result");
-    assert(note !== undefined);
-    const noted = commandEntry(3, encodeNote(note));
-    await first.apply([noted]);
+    const control = first.resultEntry({ client: "c", sequence: 1 });
+    assertEquals(control?.type, "result");
+    assert(control !== undefined);
+    const stored = commandEntry(3, encodeControlEntry(control));
+    await first.apply([stored]);
 
     const restarted = start(disk);
-    await restarted.apply([...log.slice(0, 2), noted]);
+    await restarted.apply([...log.slice(0, 2), stored]);
     assertEquals(
       brief(applyNow(restarted, ["a", "c/1"], ["b", "c/2"])),
       [{ line: "1:a", count: 1 }, "sessionExpired"],
@@ -432,7 +432,7 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
   it("is the only kind of runner that stores command results in the log", () => {
     const runner = start();
     applyNow(runner, ["a", "c/1"]);
-    assertEquals(runner.resultNote({ client: "c", sequence: 1 }), undefined);
+    assertEquals(runner.resultEntry({ client: "c", sequence: 1 }), undefined);
   });
 
   it("takes no snapshot while the machine is ahead of the log (H68)", async () => {

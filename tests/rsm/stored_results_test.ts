@@ -4,7 +4,10 @@ import { runInNewContext } from "node:vm";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { CommandEntry } from "../../src/core/types.ts";
-import { encodeNote, type SessionNote } from "../../src/rsm/command_codec.ts";
+import {
+  encodeControlEntry,
+  type SessionControlEntry,
+} from "../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../src/rsm/limits.ts";
 import { Sessions } from "../../src/rsm/sessions.ts";
 import { Journal } from "./journal.ts";
@@ -88,8 +91,8 @@ describe("The size limit of session results", () => {
     assertEquals(expiredOf(runner, first), []);
     applyNow(runner, sized(100, "b/1"), sized(100, "b/2")); // retires client a
     assertEquals(expiredOf(runner, first), []);
-    const note = encodeNote({ type: "clear", client: "b" });
-    await runner.apply([commandEntry(runner.appliedIndex + 1, note)]);
+    const control = encodeControlEntry({ type: "clear", client: "b" });
+    await runner.apply([commandEntry(runner.appliedIndex + 1, control)]);
     applyNow(runner, sized(100, "c/1"), sized(200, "c/2"));
     assertEquals(expiredOf(runner, first), []);
     // The client has two later results. So this result is dropped at once.
@@ -101,9 +104,9 @@ describe("The size limit of session results", () => {
     const runner = start();
     const specs = ["a/1", "b/1", "a/2"].map((one) => sized(100, one));
     const limits = parseLimits({ maxResultBytes: 200 });
-    const note = encodeNote({ type: "limits", limits });
+    const control = encodeControlEntry({ type: "limits", limits });
     const entries = entriesFor(runner, [...specs, ...specs]);
-    entries[3] = commandEntry(4, note);
+    entries[3] = commandEntry(4, control);
     const outcomes = brief(await runner.apply(entries));
     assertEquals(outcomes.slice(4), ["x".repeat(98), "x".repeat(98)]);
     assertEquals(expiredOf(runner, ...specs), ["a/1"]);
@@ -208,16 +211,16 @@ function randomLog(seed: number): {
       refused.push(model.refuses(`${client}`, sequence, size));
       continue;
     }
-    let note: SessionNote = { type: "clear", client: `${client}` };
+    let control: SessionControlEntry = { type: "clear", client: `${client}` };
     if (choice === 0) {
       model.maxBytes = 26 + below(random, 900);
       model.shrink();
       const limits = { ...LIMITS, maxResultBytes: model.maxBytes };
-      note = { type: "limits", limits: parseLimits(limits) };
+      control = { type: "limits", limits: parseLimits(limits) };
     } else {
-      model.clear(note.client);
+      model.clear(control.client);
     }
-    entries.push(commandEntry(at + 1, encodeNote(note)));
+    entries.push(commandEntry(at + 1, encodeControlEntry(control)));
     refused.push(false);
   }
   return { entries, refused };
@@ -277,9 +280,12 @@ async function compareRestarts(seed: number): Promise<number> {
       assertEquals(found, wanted, `seed ${seed}, step ${step}`);
       if (wanted === "sessionExpired") refusedCount += 1;
     }
-    const note = steady.resultNote({ client, sequence });
-    if (note !== undefined && below(random, 5) > 0) {
-      const entry = commandEntry(steady.appliedIndex + 1, encodeNote(note));
+    const control = steady.resultEntry({ client, sequence });
+    if (control !== undefined && below(random, 5) > 0) {
+      const entry = commandEntry(
+        steady.appliedIndex + 1,
+        encodeControlEntry(control),
+      );
       added.push(entry);
       await steady.apply([entry]);
       await restarting.apply([entry]);

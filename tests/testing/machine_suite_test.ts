@@ -15,7 +15,7 @@ import { defineMachine } from "../../src/machines/define_machine.ts";
 import { machineCases } from "../../src/testing/mod.ts";
 import { isSame } from "../../src/util/is_same.ts";
 import type {
-  Applied,
+  CommittedCommand,
   SnapshotSource,
 } from "../../src/contracts/state_machine.ts";
 
@@ -61,7 +61,7 @@ class Names {
    * it from snapshots, so the results after a restore are wrong.
    */
   #applied = 0;
-  /** Total of all calls of `skip`. Each result contains it. */
+  /** Total of all calls of `skipRevisions`. Each result contains it. */
   #skipped = 0;
   /** One of the bugs returns this object for every command. */
   readonly #shared = { count: 0, applied: 0 };
@@ -82,7 +82,7 @@ class Names {
     },
   };
 
-  apply(entries: readonly Applied<Change>[]): unknown[] {
+  apply(entries: readonly CommittedCommand<Change>[]): unknown[] {
     const results = entries.map(({ command: { add, drop } }) => {
       const count = (this.#names.get(add) ?? 0) + 1;
       this.#names.set(add, count);
@@ -105,7 +105,7 @@ class Names {
     return this.#bug === "a result is missing" ? results.slice(1) : results;
   }
 
-  skip(count: number): void {
+  skipRevisions(count: number): void {
     if (this.#bug !== "skip does nothing") this.#skipped += count;
   }
 
@@ -210,7 +210,7 @@ class Blobs {
     this.#bug = bug;
   }
 
-  apply(entries: readonly Applied<Uint8Array>[]): number[] {
+  apply(entries: readonly CommittedCommand<Uint8Array>[]): number[] {
     return entries.map(({ command }) => {
       const bytes = this.#bug === "keeps" ? command : copyBytes(command);
       if (this.#bug === "changes") command.fill(0);
@@ -288,7 +288,7 @@ const captured =
 const replaced = "restore replaces the whole state";
 const goesOn = "a restored machine gives the same results as the original";
 const skipped =
-  "a snapshot contains the effect of `skip`, if the machine has this method";
+  "a snapshot contains the effect of `skipRevisions`, if the machine has this method";
 const equal = "equal states give snapshots with equal bytes";
 const borders = "restore accepts chunks of any size";
 const bounded = "the chunks of a snapshot have a limited size";
@@ -440,7 +440,7 @@ describe("machineCases() with a machine that has open() and close()", () => {
       return Object.assign(machine, {
         open: () => Promise.resolve().then(() => void opened.add(machine)),
         close: () => void opened.delete(machine),
-        apply: (entries: readonly Applied<number>[]) => {
+        apply: (entries: readonly CommittedCommand<number>[]) => {
           assertEquals(opened.has(machine), true);
           return apply(entries);
         },

@@ -9,11 +9,9 @@ import { noop } from "../../util/tasks.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { describeFound, type OptionTable } from "../../util/option_checks.ts";
-import {
-  encodeNote,
-  isSequence,
-  withSession,
-} from "../../rsm/command_codec.ts";
+import { encodeControlEntry } from "../../rsm/control_entries.ts";
+import { isSequence } from "../../rsm/session_ref.ts";
+import { withSession } from "../../rsm/command_codec.ts";
 import { nameWithBeginning } from "../../rsm/forgotten_clients.ts";
 import type { SessionLimits } from "../../rsm/limits.ts";
 import type { MachineRunner, SessionRef } from "../../rsm/machine_runner.ts";
@@ -155,7 +153,7 @@ export interface SessionContext<C, R> {
   isAnnounced: boolean;
   readonly runner: Pick<
     MachineRunner<C, R, unknown, unknown>,
-    "lastSequence" | "resultNote" | "sessionLimits"
+    "lastSequence" | "resultEntry" | "sessionLimits"
   >;
   /** Returns the current progress of the member. */
   readonly status: () => Pick<GroupStatus, "commitIndex" | "ready" | "role">;
@@ -164,8 +162,8 @@ export interface SessionContext<C, R> {
   /** Counts a command toward the member's limits before it is proposed. */
   readonly hold: Proposals<R>["hold"];
   /**
-   * Proposes an encoded command or an encoded note about sessions. Sends it
-   * again if its result does not arrive.
+   * Proposes an encoded command or an encoded control entry about sessions.
+   * Sends it again if its result does not arrive.
    */
   readonly propose: (
     data: Uint8Array,
@@ -409,7 +407,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     }
   }
 
-  /** Proposes an encoded command, and the notes that it needs. */
+  /** Proposes an encoded command, and the control entries that it needs. */
   async #settle(
     command: Uint8Array,
     session: SessionRef,
@@ -439,9 +437,9 @@ export class MemberSession<C, R> implements Session<C, R> {
     options: ProposeOptions,
   ): Promise<void> {
     const { propose, runner } = this.#context;
-    const note = runner.resultNote(session);
-    if (note === undefined) return;
-    await propose(encodeNote(note), options).catch(noop);
+    const control = runner.resultEntry(session);
+    if (control === undefined) return;
+    await propose(encodeControlEntry(control), options).catch(noop);
   }
 
   /**
@@ -452,7 +450,7 @@ export class MemberSession<C, R> implements Session<C, R> {
   #announce(limits: SessionLimits, options: ProposeOptions): void {
     const context = this.#context;
     context.isAnnounced = true;
-    const entry = encodeNote({ type: "limits", limits });
+    const entry = encodeControlEntry({ type: "limits", limits });
     context.propose(entry, options).catch(() => {
       context.isAnnounced = false;
     });

@@ -11,11 +11,11 @@
  */
 import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import type {
-  BlocksNote,
-  CompareNote,
-  ItemsNote,
-  Note,
-} from "../../rsm/command_codec.ts";
+  BlocksEntry,
+  CompareEntry,
+  ControlEntry,
+  ItemsEntry,
+} from "../../rsm/control_entries.ts";
 import { hashValue } from "../../rsm/digest.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import type { Clock } from "../../util/clock.ts";
@@ -33,13 +33,13 @@ const BLOCK_ITEMS = 256;
 const SEARCH_MS = 5_000;
 
 /** The key and the checksum of each item. */
-type Block = ItemsNote["items"];
+type Block = ItemsEntry["items"];
 
 type Item = readonly [key: string, value: unknown];
 
 /** The items of this member at a `compare` entry. */
 interface Capture {
-  readonly note: CompareNote;
+  readonly control: CompareEntry;
   readonly items: Iterable<Item>;
 }
 
@@ -48,7 +48,7 @@ export interface DifferenceSearchOptions {
   readonly clock: Clock;
   /** The id of this member. */
   readonly id: MemberId;
-  readonly propose: (note: Note) => void;
+  readonly propose: (control: ControlEntry) => void;
   /** Runs `work` in the host's next turn. */
   readonly inTurn: (work: () => void) => void;
 }
@@ -78,18 +78,24 @@ export class DifferenceSearch {
     propose({ type: "compare", member: id, other });
   }
 
-  /** Called when the machine has reached the log entry that contains `note`. */
-  noted(
-    note: CompareNote | BlocksNote | ItemsNote,
+  /**
+   * Called when the machine has reached the log entry that contains `control`.
+   */
+  reached(
+    control: CompareEntry | BlocksEntry | ItemsEntry,
     { index }: EntryId,
     machine: ComparableMachine,
   ): void {
-    if (note.type === "compare") return this.#capture(note, index, machine);
-    const capture = this.#captures.get(note.index);
+    if (control.type === "compare") {
+      return this.#capture(control, index, machine);
+    }
+    const capture = this.#captures.get(control.index);
     if (capture === undefined) return;
-    const isOwn = capture.note.member === this.#options.id;
-    if (note.type === "blocks" && !isOwn) this.#sendItems(note);
-    if (note.type === "items" && isOwn) this.#compare(note, capture.note.other);
+    const isOwn = capture.control.member === this.#options.id;
+    if (control.type === "blocks" && !isOwn) this.#sendItems(control);
+    if (control.type === "items" && isOwn) {
+      this.#compare(control, capture.control.other);
+    }
   }
 
   /** Ends all searches. */
@@ -100,16 +106,16 @@ export class DifferenceSearch {
   }
 
   #capture(
-    note: CompareNote,
+    control: CompareEntry,
     index: LogIndex,
     machine: ComparableMachine,
   ): void {
     const { id, propose } = this.#options;
-    const isOwn = note.member === id;
-    if (isOwn ? this.#onEnd === undefined : note.other !== id) return;
+    const isOwn = control.member === id;
+    if (isOwn ? this.#onEnd === undefined : control.other !== id) return;
     const items = unlessItFails(() => machine.items?.());
     if (items === undefined) return;
-    this.#captures.set(index, { note, items });
+    this.#captures.set(index, { control, items });
     this.#later(() => this.#captures.delete(index));
     if (!isOwn) return;
     const checksums: number[] = [];
@@ -123,7 +129,7 @@ export class DifferenceSearch {
    * Sends the first block that differs. If no block differs, sends the last
    * block.
    */
-  #sendItems({ checksums, index }: BlocksNote): void {
+  #sendItems({ checksums, index }: BlocksEntry): void {
     this.#eachBlock(index, (block, from) => {
       const isEqual = hashValue(block) === checksums[from / BLOCK_ITEMS];
       if (isEqual && !isLast(block)) return;
@@ -132,7 +138,7 @@ export class DifferenceSearch {
     });
   }
 
-  #compare({ from, index, items }: ItemsNote, other: MemberId): void {
+  #compare({ from, index, items }: ItemsEntry, other: MemberId): void {
     const missing = new Set(items.map(([key]) => key));
     let own: Block = [];
     this.#eachBlock(index, (block, start) => {

@@ -9,7 +9,8 @@
 import type { Message, Removed } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { ConfChangeStep, GroupId, MemberId } from "../../core/types.ts";
-import { encodeNote, isForwardable } from "../../rsm/command_codec.ts";
+import { encodeControlEntry } from "../../rsm/control_entries.ts";
+import { isForwardable } from "../../rsm/command_codec.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
@@ -180,7 +181,7 @@ export class DiskBinder {
     if (names.length === 0) return;
     this.#isActivating = true;
     const settled = () => void (this.#isActivating = false);
-    proposals.add(encodeNote({ type: "features", names }), {
+    proposals.add(encodeControlEntry({ type: "features", names }), {
       deadline: clock.now() + timeoutMs,
       forward: false,
       signal: undefined,

@@ -8,10 +8,10 @@
  * @module
  */
 import type { MemberId } from "../../core/types.ts";
-import type { ChecksumNote } from "../../rsm/command_codec.ts";
+import type { ChecksumEntry } from "../../rsm/control_entries.ts";
 
 /** What a voter has reported about its state. */
-export type Report = Pick<ChecksumNote, "checksum" | "copiedFrom" | "member">;
+export type Report = Pick<ChecksumEntry, "checksum" | "copiedFrom" | "member">;
 
 /** The result of a comparison. */
 export type Tally =

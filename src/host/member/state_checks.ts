@@ -22,11 +22,11 @@ import type { RawNode } from "../../core/raw_node.ts";
 import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import {
-  type ChecksumNote,
-  encodeNote,
-  type Note,
-  type StateNote,
-} from "../../rsm/command_codec.ts";
+  type ChecksumEntry,
+  type ControlEntry,
+  encodeControlEntry,
+  type StateControlEntry,
+} from "../../rsm/control_entries.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import type { Proposals } from "../calls/proposals.ts";
@@ -193,17 +193,23 @@ export class StateChecks<R> {
     this.#schedule();
   }
 
-  /** Called when the machine has reached the log entry that contains `note`. */
-  noted(note: StateNote, entry: EntryId, machine: ComparableMachine): void {
-    switch (note.type) {
+  /**
+   * Called when the machine has reached the log entry that contains `control`.
+   */
+  reached(
+    control: StateControlEntry,
+    entry: EntryId,
+    machine: ComparableMachine,
+  ): void {
+    switch (control.type) {
       case "check":
         return this.#reached(entry, machine.checksum?.());
       case "checksum":
-        return this.#reported(note, machine);
+        return this.#reported(control, machine);
       default:
         if (this.#isOld(entry)) return;
         this.#search ??= this.#newSearch();
-        this.#search.noted(note, entry, machine);
+        this.#search.reached(control, entry, machine);
     }
   }
 
@@ -314,14 +320,14 @@ export class StateChecks<R> {
   }
 
   /** Called when this member has applied an entry with a voter's checksum. */
-  #reported(note: ChecksumNote, machine: ComparableMachine): void {
-    const check = this.#checks.find((one) => one.index === note.index);
+  #reported(control: ChecksumEntry, machine: ComparableMachine): void {
+    const check = this.#checks.find((one) => one.index === control.index);
     if (check === undefined || this.isWrong) return;
     const { index, own } = check;
-    check.reports.set(note.member, note);
-    if (index >= (this.#dissenters.get(note.member) ?? 0)) {
-      if (note.checksum === own) this.#dissenters.delete(note.member);
-      else this.#dissenters.set(note.member, index);
+    check.reports.set(control.member, control);
+    if (index >= (this.#dissenters.get(control.member) ?? 0)) {
+      if (control.checksum === own) this.#dissenters.delete(control.member);
+      else this.#dissenters.set(control.member, index);
     }
     if (index <= this.#agreedAt) return;
     const voters = this.#voters;
@@ -422,19 +428,19 @@ export class StateChecks<R> {
 
   #newSearch(): DifferenceSearch {
     const { clock, core: { id }, inTurn } = this.#options;
-    const propose = (note: Note) => this.#propose(note);
+    const propose = (control: ControlEntry) => this.#propose(control);
     return new DifferenceSearch({ clock, id, inTurn, propose });
   }
 
-  #propose(note: Note): void {
+  #propose(control: ControlEntry): void {
     // A member can stop in the middle of a turn. The remaining steps of the
     // turn still run.
     if (this.#isStopped) return;
     const { clock, inTurn, proposals, settings } = this.#options;
     const deadline = clock.now() + settings.timeoutMs;
     const wait = { deadline, forward: true, signal: undefined };
-    // If a note is lost, the next check still works.
-    proposals.add(encodeNote(note), wait).catch(() => {});
+    // If a control entry is lost, the next check still works.
+    proposals.add(encodeControlEntry(control), wait).catch(() => {});
     // The host passes the proposal to the core in its next turn. Request one.
     inTurn(() => {});
   }

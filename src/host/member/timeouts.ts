@@ -42,7 +42,7 @@ export interface TimeoutsOptions<C, R> {
   >;
   readonly runner: Pick<
     MachineRunner<C, R, unknown, unknown>,
-    "due" | "encodeDue"
+    "dueCommands" | "encodeDue"
   >;
   readonly proposals: Pick<Proposals<R>, "add">;
   /** How long a proposal may take, in milliseconds. */
@@ -62,7 +62,7 @@ interface Leadership {
   pausedUntil: number;
 }
 
-/** Calls `due` of the state machine; see `StateMachine`. */
+/** Calls `dueCommands` of the state machine; see `StateMachine`. */
 export class Timeouts<C, R> {
   readonly #options: TimeoutsOptions<C, R>;
   #timer: number | undefined;
@@ -97,7 +97,7 @@ export class Timeouts<C, R> {
     if (core.leader === null) return;
     const now = clock.now();
     const stalledMs = this.#earlierStallsMs + this.#stallMs;
-    const due = runner.due(now, core.term, stalledMs);
+    const due = runner.dueCommands(now, core.term, stalledMs);
     if (due === undefined) return;
     const { commands, nextAt = Infinity } = due;
     const leadership = this.#leadership;

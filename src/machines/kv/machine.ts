@@ -40,7 +40,7 @@ import {
   MAX_HISTORY_BYTES,
 } from "./types.ts";
 import type {
-  Applied,
+  CommittedCommand,
   DueCommands,
   SnapshotSource,
   StateMachine,
@@ -187,7 +187,7 @@ export class KvMachine
   /**
    * Applies commands in order. The machine copies the values.
    */
-  apply(entries: readonly Applied<KvCommand>[]): KvResult[] {
+  apply(entries: readonly CommittedCommand<KvCommand>[]): KvResult[] {
     const { oldest, revision: before } = this.#store;
     const results = entries.map(({ command }) =>
       command.type === "batch" ? this.#runBatch(command) : this.#run(command)
@@ -319,7 +319,7 @@ export class KvMachine
    * the states could differ. Instead, the leader decides, and the log tells all
    * members.
    */
-  due(
+  dueCommands(
     now: number,
     term: number,
     stalledMs: number = 0,
@@ -360,7 +360,7 @@ export class KvMachine
   }
 
   /** Skips the next `count` revisions and lease ids. */
-  skip(count: number): void {
+  skipRevisions(count: number): void {
     this.#store.skip(count);
     this.#leases.skip(count);
     this.#content.waiters.wake();
@@ -463,7 +463,7 @@ export class KvMachine
         this.#store.compact(Math.min(command.revision, this.#store.revision));
         return { type: "compact", oldest: this.#store.oldest };
       case "startAt":
-        if (this.revision === 0) this.skip(command.revision);
+        if (this.revision === 0) this.skipRevisions(command.revision);
         return { type: "startAt", revision: this.revision };
       case "setFull":
         this.#content.isFull = command.isFull;

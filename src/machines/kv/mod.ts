@@ -32,7 +32,7 @@ export {
   type WithLockOptions,
 } from "./with_lock.ts";
 export type {
-  Applied,
+  CommittedCommand,
   DueCommands,
   Schema,
   SnapshotSource,

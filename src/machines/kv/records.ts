@@ -3,14 +3,14 @@
  * key, its value and its data:
  *
  * ```text
- * 0   flags: 1 if the key has units of 16 bits, 2 if the record has an origin,
- *     4 if the value is long
+ * 0   flags: 1 if the key has units of 16 bits, 2 if the record has revision
+ *     metadata, 4 if the value is long
  * 1   length of the sort key in units
  * 3   length of the value in bytes
  * 7   hash
  * 11  revision
- * 19  the origin: created, version and lease. Absent if the version is 1 and
- *     the key has no lease
+ * 19  revision metadata: created, version and lease. Absent if the version is 1
+ *     and the key has no lease
  * …   sort key, and the value unless it is long
  * ```
  *
@@ -41,7 +41,7 @@ export interface KeyData {
 }
 
 const IS_WIDE = 1;
-const HAS_ORIGIN = 2;
+const HAS_METADATA = 2;
 const IS_LONG = 4;
 const KEY_LENGTH = 1;
 const VALUE_LENGTH = 3;
@@ -52,7 +52,7 @@ const VERSION = 27;
 const LEASE = 35;
 /** Length of a record without its key and value. */
 const HEAD_BYTES = 19;
-const HEAD_BYTES_WITH_ORIGIN = 43;
+const HEAD_BYTES_WITH_METADATA = 43;
 /** Nearly all processors read numbers in this order faster. */
 const LITTLE_ENDIAN = true;
 
@@ -89,17 +89,17 @@ export class StoredValue implements KeyData {
 
   /** Revision of the write that created the key. */
   get created(): number {
-    return this.#hasOrigin ? this.#number(CREATED) : this.revision;
+    return this.#hasMetadata ? this.#number(CREATED) : this.revision;
   }
 
   /** Number of writes since the key was created. The creation counts, too. */
   get version(): number {
-    return this.#hasOrigin ? this.#number(VERSION) : 1;
+    return this.#hasMetadata ? this.#number(VERSION) : 1;
   }
 
   /** The lease that the key belongs to, or 0. */
   get lease(): number {
-    return this.#hasOrigin ? this.#number(LEASE) : 0;
+    return this.#hasMetadata ? this.#number(LEASE) : 0;
   }
 
   /**
@@ -123,8 +123,8 @@ export class StoredValue implements KeyData {
     return new Uint8Array(this.view.buffer, end - length, length);
   }
 
-  get #hasOrigin(): boolean {
-    return (this.view.getUint8(this.at) & HAS_ORIGIN) !== 0;
+  get #hasMetadata(): boolean {
+    return (this.view.getUint8(this.at) & HAS_METADATA) !== 0;
   }
 
   #number(field: number): number {
@@ -174,7 +174,7 @@ export function writeRecord(
   view.setUint16(at + KEY_LENGTH, sortKey.length, LITTLE_ENDIAN);
   view.setUint32(at + VALUE_LENGTH, value.length, LITTLE_ENDIAN);
   view.setFloat64(at + REVISION, revision, LITTLE_ENDIAN);
-  if ((flags & HAS_ORIGIN) !== 0) {
+  if ((flags & HAS_METADATA) !== 0) {
     view.setFloat64(at + CREATED, created, LITTLE_ENDIAN);
     view.setFloat64(at + VERSION, version, LITTLE_ENDIAN);
     view.setFloat64(at + LEASE, lease, LITTLE_ENDIAN);
@@ -247,9 +247,9 @@ function flagsOf(
   value: Uint8Array,
   { created, lease, revision, version }: KeyData,
 ): number {
-  const hasOrigin = created !== revision || version !== 1 || lease !== 0;
+  const hasMetadata = created !== revision || version !== 1 || lease !== 0;
   return (isWide(sortKey) ? IS_WIDE : 0) |
-    (hasOrigin ? HAS_ORIGIN : 0) | (isLong(value) ? IS_LONG : 0);
+    (hasMetadata ? HAS_METADATA : 0) | (isLong(value) ? IS_LONG : 0);
 }
 
 /** Returns true if a code unit of the key needs 16 bits. */
@@ -261,7 +261,9 @@ function isWide(sortKey: string): boolean {
 
 /** Returns the length of a record with a key of `units` units. */
 function bytesOf(flags: number, units: number, valueBytes: number): number {
-  const head = (flags & HAS_ORIGIN) === 0 ? HEAD_BYTES : HEAD_BYTES_WITH_ORIGIN;
+  const head = (flags & HAS_METADATA) === 0
+    ? HEAD_BYTES
+    : HEAD_BYTES_WITH_METADATA;
   const keyBytes = (flags & IS_WIDE) === 0 ? units : 2 * units;
   return head + keyBytes + ((flags & IS_LONG) === 0 ? valueBytes : 0);
 }

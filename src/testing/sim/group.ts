@@ -87,7 +87,7 @@ export class SimGroup {
    * still be in progress.
    */
   changeCount = 0;
-  /** When `due` of any machine last returned commands. */
+  /** When `dueCommands` of any machine last returned commands. */
   dueAt: number = -Infinity;
   /** Injects protocol events directly into the core, without the public API. */
   readonly nemesis: ProtocolNemesis;

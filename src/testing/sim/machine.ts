@@ -9,7 +9,7 @@ import { copyOf } from "../../machines/define_machine.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import {
-  type Applied,
+  type CommittedCommand,
   type DueCommands,
   parserOf,
   type Schema,
@@ -60,14 +60,17 @@ export type AnyRunner = Pick<
 
 export class WatchedMachine
   implements StateMachine<unknown, unknown, TrackedQuery, unknown> {
-  /** The clients and `due` have already parsed the commands. */
+  /** The clients and `dueCommands` have already parsed the commands. */
   readonly command: Schema<unknown> = PARSED;
   readonly copiesBytes: boolean | undefined;
-  readonly skip?: (count: number, index: LogIndex) => void | Promise<void>;
+  readonly skipRevisions?: (
+    count: number,
+    index: LogIndex,
+  ) => void | Promise<void>;
   readonly close?: () => void | Promise<void>;
   readonly checksum?: () => number;
   readonly items?: () => Iterable<readonly [key: string, value: unknown]>;
-  readonly due?: (
+  readonly dueCommands?: (
     now: number,
     term: Term,
     stalledMs: number,
@@ -125,8 +128,9 @@ export class WatchedMachine
       member,
       machine.appliedIndex !== undefined,
     );
-    if (machine.skip !== undefined) {
-      this.skip = (count, index) => machine.skip?.(count, index);
+    if (machine.skipRevisions !== undefined) {
+      this.skipRevisions = (count, index) =>
+        machine.skipRevisions?.(count, index);
     }
     if (machine.checksum !== undefined) {
       this.checksum = () => {
@@ -136,10 +140,10 @@ export class WatchedMachine
       };
     }
     if (machine.items !== undefined) this.items = () => machine.items?.() ?? [];
-    if (machine.due !== undefined) {
+    if (machine.dueCommands !== undefined) {
       const parse = parserOf(machine.command);
-      this.due = (now, term, stalledMs, features) => {
-        const due = machine.due?.(now, term, stalledMs, features);
+      this.dueCommands = (now, term, stalledMs, features) => {
+        const due = machine.dueCommands?.(now, term, stalledMs, features);
         if (due?.commands === undefined) return due;
         const commands = due.commands.map(parse);
         if (commands.length > 0) group.dueAt = group.time.now;
@@ -185,7 +189,9 @@ export class WatchedMachine
     this.heal();
   }
 
-  apply(entries: readonly Applied<unknown>[]): unknown[] | Promise<unknown[]> {
+  apply(
+    entries: readonly CommittedCommand<unknown>[],
+  ): unknown[] | Promise<unknown[]> {
     this.#expectOpen("apply");
     for (const { index } of entries) this.#ran.add(index);
     const results = this.#later(
@@ -332,7 +338,7 @@ export class WatchedMachine
   }
 
   #applyAll(
-    entries: readonly Applied<unknown>[],
+    entries: readonly CommittedCommand<unknown>[],
   ): unknown[] | Promise<unknown[]> {
     const results = this.#work(this.#machine.apply(entries));
     return results instanceof Promise
@@ -345,7 +351,7 @@ export class WatchedMachine
    * about the mistake than a wrong state.
    */
   #answered(
-    entries: readonly Applied<unknown>[],
+    entries: readonly CommittedCommand<unknown>[],
     results: unknown[],
   ): unknown[] {
     for (const [at, { index }] of entries.entries()) {
@@ -365,7 +371,7 @@ export class WatchedMachine
   }
 
   #applySingly(
-    entries: readonly Applied<unknown>[],
+    entries: readonly CommittedCommand<unknown>[],
   ): unknown[] | Promise<unknown[]> {
     const results: unknown[] = [];
     for (const [at, entry] of entries.entries()) {

@@ -20,7 +20,7 @@ import type {
 } from "./workload.ts";
 import type { LogIndex } from "../../core/types.ts";
 import type {
-  Applied,
+  CommittedCommand,
   Schema,
   SnapshotSource,
   StateMachine,
@@ -300,7 +300,9 @@ export class RegisterMachine
     return this.#isDurable ? this.#state.appliedIndex : undefined;
   }
 
-  apply(entries: readonly Applied<RegisterCommand>[]): RegisterResult[] {
+  apply(
+    entries: readonly CommittedCommand<RegisterCommand>[],
+  ): RegisterResult[] {
     const results = entries.map(({ command }) => this.#applyOne(command));
     const last = entries[entries.length - 1];
     if (last !== undefined) this.#state.appliedIndex = last.index;

@@ -9,7 +9,8 @@ import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
-import { CommandCodec, type SessionRef } from "../../rsm/command_codec.ts";
+import { CommandCodec } from "../../rsm/command_codec.ts";
+import type { SessionRef } from "../../rsm/session_ref.ts";
 import { digestOf } from "../../rsm/digest.ts";
 import { parseLimits, type SessionLimits } from "../../rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../rsm/outcomes.ts";
@@ -68,8 +69,8 @@ export class SessionChecks {
   readonly #model: SessionModel = new SessionModel(parseLimits({}));
   /** The expected outcome of each numbered command, by index. */
   readonly #expected: (Expected | undefined)[] = [];
-  /** Indexes of entries that contain a `Note` instead of a command. */
-  readonly #notes = new Set<LogIndex>();
+  /** Indexes of entries that contain a `ControlEntry` instead of a command. */
+  readonly #controlIndexes = new Set<LogIndex>();
   #appliedIndex: LogIndex = 0;
   /** The effects of numbered commands, by the name of the command. */
   readonly #effects = new Map<string, Effect>();
@@ -91,7 +92,7 @@ export class SessionChecks {
     const { id } = view.member;
     const expected = this.#expectedAt(entry);
     if (effect.type === "held") this.#marks.hit("sessionReplayed");
-    if (this.#notes.has(index)) return;
+    if (this.#controlIndexes.has(index)) return;
     if (expected === undefined) {
       const isPlain = effect.type !== "repeated" && effect.type !== "refused";
       if (isPlain) return;
@@ -170,13 +171,13 @@ export class SessionChecks {
     }
     this.#appliedIndex = index;
     if (entry.type !== "command") return undefined;
-    const { command, note, session: ref } = this.#codec.decode(entry.data);
-    if (note !== undefined) this.#notes.add(index);
-    if (note?.type === "limits") {
+    const { command, control, session: ref } = this.#codec.decode(entry.data);
+    if (control !== undefined) this.#controlIndexes.add(index);
+    if (control?.type === "limits") {
       this.#marks.hit("sessionLimitsChanged");
-      this.#model.setLimits(note.limits);
+      this.#model.setLimits(control.limits);
     }
-    if (note?.type === "result") this.#marks.hit("sessionResultLogged");
+    if (control?.type === "result") this.#marks.hit("sessionResultLogged");
     if (ref === undefined) return undefined;
     const before = this.#model.retiredCount;
     const verdict = this.#model.next(ref, index, digestOf(command));

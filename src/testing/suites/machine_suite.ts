@@ -12,7 +12,7 @@ import {
 } from "../../codec/cbor.ts";
 import { parserOf } from "../../contracts/state_machine.ts";
 import type {
-  Applied,
+  CommittedCommand,
   SnapshotSource,
   StateMachine,
 } from "../../contracts/state_machine.ts";
@@ -51,7 +51,7 @@ export interface MachineCase {
 /** Maximum length of a snapshot's chunk in bytes. */
 const MAX_CHUNK_BYTES = 1024 * 1024;
 
-/** The first argument of `skip`. */
+/** The first argument of `skipRevisions`. */
 const SKIP_COUNT = 1_000_000;
 
 /**
@@ -106,7 +106,7 @@ export function machineCases<Command, Result, Query, Answer>(
     "restore replaces the whole state": (suite) => suite.restoreReplaces(),
     "a restored machine gives the same results as the original": (suite) =>
       suite.restoredGoesOn(),
-    "a snapshot contains the effect of `skip`, if the machine has this method":
+    "a snapshot contains the effect of `skipRevisions`, if the machine has this method":
       (suite) => suite.skipIsRestored(),
     "equal states give snapshots with equal bytes": (suite) =>
       suite.snapshotsAreEqual(),
@@ -270,17 +270,21 @@ class MachineSuite<C, R, Q, A> {
 
   async skipIsRestored(): Promise<void> {
     const machine = await this.#machineAfter(this.#half);
-    if (machine.skip === undefined) return;
+    if (machine.skipRevisions === undefined) return;
     const before = await bytesOf(machine);
     // The index of the next command, which this case leaves out.
     const index = this.#half + 1;
-    await machine.skip(SKIP_COUNT, index);
+    await machine.skipRevisions(SKIP_COUNT, index);
     assertHolds(
       !isSame(await bytesOf(machine), before),
-      "`skip` does not change the snapshot",
+      "`skipRevisions` does not change the snapshot",
     );
     if (machine.appliedIndex !== undefined) {
-      assertSame(machine.appliedIndex, index, "`appliedIndex` after `skip`");
+      assertSame(
+        machine.appliedIndex,
+        index,
+        "`appliedIndex` after `skipRevisions`",
+      );
     }
     await this.#assertGoesOn(machine, index);
   }
@@ -397,7 +401,7 @@ class MachineSuite<C, R, Q, A> {
   ): Promise<R[]> {
     this.#parsed ??= this.#options.commands.map(parserOf(machine.command));
     const log = this.#parsed.slice(from, to).map(encodePlain);
-    const batch = log.map((data, at): Applied<C> => ({
+    const batch = log.map((data, at): CommittedCommand<C> => ({
       index: from + at + 1,
       term: 1,
       // One of the cases checks whether the decoded command has the type C.

@@ -24,7 +24,7 @@ function contextWith(
     runner: {
       sessionLimits,
       lastSequence: () => -1,
-      resultNote: () => undefined,
+      resultEntry: () => undefined,
     },
     status: () => ({ commitIndex: 1, ready: true, role: "leader" }),
     encode: (command) => codec.encode(command),
@@ -46,7 +46,7 @@ describe("MemberSession.propose()", () => {
       runner: {
         sessionLimits: limits,
         lastSequence: () => -1,
-        resultNote: (session) => ({
+        resultEntry: (session) => ({
           ...session,
           type: "result",
           result: new Uint8Array(1),
@@ -70,7 +70,7 @@ describe("MemberSession.propose()", () => {
       runner: {
         sessionLimits: parseLimits({}),
         lastSequence: () => applied,
-        resultNote: () => undefined,
+        resultEntry: () => undefined,
       },
       propose: (data) => {
         const entry = codec.decode(data);

@@ -7,7 +7,7 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
 import { startNode } from "../../../src/member/start_node.ts";
 import type {
-  Applied,
+  CommittedCommand,
   SnapshotSource,
   StateMachine,
 } from "../../../src/contracts/state_machine.ts";
@@ -21,7 +21,7 @@ class Sum implements StateMachine<number, number, null, number> {
   readonly command = { parse: Number };
   protected total = 0;
 
-  apply(entries: readonly Applied<number>[]): number[] {
+  apply(entries: readonly CommittedCommand<number>[]): number[] {
     return entries.map(({ command }) => this.total += command);
   }
 
@@ -54,7 +54,7 @@ class FileSum extends Sum {
     }
   }
 
-  override apply(entries: readonly Applied<number>[]): number[] {
+  override apply(entries: readonly CommittedCommand<number>[]): number[] {
     const results = super.apply(entries);
     this.appliedIndex = entries.at(-1)?.index ?? this.appliedIndex;
     const state = [this.appliedIndex, this.total];

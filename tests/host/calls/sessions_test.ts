@@ -7,7 +7,10 @@ import {
   assertRejects,
 } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import type { Applied, Schema } from "../../../src/contracts/state_machine.ts";
+import type {
+  CommittedCommand,
+  Schema,
+} from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import {
   lines,
@@ -495,7 +498,7 @@ class DurableJournal extends Journal {
   appliedIndex = 0;
   onApply: () => void = () => {};
 
-  override apply(entries: readonly Applied<string>[]) {
+  override apply(entries: readonly CommittedCommand<string>[]) {
     this.appliedIndex = entries.at(-1)?.index ?? this.appliedIndex;
     this.onApply();
     return super.apply(entries);

@@ -12,7 +12,7 @@ import fc from "fast-check";
 import * as z from "zod";
 import { RaftError, type RaftGroup } from "../../../mod.ts";
 import { startNode } from "../../../src/member/start_node.ts";
-import type { Applied, Schema, SnapshotSource } from "../../../mod.ts";
+import type { CommittedCommand, Schema, SnapshotSource } from "../../../mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 
@@ -27,7 +27,7 @@ class Echo {
     this.command = command;
   }
 
-  apply(entries: readonly Applied<unknown>[]): unknown[] {
+  apply(entries: readonly CommittedCommand<unknown>[]): unknown[] {
     return entries.map(({ command }) => {
       this.applied.push(command);
       return command;

@@ -26,7 +26,7 @@ function roundDelaysDown({ clock }: World): () => number {
 class Alarm extends Journal {
   #at: number | undefined;
 
-  due(now: number): DueCommands<string> {
+  dueCommands(now: number): DueCommands<string> {
     this.#at ??= now + 100.5;
     if (now < this.#at) return { commands: [], nextAt: this.#at };
     return { commands: this.lines.length === 0 ? ["late"] : [] };

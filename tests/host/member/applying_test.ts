@@ -7,7 +7,7 @@ import {
   type Participant,
 } from "../../../src/host/engine/turns.ts";
 import { Outbox } from "../../../src/host/engine/connections.ts";
-import type { Applied } from "../../../src/contracts/state_machine.ts";
+import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import type { GroupWrite } from "../../../src/contracts/storage.ts";
 import type { Envelope } from "../../../src/contracts/transport.ts";
 import { FakeNetwork } from "../support/fake_network.ts";
@@ -103,7 +103,7 @@ class Slow extends Journal {
     this.#clock = clock;
   }
 
-  override apply(commands: readonly Applied<string>[]): number[] {
+  override apply(commands: readonly CommittedCommand<string>[]): number[] {
     this.#clock.skip(20 * commands.length);
     return commands.map(({ command }) => this.lines.push(command));
   }

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
 import { hashText } from "../../../src/codec/checksum.ts";
-import type { Applied } from "../../../src/contracts/state_machine.ts";
+import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { tell } from "../support/outcomes.ts";
 import { type TestGroup, withWorld, type World } from "../support/world.ts";
@@ -27,7 +27,7 @@ class Table extends Journal {
     this.#damage = damage;
   }
 
-  override apply(entries: readonly Applied<string>[]): number[] {
+  override apply(entries: readonly CommittedCommand<string>[]): number[] {
     if (this.#state.size === 0 && entries.length > 0) {
       for (let at = 0; at < KEYS; at++) this.#state.set(keyOf(at), "old");
       this.#damage(this.#state);

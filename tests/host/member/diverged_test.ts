@@ -9,7 +9,7 @@ import { hashText } from "../../../src/codec/checksum.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import { type Report, tally } from "../../../src/host/member/opinions.ts";
 import { describeConviction } from "../../../src/host/member/verdict.ts";
-import type { Applied } from "../../../src/contracts/state_machine.ts";
+import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { tell } from "../support/outcomes.ts";
 import {
@@ -31,7 +31,7 @@ class Flawed extends Journal {
     this.flaw = flaw;
   }
 
-  override apply(entries: readonly Applied<string>[]): number[] {
+  override apply(entries: readonly CommittedCommand<string>[]): number[] {
     return entries.map(({ command }) => this.lines.push(command + this.flaw));
   }
 
@@ -202,7 +202,7 @@ describe("a follower whose machine has its own disk", () => {
   class OnDisk extends Flawed {
     appliedIndex = 0;
 
-    override apply(entries: readonly Applied<string>[]): number[] {
+    override apply(entries: readonly CommittedCommand<string>[]): number[] {
       this.appliedIndex = entries.at(-1)?.index ?? this.appliedIndex;
       return super.apply(entries);
     }

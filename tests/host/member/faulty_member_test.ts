@@ -7,7 +7,7 @@ import { assertEquals } from "@std/assert";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { ReceivedTickets } from "../../../src/host/member/tickets.ts";
-import { encodeNote } from "../../../src/rsm/command_codec.ts";
+import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { addressOf, type LedGroup, withGroup } from "../support/world.ts";
 
 /** Sends a message as if `from` had sent it to `to`. */
@@ -26,8 +26,11 @@ describe("a proposal of a faulty member", () => {
     ["no array", new Uint8Array([0])],
     ["no CBOR", new Uint8Array([0xff, 0xff])],
     ["an unknown form", encodeCbor(["c", 1, 0, "a", 5])],
-    ["an unknown note", encodeCbor([11, 0])],
-    ["an unknown feature", encodeNote({ type: "features", names: ["new"] })],
+    ["an unknown control entry", encodeCbor([11, 0])],
+    [
+      "an unknown feature",
+      encodeControlEntry({ type: "features", names: ["new"] }),
+    ],
   ];
   for (const [what, data] of entries) {
     it(`is not appended if it contains an entry that stops all members: ${what}`, () =>
@@ -58,14 +61,20 @@ describe("a proposal of a faulty member", () => {
       const { follower, leader } = group;
       const { lastIndex } = leader.status();
       const report = async (member: number, ticket: number) => {
-        const note = { index: 1, member, checksum: 7 };
+        const control = { index: 1, member, checksum: 7 };
         await inject(group, {
           type: "propose",
           from: follower.id,
           to: leader.id,
           term: 0,
           ticket,
-          commands: [encodeNote({ type: "checksum", copiedFrom: [], ...note })],
+          commands: [
+            encodeControlEntry({
+              type: "checksum",
+              copiedFrom: [],
+              ...control,
+            }),
+          ],
           change: null,
         });
         return leader.status().lastIndex - lastIndex;

@@ -17,7 +17,7 @@ const WHILE_MS = 5_000;
 
 /** A machine that needs the new command "sort" once. */
 class Sorting extends Journal {
-  due(
+  dueCommands(
     _now: number,
     _term: number,
     _stalledMs: number,
@@ -130,7 +130,7 @@ describe("a feature of a new release", () => {
       );
     }));
 
-  it("lets the machine return a new command from due() when it is active on all members", () =>
+  it("lets the machine return a new command from dueCommands() when it is active on all members", () =>
     withMembers([], async (upgrade) => {
       const [one, two, three] = [new Sorting(), new Sorting(), new Sorting()];
       await upgrade.start(3, ["sort"], three);

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import type {
-  Applied,
+  CommittedCommand,
   DueCommands,
   SnapshotSource,
 } from "../../../src/contracts/state_machine.ts";
@@ -35,7 +35,9 @@ class Sluggish extends Journal {
     this.#world = world;
   }
 
-  override async apply(entries: readonly Applied<string>[]): Promise<number[]> {
+  override async apply(
+    entries: readonly CommittedCommand<string>[],
+  ): Promise<number[]> {
     await new Promise<void>((done) => {
       if (this.hanging === "apply") this.recover = done;
       else this.#world.clock.setTimer(done, this.commandMs * entries.length);
@@ -59,7 +61,7 @@ class Sluggish extends Journal {
   }
 
   /** The command "arm" makes the command "fire" due. */
-  due(): DueCommands<string> {
+  dueCommands(): DueCommands<string> {
     const isDue = this.lines.includes("arm") && !this.lines.includes("fire");
     return { commands: isDue ? ["fire"] : [] };
   }

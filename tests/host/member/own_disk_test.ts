@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { Applied } from "../../../src/contracts/state_machine.ts";
+import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import {
   type TestGroup,
@@ -14,7 +14,7 @@ class OnDisk extends Journal {
   appliedIndex = 0;
   restoreCount = 0;
 
-  override apply(entries: readonly Applied<string>[]): number[] {
+  override apply(entries: readonly CommittedCommand<string>[]): number[] {
     return entries.map(({ command, index }) => {
       this.appliedIndex = index;
       return this.lines.push(`${index} ${command}`);

@@ -222,9 +222,9 @@ describe("StateChecks", () => {
       onWrong: () => {},
       onFailure: () => {},
     });
-    checks.noted({ type: "check" }, { index: 5, term: 1 }, new Checked(0));
+    checks.reached({ type: "check" }, { index: 5, term: 1 }, new Checked(0));
     checks.stop();
-    checks.noted({ type: "check" }, { index: 6, term: 1 }, new Checked(0));
+    checks.reached({ type: "check" }, { index: 6, term: 1 }, new Checked(0));
     assertEquals(count, 1);
   });
 });

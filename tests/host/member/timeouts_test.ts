@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type {
-  Applied,
+  CommittedCommand,
   DueCommands,
 } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
@@ -22,16 +22,16 @@ import {
 class Alarms extends Journal {
   /** The duration of each alarm. */
   readonly #durations = new Map<string, number>();
-  /** When the alarms ring. Set by `due`. */
+  /** When the alarms ring. Set by `dueCommands`. */
   readonly #times = new Map<string, number>();
   #term = 0;
-  /** The times of all calls of `due`. */
+  /** The times of all calls of `dueCommands`. */
   readonly calls: number[] = [];
-  /** The time at which `due` was first called in the current term. */
+  /** The time at which `dueCommands` was first called in the current term. */
   termBeganAt = 0;
   breaks = false;
 
-  override apply(entries: readonly Applied<string>[]): number[] {
+  override apply(entries: readonly CommittedCommand<string>[]): number[] {
     return entries.map(({ command }) => {
       const [verb, name = "", ms] = command.split(" ");
       if (verb === "set") this.#durations.set(name, Number(ms));
@@ -41,7 +41,7 @@ class Alarms extends Journal {
     });
   }
 
-  due(now: number, term: number): DueCommands<string> {
+  dueCommands(now: number, term: number): DueCommands<string> {
     this.calls.push(now);
     if (this.breaks) throw new Error("the alarms broke");
     if (term !== this.#term) {
@@ -101,7 +101,7 @@ function assertBetween(value: number, low: number, high: number): void {
   assert(value >= low && value <= high, `${value} is not ${low} to ${high}`);
 }
 
-describe("The commands that StateMachine.due returns", () => {
+describe("The commands that StateMachine.dueCommands returns", () => {
   it("are proposed by the leader when they are due, and only once", () =>
     withWorld(3, async (world) => {
       const players = await start(world);
@@ -125,7 +125,7 @@ describe("The commands that StateMachine.due returns", () => {
       assert(leader !== undefined && machine !== undefined);
       for (const { machine } of others) {
         const apply = machine.apply.bind(machine);
-        const slowly = (entries: readonly Applied<string>[]) =>
+        const slowly = (entries: readonly CommittedCommand<string>[]) =>
           new Promise((resolve) =>
             world.clock.setTimer(() => resolve(apply(entries)), 1_000)
           );
@@ -232,7 +232,7 @@ describe("The commands that StateMachine.due returns", () => {
     }));
 });
 
-describe("StateMachine.due", () => {
+describe("StateMachine.dueCommands", () => {
   it("is not called while the group has no leader", () =>
     withWorld(3, async (world) => {
       const players = await start(world);

@@ -4,7 +4,7 @@
  * @module
  */
 import type {
-  Applied,
+  CommittedCommand,
   Schema,
   SnapshotSource,
   StateMachine,
@@ -22,7 +22,9 @@ export class Journal implements StateMachine<string, number, null, string[]> {
   readonly command: Schema<string> = text;
   readonly lines: string[] = [];
 
-  apply(entries: readonly Applied<string>[]): number[] | Promise<number[]> {
+  apply(
+    entries: readonly CommittedCommand<string>[],
+  ): number[] | Promise<number[]> {
     return entries.map(({ command }) => {
       if (command === "throw") throw new Error("the machine broke");
       return this.lines.push(command);
@@ -54,7 +56,9 @@ export class SlowJournal extends Journal {
   #waiting: (() => void)[] = [];
   applyCount = 0;
 
-  override async apply(entries: readonly Applied<string>[]): Promise<number[]> {
+  override async apply(
+    entries: readonly CommittedCommand<string>[],
+  ): Promise<number[]> {
     this.applyCount++;
     await new Promise<void>((pass) => this.#waiting.push(pass));
     return super.apply(entries);

@@ -325,7 +325,7 @@ describe("Many leases that expire together", () => {
         )),
       ]);
     }
-    for (const now of [0, 1_500]) machine.due(now, 1);
+    for (const now of [0, 1_500]) machine.dueCommands(now, 1);
     return machine;
   }
 
@@ -345,10 +345,10 @@ describe("Many leases that expire together", () => {
       const machine = machineWith(leases, keys, key);
       while (machine.size > 0) {
         const { size } = machine;
-        const { commands = [] } = machine.due(1_600, 1) ?? {};
+        const { commands = [] } = machine.dueCommands(1_600, 1) ?? {};
         assert(commands.length <= 10, `${commands.length} log entries`);
         // The next step waits for this one, so other commands come in between.
-        assertEquals(machine.due(1_600, 1)?.commands, []);
+        assertEquals(machine.dueCommands(1_600, 1)?.commands, []);
         apply(machine, commands);
         const removed = size - machine.size;
         assert(removed > 0 && removed <= MAX_LEASE_KEYS, `${removed} keys`);
@@ -359,10 +359,10 @@ describe("Many leases that expire together", () => {
   it("spare a lease that is renewed before its step is applied", () => {
     const machine = machineWith(12_000, 1);
     const renew = (lease: number) => ({ type: "renew", lease } as const);
-    const { commands = [] } = machine.due(1_600, 1) ?? {};
+    const { commands = [] } = machine.dueCommands(1_600, 1) ?? {};
     apply(machine, [renew(2), renew(11_000), ...commands]);
     for (let step = 0; step < 3; step++) {
-      apply(machine, machine.due(1_600, 1)?.commands ?? []);
+      apply(machine, machine.dueCommands(1_600, 1)?.commands ?? []);
     }
     const answer = machine.query({ type: "leaseIds" });
     assertEquals(answer, { type: "leaseIds", leases: [2, 11_000] });
@@ -370,10 +370,10 @@ describe("Many leases that expire together", () => {
 
   it("get their full time again if the leader changes between two steps", () => {
     const machine = machineWith(12_000, 1);
-    apply(machine, machine.due(1_600, 1)?.commands ?? []);
+    apply(machine, machine.dueCommands(1_600, 1)?.commands ?? []);
     assert(machine.size > 0);
     for (const now of [1_600, 2_000, 2_600]) {
-      assertEquals(machine.due(now, 2)?.commands, []);
+      assertEquals(machine.dueCommands(now, 2)?.commands, []);
     }
   });
 });

@@ -21,7 +21,7 @@ function run(
     return results[0]?.[0];
   };
   const result = apply(command);
-  for (const due of leader.due(0, 1)?.commands ?? []) apply(due);
+  for (const due of leader.dueCommands(0, 1)?.commands ?? []) apply(due);
   return result;
 }
 

@@ -87,7 +87,7 @@ describe("KvMachine.snapshot()", () => {
 
   it("includes the revision counter, which can be higher than all stored revisions", async () => {
     const machine = filled();
-    machine.skip(10 ** 12);
+    machine.skipRevisions(10 ** 12);
     const copy = await restored(await readAll(machine.snapshot()));
     assertEquals(copy.checksum(), machine.checksum());
     for (const each of [machine, copy]) {

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { defineMachine } from "../../../src/machines/define_machine.ts";
 import {
-  type Applied,
+  type CommittedCommand,
   type DueCommands,
   type SimFailure,
   type SimOverrides,
@@ -121,7 +121,7 @@ describe("simulate() with a user's state machine", () => {
     /** Answers queries with an object that contains the latest index. */
     class Indexed extends Adder {
       readonly #latest = { index: 0 };
-      protected override add({ index }: Applied<number>): number {
+      protected override add({ index }: CommittedCommand<number>): number {
         return this.#latest.index = this.sum = index;
       }
       protected override read(text: string): void {
@@ -183,7 +183,9 @@ describe("simulate() with a user's state machine", () => {
         this.#isOpen = false;
         closeCount++;
       }
-      override apply(entries: readonly Applied<number>[]): Promise<number[]> {
+      override apply(
+        entries: readonly CommittedCommand<number>[],
+      ): Promise<number[]> {
         assert(this.#isOpen);
         return super.apply(entries);
       }
@@ -205,7 +207,9 @@ describe("simulate() with a user's state machine", () => {
     const runWith = async (turns: readonly number[]) => {
       const later = slowly(turns);
       class Slow extends Adder {
-        override apply(entries: readonly Applied<number>[]): Promise<number[]> {
+        override apply(
+          entries: readonly CommittedCommand<number>[],
+        ): Promise<number[]> {
           return super.apply(entries).then(later);
         }
         override query(): Promise<number> {
@@ -315,11 +319,11 @@ describe("simulate() with a user's state machine", () => {
   it("accepts commands that the leader proposes because time has passed", async () => {
     let applied = 0;
     class Ticking extends Adder {
-      protected override add(entry: Applied<number>): number {
+      protected override add(entry: CommittedCommand<number>): number {
         if (entry.command === 1_000) applied++;
         return super.add(entry);
       }
-      due(now: number): DueCommands<number> {
+      dueCommands(now: number): DueCommands<number> {
         const isDue = now % 1_000 < 100;
         return { commands: isDue ? [1_000] : [], nextAt: now + 100 };
       }
@@ -353,7 +357,7 @@ describe("simulate() with a user's state machine", () => {
   it("detects a machine that reads the clock (H127)", async () => {
     class Late extends Adder {
       #changedAt = 0;
-      protected override add(entry: Applied<number>): number {
+      protected override add(entry: CommittedCommand<number>): number {
         if (entry.index >= FIRST_BAD_INDEX) this.#changedAt = performance.now();
         return super.add(entry);
       }
@@ -373,7 +377,7 @@ describe("simulate() with a user's state machine", () => {
   it("detects a machine whose checksum depends on random numbers", async () => {
     class Dicing extends Adder {
       #drawn = 0;
-      protected override add(entry: Applied<number>): number {
+      protected override add(entry: CommittedCommand<number>): number {
         if (entry.index >= FIRST_BAD_INDEX) this.#drawn = Math.random();
         return super.add(entry);
       }
@@ -409,7 +413,7 @@ describe("simulate() with a user's state machine", () => {
      */
     class Queue extends Adder {
       #waiting = new Set<number>();
-      protected override add({ command }: Applied<number>): number {
+      protected override add({ command }: CommittedCommand<number>): number {
         this.#waiting.add(command);
         const [first = 0] = this.#waiting;
         if (this.#waiting.size > 4) this.#waiting.delete(first);
@@ -437,7 +441,7 @@ describe("simulate() with a user's state machine", () => {
   it("detects a machine whose `restore` forgets data that only queries use", async () => {
     class Counting extends Adder {
       #count = 0;
-      protected override add(entry: Applied<number>): number {
+      protected override add(entry: CommittedCommand<number>): number {
         this.#count++;
         return super.add(entry);
       }
@@ -456,7 +460,7 @@ describe("simulate() with a user's state machine", () => {
   it("detects results whose `Date` values differ between members", async () => {
     class Dated extends Adder {
       override async apply(
-        entries: readonly Applied<number>[],
+        entries: readonly CommittedCommand<number>[],
       ): Promise<number[]> {
         const results = await super.apply(entries);
         // The declared result type is `number`, so `Date` values need a cast.

@@ -5,7 +5,8 @@ import { defineMachine } from "../../../src/machines/define_machine.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { nameWithBeginning } from "../../../src/rsm/forgotten_clients.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
-import { CommandCodec, encodeNote } from "../../../src/rsm/command_codec.ts";
+import { CommandCodec } from "../../../src/rsm/command_codec.ts";
+import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
 import type { EntryEffect } from "../../../src/testing/sim/machine.ts";
@@ -203,9 +204,9 @@ describe("SessionChecks", () => {
       session.applied(view, command(index, `a/${index}`), applied(index));
     }
     const limits = parseLimits({ maxResultsPerClient: 2 });
-    const data = encodeNote({ type: "limits", limits });
-    const note: Entry = { type: "command", term: 1, index: 4, data };
-    session.applied(view, note, { type: "none" });
+    const data = encodeControlEntry({ type: "limits", limits });
+    const control: Entry = { type: "command", term: 1, index: 4, data };
+    session.applied(view, control, { type: "none" });
     const late = command(5, "a/1");
     session.applied(view, late, { type: "refused", error: expired });
     assertFails(

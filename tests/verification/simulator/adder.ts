@@ -5,7 +5,7 @@
  * @module
  */
 import type {
-  Applied,
+  CommittedCommand,
   HistoryEntry,
   Schema,
   SnapshotSource,
@@ -21,7 +21,7 @@ export class Adder implements StateMachine<number, number, "sum", number> {
   readonly command: Schema<number> = { parse: Number };
   protected sum = 0;
 
-  async apply(entries: readonly Applied<number>[]): Promise<number[]> {
+  async apply(entries: readonly CommittedCommand<number>[]): Promise<number[]> {
     const results: number[] = [];
     for (const entry of entries) {
       await Promise.resolve();
@@ -52,7 +52,7 @@ export class Adder implements StateMachine<number, number, "sum", number> {
   }
 
   /** Applies one command. */
-  protected add({ command }: Applied<number>): number {
+  protected add({ command }: CommittedCommand<number>): number {
     return this.sum += command;
   }
 

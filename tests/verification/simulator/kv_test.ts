@@ -38,7 +38,9 @@ function put(key: string): KvCommand {
  * Runs simulations in which a method of the machine is replaced. Returns the
  * message of the first failure.
  */
-async function failureWith<Name extends "apply" | "due" | "query" | "watch">(
+async function failureWith<
+  Name extends "apply" | "dueCommands" | "query" | "watch",
+>(
   name: Name,
   replace: (original: KvMachine[Name]) => KvMachine[Name],
 ): Promise<string> {
@@ -143,7 +145,7 @@ describe("KvMachine in the simulator", () => {
 describe("simulateKv()", () => {
   it("detects leases that end early", async () => {
     const message = await failureWith(
-      "due",
+      "dueCommands",
       (due) =>
         function (this: KvMachine, now, term) {
           return due.call(this, now * 2, term);
@@ -154,7 +156,7 @@ describe("simulateKv()", () => {
 
   it("detects leases that end late", async () => {
     const message = await failureWith(
-      "due",
+      "dueCommands",
       (due) =>
         function (this: KvMachine, now, term) {
           return due.call(this, now / 3, term);

@@ -332,7 +332,7 @@ describe("EtcdServer", () => {
     onOneMember(async ({ client, machine }) => {
       const key = bytes("a");
       await client.call(put, { key });
-      machine.skip(1_000);
+      machine.skipRevisions(1_000);
       const { revision } = machine;
       const { kvs } = await client.call(range, { key, revision });
       assertEquals(kvs.length, 1);

@@ -1,7 +1,7 @@
 /** Tests servers that replay an outdated list of groups after a restart. */
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import type { Applied } from "@balsa/raft";
+import type { CommittedCommand } from "@balsa/raft";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { createdAt } from "../../../../examples/kv/groups/list.ts";
 import { GroupServers } from "../group_servers.ts";
@@ -16,7 +16,7 @@ class HeldReplay {
   readonly newFirst = (): KvMachine => {
     const machine = new KvMachine();
     const apply = machine.apply.bind(machine);
-    const held = async (entries: readonly Applied<KvCommand>[]) => {
+    const held = async (entries: readonly CommittedCommand<KvCommand>[]) => {
       const results = [];
       for (const entry of entries) {
         results.push(...apply([entry]));

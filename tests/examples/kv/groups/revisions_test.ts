@@ -67,7 +67,7 @@ for (const size of [1, 3]) {
       withSeventh(async (servers) => {
         await servers.ok("PUT", "/groups/7/kv/a", "first");
         for (const { groups } of servers.running.values()) {
-          groups.get(7)?.machine.skip(5e9);
+          groups.get(7)?.machine.skipRevisions(5e9);
         }
         await assertNewNumbers(servers, await use(servers));
       }));

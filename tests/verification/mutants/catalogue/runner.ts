@@ -111,8 +111,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/rsm/machine_runner_test.ts"],
     patches: [{
       file: RUNNER,
-      find: `this.#take(note, entry, held ? undefined : batch);`,
-      replace: `this.#take(note, entry, batch);`,
+      find: `this.#take(control, entry, held ? undefined : batch);`,
+      replace: `this.#take(control, entry, batch);`,
     }],
   },
   {

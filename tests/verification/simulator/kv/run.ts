@@ -13,7 +13,7 @@ import {
   type KvResult,
 } from "../../../../src/machines/kv/mod.ts";
 import {
-  type Applied,
+  type CommittedCommand,
   drawOptions,
   type DueCommands,
   type MachineOwner,
@@ -181,7 +181,7 @@ class SimulatedStore {
   }
 
   #note(
-    entries: readonly Applied<KvCommand>[],
+    entries: readonly CommittedCommand<KvCommand>[],
     results: readonly KvResult[],
   ): void {
     for (const [at, entry] of entries.entries()) {
@@ -224,7 +224,7 @@ class SimulatedStore {
 /** What a machine reports. */
 interface MachineObserver {
   readonly applied: (
-    entries: readonly Applied<KvCommand>[],
+    entries: readonly CommittedCommand<KvCommand>[],
     results: readonly KvResult[],
   ) => void;
   readonly decided: (command: KvCommand, term: number) => void;
@@ -238,18 +238,18 @@ class ObservedMachine extends KvMachine {
     this.#observer = observer;
   }
 
-  override apply(entries: readonly Applied<KvCommand>[]): KvResult[] {
+  override apply(entries: readonly CommittedCommand<KvCommand>[]): KvResult[] {
     const results = super.apply(entries);
     this.#observer.applied(entries, results);
     return results;
   }
 
-  override due(
+  override dueCommands(
     now: number,
     term: number,
     stalledMs: number,
   ): DueCommands<KvCommand> | undefined {
-    const due = super.due(now, term, stalledMs);
+    const due = super.dueCommands(now, term, stalledMs);
     for (const command of due?.commands ?? []) {
       const parts = command.type === "batch" ? command.commands : [command];
       for (const part of parts) this.#observer.decided(part, term);

@@ -1,0 +1,256 @@
+/**
+ * Control entries: log entries that the library writes for itself. They reach
+ * the log like commands, as the CBOR array `[type code, content]`.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { copyBytes, encodeCborBriefly } from "../codec/cbor.ts";
+import { parseFeatures } from "../codec/schema.ts";
+import { RaftError } from "../contracts/errors.ts";
+import type { LogIndex, MemberId } from "../core/types.ts";
+import {
+  limitsFromArray,
+  limitsToArray,
+  type SessionLimits,
+} from "./limits.ts";
+import { isClientId } from "./session_ref.ts";
+
+/**
+ * The control entries that change the session table or its results.
+ */
+export type SessionControlEntry =
+  | {
+    /** Limits that apply to the session table from this entry on. */
+    readonly type: "limits";
+    readonly limits: SessionLimits;
+  }
+  | {
+    /** The result of an earlier command, see `MachineRunner.resultEntry`. */
+    readonly type: "result";
+    readonly client: string;
+    readonly sequence: number;
+    readonly result: Uint8Array;
+  }
+  | {
+    /** The group forgets this client, see `RaftGroup.clearClient`. */
+    readonly type: "clear";
+    readonly client: string;
+  };
+
+/** All members know these features, so the group can use them from now on. */
+export interface FeaturesEntry {
+  readonly type: "features";
+  readonly names: readonly string[];
+}
+
+/**
+ * Written to the log after the group was restored from an earlier state. The
+ * next `count` revisions may already have been used, so the machines skip them.
+ * See `skipRevisions` of `StateMachine`.
+ */
+export interface SkipEntry {
+  readonly type: "skip";
+  /** A safe integer ≥ 0. */
+  readonly count: number;
+}
+
+/** Makes every member compute the checksum of its state at this entry. */
+export interface CheckEntry {
+  readonly type: "check";
+}
+
+/**
+ * Reports the checksum that `member` computed for the {@linkcode CheckEntry} at
+ * `index`.
+ */
+export interface ChecksumEntry {
+  readonly type: "checksum";
+  readonly index: LogIndex;
+  readonly member: MemberId;
+  /** An unsigned 32-bit integer. */
+  readonly checksum: number;
+  /**
+   * The other members from whose snapshots this state descends, unless a
+   * comparison has confirmed it since.
+   */
+  readonly copiedFrom: readonly MemberId[];
+}
+
+/**
+ * Makes `member` and `other` capture the items of their state at this entry. The
+ * checksum of `member` is wrong, and `other` helps to find out why. See
+ * `src/host/member/difference_search.ts`.
+ */
+export interface CompareEntry {
+  readonly type: "compare";
+  readonly member: MemberId;
+  readonly other: MemberId;
+}
+
+/**
+ * Describes the wrong state, as captured at the {@linkcode CompareEntry} at
+ * `index`.
+ */
+export interface BlocksEntry {
+  readonly type: "blocks";
+  readonly index: LogIndex;
+  /** The checksum of each block of items, an unsigned 32-bit integer. */
+  readonly checksums: readonly number[];
+}
+
+/**
+ * The first block of the other member that differs. If no block differs, the
+ * last block of the other member.
+ */
+export interface ItemsEntry {
+  readonly type: "items";
+  /** Index of the {@linkcode CompareEntry}. */
+  readonly index: LogIndex;
+  /** Number of items before the block. */
+  readonly from: number;
+  /** The key and the checksum of each item. */
+  readonly items: readonly (readonly [key: string, checksum: number])[];
+}
+
+/** The entries with which the members compare their states. */
+export type StateControlEntry =
+  | CheckEntry
+  | ChecksumEntry
+  | CompareEntry
+  | BlocksEntry
+  | ItemsEntry;
+
+/** An entry that the library writes for itself. No machine applies it. */
+export type ControlEntry =
+  | SessionControlEntry
+  | FeaturesEntry
+  | SkipEntry
+  | StateControlEntry;
+
+/** The type codes in the log. They must never change. */
+const CODES = {
+  limits: 1,
+  result: 2,
+  skip: 3,
+  check: 4,
+  checksum: 5,
+  clear: 6,
+  compare: 7,
+  blocks: 8,
+  items: 9,
+  features: 10,
+} as const;
+
+const count = z.int().min(0);
+const client = z.string().refine(isClientId);
+
+/** The schema of the content of each type, the inverse of `contentOf`. */
+const CONTENTS: Readonly<Record<number, z.ZodType<ControlEntry>>> = {
+  [CODES.limits]: z.array(count)
+    .transform((values) => ({
+      type: "limits" as const,
+      limits: limitsFromArray(values),
+    })),
+  [CODES.result]: z.tuple([client, count, z.instanceof(Uint8Array)])
+    .transform(([client, sequence, result]) => ({
+      type: "result" as const,
+      client,
+      sequence,
+      result: copyBytes(result),
+    })),
+  [CODES.skip]: count.transform((count) => ({ type: "skip" as const, count })),
+  [CODES.check]: z.null().transform(() => ({ type: "check" as const })),
+  [CODES.checksum]: z.tuple([count, count, count], count)
+    .transform(([index, member, checksum, ...copiedFrom]) => ({
+      type: "checksum" as const,
+      index,
+      member,
+      checksum,
+      copiedFrom,
+    })),
+  [CODES.clear]: client.transform((client) => ({
+    type: "clear" as const,
+    client,
+  })),
+  [CODES.compare]: z.tuple([count, count])
+    .transform(([member, other]) => ({
+      type: "compare" as const,
+      member,
+      other,
+    })),
+  [CODES.blocks]: z.tuple([count, z.array(count)])
+    .transform(([index, checksums]) => ({
+      type: "blocks" as const,
+      index,
+      checksums,
+    })),
+  [CODES.items]: z.tuple([count, count, z.array(z.tuple([z.string(), count]))])
+    .transform(([index, from, items]) => ({
+      type: "items" as const,
+      index,
+      from,
+      items,
+    })),
+  [CODES.features]: z.unknown()
+    .transform((names) => ({
+      type: "features" as const,
+      names: parseFeatures(names),
+    })),
+};
+
+/** Encodes a control entry as the data of a log entry. */
+export function encodeControlEntry(entry: ControlEntry): Uint8Array {
+  return copyBytes(encodeCborBriefly([CODES[entry.type], contentOf(entry)]));
+}
+
+/**
+ * Returns the control entry that a decoded array describes.
+ *
+ * @throws {RaftError} `unsupportedFormat` if a later version wrote it.
+ * @throws {Error} If it is malformed.
+ */
+export function controlEntryFrom(
+  [code, content]: readonly unknown[],
+): ControlEntry {
+  try {
+    const schema = CONTENTS[z.int().min(1).parse(code)];
+    if (schema !== undefined) return schema.parse(content);
+  } catch (cause) {
+    throw new Error("Cannot decode a log entry: it is malformed", { cause });
+  }
+  throw writtenLater(`it is a control entry of type ${code}`);
+}
+
+/** Returns the error for a form of entry that this version does not know. */
+export function writtenLater(what: string): RaftError {
+  return new RaftError(
+    "unsupportedFormat",
+    `Cannot decode a log entry: a later version of Balsa wrote it (${what})`,
+  );
+}
+
+function contentOf(entry: ControlEntry): unknown {
+  switch (entry.type) {
+    case "limits":
+      return limitsToArray(entry.limits);
+    case "result":
+      return [entry.client, entry.sequence, entry.result];
+    case "skip":
+      return entry.count;
+    case "check":
+      return null;
+    case "checksum":
+      return [entry.index, entry.member, entry.checksum, ...entry.copiedFrom];
+    case "clear":
+      return entry.client;
+    case "compare":
+      return [entry.member, entry.other];
+    case "blocks":
+      return [entry.index, entry.checksums];
+    case "items":
+      return [entry.index, entry.from, entry.items];
+    case "features":
+      return entry.names;
+  }
+}
