@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { PRODUCTION, PROFILE, type Profile } from "./profile.ts";
 
 /** The settings of one member. {@linkcode DEFAULT_CONFIG} has the defaults. */
 export interface CoreConfig {
@@ -108,50 +109,21 @@ export interface CoreConfig {
    */
   readonly forwardProposals: boolean;
   /**
-   * What a leader does when it applies its own removal or demotion (thesis
-   * §4.2.2). `"handOver"`: it does not count itself in quorums, and continues
-   * to lead until another voter takes over or four election timeouts have
-   * passed. `true`: it steps down immediately. `false`: it continues to lead.
+   * Whether the group is protected against members whose disk was replaced by
+   * an empty one, and which therefore lack entries that they have acknowledged
+   * (H80):
    *
-   * @default {"handOver"}
-   */
-  readonly stepDownOnRemoval: boolean | "handOver";
-  /**
-   * Whether a founding member with an empty log votes only for candidates with
-   * an empty log, until a leader has brought the member up to date. This
-   * protects the group if the member's disk was replaced, because the member
-   * then lacks entries that it has acknowledged.
+   * - The first election needs the votes of all initial members. A member that
+   *   has entries never votes for a candidate without any, so members with empty
+   *   disks cannot bootstrap the group a second time, even as a majority.
+   * - An initial member with an empty log votes only for candidates with an
+   *   empty log, until a leader has brought it up to date.
    *
-   * Without `unanimousBootstrap`, the guard has a disadvantage: if the leader
-   * dies before a founding member has started, this member cannot vote for a new
-   * leader.
+   * With `false`, a majority of the initial members can bootstrap the group.
    *
    * @default {true}
    */
   readonly guardEmptyLog: boolean;
-  /**
-   * Whether the first election of a group needs the votes of all initial
-   * members. A member that has entries never votes for a candidate without any,
-   * so members that restart with empty disks cannot bootstrap the group a second
-   * time, even if they are a majority (H80). `RaftHost` always turns this on.
-   *
-   * @default {false}
-   */
-  readonly unanimousBootstrap: boolean;
-  /**
-   * Which membership changes a leader refuses.
-   *
-   * - `true`: changes that do not fit the configuration or put its quorum at
-   *   risk. Removed ids cannot return, and removed members are notified.
-   * - `"pending"`: any change while an earlier change may be unapplied. In a
-   *   joint configuration, the leader refuses every change except the one that
-   *   ends the joint configuration. Outside of a joint configuration, the
-   *   leader refuses a change without steps. Removed ids may return.
-   * - `false`: none. A change that does not fit has no effect when applied.
-   *
-   * @default {true}
-   */
-  readonly validateConfChanges: boolean | "pending";
   /**
    * Milliseconds for which a follower ignores candidates after each contact
    * with its leader, even after a restart. During this time the leader can
@@ -177,43 +149,6 @@ export interface CoreConfig {
    */
   readonly priorityTicks: number;
   /**
-   * Whether the size of appends adapts to each follower, silent followers get
-   * only probes, and the leader waits before it sends large entries again.
-   *
-   * @default {true}
-   */
-  readonly adaptiveFlow: boolean;
-  /**
-   * Whether a follower campaigns without waiting for its election timeout when
-   * it learns that the leader's process is gone. The option also prevents split
-   * votes when several members campaign at the same time.
-   *
-   * @default {true}
-   */
-  readonly fastFailover: boolean;
-  /**
-   * Whether other members may have other values of `preVote` and `checkQuorum`.
-   *
-   * With this option, this member sends its term to every leader or candidate
-   * that has an older term. A leader with `checkQuorum` ignores vote requests,
-   * so it needs this message to learn the newer term. If this member has both
-   * settings off, it sends the message only while it knows no leader.
-   *
-   * Without this option, this member sends the message only to leaders, and
-   * only if `preVote` or `checkQuorum` is on.
-   *
-   * @default {true}
-   */
-  readonly mixedSettings: boolean;
-  /**
-   * Whether answers to vote requests contain the last committed entry. From
-   * this entry, a candidate can learn that a change of the voters is committed.
-   * Otherwise, it may wait for the votes of members that are no longer voters.
-   *
-   * @default {true}
-   */
-  readonly tellCommit: boolean;
-  /**
    * Idle ticks after which a leader puts its group to sleep. 0 turns this off.
    * Must be at least `electionTicks`, so that the leader has heard from a
    * quorum in the meantime. The group can sleep even if some members do not
@@ -234,6 +169,17 @@ export interface CoreConfig {
   readonly stallTicks: number;
 }
 
+/** The settings that differ from the defaults, as tests may give them. */
+export interface ConfigOverrides extends Partial<CoreConfig> {
+  readonly [PROFILE]?: Partial<Profile>;
+}
+
+/** Returns the rules that a member with these settings follows. */
+export function profileOf(config: ConfigOverrides): Profile {
+  const rules = config[PROFILE];
+  return rules === undefined ? PRODUCTION : { ...PRODUCTION, ...rules };
+}
+
 /** The defaults of {@linkcode CoreConfig}. */
 export const DEFAULT_CONFIG: CoreConfig = {
   electionTicks: 10,
@@ -250,17 +196,10 @@ export const DEFAULT_CONFIG: CoreConfig = {
   maxPendingReads: 65_536,
   asyncStorageWrites: true,
   forwardProposals: true,
-  stepDownOnRemoval: "handOver",
   guardEmptyLog: true,
-  unanimousBootstrap: false,
-  validateConfChanges: true,
   leaseMs: 0,
   priority: 0,
   priorityTicks: 40,
-  adaptiveFlow: true,
-  fastFailover: true,
-  mixedSettings: true,
-  tellCommit: true,
   quiesceTicks: 0,
   stallTicks: 20,
 };
@@ -286,25 +225,13 @@ const COUNTS_OR_ZERO = [
   "stallTicks",
 ] as const;
 
-const SWITCH = [true, false] as const;
-
-/** The allowed values of all options that are not numbers. */
-const CHOICES: {
-  readonly [Name in keyof CoreConfig]?: readonly CoreConfig[Name][];
-} = {
-  preVote: SWITCH,
-  checkQuorum: SWITCH,
-  asyncStorageWrites: SWITCH,
-  forwardProposals: SWITCH,
-  stepDownOnRemoval: [...SWITCH, "handOver"],
-  guardEmptyLog: SWITCH,
-  unanimousBootstrap: SWITCH,
-  validateConfChanges: [...SWITCH, "pending"],
-  adaptiveFlow: SWITCH,
-  fastFailover: SWITCH,
-  mixedSettings: SWITCH,
-  tellCommit: SWITCH,
-};
+const SWITCHES = [
+  "preVote",
+  "checkQuorum",
+  "asyncStorageWrites",
+  "forwardProposals",
+  "guardEmptyLog",
+] as const;
 
 /**
  * Fills in the defaults and checks all options.
@@ -313,23 +240,20 @@ const CHOICES: {
  * @throws {RangeError} If a value is not allowed, or if two options contradict
  * each other.
  */
-export function resolveConfig(overrides: Partial<CoreConfig>): CoreConfig {
-  const config: CoreConfig = { ...DEFAULT_CONFIG, ...overrides };
+export function resolveConfig(overrides: ConfigOverrides): CoreConfig {
+  const config = { ...DEFAULT_CONFIG, ...overrides };
   for (const name of Object.keys(overrides)) {
     if (Object.hasOwn(DEFAULT_CONFIG, name)) continue;
     throw new TypeError(
       `Cannot configure the core: there is no option "${name}"`,
     );
   }
-  for (const [name, choices] of Object.entries(CHOICES)) {
-    const value: unknown = Reflect.get(config, name);
-    if (choices.some((choice) => choice === value)) continue;
+  for (const name of SWITCHES) {
+    if (typeof config[name] === "boolean") continue;
     throw new RangeError(
       `Cannot configure the core: ${name} is ${
-        JSON.stringify(value)
-      }, expected one of ${
-        choices.map((one) => JSON.stringify(one)).join(", ")
-      }`,
+        JSON.stringify(config[name])
+      }, expected one of true, false`,
     );
   }
   for (const name of COUNTS) assertAtLeast(name, config[name], 1);

@@ -57,8 +57,8 @@ export function isBootstrapping(conf: ConfState, lastIndex: LogIndex): boolean {
   return conf.voters.length > 1 && lastIndex <= (conf.restoredThrough ?? 0);
 }
 
-function needsAllVotes({ config, log, tracker }: Raft): boolean {
-  return config.unanimousBootstrap &&
+function needsAllVotes({ config, log, profile, tracker }: Raft): boolean {
+  return config.guardEmptyLog && profile.unanimousBootstrap &&
     isBootstrapping(tracker.conf, log.lastIndex);
 }
 
@@ -91,8 +91,8 @@ function campaign(raft: Raft, kind: CampaignKind): void {
  * request, this member would have to wait for its next election timeout.
  */
 export function repeatPreVotes(raft: Raft): void {
-  const { config, electionElapsed, log, term, tracker } = raft;
-  if (!config.fastFailover) return;
+  const { config, electionElapsed, log, profile, term, tracker } = raft;
+  if (!profile.fastFailover) return;
   if (electionElapsed !== config.heartbeatTicks + 1) return;
   for (const to of allVoters(tracker.conf)) {
     if (to === raft.id || tracker.votes.has(to)) continue;
@@ -166,9 +166,9 @@ export function handleVoteRequest(
   });
 }
 
-function commitNews({ config, log }: Raft): { committed?: EntryId } {
+function commitNews({ log, profile }: Raft): { committed?: EntryId } {
   const term = log.runs.termAt(log.commitIndex) ?? 0;
-  if (!config.tellCommit || term === 0) return {};
+  if (!profile.tellCommit || term === 0) return {};
   return { committed: { term, index: log.commitIndex } };
 }
 
@@ -181,7 +181,7 @@ export function learnCommit(
   raft: Raft,
   { committed }: RequestVoteResponse | RequestPreVoteResponse,
 ): void {
-  if (committed === undefined || !raft.config.tellCommit) return;
+  if (committed === undefined || !raft.profile.tellCommit) return;
   if (raft.liveLeader !== null || !raft.log.matches(committed)) return;
   raft.log.commitTo(committed.index);
 }

@@ -23,8 +23,8 @@ const HEARTBEATS_PER_RANK = 2;
 
 /** See `RawNode.suspectLeader`. */
 export function suspectLeader(raft: Raft, id: MemberId): void {
-  const { config, suspicion } = raft;
-  if (!config.fastFailover || !config.checkQuorum) return;
+  const { config, profile, suspicion } = raft;
+  if (!profile.fastFailover || !config.checkQuorum) return;
   if (raft.role !== "follower" || raft.leader !== id) return;
   if (suspicion.of === id) return;
   suspicion.of = id;
@@ -64,7 +64,7 @@ export function holdPreVote(
   message: RequestVote | RequestPreVote,
 ): void {
   if (message.type !== "requestPreVote" || raft.role !== "follower") return;
-  if (raft.config.fastFailover) raft.suspicion.held = message;
+  if (raft.profile.fastFailover) raft.suspicion.held = message;
 }
 
 /**
@@ -94,8 +94,8 @@ export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
  *   receives the request of this member.
  */
 export function settleTie(raft: Raft, message: RequestPreVote): boolean {
-  const { config, log, role, term, tracker } = raft;
-  if (role !== "preCandidate" || !config.fastFailover) return true;
+  const { log, profile, role, term, tracker } = raft;
+  if (role !== "preCandidate" || !profile.fastFailover) return true;
   if (message.term !== term + 1) return true;
   if (!isVoter(tracker.conf, message.from)) return true;
   // Witnesses never campaign. They only ask whether they were removed.

@@ -5,7 +5,7 @@
  * @module
  */
 import type { StateVisitor } from "./state_dump.ts";
-import type { CoreConfig } from "./config.ts";
+import { type CoreConfig, profileOf } from "./config.ts";
 import { assertInvariant } from "./invariant.ts";
 import type { LogIndex } from "./types.ts";
 
@@ -150,11 +150,10 @@ export class BatchSize {
   #cutAt: LogIndex = 0;
 
   constructor(config: CoreConfig) {
+    const { adaptiveFlow } = profileOf(config);
     this.#most = config.maxAppendBytes;
-    this.#least = config.adaptiveFlow
-      ? Math.min(LEAST_BYTES, this.#most)
-      : this.#most;
-    this.bytes = config.adaptiveFlow
+    this.#least = adaptiveFlow ? Math.min(LEAST_BYTES, this.#most) : this.#most;
+    this.bytes = adaptiveFlow
       ? Math.min(INITIAL_BYTES, this.#most)
       : this.#most;
   }
@@ -221,7 +220,8 @@ export class Delivery {
   #bytesPerTick: number;
   readonly #maxBytesPerTick: number;
 
-  constructor({ adaptiveFlow }: CoreConfig) {
+  constructor(config: CoreConfig) {
+    const { adaptiveFlow } = profileOf(config);
     this.#maxBytesPerTick = adaptiveFlow ? MAX_BYTES_PER_TICK : Infinity;
     this.#bytesPerTick = this.#maxBytesPerTick;
   }

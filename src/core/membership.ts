@@ -70,7 +70,7 @@ export function proposeForwardedChange(
   const { change, force } = proposed;
   const { conf, progress } = raft.tracker;
   const mayCheck = raft.role === "leader" && force !== true &&
-    raft.config.validateConfChanges === true;
+    raft.profile.validateConfChanges === true;
   const late = change.steps.filter(({ node, type }) =>
     type === "addVoter" && !isVoter(conf, node) && !isCaughtUp(raft, node)
   );
@@ -86,10 +86,10 @@ export function proposeForwardedChange(
 }
 
 function objectionTo(raft: Raft, proposed: ProposedChange): DropReason | null {
-  const { config, tracker } = raft;
-  if (config.validateConfChanges === false) return null;
+  const { profile, tracker } = raft;
+  if (profile.validateConfChanges === false) return null;
   if (raft.pendingConfIndex > raft.log.appliedIndex) return "changePending";
-  if (config.validateConfChanges === "pending") {
+  if (profile.validateConfChanges === "pending") {
     return isJoint(tracker.conf) === leavesJoint(proposed.change)
       ? null
       : "changePending";
@@ -256,7 +256,7 @@ function switchTo(raft: Raft, conf: ConfState): void {
 
 /** Called when a change removes the leader's vote (thesis §4.2.2). */
 function handleLostVote(raft: Raft, before: ConfState): void {
-  switch (raft.config.stepDownOnRemoval) {
+  switch (raft.profile.stepDownOnRemoval) {
     case "handOver":
       if (isVoter(before, raft.id)) beginHandOver(raft);
       return;

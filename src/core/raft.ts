@@ -10,7 +10,7 @@
  * @module
  */
 import type { StateVisitor } from "./state_dump.ts";
-import { type CoreConfig, resolveConfig } from "./config.ts";
+import { type CoreConfig, profileOf, resolveConfig } from "./config.ts";
 import { assertInvariant } from "./invariant.ts";
 import {
   Departure,
@@ -36,6 +36,7 @@ import type {
   SoftState,
   Term,
 } from "./types.ts";
+import type { Profile } from "./profile.ts";
 
 /** What a member needs to start. */
 export interface RaftOptions {
@@ -53,6 +54,8 @@ export interface RaftOptions {
 export class Raft {
   readonly id: MemberId;
   readonly config: CoreConfig;
+  /** The rules that only tests can turn off. */
+  readonly profile: Profile;
   readonly log: RaftLog;
   readonly tracker: Tracker;
   /** Reads that wait until this leader has confirmed its leadership. */
@@ -189,6 +192,7 @@ export class Raft {
     this.id = id;
     this.readOnly = new ReadOnly(id);
     this.config = resolveConfig(options.config ?? {});
+    this.profile = profileOf(this.config);
     this.#random = options.random;
     this.log = new RaftLog(restored, this.config);
     const known = restored.conf;

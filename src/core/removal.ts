@@ -15,7 +15,7 @@ import type { MemberId } from "./types.ts";
  * not notified of their removal either.
  */
 export function isBarred(raft: Raft, id: MemberId): boolean {
-  return raft.config.validateConfChanges === true &&
+  return raft.profile.validateConfChanges === true &&
     raft.tracker.conf.removed.includes(id);
 }
 
@@ -24,7 +24,7 @@ export function isBarred(raft: Raft, id: MemberId): boolean {
  */
 export function isHandingOver(raft: Raft): boolean {
   return raft.role === "leader" &&
-    raft.config.stepDownOnRemoval === "handOver" &&
+    raft.profile.stepDownOnRemoval === "handOver" &&
     !isVoter(raft.tracker.conf, raft.id);
 }
 
@@ -82,8 +82,8 @@ function requestPreVote(raft: Raft, to: MemberId): void {
 
 /** Called when a voter asks this leader for a pre-vote; see `askForProof`. */
 export function proveRemovals(raft: Raft): void {
-  const { config, log, tracker } = raft;
-  if (config.validateConfChanges !== true) return;
+  const { log, profile, tracker } = raft;
+  if (profile.validateConfChanges !== true) return;
   const isPending = log.lastProofIndex > log.commitIndex;
   if (tracker.conf.removed.length > 0 && !isPending) appendProof(raft);
 }
@@ -109,9 +109,9 @@ export function rememberRemoved(raft: Raft): void {
  * committed.
  */
 export function notifyRemoved(raft: Raft): void {
-  const { confIndex, config, departure, log } = raft;
+  const { confIndex, departure, log, profile } = raft;
   const { lastRemoved, removedToNotify } = departure;
-  const lacksProof = config.validateConfChanges === true &&
+  const lacksProof = profile.validateConfChanges === true &&
     lastRemoved.length > 0 && log.lastProofIndex <= confIndex;
   if (lacksProof) appendProof(raft);
   if (removedToNotify.length === 0) return;
@@ -213,7 +213,7 @@ function tellRemoved(raft: Raft, to: MemberId): void {
 export function handleRemoved(raft: Raft, message: Removed): void {
   const { from, reason, version } = message;
   const { conf, progress } = raft.tracker;
-  if (raft.config.validateConfChanges !== true) return;
+  if (raft.profile.validateConfChanges !== true) return;
   if (reason === "otherMembers") return;
   if (reason === "otherGroup") {
     const sender = progress.get(from);
@@ -272,7 +272,7 @@ export function tickDeparture(raft: Raft): void {
  * removed.
  */
 function cannotLearnOfRemoval(raft: Raft): boolean {
-  return raft.config.validateConfChanges === true && !raft.promotable &&
+  return raft.profile.validateConfChanges === true && !raft.promotable &&
     raft.tracker.progress.has(raft.id) &&
     raft.electionElapsed >= raft.electionTimeout;
 }

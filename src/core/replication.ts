@@ -450,8 +450,8 @@ export function sendTimeoutNow(raft: Raft, to: MemberId): void {
  * the change removed. The removed member refuses its vote if its log has
  * entries that this member lost in the crash.
  */
-export function changeLimit({ config, log, durableCommit }: Raft): LogIndex {
-  return config.validateConfChanges !== true ||
+export function changeLimit({ durableCommit, log, profile }: Raft): LogIndex {
+  return profile.validateConfChanges !== true ||
       log.lastConfIndex <= durableCommit
     ? Infinity
     : Math.max(log.stableIndex, log.lastConfIndex);
@@ -464,10 +464,10 @@ export function changeLimit({ config, log, durableCommit }: Raft): LogIndex {
  * @param flushed The highest commit index in writes that are being flushed.
  */
 export function mustFlushChange(
-  { config, log, durableCommit }: Raft,
+  { durableCommit, log, profile }: Raft,
   flushed: LogIndex,
 ): boolean {
-  return config.validateConfChanges === true &&
+  return profile.validateConfChanges === true &&
     log.lastConfIndex <= log.commitIndex &&
     log.lastConfIndex > Math.max(durableCommit, flushed);
 }

@@ -26,7 +26,8 @@ export function visitState(
   for (const [name, value] of Object.entries<unknown>(part)) {
     // The settings never change. `Tracker` visits its maps itself.
     if (
-      name === "config" || typeof value === "function" || value instanceof Map
+      name === "config" || name === "profile" || typeof value === "function" ||
+      value instanceof Map
     ) continue;
     if (isPart(value)) visitState(value, visitor);
     else {

@@ -210,7 +210,8 @@ function acceptNewTerm(
  *   as gone.
  */
 function isSticky(raft: Raft, message: RequestVote | RequestPreVote): boolean {
-  const { checkQuorum, electionTicks, fastFailover } = raft.config;
+  const { checkQuorum, electionTicks } = raft.config;
+  const { fastFailover } = raft.profile;
   const { leader, suspicion } = raft;
   if (message.type === "requestVote" && message.transfer) return false;
   if (!checkQuorum || leader === null) return false;
@@ -222,7 +223,7 @@ function isSticky(raft: Raft, message: RequestVote | RequestPreVote): boolean {
 
 /** Handles a message with a term below this member's. */
 function answerOldTerm(raft: Raft, message: TermMessage): void {
-  const { config, id, leader, term } = raft;
+  const { config, id, leader, profile, term } = raft;
   switch (message.type) {
     case "requestVote":
     case "appendEntries":
@@ -235,9 +236,11 @@ function answerOldTerm(raft: Raft, message: TermMessage): void {
       // If this member uses neither check-quorum nor pre-vote, it answers only
       // while it has no leader. Other members may use these settings and need
       // the answer (H06).
-      if (message.type === "requestVote" && !config.mixedSettings) return;
+      if (message.type === "requestVote" && !profile.mixedSettings) {
+        return;
+      }
       if (!config.checkQuorum && !config.preVote) {
-        if (leader !== null || !config.mixedSettings) return;
+        if (leader !== null || !profile.mixedSettings) return;
       }
       raft.sendAfterPersist({
         type: "appendEntriesResponse",

@@ -86,7 +86,7 @@ function tickLeader(raft: Raft): void {
  * Steps down if the leader has not heard from a quorum since the last check.
  */
 function checkQuorum(raft: Raft): void {
-  const { config } = raft;
+  const { config, profile } = raft;
   if (!config.checkQuorum) return;
   if (!raft.tracker.quorumActive(raft.id)) {
     raft.becomeFollower(raft.term, null);
@@ -94,7 +94,7 @@ function checkQuorum(raft: Raft): void {
   }
   for (const [id, progress] of raft.tracker.progress) {
     if (id === raft.id) continue;
-    if (!progress.recentActive && config.adaptiveFlow) {
+    if (!progress.recentActive && profile.adaptiveFlow) {
       // Send a silent member only one append at a time, because appends may get
       // lost.
       reportUnreachable(raft, id);

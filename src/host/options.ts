@@ -120,11 +120,6 @@ export type CoreOptions = {
       | "asyncStorageWrites"
       | "guardEmptyLog"
       | "leaseMs"
-      | "mixedSettings"
-      | "stepDownOnRemoval"
-      | "tellCommit"
-      | "unanimousBootstrap"
-      | "validateConfChanges"
     >
   ]?: CoreConfig[Name] | undefined;
 };

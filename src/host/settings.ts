@@ -146,11 +146,6 @@ const FIXED: ReadonlySet<string> = new Set<keyof CoreConfig>([
   "asyncStorageWrites",
   "guardEmptyLog",
   "leaseMs",
-  "mixedSettings",
-  "stepDownOnRemoval",
-  "tellCommit",
-  "unanimousBootstrap",
-  "validateConfChanges",
 ]);
 
 type OwnGroupOptions = Omit<
@@ -348,7 +343,6 @@ function coreOverrides<C, R, Q, A>(
   return {
     ...overrides,
     asyncStorageWrites: true,
-    unanimousBootstrap: true,
     leaseMs: leaseMs(given, tickMs),
   };
 }

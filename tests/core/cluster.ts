@@ -7,7 +7,6 @@
  */
 import {
   type ConfState,
-  type CoreConfig,
   EMPTY_CONF,
   type Entry,
   type HardState,
@@ -20,6 +19,8 @@ import {
   type RestoredState,
   type TermRun,
 } from "../../src/core/mod.ts";
+import type { ConfigOverrides } from "../../src/core/config.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 /** The content of a member's disk. */
 export interface Disk {
@@ -29,9 +30,9 @@ export interface Disk {
 
 /** Options of a {@linkcode Cluster}. */
 export interface ClusterOptions {
-  readonly config?: Partial<CoreConfig>;
+  readonly config?: ConfigOverrides;
   /** Additional settings for individual members, by id. */
-  readonly configs?: Readonly<Record<number, Partial<CoreConfig>>>;
+  readonly configs?: Readonly<Record<number, ConfigOverrides>>;
   /** The entries with which each member starts. */
   readonly logs?: Readonly<Record<number, readonly Entry[]>>;
   readonly terms?: Readonly<Record<number, number>>;
@@ -51,7 +52,7 @@ export interface ClusterOptions {
 export class Member {
   readonly id: MemberId;
   readonly conf: ConfState;
-  readonly config: Partial<CoreConfig>;
+  readonly config: ConfigOverrides;
   node: RawNode;
   readonly disk: Disk;
   /** Readys whose write is delayed. */
@@ -73,7 +74,11 @@ export class Member {
   ) {
     this.id = id;
     this.conf = conf;
-    this.config = { ...options.config, ...options.configs?.[id] };
+    const config = { ...options.config, ...options.configs?.[id] };
+    // Directed tests cut members off from the start, and stage competing
+    // elections without preparing a log. So a majority elects the first leader.
+    const rules = { unanimousBootstrap: false, ...config[PROFILE] };
+    this.config = { ...config, [PROFILE]: rules };
     this.tailEntries = options.tailEntries ?? Infinity;
     this.disk = disk;
     this.node = this.#start();

@@ -3,6 +3,7 @@ import { assert, assertEquals } from "@std/assert";
 import type { MemberId, Message } from "../../src/core/mod.ts";
 import { bytes, Cluster, type ClusterOptions } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 /** A group whose leader has just died. */
 interface Orphans {
@@ -241,7 +242,11 @@ describe("fast failover", () => {
   });
 
   it("has no effect if fastFailover or checkQuorum is false", () => {
-    for (const config of [{ fastFailover: false }, { checkQuorum: false }]) {
+    for (
+      const config of [{ [PROFILE]: { fastFailover: false } }, {
+        checkQuorum: false,
+      }]
+    ) {
       const { cluster, heirs } = orphans(3, { config });
       for (const id of heirs) cluster.node(id).suspectLeader(1);
       cluster.settle();

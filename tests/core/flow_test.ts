@@ -10,6 +10,7 @@ import {
 } from "../../src/core/mod.ts";
 import { bytes, Cluster, log } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 const KIB = 1_024;
 
@@ -105,7 +106,9 @@ describe("BatchSize", () => {
   });
 
   it("is constant without adaptiveFlow", () => {
-    const batch = new BatchSize(resolveConfig({ adaptiveFlow: false }));
+    const batch = new BatchSize(
+      resolveConfig({ [PROFILE]: { adaptiveFlow: false } }),
+    );
     batch.shrink();
     batch.cut(1);
     batch.acknowledged(1);

@@ -3,6 +3,7 @@ import { assert, assertEquals } from "@std/assert";
 import type { MemberId, Message } from "../../src/core/mod.ts";
 import { bytes, Cluster, type ClusterOptions } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 /** Creates three members. Leader 1 proposes to remove `gone`. */
 function without(gone: MemberId, options: ClusterOptions = {}): {
@@ -419,7 +420,7 @@ describe("a message about a removal", () => {
 
   it("is not sent if the settings allow a removed member to be added again", () => {
     const cluster = new Cluster(3, {
-      config: { validateConfChanges: "pending" },
+      config: { [PROFILE]: { validateConfChanges: "pending" } },
     });
     const time = new Timeline(cluster);
     cluster.elect(1);

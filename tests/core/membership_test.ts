@@ -13,6 +13,7 @@ import {
 } from "../../src/core/mod.ts";
 import { bytes, Cluster, type ClusterOptions, restored } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 function change(
   steps: readonly ConfChangeStep[],
@@ -392,7 +393,9 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
 
   it("steps down immediately only if stepDownOnRemoval is true", () => {
     for (const stepDownOnRemoval of [true, false]) {
-      const { cluster } = led(3, { config: { stepDownOnRemoval } });
+      const { cluster } = led(3, {
+        config: { [PROFILE]: { stepDownOnRemoval } },
+      });
       cluster.drop = (message) => message.type === "timeoutNow";
       propose(cluster, 1, [{ type: "remove", node: 1 }]);
       cluster.settle();

@@ -10,6 +10,7 @@ import {
   log,
 } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 const WITNESS = 3;
 
@@ -174,7 +175,11 @@ describe("a commit in a group with witnesses", () => {
 
   it("does not wait until a data voter that has returned has all entries", () => {
     const { cluster, time } = led({
-      config: { maxAppendBytes: 1, maxInflightCount: 1, adaptiveFlow: false },
+      config: {
+        maxAppendBytes: 1,
+        maxInflightCount: 1,
+        [PROFILE]: { adaptiveFlow: false },
+      },
     });
     cluster.drop = sever(2);
     cluster.node(1).reportUnreachable(2);
@@ -210,7 +215,7 @@ describe("a commit in a group with witnesses", () => {
 
   it("waits for a data voter that has become reachable again, even if the witness has more entries", () => {
     const { cluster, time } = led({
-      config: { maxAppendBytes: 1, adaptiveFlow: false },
+      config: { maxAppendBytes: 1, [PROFILE]: { adaptiveFlow: false } },
     });
     cluster.drop = (message) =>
       sever(2)(message) ||

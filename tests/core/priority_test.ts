@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { bytes, Cluster, type ClusterOptions } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 /**
  * Creates a group led by member 1, although other members may have a higher
@@ -99,7 +100,7 @@ describe("a preferred leader", () => {
     for (const adaptiveFlow of [true, false]) {
       const [cluster, time] = led(3, {
         ...PREFERS_3,
-        config: { adaptiveFlow },
+        config: { [PROFILE]: { adaptiveFlow } },
       });
       time.pass(15);
       cluster.drop = (m) => m.from === 3;

@@ -9,6 +9,7 @@ import {
 import { bytes, Cluster, log, restored } from "./cluster.ts";
 import { leaders, TICK_MS, Timeline } from "./timeline.ts";
 import { drawFrom } from "../support/random.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 /** A core whose writes are durable immediately. */
 class Bare {
@@ -156,7 +157,7 @@ describe("replication to a follower (§3.5, §5.3)", () => {
           maxInflightCount: 1 + next(3),
           maxAppendBytes: 40 + next(200),
           maxInflightBytes: 240 + next(400),
-          adaptiveFlow: next(2) === 0,
+          [PROFILE]: { adaptiveFlow: next(2) === 0 },
           stallTicks: 0,
         },
       });

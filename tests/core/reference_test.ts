@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { Cluster } from "./cluster.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 describe("differences from the etcd library, found by random tests", () => {
   it("a leader that names itself as target cancels its transfer (§3.10)", () => {
@@ -29,7 +30,7 @@ describe("differences from the etcd library, found by random tests", () => {
   it("without fast failover, a follower ignores the vote request of its own leader (§4.2.3, H07)", () => {
     for (const fastFailover of [true, false]) {
       const cluster = new Cluster(3, {
-        config: { fastFailover, preVote: false },
+        config: { [PROFILE]: { fastFailover }, preVote: false },
       });
       cluster.elect(1);
       cluster.node(2).step({
@@ -48,7 +49,11 @@ describe("differences from the etcd library, found by random tests", () => {
   it("a member does not answer old leaders if mixedSettings, preVote and checkQuorum are off (H06)", () => {
     for (const mixedSettings of [true, false]) {
       const cluster = new Cluster(3, {
-        config: { mixedSettings, preVote: false, checkQuorum: false },
+        config: {
+          [PROFILE]: { mixedSettings },
+          preVote: false,
+          checkQuorum: false,
+        },
       });
       cluster.elect(1);
       cluster.drop = ({ type }) => type === "requestVote";

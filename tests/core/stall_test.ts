@@ -1,15 +1,17 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { CoreConfig, MemberId } from "../../src/core/mod.ts";
+import type { MemberId } from "../../src/core/mod.ts";
 import { bytes, Cluster } from "./cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
+import type { ConfigOverrides } from "../../src/core/config.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 /**
  * Creates a group led by member 1, whose disk does not complete further writes.
  */
 function hanging(
   size: number,
-  config: Partial<CoreConfig> = {},
+  config: ConfigOverrides = {},
 ): [Cluster, Timeline] {
   const cluster = new Cluster(size, { config });
   cluster.elect(1);
@@ -38,7 +40,9 @@ describe("a member whose disk hangs (H20)", () => {
 
   it("transfers leadership to the live voter with the longest log", () => {
     for (const silent of [0, 4]) {
-      const [cluster, time] = hanging(5, { adaptiveFlow: false });
+      const [cluster, time] = hanging(5, {
+        [PROFILE]: { adaptiveFlow: false },
+      });
       for (const holders of [[2, 3, 4], [3, 4], [4]]) {
         cluster.drop = (m) =>
           m.type === "appendEntries" && !holders.includes(m.to);

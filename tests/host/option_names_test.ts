@@ -54,8 +54,6 @@ const CORE_LISTS = {
   preVote: SWITCH,
   checkQuorum: SWITCH,
   forwardProposals: SWITCH,
-  adaptiveFlow: SWITCH,
-  fastFailover: SWITCH,
 };
 const HOST_LISTS = { moved: SWITCH };
 const GROUP_LISTS = {
@@ -184,7 +182,6 @@ const takers: readonly Taker[] = [
       ...CORE_LISTS,
       asyncStorageWrites: SWITCH,
       guardEmptyLog: SWITCH,
-      validateConfChanges: [true, false, "pending"],
     },
     call: (options) =>
       new RawNode({

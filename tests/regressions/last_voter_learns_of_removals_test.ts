@@ -20,6 +20,8 @@ import {
   RawNode,
 } from "../../src/core/mod.ts";
 import { bytes } from "../core/cluster.ts";
+import { PROFILE } from "../../src/core/profile.ts";
+import { resolveConfig } from "../../src/core/config.ts";
 
 const FOUNDERS: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3] };
 
@@ -54,7 +56,7 @@ function restarted(
   const { length, commit, tellCommit } = options;
   const node = new RawNode({
     id,
-    config: { tellCommit },
+    config: resolveConfig({ [PROFILE]: { tellCommit } }),
     restored: {
       hardState: { term: 1, vote: 1, commit },
       snapshot: { index: 0, term: 0, conf: FOUNDERS },

@@ -13,13 +13,16 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { bytes, Cluster } from "../core/cluster.ts";
+import { PROFILE } from "../../src/core/profile.ts";
 
 /**
  * Returns the commit index of a leader that has a slow disk and is no longer a
  * voter.
  */
 function committed(stepDownOnRemoval: "handOver" | false): number {
-  const cluster = new Cluster(2, { config: { stepDownOnRemoval } });
+  const cluster = new Cluster(2, {
+    config: { [PROFILE]: { stepDownOnRemoval } },
+  });
   cluster.elect(1);
   const leader = cluster.member(1);
   leader.node.proposeConfChange(

@@ -32,7 +32,6 @@ function newLearner(): RawNode {
     config: {
       electionTicks: ELECTION_TICKS,
       quiesceTicks: 20,
-      fastFailover: false,
     },
     // Use the shortest possible timeout.
     random: () => 0,

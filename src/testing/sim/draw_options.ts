@@ -187,8 +187,6 @@ function drawMemberFlags(
     preVote: random.chance(700),
     checkQuorum: random.chance(700),
     forwardProposals: !random.chance(100),
-    adaptiveFlow: random.chance(700),
-    fastFailover: random.chance(700),
     stallTicks: random.chance(600) ? random.pick([1, 2, 4]) * electionTicks : 0,
   };
 }

@@ -254,8 +254,6 @@ export type MemberFlags = Partial<
     | "preVote"
     | "checkQuorum"
     | "forwardProposals"
-    | "adaptiveFlow"
-    | "fastFailover"
     | "stallTicks"
     | "priority"
   >

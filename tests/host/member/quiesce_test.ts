@@ -332,14 +332,4 @@ describe("a leader whose process is reported as ended", () => {
       assertEquals(leader.status().term, term);
       assertEquals(follower.status().leader, leader.id);
     }));
-
-  it("is replaced only after the election timeout if `fastFailover` is false", () =>
-    withWorld(3, async (world) => {
-      const { members, leader } = await world.ledGroup({ fastFailover: false });
-      const others = members.filter((member) => member !== leader);
-      world.network.isolate(addressOf(leader.id));
-      for (const other of others) tellGone(world, leader, other);
-      await world.advance(4 * TICK_MS);
-      assert(others.every((member) => member.status().role === "follower"));
-    }));
 });

@@ -6,7 +6,6 @@
  */
 import {
   type ConfState,
-  type CoreConfig,
   type Entry,
   type EntryId,
   INITIAL_HARD_STATE,
@@ -15,6 +14,8 @@ import {
   RawNode,
   type SnapshotMeta,
 } from "../../../src/core/mod.ts";
+import type { ConfigOverrides } from "../../../src/core/config.ts";
+import { PROFILE, type Profile } from "../../../src/core/profile.ts";
 import { SimRandom } from "../../../src/testing/sim/prng.ts";
 import { Disk } from "./disk.ts";
 import type { KitConfig, StartOperation } from "./kit_types.ts";
@@ -29,7 +30,7 @@ const LEASE_TICKS_LESS = 2;
  * Returns the settings of the core. Features that the etcd library does not
  * have are off.
  */
-export function coreConfigOf(config: KitConfig): Partial<CoreConfig> {
+export function coreConfigOf(config: KitConfig): ConfigOverrides {
   const { electionTicks, heartbeatTicks, readOnly } = config;
   const leaseMs = Math.max(electionTicks - LEASE_TICKS_LESS, 1);
   return {
@@ -38,8 +39,6 @@ export function coreConfigOf(config: KitConfig): Partial<CoreConfig> {
     preVote: config.preVote ?? false,
     checkQuorum: config.checkQuorum ?? false,
     asyncStorageWrites: config.asyncStorageWrites ?? false,
-    stepDownOnRemoval: config.stepDownOnRemoval ?? false,
-    validateConfChanges: config.disableConfChangeValidation ? false : "pending",
     guardEmptyLog: false,
     forwardProposals: !(config.disableProposalForwarding ?? false),
     maxAppendBytes: config.maxMessageBytes ?? UNLIMITED,
@@ -55,12 +54,19 @@ export function coreConfigOf(config: KitConfig): Partial<CoreConfig> {
     maxPendingReads: UNLIMITED,
     leaseMs: readOnly === "lease-based" ? leaseMs : 0,
     priority: 0,
-    adaptiveFlow: false,
-    fastFailover: false,
-    mixedSettings: false,
-    tellCommit: false,
     quiesceTicks: 0,
     stallTicks: 0,
+    [PROFILE]: {
+      adaptiveFlow: false,
+      fastFailover: false,
+      mixedSettings: false,
+      tellCommit: false,
+      unanimousBootstrap: false,
+      stepDownOnRemoval: config.stepDownOnRemoval ?? false,
+      validateConfChanges: config.disableConfChangeValidation
+        ? false
+        : "pending",
+    } satisfies Profile,
   };
 }
 

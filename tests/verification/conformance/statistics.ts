@@ -114,6 +114,7 @@ function startNode(id: number, random: () => number): RawNode {
       electionTicks: ELECTION_TICKS,
       preVote: false,
       checkQuorum: false,
+      guardEmptyLog: false,
     },
     restored: {
       hardState: INITIAL_HARD_STATE,

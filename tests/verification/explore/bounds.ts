@@ -6,10 +6,11 @@
 import {
   type ConfChange,
   type ConfState,
-  type CoreConfig,
   EMPTY_CONF,
   type MemberId,
 } from "../../../src/core/mod.ts";
+import type { ConfigOverrides } from "../../../src/core/config.ts";
+import { PROFILE } from "../../../src/core/profile.ts";
 
 /** The type of the membership change in a search. */
 export type ChangeKind = "none" | "add" | "remove" | "replace" | "demote";
@@ -102,7 +103,7 @@ export interface Scenario {
   readonly conf: ConfState;
   /** The membership change; `undefined` for none. */
   readonly change: ConfChange | undefined;
-  readonly config: Partial<CoreConfig>;
+  readonly config: ConfigOverrides;
 }
 
 /** Creates the scenario for the given bounds. */
@@ -121,9 +122,15 @@ export function scenarioOf(bounds: Bounds): Scenario {
       heartbeatTicks: 1,
       preVote: bounds.preVote,
       checkQuorum: false,
-      adaptiveFlow: false,
-      fastFailover: false,
       stallTicks: 0,
+      // The first two rules depend on time and on the order of ids, which the
+      // search abstracts away. Without the third, majorities elect the first
+      // leader too, so short schedules reach competing leaders.
+      [PROFILE]: {
+        adaptiveFlow: false,
+        fastFailover: false,
+        unanimousBootstrap: false,
+      },
     },
   };
 }

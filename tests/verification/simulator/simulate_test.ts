@@ -18,9 +18,9 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "a082e749c98bf27d"],
-  [4, "bec49c2d8075a80d"],
-  [5, "63147980c5c32eb2"],
+  [2, "7a68dc1c5e1c8ed6"],
+  [4, "755af9f7bc4b941b"],
+  [5, "0760ed0ac5598294"],
 ];
 
 async function run(

@@ -254,7 +254,8 @@ const TERMS: readonly Mutant[] = [
     tests: ["tests/core/failover_test.ts"],
     patches: [{
       file: FAILOVER,
-      find: `if (role !== "preCandidate" || !config.fastFailover) return true;`,
+      find:
+        `if (role !== "preCandidate" || !profile.fastFailover) return true;`,
       replace: `if (role !== null) return true;`,
     }],
   },
@@ -300,7 +301,7 @@ const TERMS: readonly Mutant[] = [
     patches: [{
       file: STEP,
       find: `if (!config.checkQuorum && !config.preVote) {
-        if (leader !== null || !config.mixedSettings) return;
+        if (leader !== null || !profile.mixedSettings) return;
       }`,
       replace: `if (id > 0) return;`,
     }],

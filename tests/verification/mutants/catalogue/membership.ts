@@ -84,9 +84,9 @@ const CHANGES: readonly Mutant[] = [
     }, {
       file: DEPARTURE,
       find: `return raft.role === "leader" &&
-    raft.config`,
+    raft.profile`,
       replace: `return raft.role === "candidate" &&
-    raft.config`,
+    raft.profile`,
     }],
   },
   {
