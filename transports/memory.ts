@@ -287,14 +287,13 @@ export class MemoryNetwork {
     target: Endpoint,
     envelopes: readonly Envelope[],
   ): (() => void) | undefined {
-    const { identity, protocol } = from;
+    const { identity } = from;
     if (!this.#wire) {
       const copies = envelopes.map(copyEnvelope);
       return () => deliver(target, identity, copies);
     }
     try {
-      const version = Math.min(protocol.max, target.protocol.max);
-      const frame = encodeFrame(envelopes, { version });
+      const frame = encodeFrame(envelopes);
       return () => deliverFrame(target, identity, frame);
     } catch (error) {
       if (isRaftError(error, "frameTooLarge")) return undefined;

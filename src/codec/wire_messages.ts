@@ -262,9 +262,9 @@ const LAYOUTS: {
   installSnapshot: [9, { snapshot }],
   timeoutNow: [10, {}],
   transferLeadership: [11, { target: id }],
-  propose: [12, { ticket: natural, commands, change }],
+  propose: [12, { requestId: natural, commands, change }],
   proposeResponse: [13, {
-    ticket: natural,
+    requestId: natural,
     dropped: nullable(choice([
       "noLeader",
       "notMember",

@@ -223,7 +223,7 @@ export interface Propose extends MessageHeader {
    * A number that the answer repeats. Unique among the requests of a sender. 0
    * if the sender wants no answer.
    */
-  readonly ticket: number;
+  readonly requestId: number;
   /**
    * The commands. Either all or none are appended. Empty for a membership
    * change.
@@ -253,8 +253,8 @@ export type DropReason =
 export interface ProposeResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "proposeResponse";
-  /** `ticket` of the request. */
-  readonly ticket: number;
+  /** `requestId` of the request. */
+  readonly requestId: number;
   /**
    * Why the leader refused the proposal and appended nothing. `null` if the
    * commands are in the leader's log; they may not be committed yet.

@@ -285,12 +285,12 @@ export class RawNode {
    * Proposes commands. Either all or none are appended. The arrays must not
    * change afterwards.
    *
-   * @param ticket Identifies the answer if the proposal is forwarded, so it
+   * @param requestId Identifies the answer if the proposal is forwarded, so it
    * must be unique; 0 if no answer is needed.
    */
-  propose(commands: readonly Uint8Array[], ticket = 0): ProposeOutcome {
+  propose(commands: readonly Uint8Array[], requestId = 0): ProposeOutcome {
     wake(this.#raft, null);
-    return submit(this.#raft, { ticket, commands, change: null });
+    return submit(this.#raft, { requestId, commands, change: null });
   }
 
   /**
@@ -299,16 +299,16 @@ export class RawNode {
    * joint configuration.
    *
    * @param guard Conditions under which the leader accepts the change.
-   * @param ticket See {@linkcode propose}.
+   * @param requestId See {@linkcode propose}.
    */
   proposeConfChange(
     change: ConfChange,
     guard: ChangeGuard = {},
-    ticket = 0,
+    requestId = 0,
   ): ProposeOutcome {
     wake(this.#raft, null);
     const proposed = { ...guard, change };
-    return submit(this.#raft, { ticket, commands: [], change: proposed });
+    return submit(this.#raft, { requestId, commands: [], change: proposed });
   }
 
   /**

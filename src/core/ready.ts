@@ -51,8 +51,8 @@ export type ProposeOutcome =
 
 /** The leader's answer to a forwarded proposal. */
 export interface ProposeAnswer {
-  /** The ticket that was passed to `propose`. */
-  readonly ticket: number;
+  /** The request id that was passed to `propose`. */
+  readonly requestId: number;
   /** Whether the leader appended the proposal. */
   readonly outcome: Exclude<ProposeOutcome, { type: "forwarded" }>;
 }

@@ -462,7 +462,7 @@ function handleInstallSnapshot(raft: Raft, message: InstallSnapshot): void {
 }
 
 /** Commands or a membership change that this member proposes. */
-type Proposal = Pick<Propose, "ticket" | "commands" | "change">;
+type Proposal = Pick<Propose, "requestId" | "commands" | "change">;
 
 /** Appends a proposal of this member, or forwards it to the leader. */
 export function submit(raft: Raft, proposal: Proposal): ProposeOutcome {
@@ -508,7 +508,7 @@ function takeForwarded(raft: Raft, message: Propose): StepResult {
  */
 function forward(raft: Raft, message: Propose): StepResult {
   if (
-    raft.leader === null || message.ticket !== 0 ||
+    raft.leader === null || message.requestId !== 0 ||
     !raft.config.forwardProposals
   ) return answerProposal(raft, message, "notLeader");
   raft.send({ ...message, to: raft.leader });
@@ -525,13 +525,13 @@ function answerProposal(
   outcome: EntryId | DropReason,
 ): StepResult {
   const dropped = typeof outcome === "string" ? outcome : null;
-  if (message.ticket !== 0 && message.from !== raft.id) {
+  if (message.requestId !== 0 && message.from !== raft.id) {
     raft.send({
       type: "proposeResponse",
       from: raft.id,
       to: message.from,
       term: 0,
-      ticket: message.ticket,
+      requestId: message.requestId,
       dropped,
       index: typeof outcome === "string" ? 0 : outcome.index,
       entryTerm: typeof outcome === "string" ? 0 : outcome.term,
@@ -545,8 +545,8 @@ export function takeAnswers(raft: Raft): ProposeAnswer[] {
   const { answers } = raft;
   if (answers.length === 0) return [];
   raft.answers = [];
-  return answers.map(({ ticket, dropped, index, entryTerm }) => ({
-    ticket,
+  return answers.map(({ requestId, dropped, index, entryTerm }) => ({
+    requestId,
     outcome: dropped === null
       ? { type: "appended", term: entryTerm, index }
       : { type: "dropped", reason: dropped },

@@ -41,7 +41,7 @@ import { RecordedNode } from "./engine/recorder.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
-import { ReceivedTickets } from "./member/tickets.ts";
+import { ReceivedRequests } from "./member/received_requests.ts";
 import {
   DEFAULT_TICK_MS,
   type GroupOptions,
@@ -131,10 +131,10 @@ export class RaftHost implements AsyncDisposable {
   readonly #stopped = new Set<GroupId>();
   readonly #tombstones: Tombstones;
   /**
-   * The received proposal tickets of each group. The host keeps them, because
-   * they must survive a stop and restart of the group.
+   * The forwarded proposals that each group has received. The host keeps their
+   * request ids, because they must survive a stop and restart of the group.
    */
-  readonly #tickets = new Map<GroupId, ReceivedTickets>();
+  readonly #receivedRequests = new Map<GroupId, ReceivedRequests>();
   /** One entry for each group that is starting, running or stopping. */
   readonly #groups = new Map<GroupId, Occupant>();
   #stopping: Promise<void> | null = null;
@@ -394,7 +394,7 @@ export class RaftHost implements AsyncDisposable {
       if (this.#stored.delete(group)) this.#stopped.add(group);
       await this.#options.storage.destroyGroup(group);
       this.#stopped.delete(group);
-      this.#tickets.delete(group);
+      this.#receivedRequests.delete(group);
       if (options.wholeGroup === true) await this.#tombstones.clear(group);
     } finally {
       release();
@@ -558,8 +558,9 @@ export class RaftHost implements AsyncDisposable {
       restored: { ...stored, appliedIndex: runner.appliedIndex },
       random: () => this.#engine.clock.random(),
     };
-    const tickets = this.#tickets.get(settings.group) ?? new ReceivedTickets();
-    this.#tickets.set(settings.group, tickets);
+    const receivedRequests = this.#receivedRequests.get(settings.group) ??
+      new ReceivedRequests();
+    this.#receivedRequests.set(settings.group, receivedRequests);
     const wake = () => this.#engine.wake(member);
     const core = this.#seams.newNode(settings.group, coreOptions, wake);
     const member: Member<C, R, Q, A> = new Member({
@@ -572,7 +573,7 @@ export class RaftHost implements AsyncDisposable {
         address: this.address,
         members,
       }),
-      tickets,
+      receivedRequests,
       verdict,
     });
     return member;

@@ -354,7 +354,7 @@ describe("a removed member (§4.2.3)", () => {
     ]);
     cluster.settle();
     assertEquals(cluster.node(3).takeAnswers(), [{
-      ticket: 4,
+      requestId: 4,
       outcome: { type: "dropped", reason: "notMember" },
     }]);
   });

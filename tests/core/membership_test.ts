@@ -119,14 +119,14 @@ describe("a membership change", () => {
     assertEquals(outcome, { type: "forwarded", to: 1 });
     cluster.settle();
     assertEquals(cluster.node(3).takeAnswers(), [{
-      ticket: 7,
+      requestId: 7,
       outcome: { type: "appended", term: 1, index: 2 },
     }]);
     assertEquals(cluster.node(3).conf.learners, [4]);
     cluster.node(3).proposeConfChange(add, { expect: 0 }, 8);
     cluster.settle();
     assertEquals(cluster.node(3).takeAnswers(), [{
-      ticket: 8,
+      requestId: 8,
       outcome: { type: "dropped", reason: "conflict" },
     }]);
   });

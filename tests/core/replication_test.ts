@@ -323,7 +323,7 @@ describe("replication", () => {
     });
     cluster.settle();
     assertEquals(cluster.node(2).takeAnswers(), [
-      { ticket: 7, outcome: { type: "appended", term: 1, index: 2 } },
+      { requestId: 7, outcome: { type: "appended", term: 1, index: 2 } },
     ]);
     assertEquals(cluster.node(2).takeAnswers(), []);
     assertEquals(commands(cluster.member(2).applied), ["a"]);

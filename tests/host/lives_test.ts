@@ -8,7 +8,7 @@ import { addressOf, TICK_MS, withGroup, type World } from "./support/world.ts";
 
 /**
  * Returns the request numbers that member `id` has used so far: the contexts of
- * its reads and the tickets of its proposals.
+ * its reads and the request ids of its proposals.
  */
 function requestsOf(world: World, id: number): number[] {
   return world.network.sent
@@ -16,7 +16,7 @@ function requestsOf(world: World, id: number): number[] {
     .flatMap(({ envelopes }) => envelopes.map(({ message }) => message))
     .flatMap((message) => {
       if (message.type === "readIndex") return [message.context];
-      return message.type === "propose" ? [message.ticket] : [];
+      return message.type === "propose" ? [message.requestId] : [];
     });
 }
 

@@ -31,7 +31,7 @@ it("a forwarded call is removed when all its callers have timed out", async () =
     maxPendingBytes: 1_000,
     maxEntryBytes: 100,
     maxMessageBytes: Infinity,
-    firstTicket: 0,
+    firstRequestId: 0,
     core,
     pipeline: { maxCommands: Infinity, writeCount: 0 },
   });

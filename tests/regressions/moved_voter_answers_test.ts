@@ -14,7 +14,7 @@ import { assertEquals } from "@std/assert";
 import type { Message } from "../../src/core/message.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import { Peers } from "../../src/host/member/peers.ts";
-import { ReceivedTickets } from "../../src/host/member/tickets.ts";
+import { ReceivedRequests } from "../../src/host/member/received_requests.ts";
 
 const NEW_ADDRESS = "new:1";
 
@@ -39,7 +39,7 @@ function view(): Peers {
       }],
     },
     { index: 0, members: [] },
-    new ReceivedTickets(),
+    new ReceivedRequests(),
   );
 }
 

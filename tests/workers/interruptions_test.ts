@@ -203,7 +203,7 @@ describe("WorkerHost with interrupted workers", () => {
     const { handler } = rig.transport;
     const receive = (bytes: number) => {
       const commands = [new Uint8Array(bytes)];
-      const header = { from: 2, to: 1, term: 1, ticket: 1 };
+      const header = { from: 2, to: 1, term: 1, requestId: 1 };
       const type = "propose";
       const message = { type, ...header, commands, change: null } as const;
       handler?.receive("127.0.0.1:2", [{ group: 1, message }], null);

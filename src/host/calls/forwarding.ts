@@ -39,7 +39,7 @@ interface ForwardedCall<R> extends Sent {
   giveUpAt: number | null;
 }
 
-/** Proposals that were sent to a leader and have no response yet, by ticket. */
+/** Proposals that were sent to a leader and have no response yet, by request id. */
 export class ForwardedProposals<R> {
   readonly #calls = new Map<number, ForwardedCall<R>>();
 
@@ -49,8 +49,8 @@ export class ForwardedProposals<R> {
   }
 
   /** Adds proposals that were sent in one message. */
-  add(ticket: number, proposals: readonly Proposal<R>[], sent: Sent): void {
-    this.#calls.set(ticket, {
+  add(requestId: number, proposals: readonly Proposal<R>[], sent: Sent): void {
+    this.#calls.set(requestId, {
       ...sent,
       proposals,
       sentAt: null,
@@ -62,9 +62,9 @@ export class ForwardedProposals<R> {
    * Returns the proposals that a response refers to. The response to an earlier
    * copy may already have arrived, so check the stage of each proposal.
    */
-  take(ticket: number): readonly Proposal<R>[] | undefined {
-    const call = this.#calls.get(ticket);
-    this.#calls.delete(ticket);
+  take(requestId: number): readonly Proposal<R>[] | undefined {
+    const call = this.#calls.get(requestId);
+    this.#calls.delete(requestId);
     return call?.proposals;
   }
 
@@ -92,11 +92,11 @@ export class ForwardedProposals<R> {
    */
   takeOverdue(now: number, appliedTerm: Term): Proposal<R>[] {
     const overdue: Proposal<R>[] = [];
-    for (const [ticket, call] of this.#calls) {
+    for (const [requestId, call] of this.#calls) {
       call.sentAt ??= now;
       if (call.term < appliedTerm) call.giveUpAt ??= now + LAST_ANSWER_MS;
       if (call.giveUpAt !== null && now >= call.giveUpAt) {
-        this.#calls.delete(ticket);
+        this.#calls.delete(requestId);
         overdue.push(...call.proposals);
         continue;
       }
@@ -133,9 +133,9 @@ export class ForwardedProposals<R> {
    * are no longer needed.
    */
   forgetSettled(): void {
-    for (const [ticket, { proposals }] of this.#calls) {
+    for (const [requestId, { proposals }] of this.#calls) {
       const isOver = proposals.every(({ isSettled }) => isSettled);
-      if (isOver) this.#calls.delete(ticket);
+      if (isOver) this.#calls.delete(requestId);
     }
   }
 

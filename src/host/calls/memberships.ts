@@ -72,7 +72,7 @@ export interface MembershipCore extends
   proposeConfChange(
     change: ConfChange,
     guard: ChangeGuard,
-    ticket: number,
+    requestId: number,
   ): ProposeOutcome;
   isCaughtUp(id: MemberId): boolean;
 }
@@ -83,8 +83,8 @@ export interface MembershipsOptions {
   /** Shortest election timeout in milliseconds. */
   readonly electionMs: number;
   readonly inTurn: (work: () => void) => void;
-  /** Returns a ticket that no other proposal of this member has. */
-  readonly newTicket: () => number;
+  /** Returns a request id that no other proposal of this member has. */
+  readonly newRequestId: () => number;
 }
 
 /** The progress of a change. */
@@ -116,7 +116,7 @@ interface Proposed {
    * Identifies the newest attempt. The answer contains the same number. 0 after
    * this answer has arrived.
    */
-  ticket: number;
+  requestId: number;
   /** Number of attempts that were not refused. One of them may take effect. */
   attempts: number;
   /** Term of the leader that has accepted the entry; 0 if none has. */
@@ -246,11 +246,11 @@ export class Memberships {
   }
 
   /** Handles the leader's answer to a forwarded proposal. */
-  answered({ outcome, ticket }: ProposeAnswer): void {
+  answered({ outcome, requestId }: ProposeAnswer): void {
     const running = this.#running;
-    if (running?.proposed?.ticket !== ticket) return;
+    if (running?.proposed?.requestId !== requestId) return;
     // The network may deliver the answer twice. Ignore the second copy.
-    running.proposed.ticket = 0;
+    running.proposed.requestId = 0;
     this.#concluded(running, running.proposed, outcome);
   }
 
@@ -423,7 +423,7 @@ export class Memberships {
 
   #propose(running: Running, change: ConfChange, kind: Proposed["kind"]): void {
     const { version } = this.#options.core.conf;
-    const unsent = { ticket: 0, attempts: 0, term: 0, retryAt: null };
+    const unsent = { requestId: 0, attempts: 0, term: 0, retryAt: null };
     running.proposed = { change, version, kind, ...unsent };
     this.#send(running, running.proposed);
   }
@@ -432,15 +432,15 @@ export class Memberships {
    * Proposes an entry if this member leads. Otherwise sends it to the leader.
    */
   #send(running: Running, proposed: Proposed): void {
-    const { core, newTicket } = this.#options;
+    const { core, newRequestId } = this.#options;
     const { change, version } = proposed;
     const { force } = running.plan.options;
-    proposed.ticket = newTicket();
+    proposed.requestId = newRequestId();
     proposed.attempts++;
     proposed.term = 0;
     proposed.retryAt = null;
     const guard = { expect: version, force };
-    const outcome = core.proposeConfChange(change, guard, proposed.ticket);
+    const outcome = core.proposeConfChange(change, guard, proposed.requestId);
     if (outcome.type !== "forwarded") {
       this.#concluded(running, proposed, outcome);
     }

@@ -277,10 +277,10 @@ export type ProposalCore = Pick<
 export interface ProposalsOptions extends ProposalLimits {
   readonly core: ProposalCore;
   /**
-   * Start value of the tickets. A ticket identifies forwarded proposals, so the
-   * tickets of earlier runs must not be used again.
+   * Start value of the request ids. A request id identifies forwarded proposals, so the
+   * request ids of earlier runs must not be used again.
    */
-  readonly firstTicket: number;
+  readonly firstRequestId: number;
   /** Adds new entries to the storage write with the number `writeCount`. */
   readonly pipeline: Pick<WritePipeline, "maxCommands" | "writeCount">;
   /** Describes the failed connections to other members, for an error message. */

@@ -80,7 +80,7 @@ export class Proposals<R> {
   #unstored: Proposal<R>[] = [];
   /** Measured proposals that are not known to be committed. */
   #uncommitted: Proposal<R>[] = [];
-  #lastTicket: number;
+  #lastRequestId: number;
   #appliedIndex: LogIndex;
   /** Term of the last applied entry, or 0 if there is none. */
   #appliedTerm: Term = 0;
@@ -92,7 +92,7 @@ export class Proposals<R> {
       onSettled: (proposal) => this.#settled(proposal),
       onFailed: metrics && ((error) => metrics.failed("write", error)),
     });
-    this.#lastTicket = options.firstTicket;
+    this.#lastRequestId = options.firstRequestId;
     this.#appliedIndex = options.core.appliedIndex;
   }
 
@@ -226,14 +226,14 @@ export class Proposals<R> {
     this.#uncommitted = reportStage("committed", uncommitted, core.commitIndex);
   }
 
-  /** Returns a ticket that no other proposal of this member has. */
-  newTicket(): number {
-    return ++this.#lastTicket;
+  /** Returns a request id that no other proposal of this member has. */
+  newRequestId(): number {
+    return ++this.#lastRequestId;
   }
 
   /** Handles the leader's answer to a forwarded proposal. */
-  answered({ outcome, ticket }: ProposeAnswer): void {
-    const proposals = this.#forwarded.take(ticket);
+  answered({ outcome, requestId }: ProposeAnswer): void {
+    const proposals = this.#forwarded.take(requestId);
     if (proposals === undefined) return;
     if (outcome.type === "appended") {
       this.#place(proposals, "forwarded", outcome);
@@ -376,9 +376,9 @@ export class Proposals<R> {
 
   #submit(chunk: readonly Proposal<R>[]): void {
     const { core, pipeline } = this.#options;
-    const ticket = this.newTicket();
+    const requestId = this.newRequestId();
     const commands = chunk.map((proposal) => proposal.data);
-    const outcome = core.propose(commands, ticket);
+    const outcome = core.propose(commands, requestId);
     switch (outcome.type) {
       case "appended": {
         const write = pipeline.writeCount;
@@ -390,7 +390,7 @@ export class Proposals<R> {
       }
       case "forwarded":
         for (const proposal of chunk) proposal.stage = "forwarded";
-        this.#forwarded.add(ticket, chunk, {
+        this.#forwarded.add(requestId, chunk, {
           to: outcome.to,
           term: core.term,
           appliedIndex: this.#appliedIndex,

@@ -149,7 +149,7 @@ export interface RelayPeers {
    * the same proposal was recorded before, or if it arrives far too late.
    * Always returns true for other messages.
    */
-  takeTicket(message: Message): boolean;
+  takeRequest(message: Message): boolean;
 }
 
 /** A host to which the connection failed. */
@@ -406,7 +406,7 @@ export class Connections {
     // The transport may have duplicated the proposal. Do not pass on the second
     // copy: if this host returned the first copy to the sender, the sender has
     // proposed the command again.
-    if (peers?.takeTicket(message) === false) return "repeated";
+    if (peers?.takeRequest(message) === false) return "repeated";
     const origin = { type: "from", ...sender } as const;
     this.#relayed.add(relay.address, { ...envelope, relay: origin });
     return null;

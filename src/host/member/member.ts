@@ -57,7 +57,7 @@ import {
 } from "./shutdown.ts";
 import { StateChecks } from "./state_checks.ts";
 import { describeMember, Freshness } from "./status.ts";
-import type { ReceivedTickets } from "./tickets.ts";
+import type { ReceivedRequests } from "./received_requests.ts";
 import { Timeouts } from "./timeouts.ts";
 import type { VerdictRecord } from "./verdict.ts";
 
@@ -73,7 +73,7 @@ export interface MemberOptions<C, R, Q, A> {
   readonly restored: Restored;
   /** Addresses of all members, including this one. */
   readonly memberLocations: MemberLocations;
-  readonly tickets: ReceivedTickets;
+  readonly receivedRequests: ReceivedRequests;
   readonly verdict: VerdictRecord;
 }
 
@@ -140,8 +140,12 @@ export class Member<C, R, Q, A> implements Participant {
     this.#engine = engine;
     this.ended = new Promise((resolve) => this.#end = resolve);
     this.#electionMs = settings.core.electionTicks * engine.tickMs;
-    const { memberLocations, tickets } = options;
-    const peers = this.peers = new Peers(core, memberLocations, tickets);
+    const { memberLocations, receivedRequests } = options;
+    const peers = this.peers = new Peers(
+      core,
+      memberLocations,
+      receivedRequests,
+    );
     const firstStamp = requestNumberBase(clock) + 1;
     this.#freshness = new Freshness({ now: clock.now(), firstStamp });
     this.#announcer = new Announcer(core);
@@ -165,7 +169,7 @@ export class Member<C, R, Q, A> implements Participant {
       engine,
       inTurn: (work: () => void) => this.inTurn(work),
       isAlive: (id: MemberId) => this.isAlive(id),
-      newTicket: () => this.proposals.newTicket(),
+      newRequestId: () => this.proposals.newRequestId(),
       onApplied: this.#applied.bind(this),
       onFailure: (error: unknown) => this.fail(error),
       onForeignGroup: (from: MemberId, sender: Sender) =>
@@ -428,7 +432,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.core.reportUnsent(message);
     if (message.type === "propose" && message.from === this.id) {
       const outcome = { type: "dropped", reason: "noLeader" } as const;
-      this.#answered({ ticket: message.ticket, outcome });
+      this.#answered({ requestId: message.requestId, outcome });
     }
   }
 
@@ -609,7 +613,7 @@ export class Member<C, R, Q, A> implements Participant {
       describeLost: () => connections.describeLost(this.group),
       describeMachineWait: () => this.machineWatch.describe(),
       core: this.core,
-      firstTicket: requestNumberBase(this.#engine.clock),
+      firstRequestId: requestNumberBase(this.#engine.clock),
       maxEntryBytes: core.maxEntryBytes,
       metrics,
       pipeline,

@@ -19,7 +19,7 @@ import type { Envelope } from "../../contracts/transport.ts";
 import type { Sender } from "../engine/connections.ts";
 import { conflictOf, Conflicts, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
-import type { ReceivedTickets } from "./tickets.ts";
+import type { ReceivedRequests } from "./received_requests.ts";
 
 /** One member of the group. The local member has a `Peer` too. */
 interface Peer {
@@ -89,7 +89,7 @@ const MAX_STRANGERS = 64;
 export class Peers {
   readonly conflicts: Conflicts = new Conflicts();
   readonly #core: PeersCore;
-  readonly #tickets: ReceivedTickets;
+  readonly #receivedRequests: ReceivedRequests;
   /** Current addresses that replace those in the configuration in force. */
   readonly #moves = new Map<MemberId, Move>();
   /**
@@ -111,10 +111,10 @@ export class Peers {
   constructor(
     core: PeersCore,
     { index, members }: MemberLocations,
-    tickets: ReceivedTickets,
+    receivedRequests: ReceivedRequests,
   ) {
     this.#core = core;
-    this.#tickets = tickets;
+    this.#receivedRequests = receivedRequests;
     this.#movesIndex = index;
     for (const { stored: configured, id, ...place } of members) {
       this.#moves.set(id, { ...place, configured, isFromOperator: true });
@@ -358,21 +358,20 @@ export class Peers {
       message.type === "appendEntriesResponse" && !message.reject &&
       message.index > 0
     ) peer.proved = incarnation;
-    return this.takeTicket(message) ? null : "repeated";
+    return this.takeRequest(message) ? null : "repeated";
   }
 
   /**
-   * Records the ticket of a received proposal. Returns false if this member must
-   * ignore the proposal, because it has already received the same proposal.
-   * Always returns true for other messages.
+   * Records the request id of a received proposal. Returns false for a
+   * duplicate, which this member must ignore, and true for all other messages.
    *
    * A transport may deliver a proposal twice. If this member refused the
    * proposal the first time, the sender may have sent the command again. So the
    * second delivery must not append it (H102, H104).
    */
-  takeTicket(message: Message): boolean {
-    return message.type !== "propose" || message.ticket === 0 ||
-      this.#tickets.take(message.from, message.ticket);
+  takeRequest(message: Message): boolean {
+    return message.type !== "propose" || message.requestId === 0 ||
+      this.#receivedRequests.take(message.from, message.requestId);
   }
 
   /**

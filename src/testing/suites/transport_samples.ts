@@ -118,7 +118,7 @@ export const SAMPLES: {
   propose: {
     type: "propose",
     ...CLIENT,
-    ticket: 12,
+    requestId: 12,
     commands: [new Uint8Array([7]), new Uint8Array(0)],
     change: {
       change: { transition: "auto", steps: [{ type: "remove", node: 3 }] },
@@ -129,7 +129,7 @@ export const SAMPLES: {
   proposeResponse: {
     type: "proposeResponse",
     ...CLIENT,
-    ticket: 12,
+    requestId: 12,
     dropped: "transferring",
     index: 0,
     entryTerm: 0,

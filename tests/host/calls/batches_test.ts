@@ -70,7 +70,7 @@ function registry(
     maxPendingBytes: 1 << 30,
     maxEntryBytes: 4 << 20,
     maxMessageBytes: Infinity,
-    firstTicket: 100,
+    firstRequestId: 100,
   });
 }
 
@@ -257,7 +257,7 @@ describe("Proposals.addAll()", () => {
     }
     const index = before + 1;
     follower.takeAnswers = () => [
-      { ticket: 101, outcome: { type: "appended", term: 1, index } },
+      { requestId: 101, outcome: { type: "appended", term: 1, index } },
     ];
     for (const answer of follower.takeAnswers()) {
       proposals.answered(answer);

@@ -268,7 +268,7 @@ describe("Memberships.applied()", () => {
       core,
       electionMs: 500,
       inTurn: (work) => work(),
-      newTicket: () => proposed.length + 1,
+      newRequestId: () => proposed.length + 1,
     });
     const wait = { deadline: 1_000, forward: true, signal: undefined };
     const change = memberships.request({ remove: [3] }, {}, wait);

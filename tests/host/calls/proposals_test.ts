@@ -24,14 +24,14 @@ class FakeCore implements ProposalCore {
   readonly stableIndex = 0;
   next: ProposeOutcome = { type: "appended", term: 1, index: 1 };
   readonly calls: number[] = [];
-  lastTicket = 0;
+  lastRequestId = 0;
   /** Sizes of the commands in the last call. */
   lastSizes: readonly number[] = [];
   answers: ProposeAnswer[] = [];
 
-  propose(commands: readonly Uint8Array[], ticket = 0): ProposeOutcome {
+  propose(commands: readonly Uint8Array[], requestId = 0): ProposeOutcome {
     this.calls.push(commands.length);
-    this.lastTicket = ticket;
+    this.lastRequestId = requestId;
     this.lastSizes = commands.map(({ length }) => length);
     return this.next;
   }
@@ -63,7 +63,7 @@ function registry(core: FakeCore): Proposals<string> {
     maxPendingBytes: 1 << 30,
     maxEntryBytes: 1 << 20,
     maxMessageBytes: Infinity,
-    firstTicket: 100,
+    firstRequestId: 100,
     core,
     pipeline: {
       maxCommands: Infinity,
@@ -196,7 +196,7 @@ describe("Proposals.answered()", () => {
     proposals: Proposals<string>,
     outcome: ProposeAnswer["outcome"],
   ): void {
-    core.answers.push({ ticket: core.lastTicket, outcome });
+    core.answers.push({ requestId: core.lastRequestId, outcome });
     for (const answer of core.takeAnswers()) proposals.answered(answer);
   }
 
@@ -349,7 +349,7 @@ describe("Proposals.answered()", () => {
     answer(core, proposals, { type: "dropped", reason: "tooLarge" });
     assertEquals(core.calls, [2, 1, 1]);
     answer(core, proposals, { type: "dropped", reason: "tooLarge" });
-    core.lastTicket--;
+    core.lastRequestId--;
     answer(core, proposals, { type: "appended", term: 1, index: 1 });
     proposals.applied([entry(1, 1)], [result("a")]);
     await microtasks();
@@ -383,10 +383,10 @@ describe("Proposals.answered()", () => {
     for (const size of [1, 2]) add(proposals, new Uint8Array(size));
     proposals.flush();
     answer(core, proposals, { type: "dropped", reason: "tooLarge" });
-    const last = core.lastTicket;
-    for (const ticket of [last - 1, last]) {
+    const last = core.lastRequestId;
+    for (const requestId of [last - 1, last]) {
       const outcome = { type: "dropped", reason: "noLeader" } as const;
-      proposals.answered({ ticket, outcome });
+      proposals.answered({ requestId, outcome });
     }
     proposals.unblock();
     proposals.flush();
@@ -403,12 +403,12 @@ describe("Proposals.answered()", () => {
     const late = add(proposals);
     proposals.flush();
     proposals.expire(1);
-    core.lastTicket--;
+    core.lastRequestId--;
     answer(core, proposals, { type: "appended", term: 1, index: 3 });
     proposals.expire(2);
     // No leader gives a command the index of an entry that was applied before.
     // The test does so to find out whether the result is still stored.
-    core.lastTicket++;
+    core.lastRequestId++;
     answer(core, proposals, { type: "appended", term: 1, index: 1 });
     await microtasks();
     assertEquals(early().type, "pending");
@@ -422,13 +422,13 @@ describe("Proposals.answered()", () => {
     const calls = [1_999, 8_999].map((answeredAt) => {
       const fate = add(proposals, BYTES, { deadline: 9_000 });
       proposals.flush();
-      return { answeredAt, fate, ticket: core.lastTicket };
+      return { answeredAt, fate, requestId: core.lastRequestId };
     });
     proposals.expire(0);
     proposals.applied([entry(1, 1), entry(1, 2)], [result("a"), result("b")]);
-    for (const [at, { answeredAt, ticket }] of calls.entries()) {
+    for (const [at, { answeredAt, requestId }] of calls.entries()) {
       proposals.expire(answeredAt);
-      core.lastTicket = ticket;
+      core.lastRequestId = requestId;
       answer(core, proposals, { type: "appended", term: 1, index: at + 1 });
     }
     await microtasks();
@@ -438,10 +438,10 @@ describe("Proposals.answered()", () => {
     ]);
   });
 
-  it("ignores unknown tickets and duplicate responses", async () => {
+  it("ignores unknown request ids and duplicate responses", async () => {
     const { proposals, core, fates } = forward();
     core.answers.push({
-      ticket: 7,
+      requestId: 7,
       outcome: { type: "dropped", reason: "tooLarge" },
     });
     const appended = { type: "appended", term: 1, index: 1 } as const;
@@ -518,7 +518,7 @@ describe("Proposals.stop()", () => {
       new RaftError("stopped", "The member stopped", { outcome })
     );
     core.answers.push({
-      ticket: core.lastTicket,
+      requestId: core.lastRequestId,
       outcome: { type: "appended", term: 1, index: 1 },
     });
     for (const answer of core.takeAnswers()) proposals.answered(answer);
@@ -566,12 +566,14 @@ describe("a repeatable proposal", () => {
 
   it("accepts a late response to its first copy, and ignores the other responses", async () => {
     const { core, proposals, fate } = forward();
-    const first = core.lastTicket;
+    const first = core.lastRequestId;
     proposals.expire(2_000);
     proposals.flush();
-    for (const [ticket, index] of [[first, 4], [core.lastTicket, 7]] as const) {
+    for (
+      const [requestId, index] of [[first, 4], [core.lastRequestId, 7]] as const
+    ) {
       const outcome = { type: "appended", term: 1, index } as const;
-      proposals.answered({ ticket, outcome });
+      proposals.answered({ requestId, outcome });
     }
     proposals.applied([entry(1, 4)], [result("a")]);
     await microtasks();

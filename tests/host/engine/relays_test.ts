@@ -257,7 +257,7 @@ describe("Connections", () => {
         addresses,
         addressOf: () => undefined,
         isBootstrapping: false,
-        takeTicket: () => true,
+        takeRequest: () => true,
       }),
       onDropped: (address) => dropped.push(address),
     });
@@ -352,7 +352,7 @@ describe("Connections", () => {
     connections.update("c:1", { type: "unreachable", reason, refused: false });
     // After this time, other messages go directly to the peer again.
     clock.skip(5_000);
-    const header = { from: 1, to: 3, term: 0, ticket: 1 };
+    const header = { from: 1, to: 3, term: 0, requestId: 1 };
     const proposal = {
       type: "propose",
       ...header,

@@ -299,7 +299,7 @@ function participant(group: number, parts: Partial<Participant>): Participant {
       addresses: [],
       addressOf: () => undefined,
       isBootstrapping: false,
-      takeTicket: () => true,
+      takeRequest: () => true,
     },
     marked: false,
     applying: false,

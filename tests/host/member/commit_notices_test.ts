@@ -86,7 +86,7 @@ describe("CommitNotices.hold()", () => {
 
   it("sends notices immediately to a follower that waits for a forwarded proposal", () => {
     const { clock, notices } = setUp();
-    const header = { from: 2, to: 1, term: 0, ticket: 1 };
+    const header = { from: 2, to: 1, term: 0, requestId: 1 };
     notices.stepped(
       { type: "propose", ...header, commands: [], change: null },
       12,

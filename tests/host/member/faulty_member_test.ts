@@ -6,7 +6,7 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import type { Message } from "../../../src/core/message.ts";
-import { ReceivedTickets } from "../../../src/host/member/tickets.ts";
+import { ReceivedRequests } from "../../../src/host/member/received_requests.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { addressOf, type LedGroup, withGroup } from "../support/world.ts";
 
@@ -42,7 +42,7 @@ describe("a proposal of a faulty member", () => {
           from: follower.id,
           to: leader.id,
           term: 0,
-          ticket: 1,
+          requestId: 1,
           commands: [encodeCbor(["a"]), data],
           change: null,
         });
@@ -60,14 +60,14 @@ describe("a proposal of a faulty member", () => {
     withGroup(3, async (group) => {
       const { follower, leader } = group;
       const { lastIndex } = leader.status();
-      const report = async (member: number, ticket: number) => {
+      const report = async (member: number, requestId: number) => {
         const control = { index: 1, member, checksum: 7 };
         await inject(group, {
           type: "propose",
           from: follower.id,
           to: leader.id,
           term: 0,
-          ticket,
+          requestId,
           commands: [
             encodeControlEntry({
               type: "checksum",
@@ -84,17 +84,17 @@ describe("a proposal of a faulty member", () => {
     }));
 });
 
-describe("the tickets of received proposals", () => {
+describe("the request ids of received proposals", () => {
   it("need limited memory, even if a faulty member invents sender ids", () => {
-    const tickets = new ReceivedTickets();
+    const requests = new ReceivedRequests();
     const [active, silent] = [1, 2];
-    tickets.take(silent, 5);
+    requests.take(silent, 5);
     for (let id = 3; id < 1_000; id++) {
-      tickets.take(active, id);
-      tickets.take(id, 1);
+      requests.take(active, id);
+      requests.take(id, 1);
     }
-    // A repeated ticket is recognised only if the sender is still known.
-    assertEquals(tickets.take(active, 999), false);
-    assertEquals(tickets.take(silent, 5), true);
+    // A repeated request id is recognised only if the sender is still known.
+    assertEquals(requests.take(active, 999), false);
+    assertEquals(requests.take(silent, 5), true);
   });
 });

@@ -68,7 +68,7 @@ describe("SimNetwork", () => {
       from: 1,
       to: 2,
       term: 0,
-      ticket: 1,
+      requestId: 1,
       commands: [],
       change: null,
     };

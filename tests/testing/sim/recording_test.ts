@@ -301,7 +301,7 @@ describe("the flight recorder", () => {
       from: 2,
       to: 1,
       term: 0,
-      ticket: 1,
+      requestId: 1,
       commands: [secret],
       change: null,
     });

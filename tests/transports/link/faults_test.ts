@@ -319,16 +319,16 @@ describe("a peer", () => {
   it("gets all answers to its proposals, although the connection takes a long time to open (H104)", async () => {
     const { network, from, to } = await pair();
     network.weather = "distant";
-    let ticket = 0;
+    let requestId = 0;
     await network.run(200, () => {
-      const message = { ...SAMPLES.proposeResponse, ticket: ++ticket };
+      const message = { ...SAMPLES.proposeResponse, requestId: ++requestId };
       from.transport.send(to.address, [{ group: 1, message }]);
       from.transport.send(to.address, BEAT);
     });
     await network.run(1_000);
     const answers = to.received.flatMap(({ envelopes }) => envelopes)
       .filter(({ message }) => message.type === "proposeResponse");
-    assertEquals(answers.length, ticket);
+    assertEquals(answers.length, requestId);
   });
 
   it("at a great distance gets all messages on one connection", async () => {

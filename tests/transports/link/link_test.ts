@@ -198,7 +198,7 @@ describe("LinkTransport", () => {
       group,
       message: {
         ...header,
-        ...{ type: "propose", ticket: 1, commands: [], change: null },
+        ...{ type: "propose", requestId: 1, commands: [], change: null },
       },
     };
     const other: Envelope = {

@@ -69,7 +69,7 @@ async function host(
  * messages can arrive in another order.
  */
 function messageOf(term: number): Parameters<Host["transport"]["send"]>[1] {
-  const content = { ticket: 1, commands: [], change: null } as const;
+  const content = { requestId: 1, commands: [], change: null } as const;
   const header = { from: 1, to: 2, term };
   return [{ group: 1, message: { type: "propose", ...header, ...content } }];
 }

@@ -206,7 +206,7 @@ export class Translator {
       from: idOf(from),
       to,
       term: 0,
-      ticket: 0,
+      requestId: 0,
       commands: confChange === undefined ? [commandOf(data)] : [],
       change: confChange === undefined
         ? null

@@ -143,14 +143,14 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "tickets-start-at-zero",
+    id: "request-ids-start-at-zero",
     hazard: "H96, H105",
-    what: "a restarted member reuses the tickets of its earlier proposals",
+    what: "a restarted member reuses the request ids of its earlier proposals",
     tests: ["tests/host/lives_test.ts"],
     patches: [{
       file: MEMBER,
-      find: `firstTicket: requestNumberBase(this.#engine.clock),`,
-      replace: `firstTicket: 0,`,
+      find: `firstRequestId: requestNumberBase(this.#engine.clock),`,
+      replace: `firstRequestId: 0,`,
     }],
   },
 ];

@@ -149,7 +149,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a leader appends a proposal twice if the network delivers it twice",
     tests: ["tests/host/calls/outcomes_test.ts"],
     patches: [{
-      file: "src/host/member/tickets.ts",
+      file: "src/host/member/received_requests.ts",
       find: `return isNew;`,
       replace: `return true;`,
     }],

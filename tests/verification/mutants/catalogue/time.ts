@@ -207,8 +207,9 @@ const REST: readonly Mutant[] = [
     patches: [{
       file: RAW_NODE,
       find: `wake(this.#raft, null);
-    return submit(this.#raft, { ticket, commands, change: null });`,
-      replace: `return submit(this.#raft, { ticket, commands, change: null });`,
+    return submit(this.#raft, { requestId, commands, change: null });`,
+      replace:
+        `return submit(this.#raft, { requestId, commands, change: null });`,
     }],
   },
   {

@@ -135,8 +135,8 @@ class SimulatedStore {
   newCore(options: RawNodeOptions): RawNode {
     const core = new RawNode(options);
     const propose = core.propose.bind(core);
-    core.propose = (commands, ticket) => {
-      const outcome = propose(commands, ticket);
+    core.propose = (commands, requestId) => {
+      const outcome = propose(commands, requestId);
       if (core.role === "leader" && outcome.type === "dropped") {
         this.#leases.refused(core.term, this.#now);
       }
