@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { KvClient } from "@balsa/raft/client";
+import { KvClient } from "@balsa/kv/client";
 import * as z from "zod";
 import { runBench } from "./processes.ts";
 import { type Context, sendLoad } from "./servers.ts";

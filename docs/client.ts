@@ -1,10 +1,10 @@
 // The client of docs/client.md. For the tests, its server runs in this process.
-import { KvClient } from "@balsa/raft/client";
+import { KvClient } from "@balsa/kv/client";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
-import { KvApp } from "../examples/kv/http/app.ts";
+import { KvApp } from "../examples/kv/server/app.ts";
 
 const app = new KvApp({ timeoutMs: 10_000 });
 const machine = new KvMachine();

@@ -3,13 +3,14 @@
  *
  * @module
  */
+import { prepareProcess } from "@balsa/raft/internal";
 import process from "node:process";
 import { format } from "node:util";
 import { runCommand } from "./cli/command_line.ts";
-import { EXIT, ExitError, messageOf } from "./cli/exit.ts";
-import { processIo } from "./server/process_io.ts";
+import { EXIT, ExitError, messageOf } from "./util/exit.ts";
+import { processIo } from "./util/process_io.ts";
 import { ownArguments } from "./server/self.ts";
-import { prepareSignals } from "./server/signals.ts";
+import { prepareSignals } from "./util/signals.ts";
 
 /**
  * How long the process waits before it exits, so that its last lines are read.
@@ -37,14 +38,8 @@ console.error = (...parts: readonly unknown[]) =>
 console.info = (...parts: readonly unknown[]) =>
   processIo.log.info(format(...parts));
 
-// Without this setting, Deno and Bun send requests to localhost through the
-// proxy in `http_proxy`.
-process.env.no_proxy = [
-  process.env.no_proxy ?? process.env.NO_PROXY ?? "",
-  ...["localhost", "127.0.0.1", "::1"],
-].join();
-
 prepareSignals();
+prepareProcess(process);
 const code = await run();
 await processIo.written(LAST_LINES_MS);
 process.exit(code);

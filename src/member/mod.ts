@@ -54,8 +54,6 @@ import {
   type TcpTransportOptions,
 } from "../../transports/tcp/mod.ts";
 
-export { isExposed, refuseExposed } from "../../transports/node/exposure.ts";
-
 export type { ForceAtStart, RestoreAtStart };
 
 /**

@@ -6,6 +6,7 @@
  * @module
  */
 import process from "node:process";
+import { prepareProcess } from "../../src/util/prepare_process.ts";
 import type { ToolIo } from "./cli/io.ts";
 import { runTool, splitCommand } from "./cli/run.ts";
 
@@ -19,22 +20,7 @@ process.stdout.on("error", () => {
   if (splitCommand(args)[0] === "dump") process.exit(0);
 });
 
-// The first process of a container gets no signal without a listener. Commands
-// that clean up add their own.
-if (process.pid === 1) {
-  for (const [signal, code] of [["SIGINT", 130], ["SIGTERM", 143]] as const) {
-    process.on(signal, () => {
-      if (process.listenerCount(signal) === 1) process.exit(code);
-    });
-  }
-}
-
-// Without this setting, Deno and Bun send requests to localhost through the
-// proxy in `http_proxy`.
-process.env.no_proxy = [
-  process.env.no_proxy ?? process.env.NO_PROXY ?? "",
-  ...["localhost", "127.0.0.1", "::1"],
-].join();
+prepareProcess(process);
 
 const io: ToolIo = {
   out: (line) =>

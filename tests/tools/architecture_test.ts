@@ -81,6 +81,9 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
+  internal: {
+    code: [...common, "rsm", "machines", "transports/http", "transports/node"],
+  },
   root: { code: [...common, "core", "rsm", "host", "machines"] },
 };
 
@@ -104,6 +107,23 @@ const hostOrder: readonly (readonly string[])[] = [
   ["calls/"],
   ["options.ts", "settings.ts"],
   ["engine/"],
+];
+
+/**
+ * The folders of `examples/kv`. A file may import from its own folder and from
+ * those after it.
+ */
+const kvOrder: readonly string[] = [
+  "main.ts",
+  "cli/",
+  "server/",
+  "groups/",
+  "dashboard/",
+  "http/",
+  "etcd/",
+  "config/",
+  "util/",
+  "client/",
 ];
 
 /** Programs and tests, which no other part may import. */
@@ -297,6 +317,17 @@ describe("Examples", () => {
       !/^@balsa\/raft(?:\/|$)/.test(specifier)
     );
     assertEquals(wrong.map(describeImport), []);
+  });
+
+  it("have no imports from lower to higher folders in examples/kv", () => {
+    const levelOf = (path: string) =>
+      kvOrder.findIndex((name) => path.startsWith(`examples/kv/${name}`));
+    const files = graph.files.filter((path) => path.startsWith("examples/kv/"));
+    assertEquals(files.filter((path) => levelOf(path) < 0), []);
+    const upward = graph.imports.filter(({ from, to }) =>
+      files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)
+    );
+    assertEquals(upward.map(describeImport), []);
   });
 });
 

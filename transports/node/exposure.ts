@@ -4,6 +4,7 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
+import { isExposed } from "../../src/util/exposure.ts";
 import type { LinkOptions } from "../link/options.ts";
 import type { TlsOptions } from "./tls.ts";
 
@@ -41,28 +42,8 @@ export async function refuseExposed(
   address: string,
   advice: string,
 ): Promise<void> {
-  if (!await isExposed(address)) return;
+  if (!await isExposed(address, lookup)) return;
   throw new RangeError(
     `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. ${advice}`,
   );
-}
-
-/**
- * Returns true if other machines can reach this port.
- *
- * @param address Address to listen on, as `host:port`.
- */
-export async function isExposed(address: string): Promise<boolean> {
-  const host = address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
-  if (host === "localhost") return false;
-  try {
-    const found = await lookup(host, { all: true });
-    return found.some(({ address: ip }) =>
-      ip !== "::1" && !ip.startsWith("127.")
-    );
-  } catch (error) {
-    // Nobody can listen on a name that does not exist. But with some permissions
-    // of Deno, a program can listen on a name that it cannot look up.
-    return error instanceof Error && "code" in error && error.code === "EPERM";
-  }
 }

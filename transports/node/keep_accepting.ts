@@ -20,17 +20,6 @@ const RESUME_MS = 100;
  * when the server closes, and it does not keep the process alive. On other
  * runtimes, and before Deno 2.9, this function does nothing.
  *
- * @example
- * ```ts
- * import { createServer } from "node:net";
- * import { keepAccepting } from "@balsa/raft/transports/tcp";
- *
- * const server = createServer((socket) => socket.end());
- * await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
- * keepAccepting(server);
- * server.close();
- * ```
- *
  * @param backlog The `backlog` with which the server listens.
  */
 export function keepAccepting(

@@ -41,7 +41,6 @@ import {
   resolveLinkOptions,
 } from "../link/options.ts";
 
-export { keepAccepting } from "../node/keep_accepting.ts";
 export type {
   ByteChannel,
   Carrier,

@@ -9,9 +9,9 @@ import { join } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import type { Call, Command, Commands } from "./client_command.ts";
-import { membersSchema } from "../server/config.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
-import { type FlagSpec, JSON_FORM, usage } from "./flags.ts";
+import { membersSchema } from "../config/config.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
+import { type FlagSpec, JSON_FORM, usage } from "../config/flags.ts";
 import { formatBytes, progressBar, showProgress } from "./output.ts";
 
 /**

@@ -7,15 +7,20 @@
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import type * as z from "zod";
-import { parseTime } from "../server/config.ts";
+import { parseTime } from "../config/config.ts";
 import { parseCertificates, parseTokens } from "../server/credentials.ts";
-import { EXIT, type ExitCode, messageOf } from "./exit.ts";
-import { type FlagSpec, type ParsedFlags, usage, variableOf } from "./flags.ts";
-import { parseOrNull } from "../http/json.ts";
-import { escapeControls } from "../server/log.ts";
-import type { ProcessIo } from "../server/process_io.ts";
-import { ReloadedFiles } from "../server/reloaded_files.ts";
-import { type CallInit, Servers, showError } from "./servers.ts";
+import { EXIT, type ExitCode, messageOf } from "../util/exit.ts";
+import {
+  type FlagSpec,
+  type ParsedFlags,
+  usage,
+  variableOf,
+} from "../config/flags.ts";
+import { parseOrNull } from "../util/json.ts";
+import { escapeControls } from "../util/log.ts";
+import type { ProcessIo } from "../util/process_io.ts";
+import { ReloadedFiles } from "../util/reloaded_files.ts";
+import { type CallInit, Servers, showError } from "../http/servers.ts";
 
 /** A command of the program. */
 export interface Command {

@@ -6,9 +6,9 @@
  */
 import * as z from "zod";
 import { type Call, type Describe, inWords } from "./client_command.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
-import { parseOrNull } from "../http/json.ts";
-import { escapeControls } from "../server/log.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
+import { parseOrNull } from "../util/json.ts";
+import { escapeControls } from "../util/log.ts";
 import {
   formatBytes,
   formatMs,
@@ -16,9 +16,9 @@ import {
   showProgress,
   tableOf,
 } from "./output.ts";
-import { pause } from "../server/pause.ts";
+import { pause } from "../util/pause.ts";
 import { runRestartPlan } from "./restart_plan.ts";
-import { describeError, jsonPost } from "./servers.ts";
+import { describeError, jsonPost } from "../http/servers.ts";
 
 /** Time until the next check whether a member is ready. */
 const POLL_MS = 250;
@@ -289,7 +289,7 @@ const eventsSchema = z.array(
 export async function showEvents(call: Call): Promise<ExitCode> {
   const response = await call.servers.call("/dashboard/stream");
   if (!response.ok) return await call.show(response, String);
-  const { eventsOf } = await import("@balsa/raft/client");
+  const { eventsOf } = await import("../client/watch.ts");
   for await (const { data, type } of eventsOf(response)) {
     if (type !== "events") continue;
     for (const event of eventsSchema.parse(JSON.parse(data)).reverse()) {

@@ -6,17 +6,17 @@
 import { parseArgs } from "node:util";
 import { Call, type Command } from "./client_command.ts";
 import { COMMANDS, SECTIONS } from "./commands.ts";
-import { EXIT, ExitError } from "./exit.ts";
+import { EXIT, ExitError } from "../util/exit.ts";
 import {
   expectedForm,
   optionsOf,
   type ParsedFlags,
   parseFlags,
   usage,
-} from "./flags.ts";
+} from "../config/flags.ts";
 import { helpFor } from "./help.ts";
 import { lostOutput } from "./output.ts";
-import type { ProcessIo } from "../server/process_io.ts";
+import type { ProcessIo } from "../util/process_io.ts";
 
 /**
  * The commands that run until a signal. Their settings come from several

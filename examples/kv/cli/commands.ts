@@ -34,14 +34,14 @@ import {
 } from "./cluster_commands.ts";
 import { runCluster } from "../server/launcher.ts";
 import { completionFor } from "./completion.ts";
-import { readClusterConfig, readServeConfig } from "../server/config.ts";
-import { EXIT } from "./exit.ts";
+import { readClusterConfig, readServeConfig } from "../config/config.ts";
+import { EXIT } from "../util/exit.ts";
 import {
   CLUSTER_FLAGS,
   type FlagSpec,
   JSON_FORM,
   SERVE_FLAGS,
-} from "./flags.ts";
+} from "../config/flags.ts";
 import { helpFor } from "./help.ts";
 import {
   deleteKey,
@@ -412,7 +412,7 @@ ${ESCAPES}`,
       flags: USUAL,
       examples: ["fault.recording --endpoint 127.0.0.1:8002"],
       run: async (call) => {
-        const { runRecord } = await import("../http/recordings.ts");
+        const { runRecord } = await import("./record_command.ts");
         return await runRecord(call);
       },
     },

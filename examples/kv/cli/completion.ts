@@ -5,7 +5,7 @@
  * @module
  */
 import type { Command, Commands } from "./client_command.ts";
-import { choicesOf, type FlagSpec } from "./flags.ts";
+import { choicesOf, type FlagSpec } from "../config/flags.ts";
 
 /** A word that the shell offers. */
 interface Choice {

@@ -4,7 +4,7 @@
  * @module
  */
 import type { Commands } from "./client_command.ts";
-import { describeFlags, type FlagSpec, usage } from "./flags.ts";
+import { describeFlags, type FlagSpec, usage } from "../config/flags.ts";
 
 /**
  * Returns the help of a command, or of all commands that begin with this word,

@@ -13,10 +13,10 @@ import {
   inWords,
   readInputFile,
 } from "./client_command.ts";
-import { parseTime } from "../server/config.ts";
-import { EXIT, type ExitCode } from "./exit.ts";
-import { usage } from "./flags.ts";
-import { parseOrNull } from "../http/json.ts";
+import { parseTime } from "../config/config.ts";
+import { EXIT, type ExitCode } from "../util/exit.ts";
+import { usage } from "../config/flags.ts";
+import { parseOrNull } from "../util/json.ts";
 import { runLocked } from "./lock_command.ts";
 import {
   escapeText,
@@ -25,7 +25,7 @@ import {
   tableOf,
   writeOutput,
 } from "./output.ts";
-import { JSON_TYPE, jsonPost, showError } from "./servers.ts";
+import { JSON_TYPE, jsonPost, showError } from "../http/servers.ts";
 
 const DEFAULT_TTL_MS = 10_000;
 /** Maximum number of keys in a response. */

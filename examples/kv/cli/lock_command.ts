@@ -6,18 +6,18 @@
 import { hostname } from "node:os";
 import process from "node:process";
 import * as z from "zod";
-import { EXIT, ExitError, messageOf } from "./exit.ts";
+import { EXIT, ExitError, messageOf } from "../util/exit.ts";
 import { GuardedProcess } from "./guarded_process.ts";
-import { parseOrNull } from "../http/json.ts";
-import { withLimit } from "../server/pause.ts";
-import type { ProcessIo } from "../server/process_io.ts";
+import { parseOrNull } from "../util/json.ts";
+import { withLimit } from "../util/pause.ts";
+import type { ProcessIo } from "../util/process_io.ts";
 import {
   type CallInit,
   describeError,
   jsonPost,
   type Servers,
-} from "./servers.ts";
-import { exitCodeFor, onSignal } from "../server/signals.ts";
+} from "../http/servers.ts";
+import { exitCodeFor, onSignal } from "../util/signals.ts";
 
 /** Options of {@linkcode runLocked}. */
 export interface LockOptions {

@@ -4,10 +4,10 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import { EXIT, ExitError, messageOf } from "./exit.ts";
-import { escapeControls } from "../server/log.ts";
-import { pause } from "../server/pause.ts";
-import { isClosedPipe, type ProcessIo } from "../server/process_io.ts";
+import { EXIT, ExitError, messageOf } from "../util/exit.ts";
+import { escapeControls } from "../util/log.ts";
+import { pause } from "../util/pause.ts";
+import { isClosedPipe, type ProcessIo } from "../util/process_io.ts";
 
 /** Delay before progress is shown. Shorter work shows no progress. */
 const FIRST_DRAW_MS = 300;

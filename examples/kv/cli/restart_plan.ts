@@ -5,18 +5,18 @@
  * @module
  */
 import * as z from "zod";
-import { SCHEME } from "../server/config.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
+import { SCHEME } from "../config/config.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
 import { tableOf } from "./output.ts";
-import { pause } from "../server/pause.ts";
-import type { ProcessIo } from "../server/process_io.ts";
+import { pause } from "../util/pause.ts";
+import type { ProcessIo } from "../util/process_io.ts";
 import { askMember, WrongSender } from "../http/receiver.ts";
 import {
   describeError,
   errorJson,
   sendRequest,
   type Servers,
-} from "./servers.ts";
+} from "../http/servers.ts";
 
 /** Settings of {@linkcode runRestartPlan}. */
 export interface RestartPlanOptions {

@@ -3,13 +3,13 @@
  *
  * @module
  */
-import { KvClient, KvError, type KvWatchEvent } from "@balsa/raft/client";
+import { KvClient, KvError, type KvWatchEvent } from "../client/mod.ts";
 import { Buffer } from "node:buffer";
-import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
 import { escapeText, escapeValue, writeOutput } from "./output.ts";
-import type { ProcessIo } from "../server/process_io.ts";
+import type { ProcessIo } from "../util/process_io.ts";
 import { base64 } from "../http/replies.ts";
-import { type Servers, showError } from "./servers.ts";
+import { type Servers, showError } from "../http/servers.ts";
 
 /**
  * `KvClient` needs the address of a member. `Servers` chooses the member, and

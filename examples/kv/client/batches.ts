@@ -4,10 +4,13 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../../../src/util/aborts.ts";
-import { messageOf } from "../../../src/contracts/errors.ts";
-import { MAX_BATCH_COUNT } from "../../../src/machines/kv/types.ts";
-import { nameWithBeginning } from "../../../src/rsm/forgotten_clients.ts";
+import {
+  addOnAbort,
+  messageOf,
+  nameWithBeginning,
+  removeOnAbort,
+} from "@balsa/raft/internal";
+import { MAX_BATCH_COUNT } from "@balsa/raft/machines/kv";
 import {
   BATCH_TYPE,
   type BatchAnswer,

@@ -3,17 +3,16 @@
  *
  * @module
  */
-import { noop } from "../../../src/util/tasks.ts";
-import {
-  interruptible,
-  joinSignals,
-  unlessAborted,
-} from "../../../src/util/aborts.ts";
 import {
   checkOptions,
   describeFound,
+  interruptible,
+  joinSignals,
+  KeptLease,
+  noop,
   type OptionTable,
-} from "../../../src/util/option_checks.ts";
+  unlessAborted,
+} from "@balsa/raft/internal";
 import {
   type KvExpectation,
   type KvGetAnswer,
@@ -26,15 +25,12 @@ import {
   type KvSingleCommand,
   type KvSingleResult,
   LOCK_PREFIX,
+  type LockGroup,
   MAX_LIST_LIMIT,
   MIN_TTL_MS,
-} from "../../../src/machines/kv/types.ts";
-import {
-  KeptLease,
-  type LockGroup,
   withLock,
   type WithLockOptions,
-} from "../../../src/machines/kv/with_lock.ts";
+} from "@balsa/raft/machines/kv";
 import { Batches, type BatchesOptions } from "./batches.ts";
 import { type KvClientOptions, KvError, Members } from "./members.ts";
 import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";

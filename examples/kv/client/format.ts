@@ -15,15 +15,13 @@ import {
   decodeStrictCbor,
   encodeCbor,
   encodeCborBriefly,
-} from "../../../src/codec/cbor.ts";
-import { Slab } from "../../../src/codec/slab.ts";
-import { messageOf } from "../../../src/contracts/errors.ts";
-import { isKvKey } from "../../../src/machines/kv/key_order.ts";
-import {
+  messageOf,
   parseKvCommand,
   parseKvQuery,
-} from "../../../src/machines/kv/schema.ts";
+  Slab,
+} from "@balsa/raft/internal";
 import {
+  isKvKey,
   type KvCommand,
   type KvGetAnswer,
   type KvItem,
@@ -33,7 +31,7 @@ import {
   type KvSingleResult,
   MAX_BATCH_COUNT,
   MAX_VALUE_BYTES,
-} from "../../../src/machines/kv/types.ts";
+} from "@balsa/raft/machines/kv";
 import { KvError } from "./members.ts";
 
 /**

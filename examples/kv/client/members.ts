@@ -5,10 +5,8 @@
  * @module
  */
 import * as z from "zod";
-import {
-  messageOf,
-  type ProposalOutcome,
-} from "../../../src/contracts/errors.ts";
+import { messageOf } from "@balsa/raft/internal";
+import type { ProposalOutcome } from "@balsa/raft";
 
 /** An HTTP request of the client. */
 export interface KvRequest {

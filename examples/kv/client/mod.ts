@@ -3,7 +3,7 @@
  *
  * @example
  * ```ts ignore
- * import { KvClient } from "@balsa/raft/client";
+ * import { KvClient } from "@balsa/kv/client";
  *
  * const kv = new KvClient({
  *   endpoints: ["http://127.0.0.1:8001", "http://127.0.0.1:8002"],
@@ -32,14 +32,13 @@ export {
   type KvErrorParts,
   type KvRequest,
 } from "./members.ts";
-export {
-  eventsOf,
-  type KvClientWatchOptions,
-  type KvWatchChange,
-  type KvWatchEvent,
-  type ServerEvent,
+export type {
+  KvClientWatchOptions,
+  KvWatchChange,
+  KvWatchEvent,
 } from "./watch.ts";
-export * from "./format.ts";
-export type { WithLockOptions } from "../../../src/machines/kv/with_lock.ts";
-export type * from "../../../src/machines/kv/types.ts";
-export type { ProposalOutcome } from "../../../src/contracts/errors.ts";
+export type {
+  KvExpectation,
+  KvItem,
+  WithLockOptions,
+} from "@balsa/raft/machines/kv";

@@ -3,12 +3,12 @@
  *
  * @module
  */
-import { noop } from "../../../src/util/tasks.ts";
 import {
   type JoinedSignal,
   joinSignals,
+  noop,
   unlessAborted,
-} from "../../../src/util/aborts.ts";
+} from "@balsa/raft/internal";
 import { KvError, type KvRequest, type Members } from "./members.ts";
 
 /** A change of one key. */

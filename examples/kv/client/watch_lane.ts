@@ -7,8 +7,7 @@
  *
  * @module
  */
-import { noop } from "../../../src/util/tasks.ts";
-import { unlessAborted } from "../../../src/util/aborts.ts";
+import { noop, unlessAborted } from "@balsa/raft/internal";
 import { KvError, type Members } from "./members.ts";
 import {
   badStream,

@@ -13,11 +13,7 @@
  *
  * @module
  */
-import {
-  addOnAbort,
-  removeOnAbort,
-  unlessAborted,
-} from "../../../src/util/aborts.ts";
+import { addOnAbort, removeOnAbort, unlessAborted } from "@balsa/raft/internal";
 import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "./format.ts";
 import { KvError, type Members } from "./members.ts";
 import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";

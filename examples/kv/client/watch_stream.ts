@@ -4,12 +4,12 @@
  * @module
  */
 import * as z from "zod";
-import { messageOf } from "../../../src/contracts/errors.ts";
 import {
   checkOptions,
   describeFound,
+  messageOf,
   type OptionTable,
-} from "../../../src/util/option_checks.ts";
+} from "@balsa/raft/internal";
 import { KvError } from "./members.ts";
 import {
   badStream,

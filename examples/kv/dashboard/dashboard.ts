@@ -7,7 +7,7 @@ import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { gzipSync } from "node:zlib";
 import { findUnready } from "../http/group_routes.ts";
-import { pause } from "../server/pause.ts";
+import { pause } from "../util/pause.ts";
 import { WrongSender } from "../http/receiver.ts";
 import {
   jsonResponse,

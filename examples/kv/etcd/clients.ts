@@ -1,5 +1,5 @@
 import type { Duplex } from "node:stream";
-import { HeldData } from "../../../transports/http/http2/held_data.ts";
+import { HeldData } from "@balsa/raft/internal";
 
 /** Maximum memory for requests that have not arrived completely. */
 const MAX_UNFINISHED_BYTES = 64 * 1024 * 1024;

@@ -3,7 +3,8 @@
  *
  * @module
  */
-import { isRaftError, messageOf } from "../../../src/contracts/errors.ts";
+import { isRaftError } from "@balsa/raft";
+import { messageOf } from "@balsa/raft/internal";
 
 /** The codes of gRPC that this server uses. */
 export type StatusCode = 0 | 3 | 5 | 7 | 8 | 9 | 11 | 12 | 14 | 16;

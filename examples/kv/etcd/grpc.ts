@@ -6,17 +6,15 @@
 import type { Duplex } from "node:stream";
 import type { Api, OpenStream } from "./api.ts";
 import { type Clients, REQUEST_BYTES } from "./clients.ts";
-import { ByteBuffer } from "../../../transports/http/http2/byte_buffer.ts";
 import {
+  ByteBuffer,
   type CallHandler,
+  encodeHeaders,
+  ERROR,
+  type Headers,
   type Http2Call,
   Http2Connection,
-} from "../../../transports/http/http2/connection.ts";
-import { ERROR } from "../../../transports/http/http2/frames.ts";
-import {
-  encodeHeaders,
-  type Headers,
-} from "../../../transports/http/http2/hpack.ts";
+} from "@balsa/raft/internal";
 import { Refusal, refusal, toRefusal } from "./errors.ts";
 import { PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
 import type { Receiver, StreamMethod, UnaryMethod } from "./service.ts";

@@ -10,11 +10,7 @@
  *
  * @module
  */
-import {
-  isKvKey,
-  type KvRange,
-  MAX_KEY_BYTES,
-} from "../../../src/machines/kv/mod.ts";
+import { isKvKey, type KvRange, MAX_KEY_BYTES } from "@balsa/raft/machines/kv";
 import { Refusal, refusal } from "./errors.ts";
 
 const encoder = new TextEncoder();

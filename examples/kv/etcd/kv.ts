@@ -12,7 +12,7 @@ import {
   type KvRangeQuery,
   type KvTxn,
   MAX_VALUE_BYTES,
-} from "../../../src/machines/kv/mod.ts";
+} from "@balsa/raft/machines/kv";
 import { refusal } from "./errors.ts";
 import { rangeOf } from "./keys.ts";
 import type { Message, Reply } from "./messages.ts";

@@ -10,8 +10,8 @@
  *
  * @module
  */
-import type { KvItem, KvOperation } from "../../../src/machines/kv/mod.ts";
-import { noop } from "../../../src/util/tasks.ts";
+import type { KvItem, KvOperation } from "@balsa/raft/machines/kv";
+import { noop } from "@balsa/raft/internal";
 import { Refusal, refusal } from "./errors.ts";
 import { bytesOf } from "./keys.ts";
 import { newLease } from "./leases.ts";

@@ -12,7 +12,7 @@ import {
   missing,
   type Reply,
 } from "./messages.ts";
-import { joinBytes } from "../../../src/codec/cbor.ts";
+import { joinBytes } from "@balsa/raft/internal";
 import { Refusal, refusal } from "./errors.ts";
 import type { Format } from "./service.ts";
 

@@ -6,12 +6,11 @@
 import type { Server as HttpServer } from "node:http";
 import { createServer, type Server, type Socket } from "node:net";
 import { type SecureContext, TLSSocket } from "node:tls";
-import { keepAccepting } from "../../../transports/node/keep_accepting.ts";
+import { type Http2Connection, keepAccepting } from "@balsa/raft/internal";
 import { Api, type ApiOptions } from "./api.ts";
 import { Clients } from "./clients.ts";
 import { createGateway } from "./gateway.ts";
 import { serveGrpc } from "./grpc.ts";
-import type { Http2Connection } from "../../../transports/http/http2/connection.ts";
 
 /** Settings of an {@linkcode EtcdServer}. */
 export interface EtcdServerOptions extends ApiOptions {

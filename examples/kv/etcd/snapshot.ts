@@ -10,7 +10,7 @@
  * @module
  */
 import { createHash } from "node:crypto";
-import type { KvItem } from "../../../src/machines/kv/mod.ts";
+import type { KvItem } from "@balsa/raft/machines/kv";
 import { encodeFrame } from "./protobuf.ts";
 import { pause } from "./service.ts";
 import { type EtcdStore, keyValue } from "./store.ts";

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { RaftGroup } from "../../../src/host/raft_group.ts";
+import type { RaftGroup } from "@balsa/raft";
 import {
   type KvAnswer,
   KvBatcher,
@@ -15,7 +15,7 @@ import {
   type KvResult,
   type KvSingleCommand,
   LOCK_PREFIX,
-} from "../../../src/machines/kv/mod.ts";
+} from "@balsa/raft/machines/kv";
 import { refusal } from "./errors.ts";
 import { bytesOf, textKey } from "./keys.ts";
 import type { Reply } from "./messages.ts";

@@ -8,11 +8,8 @@ import {
   type SortRange,
   toSortKey,
   toSortRange,
-} from "../../../src/machines/kv/key_order.ts";
-import {
-  type KvOperation,
-  MAX_TXN_STEPS,
-} from "../../../src/machines/kv/mod.ts";
+} from "@balsa/raft/internal";
+import { type KvOperation, MAX_TXN_STEPS } from "@balsa/raft/machines/kv";
 import { refusal } from "./errors.ts";
 import type { Message } from "./messages.ts";
 

@@ -9,7 +9,7 @@ import {
   type KvRange,
   type KvRevision,
   type KvWatcher,
-} from "../../../src/machines/kv/mod.ts";
+} from "@balsa/raft/machines/kv";
 import { bytesOf, rangeOf } from "./keys.ts";
 import { compactedAt } from "./kv.ts";
 import type { Message, Reply } from "./messages.ts";

@@ -13,7 +13,7 @@
  */
 import type { GroupStatus } from "@balsa/raft";
 import type { MemberAddress } from "@balsa/raft/core";
-import type { Listed } from "./list.ts";
+import type { Listed } from "../http/group_list.ts";
 
 /** Milliseconds of silence after which a member counts as down. */
 const SILENT_MS = 2_000;

@@ -16,7 +16,7 @@ import { isRaftError, type RaftHost, type StopReason } from "@balsa/raft";
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import type { MemberAddress } from "@balsa/raft/core";
 import { Buffer } from "node:buffer";
-import { messageOf } from "../cli/exit.ts";
+import { messageOf } from "../util/exit.ts";
 import { hasOldList, shortenList } from "./bootstrap.ts";
 import {
   FIRST_GROUP,
@@ -24,9 +24,9 @@ import {
   hasTombstone,
   type Listed,
   listGroups,
-} from "./list.ts";
+} from "../http/group_list.ts";
 import { GroupMembers } from "./members.ts";
-import { pause, withLimit } from "../server/pause.ts";
+import { pause, withLimit } from "../util/pause.ts";
 import { PLANNED_STOPS } from "../http/recordings.ts";
 import type { KvGroup } from "../http/store.ts";
 

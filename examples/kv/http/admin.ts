@@ -5,9 +5,9 @@
  */
 import { type GroupStatus, isRaftError } from "@balsa/raft";
 import * as z from "zod";
-import { messageOf } from "../cli/exit.ts";
-import { FIRST_GROUP } from "../groups/list.ts";
-import { pause } from "../server/pause.ts";
+import { messageOf } from "../util/exit.ts";
+import { FIRST_GROUP } from "./group_list.ts";
+import { pause } from "../util/pause.ts";
 import { MISDIRECTED } from "./receiver.ts";
 import {
   jsonResponse,

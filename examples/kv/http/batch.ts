@@ -1,6 +1,6 @@
 /**
  * `POST /batch`: many reads or many writes in one request, for the client of
- * `@balsa/raft/client`.
+ * `@balsa/kv/client`.
  *
  * @module
  */
@@ -11,21 +11,21 @@ import {
   decodeQuery,
   decodeRequest,
   encodeAnswer,
-  KvError,
   type KvOutcome,
   type KvRefusal,
   MAX_BATCH_BYTES,
-} from "@balsa/raft/client";
+} from "../client/format.ts";
+import { KvError } from "../client/mod.ts";
 import type {
   KvCommand,
   KvGetAnswer,
   KvListAnswer,
   KvSingleCommand,
 } from "@balsa/raft/machines/kv";
-import { messageOf } from "../cli/exit.ts";
+import { messageOf } from "../util/exit.ts";
 import { checkWrites, writableKey } from "./keys.ts";
 import { ttlMs } from "./leases.ts";
-import { nextTask, pause } from "../server/pause.ts";
+import { nextTask, pause } from "../util/pause.ts";
 import {
   NOT_CACHED,
   Problem,

@@ -6,8 +6,8 @@
 import { X509Certificate } from "node:crypto";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { TlsProblem } from "@balsa/raft/transports/tcp";
-import { parseHostPort, type ServeConfig } from "../server/config.ts";
-import { messageOf } from "../cli/exit.ts";
+import { parseHostPort, type ServeConfig } from "../config/config.ts";
+import { messageOf } from "../util/exit.ts";
 
 /** A refused certificate is checked this often: it may become valid. */
 const RECHECK_MS = 10_000;

@@ -6,7 +6,7 @@
  */
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import { FIRST_GROUP, groupSchema } from "../groups/list.ts";
+import { FIRST_GROUP, groupSchema } from "./group_list.ts";
 import { createGroup } from "./group_routes.ts";
 import { writableKey, written } from "./keys.ts";
 import { Problem, type Reply, textResponse, unexpected } from "./replies.ts";

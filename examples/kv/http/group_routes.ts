@@ -15,10 +15,10 @@ import {
   raftGroupOf,
   readRaftGroup,
   TOMBSTONE_PREFIX,
-} from "../groups/list.ts";
-import { retireRevisions, startRevisions } from "../groups/revisions.ts";
+} from "./group_list.ts";
+import { retireRevisions, startRevisions } from "./group_revisions.ts";
 import { requireQuorum } from "./members.ts";
-import { pause } from "../server/pause.ts";
+import { pause } from "../util/pause.ts";
 import { WrongSender } from "./receiver.ts";
 import {
   jsonResponse,

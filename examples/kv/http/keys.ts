@@ -20,8 +20,8 @@ import {
   MAX_VALUE_BYTES,
 } from "@balsa/raft/machines/kv";
 import * as z from "zod";
-import { GROUP_PREFIX } from "../groups/list.ts";
-import { nextTask } from "../server/pause.ts";
+import { GROUP_PREFIX } from "./group_list.ts";
+import { nextTask } from "../util/pause.ts";
 import {
   conflict,
   itemBody,

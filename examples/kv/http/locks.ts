@@ -17,8 +17,8 @@ import {
 import * as z from "zod";
 import { watchClient } from "./hang_up.ts";
 import { ttlMs } from "./leases.ts";
-import { ignoreDuration } from "../server/metrics.ts";
-import { withLimit } from "../server/pause.ts";
+import { ignoreDuration } from "./metrics.ts";
+import { withLimit } from "../util/pause.ts";
 import {
   jsonResponse,
   Problem,

@@ -5,9 +5,9 @@
  */
 import { isRaftError, type MembershipChange, RaftError } from "@balsa/raft";
 import * as z from "zod";
-import { peerSchema } from "../server/config.ts";
-import { FIRST_GROUP, listGroups } from "../groups/list.ts";
-import { pause } from "../server/pause.ts";
+import { peerSchema } from "../config/config.ts";
+import { FIRST_GROUP, listGroups } from "./group_list.ts";
+import { pause } from "../util/pause.ts";
 import { jsonResponse, Problem, type Reply } from "./replies.ts";
 import { jsonOf, refuseTags } from "./request.ts";
 import { type Call, type KvStore, parametersOf } from "./store.ts";

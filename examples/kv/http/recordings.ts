@@ -1,25 +1,14 @@
 /**
- * Recordings of the latest inputs of a member: the route, the command, and the
- * files that a member leaves after an error. `deno task sim --replay` replays
- * them.
+ * Recordings of the latest inputs of a member: the route, and the files that a
+ * member leaves after an error. `deno task sim --replay` replays them.
  *
  * @module
  */
 import type { RaftErrorCode } from "@balsa/raft";
-import {
-  closeSync,
-  existsSync,
-  openSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { BACKUP_HEADERS } from "./backups.ts";
-import type { Call as ClientCall } from "../cli/client_command.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "../cli/exit.ts";
-import { formatBytes } from "../cli/output.ts";
-import { showError } from "../cli/servers.ts";
+import { messageOf } from "../util/exit.ts";
 import {
   type Call,
   type KvGroup,
@@ -44,50 +33,6 @@ export async function getRecording(
   // response to the object.
   const headers = { ...BACKUP_HEADERS };
   return new Response(new Uint8Array(recording), { headers });
-}
-
-/**
- * Downloads the recording of a member to a new file.
- *
- * @throws {ExitError} Code 1, if no server answers or the file cannot be
- * written.
- */
-export async function runRecord(call: ClientCall): Promise<ExitCode> {
-  const { args: [file = ""], form, io, servers } = call;
-  const response = await servers.call("/record");
-  // The response of a proxy has another content type.
-  const type = response.headers.get("content-type");
-  if (!response.ok || type !== BACKUP_HEADERS["content-type"]) {
-    return await showError(response, io, form);
-  }
-  const recording = new Uint8Array(await response.arrayBuffer());
-  try {
-    writeNewFile(file, recording);
-  } catch (error) {
-    const message = `Cannot write the recording: ${messageOf(error)}`;
-    throw new ExitError(EXIT.failed, message, error);
-  }
-  const bytes = recording.length;
-  io.out(
-    form === "json"
-      ? JSON.stringify({ file, bytes })
-      : `wrote ${file} (${formatBytes(bytes)})`,
-  );
-  return EXIT.ok;
-}
-
-/**
- * Writes a file that does not exist yet. If this fails, for example because the
- * disk is full, there is no file.
- */
-function writeNewFile(file: string, content: Uint8Array): void {
-  closeSync(openSync(file, "wx"));
-  try {
-    writeFileSync(file, content);
-  } catch (error) {
-    rmSync(file);
-    throw error;
-  }
 }
 
 /** Returns the file that {@linkcode keepRecording} writes. */

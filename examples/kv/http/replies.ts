@@ -16,7 +16,7 @@ import type {
   KvListAnswer,
   KvResult,
 } from "@balsa/raft/machines/kv";
-import { messageOf } from "../cli/exit.ts";
+import { messageOf } from "../util/exit.ts";
 
 /** An error with the HTTP response that it causes. */
 export class Problem extends Error {

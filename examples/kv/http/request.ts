@@ -10,8 +10,8 @@ import {
   MAX_LIST_LIMIT,
 } from "@balsa/raft/machines/kv";
 import * as z from "zod";
-import { messageOf } from "../cli/exit.ts";
-import { parseJson } from "./json.ts";
+import { messageOf } from "../util/exit.ts";
+import { parseJson } from "../util/json.ts";
 import { RECEIVER } from "./receiver.ts";
 import { Problem } from "./replies.ts";
 import type { RequestEnv } from "./listen.ts";

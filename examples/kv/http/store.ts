@@ -23,7 +23,7 @@ import {
 import { fetchWithCa, type FetchWithCaOptions } from "@balsa/raft/tools";
 import type { ReadConsistency } from "@balsa/raft/types";
 import type { BodyReader } from "./body.ts";
-import { SCHEME } from "../server/config.ts";
+import { SCHEME } from "../config/config.ts";
 import type { RequestEnv } from "./listen.ts";
 import {
   addressTo,

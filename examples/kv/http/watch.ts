@@ -5,7 +5,7 @@
  */
 import type { KvMachine, KvWatchFilter } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
-import { nextTask, pause } from "../server/pause.ts";
+import { nextTask, pause } from "../util/pause.ts";
 import { NOT_CACHED, Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
 import { EventEncoder, eventText } from "./watch_events.ts";
 import type { Selection } from "./watch_selection.ts";

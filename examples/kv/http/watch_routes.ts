@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "@balsa/raft/client";
+import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "../client/format.ts";
 import {
   isKvKey,
   type KvMachine,

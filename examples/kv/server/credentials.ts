@@ -8,11 +8,14 @@ import type { SecureContext } from "node:tls";
 import type { Transport } from "@balsa/raft/transport";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import type { AccessTokens } from "../http/access.ts";
-import type { CredentialFile, CredentialFiles } from "./config.ts";
-import { messageOf } from "../cli/exit.ts";
-import { usage } from "../cli/flags.ts";
+import type { CredentialFile, CredentialFiles } from "../config/config.ts";
+import { messageOf } from "../util/exit.ts";
+import { usage } from "../config/flags.ts";
 import { HttpCertificate } from "../http/certificate.ts";
-import { ReloadedFiles, type ReloadedFilesOptions } from "./reloaded_files.ts";
+import {
+  ReloadedFiles,
+  type ReloadedFilesOptions,
+} from "../util/reloaded_files.ts";
 
 /**
  * The credentials of a member. The functions return the newest ones. A

@@ -3,17 +3,17 @@
  *
  * @module
  */
-import { EtcdServer } from "@balsa/raft/etcd";
+import { EtcdServer } from "../etcd/mod.ts";
 import { LOCK_PREFIX } from "@balsa/raft/machines/kv";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
 import { checkAccess } from "../http/access.ts";
-import { formatHostPort, SCHEME, type ServeConfig } from "./config.ts";
+import { formatHostPort, SCHEME, type ServeConfig } from "../config/config.ts";
 import type { Credentials } from "./credentials.ts";
-import { EXIT, ExitError, messageOf } from "../cli/exit.ts";
-import { GROUP_PREFIX } from "../groups/list.ts";
+import { EXIT, ExitError, messageOf } from "../util/exit.ts";
+import { GROUP_PREFIX } from "../http/group_list.ts";
 import type { RunningGroup } from "../groups/groups.ts";
-import { parseOrNull } from "../http/json.ts";
+import { parseOrNull } from "../util/json.ts";
 import { askMember, clusterOf } from "../http/receiver.ts";
 
 /** The route with which members ask each other for {@linkcode etcdUrl}. */

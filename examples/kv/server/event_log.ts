@@ -5,8 +5,8 @@
  */
 import type { HostEvent, RaftHost, StopReason } from "@balsa/raft";
 import type { StorageRepair } from "@balsa/raft/storage";
-import { FIRST_GROUP } from "../groups/list.ts";
-import type { Log } from "./log.ts";
+import { FIRST_GROUP } from "../http/group_list.ts";
+import type { Log } from "../util/log.ts";
 import type { KvGroup } from "../http/store.ts";
 import { Throttle } from "./throttle.ts";
 

@@ -20,12 +20,12 @@ import { WalStorage, type WalStorageOptions } from "@balsa/raft/storage/wal";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
 import { askLeader } from "../http/admin.ts";
-import { nameSchema, peerSchema, WANTED_REACHABLE } from "./config.ts";
-import { EXIT, ExitError, messageOf } from "../cli/exit.ts";
-import { FIRST_GROUP } from "../groups/list.ts";
-import { parseOrNull } from "../http/json.ts";
-import { pause } from "./pause.ts";
-import type { ProcessIo } from "./process_io.ts";
+import { nameSchema, peerSchema, WANTED_REACHABLE } from "../config/config.ts";
+import { EXIT, ExitError, messageOf } from "../util/exit.ts";
+import { FIRST_GROUP } from "../http/group_list.ts";
+import { parseOrNull } from "../util/json.ts";
+import { pause } from "../util/pause.ts";
+import type { ProcessIo } from "../util/process_io.ts";
 import { jsonResponse, Problem, type Reply } from "../http/replies.ts";
 import { jsonOf, refuseTags } from "../http/request.ts";
 import {
@@ -33,7 +33,7 @@ import {
   jsonPost,
   Servers,
   type ServersOptions,
-} from "../cli/servers.ts";
+} from "../http/servers.ts";
 import { type Call, type KvStore, parametersOf } from "../http/store.ts";
 
 /** Time until a new machine repeats its request. */

@@ -4,16 +4,15 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
-import { isExposed, refuseExposed } from "@balsa/raft/member";
+import { isExposed } from "@balsa/raft/internal";
 import type { AccessTokens } from "../http/access.ts";
 import {
   formatHostPort,
   type HostPort,
   parseHostPort,
   type ServeConfig,
-} from "./config.ts";
-import { messageOf } from "../cli/exit.ts";
-import { usage } from "../cli/flags.ts";
+} from "../config/config.ts";
+import { usage } from "../config/flags.ts";
 
 /**
  * Returns the addresses at which clients on other machines need no token, not
@@ -25,7 +24,7 @@ export async function findOpenAddresses(
 ): Promise<string[]> {
   if (admin !== undefined || client !== undefined) return [];
   const all = addresses.map(formatHostPort);
-  const areOpen = await Promise.all(all.map(isExposed));
+  const areOpen = await Promise.all(all.map((one) => isExposed(one, lookup)));
   return all.filter((_, at) => areOpen[at]);
 }
 
@@ -35,14 +34,10 @@ export async function findOpenAddresses(
  * @throws {ExitError} Code 2, if the address is not a loopback address.
  */
 export async function refuseInsecure(address: string): Promise<void> {
-  try {
-    await refuseExposed(
-      address,
-      "Protect it with --secret-file, or with --tls-cert, --tls-key and --tls-ca. In a network that you trust, use --insecure",
-    );
-  } catch (error) {
-    throw usage(messageOf(error));
-  }
+  if (!await isExposed(address, lookup)) return;
+  throw usage(
+    `Cannot listen for other members at ${address}: anyone who can reach this address could change the data. Protect it with --secret-file, or with --tls-cert, --tls-key and --tls-ca. In a network that you trust, use --insecure`,
+  );
 }
 
 /**

@@ -20,13 +20,13 @@ import type { RaftMetrics } from "@balsa/raft/metrics";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
-import { KvApp, type KvGroup } from "../http/app.ts";
+import { KvApp, type KvGroup } from "./app.ts";
 import {
   formatHostPort,
   lacksAddress,
   parseHostPort,
   type ServeConfig,
-} from "./config.ts";
+} from "../config/config.ts";
 import { reservedOf } from "../http/connections.ts";
 import {
   certificateEnd,
@@ -35,16 +35,20 @@ import {
 } from "./credentials.ts";
 import { startEtcd } from "./etcd.ts";
 import { logGroupEvents, logHostEvents } from "./event_log.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "../cli/exit.ts";
-import { usage } from "../cli/flags.ts";
-import { FIRST_GROUP, type Listed } from "../groups/list.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
+import { usage } from "../config/flags.ts";
+import { FIRST_GROUP, type Listed } from "../http/group_list.ts";
 import { Groups, type RunningGroup } from "../groups/groups.ts";
 import { httpHostsOf } from "../http/certificate.ts";
 import { joinCluster, MemberStorage } from "./join.ts";
 import { type HttpServer, listen } from "../http/listen.ts";
-import type { Log } from "./log.ts";
-import { pause } from "./pause.ts";
-import { type ProcessIo, shareFiles, stopRequested } from "./process_io.ts";
+import type { Log } from "../util/log.ts";
+import { pause } from "../util/pause.ts";
+import {
+  type ProcessIo,
+  shareFiles,
+  stopRequested,
+} from "../util/process_io.ts";
 import { keepRecording } from "../http/recordings.ts";
 import {
   findOpenAddresses,

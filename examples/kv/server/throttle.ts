@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { LogFields } from "./log.ts";
+import type { LogFields } from "../util/log.ts";
 
 /** Maximum number of lines in one window. */
 const MAX_LINES = 20;

@@ -5,7 +5,7 @@
  * @module
  */
 import { runRestartPlan } from "../../../examples/kv/cli/restart_plan.ts";
-import { Servers } from "../../../examples/kv/cli/servers.ts";
+import { Servers } from "../../../examples/kv/http/servers.ts";
 import { Connection, NotSeen } from "../kv/balancer.ts";
 import { ProcessCluster, sleep } from "./cluster.ts";
 import type { Program } from "./program.ts";

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { Log } from "../../../examples/kv/server/log.ts";
+import { Log } from "../../../examples/kv/util/log.ts";
 import { freePorts } from "../chaos/cluster.ts";
 import { type Ended, ServerProcess } from "./server_process.ts";
 

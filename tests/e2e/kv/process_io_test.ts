@@ -13,7 +13,7 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { LineWriter } from "../../../examples/kv/server/process_io.ts";
+import { LineWriter } from "../../../examples/kv/util/process_io.ts";
 import { freePorts, sleep } from "../chaos/cluster.ts";
 import { ServerProcess } from "./server_process.ts";
 

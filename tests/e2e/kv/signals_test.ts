@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
-import { onSignal } from "../../../examples/kv/server/signals.ts";
+import { onSignal } from "../../../examples/kv/util/signals.ts";
 import { freePorts } from "../chaos/cluster.ts";
 import { containerScript, ServerProcess } from "./server_process.ts";
 

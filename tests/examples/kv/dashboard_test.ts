@@ -4,7 +4,7 @@ import type { GroupEvent } from "@balsa/raft";
 import { createHash } from "node:crypto";
 import { after, before, describe, it } from "node:test";
 import { gunzipSync } from "node:zlib";
-import { KvApp, type KvGroup } from "../../../examples/kv/http/app.ts";
+import { KvApp, type KvGroup } from "../../../examples/kv/server/app.ts";
 import {
   type Report,
   Reporter,
@@ -18,7 +18,7 @@ import {
   type Reports,
   sumTraffic,
 } from "../../../examples/kv/dashboard/view.ts";
-import { pause } from "../../../examples/kv/server/pause.ts";
+import { pause } from "../../../examples/kv/util/pause.ts";
 import { EventReader } from "./event_reader.ts";
 import { assertError, Trio } from "./trio.ts";
 

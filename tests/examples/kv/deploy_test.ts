@@ -10,8 +10,8 @@ import { COMMANDS } from "../../../examples/kv/cli/commands.ts";
 import {
   readServeConfig,
   type ServeConfig,
-} from "../../../examples/kv/server/config.ts";
-import { parseFlags, SERVE_FLAGS } from "../../../examples/kv/cli/flags.ts";
+} from "../../../examples/kv/config/config.ts";
+import { parseFlags, SERVE_FLAGS } from "../../../examples/kv/config/flags.ts";
 
 /** How long a member may take to stop after `--drain` and `--timeout`. */
 const STOP_MS = 15_000;

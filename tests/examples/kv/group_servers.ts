@@ -10,14 +10,14 @@ import type { MemberAddress } from "@balsa/raft/core";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
-import { KvApp, type KvGroup } from "../../../examples/kv/http/app.ts";
+import { KvApp, type KvGroup } from "../../../examples/kv/server/app.ts";
 import {
   Groups,
   type GroupsOptions,
   type RunningGroup,
 } from "../../../examples/kv/groups/groups.ts";
 import { listen } from "../../../examples/kv/http/listen.ts";
-import { pause } from "../../../examples/kv/server/pause.ts";
+import { pause } from "../../../examples/kv/util/pause.ts";
 
 /** A response with its whole body. */
 export interface Reply {

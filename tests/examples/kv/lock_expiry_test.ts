@@ -5,11 +5,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { afterEach, beforeEach, describe, it, mock } from "node:test";
-import { ExitError } from "../../../examples/kv/cli/exit.ts";
+import { ExitError } from "../../../examples/kv/util/exit.ts";
 import { runLocked } from "../../../examples/kv/cli/lock_command.ts";
-import { pause } from "../../../examples/kv/server/pause.ts";
-import { processIo } from "../../../examples/kv/server/process_io.ts";
-import { type CallInit, Servers } from "../../../examples/kv/cli/servers.ts";
+import { pause } from "../../../examples/kv/util/pause.ts";
+import { processIo } from "../../../examples/kv/util/process_io.ts";
+import { type CallInit, Servers } from "../../../examples/kv/http/servers.ts";
 
 const TTL_MS = 60_000;
 

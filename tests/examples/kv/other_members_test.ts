@@ -1,7 +1,7 @@
 /** Tests what commands, redirects and dashboards learn about other members. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { afterEach, describe, it, mock } from "node:test";
-import { pause } from "../../../examples/kv/server/pause.ts";
+import { pause } from "../../../examples/kv/util/pause.ts";
 import { EventReader } from "./event_reader.ts";
 import { GroupServers, type StartOptions } from "./group_servers.ts";
 import { run } from "./run_client.ts";

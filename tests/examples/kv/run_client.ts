@@ -1,7 +1,7 @@
 /** Runs the client commands of the tests. */
 import { runCommand } from "../../../examples/kv/cli/command_line.ts";
-import { Log } from "../../../examples/kv/server/log.ts";
-import type { ProcessIo } from "../../../examples/kv/server/process_io.ts";
+import { Log } from "../../../examples/kv/util/log.ts";
+import type { ProcessIo } from "../../../examples/kv/util/process_io.ts";
 
 /** The exit code and the output of a command. */
 export interface ClientOutput {

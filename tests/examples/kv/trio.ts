@@ -12,7 +12,7 @@ import {
   KvApp,
   type KvAppOptions,
   type KvGroup,
-} from "../../../examples/kv/http/app.ts";
+} from "../../../examples/kv/server/app.ts";
 
 /** One member. */
 export interface TrioMember {

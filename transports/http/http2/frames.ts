@@ -4,7 +4,7 @@
  * @module
  */
 import type { Duplex } from "node:stream";
-import { setImmediate } from "node:timers";
+import { scheduler } from "../../../src/util/scheduler.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
 import type { HeldData } from "./held_data.ts";
 
@@ -102,6 +102,7 @@ export class FrameSocket {
   readonly #socket: Duplex;
   readonly #handler: FrameHandler;
   readonly #waiting: HeldData | undefined;
+  readonly #schedule = scheduler();
   /** Received bytes that were not handled yet. */
   #rest: Uint8Array = new Uint8Array();
   #hasPreface: boolean;
@@ -178,7 +179,7 @@ export class FrameSocket {
     this.#outputBytes += bytes.length;
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    setImmediate(() => this.flush());
+    this.#schedule(() => this.flush());
   }
 
   /**
@@ -239,7 +240,7 @@ export class FrameSocket {
         return void socket.resume();
       }
       socket.pause();
-      setImmediate(() => this.#handle());
+      this.#schedule(() => this.#handle());
     } catch (error) {
       this.#handler.fail(
         error instanceof Http2Error

@@ -10,9 +10,9 @@ import {
 } from "../../../../examples/kv/cli/command_line.ts";
 import { COMMANDS } from "../../../../examples/kv/cli/commands.ts";
 import { completionFor } from "../../../../examples/kv/cli/completion.ts";
-import { EXIT, ExitError } from "../../../../examples/kv/cli/exit.ts";
-import { parseFlags } from "../../../../examples/kv/cli/flags.ts";
-import { Log } from "../../../../examples/kv/server/log.ts";
+import { EXIT, ExitError } from "../../../../examples/kv/util/exit.ts";
+import { parseFlags } from "../../../../examples/kv/config/flags.ts";
+import { Log } from "../../../../examples/kv/util/log.ts";
 import { makeLog } from "../../../storage/tools/logs.ts";
 import { withSite } from "../../../storage/tools/support.ts";
 import { ServerProcess } from "../../../e2e/kv/server_process.ts";

@@ -1,13 +1,13 @@
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { createServer, type Server } from "node:http";
 import { after, before, beforeEach, describe, it, mock } from "node:test";
-import { EXIT, ExitError } from "../../../../examples/kv/cli/exit.ts";
+import { EXIT, ExitError } from "../../../../examples/kv/util/exit.ts";
 import {
   type MemberState,
   planRestart,
   runRestartPlan,
 } from "../../../../examples/kv/cli/restart_plan.ts";
-import { Servers } from "../../../../examples/kv/cli/servers.ts";
+import { Servers } from "../../../../examples/kv/http/servers.ts";
 import { freePorts } from "../../../e2e/chaos/cluster.ts";
 
 /**

@@ -2,8 +2,8 @@ import { assertEquals } from "@std/assert";
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
-import { Log } from "../../../../examples/kv/server/log.ts";
-import { Servers } from "../../../../examples/kv/cli/servers.ts";
+import { Log } from "../../../../examples/kv/util/log.ts";
+import { Servers } from "../../../../examples/kv/http/servers.ts";
 import { runWatch } from "../../../../examples/kv/cli/watch_command.ts";
 
 /**

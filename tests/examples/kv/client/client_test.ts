@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { after, before, describe, it } from "node:test";
+import { decodeRequest } from "../../../../examples/kv/client/format.ts";
 import {
-  decodeRequest,
   KvClient,
   type KvClientOptions,
   KvError,

@@ -8,10 +8,12 @@ import {
   decodeQuery,
   decodeRequest,
   encodeAnswer,
+  type KvOutcome,
+} from "../../../../examples/kv/client/format.ts";
+import {
   KvClient,
   KvError,
   type KvItem,
-  type KvOutcome,
   type KvRequest,
 } from "../../../../examples/kv/client/mod.ts";
 import type { KvQuery } from "../../../../src/machines/kv/types.ts";

@@ -9,8 +9,8 @@ import {
   KvError,
   type KvRequest,
   type KvWatchEvent,
-  MAX_WATCH_COUNT,
 } from "../../../../examples/kv/client/mod.ts";
+import { MAX_WATCH_COUNT } from "../../../../examples/kv/client/format.ts";
 import { Trio } from "../trio.ts";
 
 const HISTORY = 1_000;

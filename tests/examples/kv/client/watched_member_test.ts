@@ -9,7 +9,7 @@ import {
 import { RaftHost } from "../../../../mod.ts";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
-import { KvApp } from "../../../../examples/kv/http/app.ts";
+import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { Trio } from "../trio.ts";
 
 /** Not changed by {@linkcode withFastTimers}. */

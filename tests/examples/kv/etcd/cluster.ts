@@ -1,6 +1,6 @@
 /** Starts members in this process that serve etcd clients, for tests. */
 import { assert } from "@std/assert";
-import { EtcdServer, type EtcdServerOptions } from "@balsa/raft/etcd";
+import { EtcdServer, type EtcdServerOptions } from "@balsa/kv/etcd";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/storage/memory";

@@ -2,7 +2,7 @@ import { assertEquals } from "@std/assert";
 import { connect } from "node:net";
 import { describe, it } from "node:test";
 import { RaftHost } from "@balsa/raft";
-import { EtcdServer } from "@balsa/raft/etcd";
+import { EtcdServer } from "@balsa/kv/etcd";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
 import type { Rpc } from "./client.ts";

@@ -5,14 +5,14 @@ import { RaftHost, type StopReason } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
-import { KvApp, type KvGroup } from "../../../../examples/kv/http/app.ts";
+import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
 import { GroupMembers } from "../../../../examples/kv/groups/members.ts";
 import {
   Groups,
   type GroupsOptions,
   type RunningGroup,
 } from "../../../../examples/kv/groups/groups.ts";
-import { nextTask, pause } from "../../../../examples/kv/server/pause.ts";
+import { nextTask, pause } from "../../../../examples/kv/util/pause.ts";
 
 const MEMBERS = [1, 2, 3].map((id) => ({ id, address: `host-${id}:1` }));
 const PATIENCE_MS = 20_000;

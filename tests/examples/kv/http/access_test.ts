@@ -16,10 +16,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it, mock } from "node:test";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
-import { KvApp } from "../../../../examples/kv/http/app.ts";
+import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { readCredentials } from "../../../../examples/kv/server/credentials.ts";
-import { ExitError } from "../../../../examples/kv/cli/exit.ts";
-import { ReloadedFiles } from "../../../../examples/kv/server/reloaded_files.ts";
+import { ExitError } from "../../../../examples/kv/util/exit.ts";
+import { ReloadedFiles } from "../../../../examples/kv/util/reloaded_files.ts";
 import {
   CA,
   HOSTS,

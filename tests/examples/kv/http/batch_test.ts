@@ -8,7 +8,7 @@ import {
   encodeOperation,
   encodeRequest,
   type KvOutcome,
-} from "../../../../examples/kv/client/mod.ts";
+} from "../../../../examples/kv/client/format.ts";
 import {
   type KvSingleCommand,
   MAX_BATCH_COUNT,

@@ -12,7 +12,7 @@ import { MemoryNetwork } from "@balsa/raft/transports/memory";
 import { Readable } from "node:stream";
 import { after, before, describe, it } from "node:test";
 import { setImmediate } from "node:timers";
-import { KvApp } from "../../../../examples/kv/http/app.ts";
+import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { BodyReader } from "../../../../examples/kv/http/body.ts";
 import {
   type FetchHandler,

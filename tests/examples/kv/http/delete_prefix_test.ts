@@ -2,7 +2,7 @@ import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { runCommand } from "../../../../examples/kv/cli/command_line.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
-import { Log } from "../../../../examples/kv/server/log.ts";
+import { Log } from "../../../../examples/kv/util/log.ts";
 import { Trio } from "../trio.ts";
 
 describe("kv delete --prefix", () => {

@@ -9,9 +9,8 @@ import {
   decodeAnswer,
   encodeOperation,
   encodeRequest,
-  KvClient,
-  KvError,
-} from "../../../../examples/kv/client/mod.ts";
+} from "../../../../examples/kv/client/format.ts";
+import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
 import { type Answer, assertError, type Call, Trio } from "../trio.ts";
 
 describe("A full store", () => {

@@ -4,8 +4,8 @@ import { describe, it } from "node:test";
 import { type GroupStatus, RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { KvApp, type KvGroup } from "../../../../examples/kv/http/app.ts";
-import { raftGroupOf } from "../../../../examples/kv/groups/list.ts";
+import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
+import { raftGroupOf } from "../../../../examples/kv/http/group_list.ts";
 import {
   type HttpServer,
   listen,

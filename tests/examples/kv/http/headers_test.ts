@@ -10,7 +10,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import { KvApp } from "../../../../examples/kv/http/app.ts";
+import { KvApp } from "../../../../examples/kv/server/app.ts";
 import {
   type HttpServer,
   listen,

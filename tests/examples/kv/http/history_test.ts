@@ -4,7 +4,7 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
 import { MemoryStorage } from "@balsa/raft/storage/memory";
 import { MemoryNetwork } from "@balsa/raft/transports/memory";
-import { KvApp } from "../../../../examples/kv/http/app.ts";
+import { KvApp } from "../../../../examples/kv/server/app.ts";
 import {
   type Answer,
   assertError,

@@ -20,10 +20,10 @@ import {
 } from "@std/assert";
 import { replayRecording } from "@balsa/raft/sim";
 import { runCommand } from "../../../../examples/kv/cli/command_line.ts";
-import { ExitError } from "../../../../examples/kv/cli/exit.ts";
+import { ExitError } from "../../../../examples/kv/util/exit.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
-import { Log } from "../../../../examples/kv/server/log.ts";
-import type { ProcessIo } from "../../../../examples/kv/server/process_io.ts";
+import { Log } from "../../../../examples/kv/util/log.ts";
+import type { ProcessIo } from "../../../../examples/kv/util/process_io.ts";
 import {
   keepRecording,
   recordingFile,

@@ -2,10 +2,10 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { createServer } from "node:http";
 import { describe, it } from "node:test";
-import { ExitError } from "../../../../examples/kv/cli/exit.ts";
+import { ExitError } from "../../../../examples/kv/util/exit.ts";
 import { joinCluster } from "../../../../examples/kv/server/join.ts";
-import { Log } from "../../../../examples/kv/server/log.ts";
-import { processIo } from "../../../../examples/kv/server/process_io.ts";
+import { Log } from "../../../../examples/kv/util/log.ts";
+import { processIo } from "../../../../examples/kv/util/process_io.ts";
 
 /**
  * Asks a server that answers with a web page, until the machine gives up. Each

@@ -6,8 +6,8 @@
  */
 import { readFileSync } from "node:fs";
 import * as z from "zod";
-import { messageOf } from "../cli/exit.ts";
-import { type FlagSpec, usage, variableOf } from "../cli/flags.ts";
+import { messageOf } from "../util/exit.ts";
+import { type FlagSpec, usage, variableOf } from "./flags.ts";
 
 /** The flags and the environment variables of the process. */
 export interface ConfigSources {

@@ -9,9 +9,9 @@ import {
   parseHostPort,
   readClusterConfig,
   readServeConfig,
-} from "../../../../examples/kv/server/config.ts";
-import { EXIT, ExitError } from "../../../../examples/kv/cli/exit.ts";
-import type { ConfigSources } from "../../../../examples/kv/server/settings.ts";
+} from "../../../../examples/kv/config/config.ts";
+import { EXIT, ExitError } from "../../../../examples/kv/util/exit.ts";
+import type { ConfigSources } from "../../../../examples/kv/config/settings.ts";
 
 const MEMBERS = "1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003";
 

@@ -5,7 +5,7 @@
  * @module
  */
 import { parseArgs, type ParseArgsConfig } from "node:util";
-import { EXIT, ExitError } from "./exit.ts";
+import { EXIT, ExitError } from "../util/exit.ts";
 
 /**
  * A setting that comes from a flag, an environment variable or the

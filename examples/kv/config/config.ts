@@ -9,9 +9,9 @@ import { join } from "node:path";
 import type { AutopilotOptions } from "@balsa/raft";
 import type { MemberAddress } from "@balsa/raft/core";
 import * as z from "zod";
-import type { ExitError } from "../cli/exit.ts";
-import { CLUSTER_FLAGS, SERVE_FLAGS, usage, variableOf } from "../cli/flags.ts";
-import { LOG_LEVELS, type LogSettings } from "./log.ts";
+import type { ExitError } from "../util/exit.ts";
+import { CLUSTER_FLAGS, SERVE_FLAGS, usage, variableOf } from "./flags.ts";
+import { LOG_LEVELS, type LogSettings } from "../util/log.ts";
 import { type ConfigSources, Settings } from "./settings.ts";
 
 /** An address to listen on or to connect to. */

@@ -9,7 +9,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { isatty } from "node:tty";
-import { EXIT, ExitError } from "../cli/exit.ts";
+import { EXIT, ExitError } from "./exit.ts";
 import { Log } from "./log.ts";
 import { exitCodeFor, onSignal } from "./signals.ts";
 

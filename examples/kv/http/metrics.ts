@@ -6,7 +6,7 @@
 import process from "node:process";
 import { RaftMetrics } from "@balsa/raft/metrics";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
-import { openFileCount, openFileLimit } from "./process_io.ts";
+import { openFileCount, openFileLimit } from "../util/process_io.ts";
 
 /** Upper bounds of the duration buckets, in seconds. */
 const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];

@@ -28,15 +28,6 @@ export function prepareSignals(): void {
   // If the parent has ignored SIGCHLD, the system discards the exit codes of
   // children, and Deno and Bun fail. A listener ends this setting.
   if (process.platform !== "win32") process.on("SIGCHLD", () => {});
-  if (process.pid !== 1) return;
-  // The first process of a container gets no signal without a listener.
-  for (const signal of ["SIGINT", "SIGTERM"] as const) {
-    process.on(signal, () => {
-      if (process.listenerCount(signal) === 1) {
-        process.exit(exitCodeFor(signal));
-      }
-    });
-  }
 }
 
 /**

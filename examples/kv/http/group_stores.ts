@@ -3,12 +3,12 @@
  *
  * @module
  */
-import { FIRST_GROUP, readRaftGroup } from "./list.ts";
-import { hasStarted, startRevisions } from "./revisions.ts";
-import { noSuchGroup } from "../http/group_routes.ts";
-import { Problem, RETRY_AFTER_SECONDS, SAFE_METHODS } from "../http/replies.ts";
-import { ADMIN_ROUTES } from "../http/routes.ts";
-import type { Call, KvStore } from "../http/store.ts";
+import { FIRST_GROUP, readRaftGroup } from "./group_list.ts";
+import { hasStarted, startRevisions } from "./group_revisions.ts";
+import { noSuchGroup } from "./group_routes.ts";
+import { Problem, RETRY_AFTER_SECONDS, SAFE_METHODS } from "./replies.ts";
+import { ADMIN_ROUTES } from "./routes.ts";
+import type { Call, KvStore } from "./store.ts";
 
 /** The groups of this member. */
 export class GroupStores {

@@ -5,12 +5,12 @@
  */
 import type { FetchWithCaOptions } from "@balsa/raft/tools";
 import * as z from "zod";
-import { parseHostPort, SCHEME } from "../server/config.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "./exit.ts";
-import { usage, variableOf } from "./flags.ts";
-import { parseOrNull } from "../http/json.ts";
-import { escapeControls } from "../server/log.ts";
-import type { ProcessIo } from "../server/process_io.ts";
+import { parseHostPort, SCHEME } from "../config/config.ts";
+import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
+import { usage, variableOf } from "../config/flags.ts";
+import { parseOrNull } from "../util/json.ts";
+import { escapeControls } from "../util/log.ts";
+import type { ProcessIo } from "../util/process_io.ts";
 
 /** A request to a member. Without a signal, it has a timeout of 90 s. */
 export type CallInit = Omit<FetchWithCaOptions, "ca">;

@@ -10,28 +10,28 @@ import {
   checkAccess,
   needsToken,
   type Role,
-} from "./access.ts";
-import { getStatus } from "./admin.ts";
-import { BACKUP_HEADERS, type BackupLimits, Backups } from "./backups.ts";
-import { type BodyLimits, BodyReader } from "./body.ts";
-import { readCluster, startCluster, writeCluster } from "./clusters.ts";
+} from "../http/access.ts";
+import { getStatus } from "../http/admin.ts";
+import { BACKUP_HEADERS, type BackupLimits, Backups } from "../http/backups.ts";
+import { type BodyLimits, BodyReader } from "../http/body.ts";
+import { readCluster, startCluster, writeCluster } from "../http/clusters.ts";
 import { Dashboard, REPORT_PATH, STREAM_PATH } from "../dashboard/dashboard.ts";
-import { ETCD_PATH } from "../server/etcd.ts";
-import { refuseForeignPage, refuseUnknownHost } from "./foreign_pages.ts";
-import { backUpGroups } from "../groups/backup.ts";
-import { FIRST_GROUP, splitPath } from "../groups/list.ts";
+import { ETCD_PATH } from "./etcd.ts";
+import { refuseForeignPage, refuseUnknownHost } from "../http/foreign_pages.ts";
+import { backUpGroups } from "../http/group_backup.ts";
+import { FIRST_GROUP, splitPath } from "../http/group_list.ts";
 import {
   deleteGroup,
   findUnready,
   listGroupStatuses,
   noSuchGroup,
   postGroup,
-} from "./group_routes.ts";
-import { GroupStores } from "../groups/stores.ts";
-import { postJoin } from "../server/join.ts";
-import type { RequestEnv } from "./listen.ts";
-import { Metrics } from "../server/metrics.ts";
-import { receiverOf, SENDER } from "./receiver.ts";
+} from "../http/group_routes.ts";
+import { GroupStores } from "../http/group_stores.ts";
+import { postJoin } from "./join.ts";
+import type { RequestEnv } from "../http/listen.ts";
+import { Metrics } from "../http/metrics.ts";
+import { receiverOf, SENDER } from "../http/receiver.ts";
 import {
   codeOf,
   failureResponse,
@@ -43,19 +43,24 @@ import {
   SAFE_METHODS,
   textResponse,
   withHeader,
-} from "./replies.ts";
-import { choiceOf, headerOf, pathOf, targetOf } from "./request.ts";
+} from "../http/replies.ts";
+import { choiceOf, headerOf, pathOf, targetOf } from "../http/request.ts";
 import {
   ADMIN_ROUTES,
   frequentHandler,
   type Handlers,
   ROUTES,
   type StoreHandler,
-} from "./routes.ts";
-import { type Call, type KvGroup, KvStore, parametersOf } from "./store.ts";
-import { Watches, type WatchLimits } from "./watch.ts";
+} from "../http/routes.ts";
+import {
+  type Call,
+  type KvGroup,
+  KvStore,
+  parametersOf,
+} from "../http/store.ts";
+import { Watches, type WatchLimits } from "../http/watch.ts";
 
-export type { KvGroup } from "./store.ts";
+export type { KvGroup } from "../http/store.ts";
 
 /** Settings of {@linkcode KvApp}. */
 export interface KvAppOptions extends BackupLimits, BodyLimits, WatchLimits {

@@ -1,14 +1,14 @@
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
 import { COMMANDS } from "../../../../examples/kv/cli/commands.ts";
-import { EXIT, ExitError } from "../../../../examples/kv/cli/exit.ts";
+import { EXIT, ExitError } from "../../../../examples/kv/util/exit.ts";
 import {
   CLUSTER_FLAGS,
   describeFlags,
   parseFlags,
   SERVE_FLAGS,
   variableOf,
-} from "../../../../examples/kv/cli/flags.ts";
+} from "../../../../examples/kv/config/flags.ts";
 
 describe("parseFlags()", () => {
   it("accepts values after a space and after an equals sign", () => {

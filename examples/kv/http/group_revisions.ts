@@ -12,9 +12,9 @@
  */
 import { isRaftError } from "@balsa/raft";
 import { Buffer } from "node:buffer";
-import { FLOOR_PREFIX } from "./list.ts";
-import { Problem, unexpected } from "../http/replies.ts";
-import type { KvStore } from "../http/store.ts";
+import { FLOOR_PREFIX } from "./group_list.ts";
+import { Problem, unexpected } from "./replies.ts";
+import type { KvStore } from "./store.ts";
 
 /**
  * Revisions that a group may still use between the start of its deletion and

@@ -8,9 +8,9 @@ import type { MemberAddress } from "@balsa/raft/core";
 import type { KvItem, KvMachine } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import { parseOrNull } from "../http/json.ts";
-import { pathOf } from "../http/request.ts";
-import type { KvStore } from "../http/store.ts";
+import { parseOrNull } from "../util/json.ts";
+import { pathOf } from "./request.ts";
+import type { KvStore } from "./store.ts";
 
 /** Prefix of the keys that list the groups. */
 export const GROUP_PREFIX = "/groups/";

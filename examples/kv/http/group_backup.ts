@@ -5,11 +5,11 @@
  */
 import { type BackupOptions, combineBackups } from "@balsa/raft";
 import type { GroupBackup } from "@balsa/raft/types";
-import { messageOf } from "../cli/exit.ts";
-import { type Listed, listGroups } from "./list.ts";
-import { noSuchGroup } from "../http/group_routes.ts";
-import { codeOf, Problem, RETRY_AFTER_SECONDS } from "../http/replies.ts";
-import type { KvStore } from "../http/store.ts";
+import { messageOf } from "../util/exit.ts";
+import { type Listed, listGroups } from "./group_list.ts";
+import { noSuchGroup } from "./group_routes.ts";
+import { codeOf, Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
+import type { KvStore } from "./store.ts";
 
 /** Number of groups that are woken and captured at the same time. */
 const MAX_PARALLEL = 16;

@@ -1,0 +1,56 @@
+/**
+ * Helpers that Balsa shares with the package `@balsa/kv`. They are not part of
+ * the public API, and any release may change them.
+ *
+ * The client of `@balsa/kv` runs in browsers, so nothing here may load a `node:`
+ * module.
+ *
+ * @module
+ */
+export {
+  decodeCbor,
+  decodeStrictCbor,
+  encodeCbor,
+  encodeCborBriefly,
+  joinBytes,
+} from "../codec/cbor.ts";
+export { Slab } from "../codec/slab.ts";
+export { messageOf } from "../contracts/errors.ts";
+export {
+  contains,
+  type SortRange,
+  toSortKey,
+  toSortRange,
+} from "../machines/kv/key_order.ts";
+export { parseKvCommand, parseKvQuery } from "../machines/kv/schema.ts";
+export { KeptLease } from "../machines/kv/with_lock.ts";
+export { nameWithBeginning } from "../rsm/forgotten_clients.ts";
+export {
+  addOnAbort,
+  interruptible,
+  type JoinedSignal,
+  joinSignals,
+  removeOnAbort,
+  unlessAborted,
+} from "../util/aborts.ts";
+export { isExposed } from "../util/exposure.ts";
+export {
+  checkOptions,
+  describeFound,
+  type OptionTable,
+} from "../util/option_checks.ts";
+export { prepareProcess } from "../util/prepare_process.ts";
+export { noop } from "../util/tasks.ts";
+export { ByteBuffer } from "../../transports/http/http2/byte_buffer.ts";
+export {
+  type CallHandler,
+  type Http2Call,
+  Http2Connection,
+} from "../../transports/http/http2/connection.ts";
+export { ERROR } from "../../transports/http/http2/frames.ts";
+export { HeldData } from "../../transports/http/http2/held_data.ts";
+export {
+  encodeHeaders,
+  type Headers,
+} from "../../transports/http/http2/hpack.ts";
+export { keepAccepting } from "../../transports/node/keep_accepting.ts";

@@ -1,0 +1,32 @@
+/**
+ * Finds out whether other machines can reach an address.
+ *
+ * @module
+ */
+
+/**
+ * Returns true if other machines can reach this port.
+ *
+ * @param address Address to listen on, as `host:port`.
+ * @param lookup The function of `node:dns/promises`.
+ */
+export async function isExposed(
+  address: string,
+  lookup: (
+    host: string,
+    options: { readonly all: true },
+  ) => Promise<readonly { readonly address: string }[]>,
+): Promise<boolean> {
+  const host = address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
+  if (host === "localhost") return false;
+  try {
+    const found = await lookup(host, { all: true });
+    return found.some(({ address: ip }) =>
+      ip !== "::1" && !ip.startsWith("127.")
+    );
+  } catch (error) {
+    // Nobody can listen on a name that does not exist. But with some permissions
+    // of Deno, a program can listen on a name that it cannot look up.
+    return error instanceof Error && "code" in error && error.code === "EPERM";
+  }
+}

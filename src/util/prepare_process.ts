@@ -1,0 +1,34 @@
+/**
+ * Settings that every command line program needs on Deno, Bun and Node.
+ *
+ * @module
+ */
+
+/** The parts of `node:process` that {@linkcode prepareProcess} uses. */
+interface Process {
+  readonly pid: number;
+  readonly env: Record<string, string | undefined>;
+  on(signal: "SIGINT" | "SIGTERM", listener: () => void): unknown;
+  listenerCount(signal: "SIGINT" | "SIGTERM"): number;
+  exit(code: number): never;
+}
+
+/** The signals that ask a program to stop, and their exit codes in a shell. */
+const STOP_SIGNALS = [["SIGINT", 130], ["SIGTERM", 143]] as const;
+
+/** Call this once, before the program listens for signals or sends a request. */
+export function prepareProcess(process: Process): void {
+  // Without this setting, Deno and Bun send requests to localhost through the
+  // proxy in `http_proxy`.
+  const exempt = process.env.no_proxy ?? process.env.NO_PROXY ?? "";
+  process.env.no_proxy = `${exempt},localhost,127.0.0.1,::1`;
+
+  // The first process of a container gets no signal without a listener. Commands
+  // that clean up add their own.
+  if (process.pid !== 1) return;
+  for (const [signal, code] of STOP_SIGNALS) {
+    process.on(signal, () => {
+      if (process.listenerCount(signal) === 1) process.exit(code);
+    });
+  }
+}
