@@ -17,7 +17,7 @@
  * @module
  */
 import { messageOf, RaftError } from "../src/contracts/errors.ts";
-import { toHex } from "../src/util/describe_data.ts";
+import { toHex } from "../src/util/bytes.ts";
 import { checkGroupWrite } from "../src/codec/storage_checks.ts";
 import type {
   GroupWrite,

@@ -20,11 +20,11 @@
  *
  * @module
  */
-import { sha256 } from "@noble/hashes/sha2.js";
 import * as z from "zod";
+import { sha256 } from "./checksum.ts";
 import { confStateFromArray, confStateToArray } from "./cbor.ts";
 import type { ConfState, GroupId, LogIndex, Term } from "../core/types.ts";
-import { toHex } from "../util/describe_data.ts";
+import { joinBytes, toHex } from "../util/bytes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import {
   FrameReader,
@@ -291,10 +291,7 @@ async function afterHead(
   while (start.length < HEAD_BYTES) {
     const { done, value } = await bytes.next();
     if (done === true) throw corrupt("it ends within its header");
-    const joined = new Uint8Array(start.length + value.length);
-    joined.set(start);
-    joined.set(value, start.length);
-    start = joined;
+    start = joinBytes([start, value]);
   }
   if (MAGIC.some((byte, i) => start[i] !== byte)) {
     throw corrupt("it does not start with the magic bytes of a backup");

@@ -13,11 +13,10 @@
  *
  * @module
  */
-import { sha256 } from "@noble/hashes/sha2.js";
 import * as z from "zod";
+import { sha256 } from "./checksum.ts";
 import { type BackupManifest, BackupReader } from "./backup_format.ts";
-import { joinBytes } from "./cbor.ts";
-import { toHex } from "../util/describe_data.ts";
+import { joinBytes, toHex } from "../util/bytes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { FrameReader, FrameWriter } from "./snapshot_frames.ts";
 

@@ -8,7 +8,7 @@ import { addExtension, Decoder } from "cbor-x/decode";
 import { type CborLimits, scanCbor } from "./cbor_scan.ts";
 import { BIGINT_TAG, CborWriter, RAW_TEXT_TAG } from "./cbor_writer.ts";
 import { parseConfChange, parseConfState } from "./schema.ts";
-import { toHex } from "../util/describe_data.ts";
+import { copyBytes, toHex } from "../util/bytes.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
 
 const OPTIONS = {
@@ -135,24 +135,6 @@ export function decodeStrictCbor(
 ): unknown {
   scanCbor(bytes, limits);
   return decoder.decode(bytes);
-}
-
-/** Returns a copy of `bytes` with its own buffer. */
-export function copyBytes(bytes: Uint8Array): Uint8Array {
-  return new Uint8Array(bytes);
-}
-
-/** Concatenates all parts into a new array. */
-export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
-  let length = 0;
-  for (const part of parts) length += part.length;
-  const joined = new Uint8Array(length);
-  let at = 0;
-  for (const part of parts) {
-    joined.set(part, at);
-    at += part.length;
-  }
-  return joined;
 }
 
 /** Type codes of stored and sent entries. They must never change. */

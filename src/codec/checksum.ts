@@ -1,149 +1,58 @@
 /**
- * A fast 32-bit hash (MurmurHash3, x86 32 bit) that gives equal results on
- * every runtime. It detects damaged snapshots and diverged replicas. It does
- * not protect against deliberate changes.
+ * The checksums of stored and sent bytes: CRC-32 detects damage, and SHA-256
+ * identifies content. For hashes of the values of a state machine, see
+ * `hash.ts`.
  *
  * @module
  */
+export { sha256 } from "@noble/hashes/sha2.js";
 
-const C1 = 0xcc9e2d51;
-const C2 = 0x1b873593;
+type Crc32 = (bytes: Uint8Array, seed: number) => number;
 
-/** Scrambles one 32-bit word. */
-function scramble(word: number): number {
-  const product = Math.imul(word, C1);
-  return Math.imul((product << 15) | (product >>> 17), C2);
+/** The globals that give access to zlib. Browsers do not have them. */
+interface Runtime {
+  readonly process?: {
+    getBuiltinModule?(id: "node:zlib"): { readonly crc32?: Crc32 } | undefined;
+  };
 }
 
-/** Adds a scrambled word to the hash. */
-function absorb(hash: number, scrambled: number): number {
-  const mixed = hash ^ scrambled;
-  return (Math.imul((mixed << 13) | (mixed >>> 19), 5) + 0xe6546b64) | 0;
-}
+const TABLE: Int32Array = Int32Array.from({ length: 256 }, (_, byte) => {
+  let value = byte;
+  for (let bit = 0; bit < 8; bit++) {
+    value = (value >>> 1) ^ (value & 1 ? 0xedb8_8320 : 0);
+  }
+  return value;
+});
 
-/** Mixes all bits of the hash. The result is unsigned. */
-function finish(hash: number, length: number): number {
-  let mixed = hash ^ length;
-  mixed = Math.imul(mixed ^ (mixed >>> 16), 0x85ebca6b);
-  mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35);
-  return (mixed ^ (mixed >>> 16)) >>> 0;
-}
+/** Chosen at the first call, so that loading this module has no effect. */
+let fastest: Crc32 | undefined;
 
-/** Returns an unsigned 32-bit hash of bytes. */
-export function hashBytes(bytes: Uint8Array, seed = 0): number {
-  const { buffer, byteOffset, length } = bytes;
-  return hashPart(new DataView(buffer, byteOffset, length), 0, length, seed);
+/**
+ * Returns the unsigned CRC-32 (IEEE 802.3) of `bytes`. If `seed` is the
+ * checksum of the data before them, the result is the checksum of all the data.
+ */
+export function crc32(bytes: Uint8Array, seed = 0): number {
+  // zlib ignores the seed if an empty array has no memory.
+  if (bytes.length === 0) return seed;
+  fastest ??= nativeCrc32() ?? portableCrc32;
+  return fastest(bytes, seed);
 }
 
 /**
- * Hashes `length` bytes of `view`, starting at offset `start`. The result
- * equals `hashBytes` of these bytes. This function is faster for short data,
- * because it does not create a `DataView`.
+ * Returns the function of zlib, which is many times faster. An import of
+ * `node:zlib` would keep this module from loading in browsers.
  */
-export function hashPart(
-  view: DataView,
-  start: number,
-  length: number,
-  seed: number,
-): number {
-  const whole = start + (length & ~3);
-  let hash = seed | 0;
-  for (let at = start; at < whole; at += 4) {
-    hash = absorb(hash, scramble(view.getInt32(at, true)));
-  }
-  const rest = scramble(lastWord(view, whole, start + length));
-  return finish(hash ^ rest, length);
+function nativeCrc32(): Crc32 | undefined {
+  const runtime: Runtime & object = globalThis;
+  return runtime.process?.getBuiltinModule?.("node:zlib")?.crc32;
 }
 
-/** Reads the last zero to three bytes as a little-endian word. */
-function lastWord(view: DataView, start: number, end: number): number {
-  let word = 0;
-  for (let at = end - 1; at >= start; at--) {
-    word = (word << 8) | view.getUint8(at);
+/** Computes the same result as {@linkcode crc32} on runtimes without zlib. */
+export function portableCrc32(bytes: Uint8Array, seed: number): number {
+  let value = ~seed;
+  for (let at = 0; at < bytes.length; at++) {
+    const index = (value ^ (bytes[at] ?? 0)) & 0xff;
+    value = (value >>> 8) ^ (TABLE[index] ?? 0);
   }
-  return word;
-}
-
-/** Returns an unsigned 32-bit hash of a string's UTF-16 code units. */
-export function hashText(text: string, seed = 0): number {
-  let hash = seed | 0;
-  for (let at = 0; at < text.length; at++) {
-    hash = absorb(hash, scramble(text.charCodeAt(at)));
-  }
-  return finish(hash, text.length);
-}
-
-/** Returns an unsigned 32-bit hash of a safe integer ≥ 0. */
-export function hashInteger(value: number, seed = 0): number {
-  const high = Math.floor(value / 0x1_0000_0000);
-  return finish(
-    absorb(absorb(seed | 0, scramble(value | 0)), scramble(high)),
-    8,
-  );
-}
-
-/**
- * Two hashes of the same data with different seeds. Each method adds data to
- * both hashes. The result equals a call of `hashInteger`, `hashText` or
- * `hashBytes` with the current hash as the seed. Computing both hashes in one
- * pass takes little more time than computing one.
- */
-export class HashPair {
-  /** The first hash, as a signed 32-bit integer. */
-  low: number;
-  /** The second hash, as a signed 32-bit integer. */
-  high: number;
-
-  /** Starts with two seeds. */
-  constructor(low: number, high: number) {
-    this.low = low | 0;
-    this.high = high | 0;
-  }
-
-  /** See {@linkcode hashInteger}. */
-  integer(value: number): this {
-    this.low = hashInteger(value, this.low) | 0;
-    this.high = hashInteger(value, this.high) | 0;
-    return this;
-  }
-
-  /** See {@linkcode hashText}. */
-  text(text: string): this {
-    let { high, low } = this;
-    for (let at = 0; at < text.length; at++) {
-      const scrambled = scramble(text.charCodeAt(at));
-      low = absorb(low, scrambled);
-      high = absorb(high, scrambled);
-    }
-    return this.#finish(low, high, text.length);
-  }
-
-  /** See {@linkcode hashBytes}. */
-  bytes({ buffer, byteOffset, length }: Uint8Array): this {
-    const view = new DataView(buffer, byteOffset, length);
-    const whole = length & ~3;
-    let { high, low } = this;
-    for (let at = 0; at < whole; at += 4) {
-      const scrambled = scramble(view.getInt32(at, true));
-      low = absorb(low, scrambled);
-      high = absorb(high, scrambled);
-    }
-    const rest = scramble(lastWord(view, whole, length));
-    return this.#finish(low ^ rest, high ^ rest, length);
-  }
-
-  #finish(low: number, high: number, length: number): this {
-    this.low = finish(low, length) | 0;
-    this.high = finish(high, length) | 0;
-    return this;
-  }
-}
-
-/**
- * Computes the `origin` of a group from its founding data. The result is a
- * number from 1 to 2^32 - 1. Equal data gives equal numbers.
- */
-export function originOf(data: unknown): number {
-  const text = JSON.stringify(data);
-  return hashBytes(new TextEncoder().encode(text)) || 1;
+  return ~value >>> 0;
 }

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { copyBytes } from "./cbor.ts";
+import { copyBytes } from "../util/bytes.ts";
 
 /** Sizes of slabs. */
 export interface SlabSizes {

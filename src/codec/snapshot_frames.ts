@@ -1,16 +1,17 @@
 /**
  * Frames with checksums, for the library's own snapshots.
  *
- * A frame is `length (u32) · hash (u32) · payload`, big endian. The payload is
- * one CBOR array that starts with a number or a name. The hash includes the
- * frame's position in the stream and its length. So it detects lost, repeated,
+ * A frame is `length (u32) · checksum (u32) · payload`, big endian. The payload is
+ * one CBOR array that starts with a number or a name. The checksum is the
+ * CRC-32 of the payload, with the frame's position in the stream as the seed. So it detects lost, repeated,
  * swapped and truncated frames as well as flipped bits (H65). A stream can be
  * split into chunks of any size.
  *
  * @module
  */
-import { hashBytes, hashInteger } from "./checksum.ts";
-import { decodeCbor, encodeCborBriefly, joinBytes } from "./cbor.ts";
+import { crc32 } from "./checksum.ts";
+import { decodeCbor, encodeCborBriefly } from "./cbor.ts";
+import { joinBytes, viewOf } from "../util/bytes.ts";
 import { RaftError } from "../contracts/errors.ts";
 
 /** Size of the largest chunk that {@linkcode frameChunks} yields. */
@@ -27,10 +28,6 @@ export const MAX_FRAME_BYTES: number = 2 * 1024 * 1024;
 
 const HEADER_BYTES = 8;
 const EMPTY_HEADER = new Uint8Array(HEADER_BYTES);
-
-function frameHash(payload: Uint8Array, ordinal: number): number {
-  return hashBytes(payload, hashInteger(ordinal, payload.length));
-}
 
 /** Writes the frames of one stream and counts them. */
 export class FrameWriter {
@@ -55,9 +52,9 @@ export class FrameWriter {
           `expected at most ${MAX_FRAME_BYTES}`,
       );
     }
-    const header = new DataView(frame.buffer);
+    const header = viewOf(frame);
     header.setUint32(0, payload.length);
-    header.setUint32(4, frameHash(payload, this.#ordinal));
+    header.setUint32(4, crc32(payload, this.#ordinal));
     this.#ordinal += 1;
     return frame;
   }
@@ -98,7 +95,7 @@ export class FrameReader {
   async next(): Promise<readonly unknown[]> {
     const header = readHeader(await this.#take(HEADER_BYTES), this.#ordinal);
     const payload = await this.#take(header.length);
-    const content = openFrame(payload, header.hash, this.#ordinal);
+    const content = openFrame(payload, header.checksum, this.#ordinal);
     this.#ordinal += 1;
     return content;
   }
@@ -163,12 +160,12 @@ export class FrameReader {
   }
 }
 
-/** Returns the length and the hash of the payload that follows. */
+/** Returns the length and the checksum of the payload that follows. */
 function readHeader(
   header: Uint8Array,
   ordinal: number,
-): { length: number; hash: number } {
-  const view = new DataView(header.buffer, header.byteOffset, HEADER_BYTES);
+): { length: number; checksum: number } {
+  const view = viewOf(header);
   const length = view.getUint32(0);
   if (length > MAX_FRAME_BYTES) {
     throw corruptFrame(
@@ -176,20 +173,20 @@ function readHeader(
       `it declares ${length} bytes, expected at most ${MAX_FRAME_BYTES}`,
     );
   }
-  return { length, hash: view.getUint32(4) };
+  return { length, checksum: view.getUint32(4) };
 }
 
-/** Checks the hash of a payload, then decodes the payload. */
+/** Checks the checksum of a payload, then decodes the payload. */
 function openFrame(
   payload: Uint8Array,
   wanted: number,
   ordinal: number,
 ): readonly unknown[] {
-  const hash = frameHash(payload, ordinal);
-  if (hash !== wanted) {
+  const checksum = crc32(payload, ordinal);
+  if (checksum !== wanted) {
     throw corruptFrame(
       ordinal,
-      `its hash is ${hash}, expected ${wanted}`,
+      `its checksum is ${checksum}, expected ${wanted}`,
     );
   }
   let content: unknown;

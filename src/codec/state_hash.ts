@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { hashBytes, hashInteger, hashText } from "./checksum.ts";
+import { hashBytes, hashInteger, hashText } from "./hash.ts";
 
 /**
  * Maximum size of a state that is hashed. Each value adds 1 to the size. Texts

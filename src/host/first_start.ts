@@ -14,7 +14,7 @@ import {
   type MemberAddress,
   type MemberId,
 } from "../core/types.ts";
-import { originOf } from "../codec/checksum.ts";
+import { originOf } from "../codec/hash.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { isSame } from "../util/is_same.ts";
 import { checkCount, checkOptions, checkText } from "../util/option_checks.ts";

@@ -12,8 +12,8 @@ export {
   decodeStrictCbor,
   encodeCbor,
   encodeCborBriefly,
-  joinBytes,
 } from "../codec/cbor.ts";
+export { joinBytes } from "../util/bytes.ts";
 export { Slab } from "../codec/slab.ts";
 export { messageOf } from "../contracts/errors.ts";
 export {

@@ -5,7 +5,8 @@
  * @module
  */
 import * as z from "zod";
-import { copyBytes, encodeCborBriefly } from "../codec/cbor.ts";
+import { encodeCborBriefly } from "../codec/cbor.ts";
+import { copyBytes } from "../util/bytes.ts";
 import { parseFeatures } from "../codec/schema.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";

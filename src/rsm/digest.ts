@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { hashInteger, HashPair } from "../codec/checksum.ts";
+import { hashInteger, HashPair } from "../codec/hash.ts";
 
 const SEED_LOW = 0x1f83d9ab;
 const SEED_HIGH = 0x5be0cd19;

@@ -17,7 +17,7 @@
  *
  * @module
  */
-import { hashText } from "../codec/checksum.ts";
+import { hashText } from "../codec/hash.ts";
 import type { LogIndex } from "../core/types.ts";
 
 /** Matches names of the form `~name~index`. */

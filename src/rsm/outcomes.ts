@@ -6,7 +6,8 @@
  * @module
  */
 import { describeFound } from "../util/option_checks.ts";
-import { copyBytes, decodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import { decodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
+import { copyBytes } from "../util/bytes.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
 import type { SessionRef } from "./session_ref.ts";

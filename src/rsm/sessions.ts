@@ -21,7 +21,7 @@
  *
  * @module
  */
-import { hashInteger, hashText } from "../codec/checksum.ts";
+import { hashInteger, hashText } from "../codec/hash.ts";
 import type { LogIndex } from "../core/types.ts";
 import type { FeaturesEntry, SessionControlEntry } from "./control_entries.ts";
 import type { SessionRef } from "./session_ref.ts";

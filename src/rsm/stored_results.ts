@@ -19,7 +19,7 @@
  *
  * @module
  */
-import { copyBytes } from "../codec/cbor.ts";
+import { copyBytes } from "../util/bytes.ts";
 import type { LogIndex } from "../core/types.ts";
 
 /** The stored data of one applied command. */

@@ -1,9 +1,9 @@
 /**
- * Short texts of commands, results and queries for error messages, and the
- * hexadecimal digits of bytes.
+ * Short texts of commands, results and queries for error messages.
  *
  * @module
  */
+import { toHex } from "./bytes.ts";
 
 const MAX_LENGTH = 200;
 /** Number of characters to show before the first difference. */
@@ -21,12 +21,6 @@ export function describeBoth(left: unknown, right: unknown): [string, string] {
   while (same < one.length && one[same] === other[same]) same++;
   const from = Math.max(0, same - CONTEXT_LENGTH);
   return [excerpt(one, from), excerpt(other, from)];
-}
-
-/** Returns the hexadecimal digits of bytes. */
-export function toHex(bytes: Uint8Array): string {
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"))
-    .join("");
 }
 
 function excerpt(text: string, from: number): string {

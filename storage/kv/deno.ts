@@ -38,7 +38,7 @@ import {
   fullError,
   lockedError,
 } from "./errors.ts";
-import { isSameBytes } from "./bytes.ts";
+import { isSameBytes } from "../../src/util/bytes.ts";
 import { makeFolderOf } from "./database_folder.ts";
 import { MAX_KEY_BYTES } from "./keys.ts";
 import type {

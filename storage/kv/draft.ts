@@ -11,7 +11,7 @@ import {
   encodeCbor,
 } from "../../src/codec/cbor.ts";
 import type { SnapshotMeta } from "../../src/core/types.ts";
-import { isSameBytes } from "./bytes.ts";
+import { isSameBytes } from "../../src/util/bytes.ts";
 
 /** An unfinished snapshot. */
 export interface Draft {

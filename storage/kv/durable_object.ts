@@ -24,7 +24,7 @@ import {
   type OptionTable,
 } from "../../src/util/option_checks.ts";
 import { closedError, failed, fencedError, lockedError } from "./errors.ts";
-import { isSameBytes } from "./bytes.ts";
+import { isSameBytes } from "../../src/util/bytes.ts";
 import type {
   KvGuard,
   KvLimits,

@@ -4,16 +4,15 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/codec/checksum.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
 import {
   ENTRY_CODE,
   entryFromPayload,
   entryPayload,
-  joinBytes,
 } from "../../src/codec/cbor.ts";
 import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
-import { getU64, setU64, viewOf } from "./bytes.ts";
+import { getSafeU64, joinBytes, setU64, viewOf } from "../../src/util/bytes.ts";
 import { numberedKey, parseNumberedKey, PART } from "./keys.ts";
 import type { KvRow, KvSet } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES, type RowCodec } from "./rows.ts";
@@ -48,7 +47,7 @@ export function encodeEntry(
   setU64(view, 1, entry.term);
   view.setUint32(9, payload.length, true);
   const isCut = firstBytes < payload.length;
-  view.setUint32(13, isCut ? hashBytes(payload) : 0, true);
+  view.setUint32(13, isCut ? crc32(payload) : 0, true);
   const keyOf = (piece: number) =>
     numberedKey(group, PART.entries, entry.index, piece);
   const rows = [codec.set(keyOf(0), head, payload.subarray(0, firstBytes))];
@@ -115,14 +114,14 @@ export class EntryAssembler {
       bytes += part.length;
     }
     const payload = joinBytes(parts);
-    const hash = parts.length > 1 ? hashBytes(payload) : 0;
-    if (payload.length !== length || hash !== view.getUint32(13, true)) {
+    const checksum = parts.length > 1 ? crc32(payload) : 0;
+    if (payload.length !== length || checksum !== view.getUint32(13, true)) {
       throw new Error(
-        `Cannot read entry ${this.#index}: its payload of ${payload.length} bytes does not match the length ${length} and the hash in its row`,
+        `Cannot read entry ${this.#index}: its payload of ${payload.length} bytes does not match the length ${length} and the checksum in its row`,
       );
     }
     this.#pieces = [new Uint8Array(0)];
-    const term = getU64(view, 1);
+    const term = getSafeU64(view, 1);
     const entry = entryFromPayload(head[0] ?? 0, term, this.#index, payload);
     return { entry, bytes: storedEntryBytes(entry) };
   }

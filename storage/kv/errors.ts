@@ -8,7 +8,7 @@ import {
   messageOf,
   RaftError,
 } from "../../src/contracts/errors.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { toHex } from "../../src/util/bytes.ts";
 
 /**
  * Returns the name of a row for error messages: the name of the data and the

@@ -4,11 +4,17 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/codec/checksum.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { joinBytes } from "../../src/codec/cbor.ts";
-import { toHex } from "../../src/util/describe_data.ts";
-import { getU64, isSameBytes, setU64, viewOf } from "./bytes.ts";
+import {
+  fromHex,
+  getSafeU64,
+  isSameBytes,
+  joinBytes,
+  setU64,
+  toHex,
+  viewOf,
+} from "../../src/util/bytes.ts";
 import { corruption, failed, fencedError, nameRow } from "./errors.ts";
 import {
   EPOCH_KEY,
@@ -69,10 +75,10 @@ export async function takeOwnership(
   const { deployment, incarnation } = decodeIdentity(kv.name, stored);
   const isForeign = deployment !== claim.deployment;
   if (isForeign) await requireUnused(kv, deployment, claim);
-  const codec = new RowCodec(kv.name, hashBytes(incarnation));
+  const codec = new RowCodec(kv.name, crc32(incarnation));
   const epoch = await kv.get(EPOCH_KEY);
   const before = codec.body(EPOCH_KEY, epoch);
-  const number = codec.parse(EPOCH_KEY, () => getU64(viewOf(before), 0));
+  const number = codec.parse(EPOCH_KEY, () => getSafeU64(viewOf(before), 0));
   const raised = codec.set(EPOCH_KEY, encodeEpoch(number + 1));
   await kv.commit([raised], { key: EPOCH_KEY, value: epoch });
   const ownership = possess(codec, raised, { incarnation, epoch: number + 1 });
@@ -135,7 +141,7 @@ async function found(kv: OrderedKv, claim: Claim): Promise<Ownership> {
     ? crypto.getRandomValues(new Uint8Array(INCARNATION_BYTES))
     : parseIncarnation(claim.incarnation);
   const identity = identityRow(kv, incarnation, claim);
-  const codec = new RowCodec(kv.name, hashBytes(incarnation));
+  const codec = new RowCodec(kv.name, crc32(incarnation));
   const epoch = codec.set(EPOCH_KEY, encodeEpoch(1));
   const guard = { key: IDENTITY_KEY, value: undefined };
   await kv.commit([identity, epoch], guard);
@@ -211,10 +217,7 @@ function parseIncarnation(text: string): Uint8Array {
       `Cannot make a storage: its incarnation is "${text}", expected 32 lower-case hexadecimal digits`,
     );
   }
-  return Uint8Array.from(
-    { length: INCARNATION_BYTES },
-    (_, at) => Number.parseInt(text.slice(2 * at, 2 * at + 2), 16),
-  );
+  return fromHex(text);
 }
 
 /** Checks that the limits of the engine are large enough for the format. */

@@ -12,9 +12,8 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/codec/checksum.ts";
-import { joinBytes } from "../../src/codec/cbor.ts";
-import { viewOf } from "./bytes.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
+import { joinBytes, viewOf } from "../../src/util/bytes.ts";
 import { JOURNAL_RANGE, journalKey, MARKER_KEY } from "./keys.ts";
 import type { KvGuard, KvOperation, OrderedKv } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES, type RowCodec } from "./rows.ts";
@@ -53,7 +52,7 @@ export async function writeChange(
   const pieces = cut(journal, kv.limits.valueBytes - ROW_OVERHEAD_BYTES)
     .map((piece, at) => target.codec.set(journalKey(at), piece));
   await commitInPieces(target, pieces);
-  const marker = encodeMarker(pieces.length, hashBytes(journal));
+  const marker = encodeMarker(pieces.length, crc32(journal));
   await kv.commit([target.codec.set(MARKER_KEY, marker)], guard);
   await carryOut(target, change.switch);
 }
@@ -68,9 +67,9 @@ export async function recoverJournal(target: JournalTarget): Promise<void> {
   const value = await kv.get(MARKER_KEY);
   if (value === undefined) return await removeJournal(target);
   const body = viewOf(codec.body(MARKER_KEY, value));
-  const { count, hash } = codec.parse(MARKER_KEY, () => ({
+  const { count, checksum } = codec.parse(MARKER_KEY, () => ({
     count: body.getUint32(0, true),
-    hash: body.getUint32(4, true),
+    checksum: body.getUint32(4, true),
   }));
   const pieces: Uint8Array[] = [];
   for (let at = 0; at < count; at++) {
@@ -78,7 +77,7 @@ export async function recoverJournal(target: JournalTarget): Promise<void> {
     pieces.push(codec.body(key, await kv.get(key)));
   }
   const journal = joinBytes(pieces);
-  if (hashBytes(journal) !== hash) {
+  if (crc32(journal) !== checksum) {
     throw codec.corrupt(MARKER_KEY, "the journal does not match its marker");
   }
   const operations = codec.parse(MARKER_KEY, () => decodeOperations(journal));
@@ -150,10 +149,10 @@ export function cut(bytes: Uint8Array, size: number): Uint8Array[] {
   return pieces;
 }
 
-function encodeMarker(pieces: number, hash: number): Uint8Array {
+function encodeMarker(pieces: number, checksum: number): Uint8Array {
   const body = new Uint8Array(8);
   viewOf(body).setUint32(0, pieces, true);
-  viewOf(body).setUint32(4, hash, true);
+  viewOf(body).setUint32(4, checksum, true);
   return body;
 }
 

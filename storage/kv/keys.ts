@@ -19,7 +19,7 @@
  * @module
  */
 import type { GroupId } from "../../src/core/types.ts";
-import { getU64Be, setU64Be, viewOf } from "./bytes.ts";
+import { getSafeU64Be, setU64Be, viewOf } from "../../src/util/bytes.ts";
 
 const STATES = 1;
 const PARTS = 2;
@@ -182,7 +182,7 @@ export function parseNumberedKey(
     );
   }
   return {
-    number: getU64Be(view, GROUP_BYTES + 1),
+    number: getSafeU64Be(view, GROUP_BYTES + 1),
     piece: view.getUint32(GROUP_BYTES + 9),
   };
 }
@@ -192,7 +192,7 @@ export function groupOf(key: Uint8Array): GroupId {
   if (key.length < GROUP_BYTES) {
     throw new Error(`Cannot read a key: it has only ${key.length} bytes`);
   }
-  return getU64Be(viewOf(key), 1);
+  return getSafeU64Be(viewOf(key), 1);
 }
 
 function groupKey(group: GroupId): Uint8Array {

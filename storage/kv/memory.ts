@@ -4,12 +4,11 @@
  *
  * @module
  */
-import { copyBytes } from "../../src/codec/cbor.ts";
 import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import { compareBytes, isSameBytes } from "./bytes.ts";
+import { compareBytes, copyBytes, isSameBytes } from "../../src/util/bytes.ts";
 import { closedError, fencedError, lockedError } from "./errors.ts";
 import type {
   KvGuard,

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { joinBytes } from "../../src/codec/cbor.ts";
+import { joinBytes } from "../../src/util/bytes.ts";
 import type { KvRange, KvRow } from "./ordered_kv.ts";
 
 const PAGE_BYTES = 1 << 20;

@@ -6,7 +6,7 @@
 import { type LogBounds, termAt } from "../../src/codec/storage_checks.ts";
 import type { ReadRange } from "../../src/contracts/storage.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
-import { joinBytes } from "../../src/codec/cbor.ts";
+import { joinBytes } from "../../src/util/bytes.ts";
 import {
   EntryAssembler,
   type EntryRows,
@@ -77,7 +77,7 @@ export async function readTail(
 }
 
 /**
- * Reads a part of a group. Its length and its hash must match the group's
+ * Reads a part of a group. Its length and its checksum must match the group's
  * state.
  */
 export async function readPart(
@@ -95,11 +95,11 @@ export async function readPart(
   const bytes = joinBytes(pieces);
   const found = linkTo(bytes);
   const isIt = found.bytes === link.bytes &&
-    (link.bytes === 0 || found.hash === link.hash);
+    (link.bytes === 0 || found.checksum === link.checksum);
   if (isIt) return bytes;
   throw codec.corrupt(
     pieceKey(group, PART[part], 0),
-    "it does not match the hash in the state of the group",
+    "it does not match the checksum in the state of the group",
   );
 }
 

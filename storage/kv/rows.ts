@@ -6,25 +6,25 @@
  * H61).
  *
  * ```text
- * any row    u32 hash (MurmurHash3) of the body, body
+ * any row    u32 CRC-32 of the body, body
  * identity   "BALSAKVS", u32 version, 16 bytes incarnation, deployment (UTF-8)
  * epoch      u64 number of the opening
- * marker     u32 pieces, u32 hash of the whole journal
+ * marker     u32 pieces, u32 checksum of the whole journal
  * journal    operations, split into pieces at any position:
  *            u32 length of the key, key, then u32 0 to delete the row, or
  *            u32 1 + length of the value, value to set the row
  * state      u8 1, or 0 if the group was destroyed; u8 1 if there is a vote;
  *            u64 node, term, vote, commit, firstIndex, lastIndex, term before
  *            firstIndex; of the snapshot data: u64 id (0 if there is none),
- *            u64 length, u32 length of a piece, u32 hash of the pieces' hashes;
+ *            u64 length, u32 length of a piece, u32 checksum of the pieces' checksums;
  *            of runs, snapshot metadata and configuration: u32 length (0 if
- *            there is none), u32 hash
+ *            there is none), u32 checksum
  * runs       CBOR [[term, firstIndex]…]
  * meta       CBOR [index, term, configuration]
  * conf       CBOR [index, configuration]
  * draft      CBOR [id, token, length of a piece, index, term, configuration]
  * snapshot   data of a piece; all pieces but the last have the same size
- * entry      piece 0: u8 type, u64 term, u32 length of the payload, u32 hash of
+ * entry      piece 0: u8 type, u64 term, u32 length of the payload, u32 checksum of
  *            the payload (0 if there is only one piece), payload;
  *            further pieces: payload
  * ```
@@ -37,10 +37,10 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/codec/checksum.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import { corruption } from "./errors.ts";
-import { viewOf } from "./bytes.ts";
+import { viewOf } from "../../src/util/bytes.ts";
 import type { KvSet } from "./ordered_kv.ts";
 
 /** Length of the checksum, which precedes the body of every value. */
@@ -55,7 +55,7 @@ export class RowCodec {
    * Creates a codec.
    *
    * @param name Name of the data, for error messages.
-   * @param seed Hash of the data's incarnation; 0 for the identity row.
+   * @param seed Checksum of the data's incarnation; 0 for the identity row.
    */
   constructor(name: string, seed: number) {
     this.#name = name;
@@ -79,8 +79,8 @@ export class RowCodec {
       value.set(part, at);
       at += part.length;
     }
-    const hash = this.#hash(key, value);
-    viewOf(value).setUint32(0, hash, true);
+    const checksum = this.#checksum(key, value);
+    viewOf(value).setUint32(0, checksum, true);
     return { type: "set", key, value };
   }
 
@@ -100,7 +100,7 @@ export class RowCodec {
   /** True if the checksum of a row is correct. */
   isIntact(key: Uint8Array, value: Uint8Array): boolean {
     return value.length >= ROW_OVERHEAD_BYTES &&
-      viewOf(value).getUint32(0, true) === this.#hash(key, value);
+      viewOf(value).getUint32(0, true) === this.#checksum(key, value);
   }
 
   /** Runs `read` and converts its errors to `corrupt`. */
@@ -117,10 +117,10 @@ export class RowCodec {
     return corruption(this.#name, key, what, cause);
   }
 
-  #hash(key: Uint8Array, value: Uint8Array): number {
-    return hashBytes(
+  #checksum(key: Uint8Array, value: Uint8Array): number {
+    return crc32(
       value.subarray(ROW_OVERHEAD_BYTES),
-      hashBytes(key, this.#seed),
+      crc32(key, this.#seed),
     );
   }
 }

@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { hashInteger } from "../../src/codec/checksum.ts";
-import { copyBytes } from "../../src/codec/cbor.ts";
+import { ROW_OVERHEAD_BYTES } from "./rows.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type {
   SnapshotReader,
@@ -13,7 +13,7 @@ import type {
 } from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
 import { EventLoopYielder } from "./event_loop_yielder.ts";
-import { viewOf } from "./bytes.ts";
+import { copyBytes } from "../../src/util/bytes.ts";
 import type { StoredSnapshot } from "./group.ts";
 import { numberedKey, PART } from "./keys.ts";
 import type { KvSet } from "./ordered_kv.ts";
@@ -31,8 +31,8 @@ export interface PieceSeries {
 export interface PiecesSoFar {
   /** Number of full pieces. */
   readonly count: number;
-  /** Combined hash of the full pieces. */
-  readonly hash: number;
+  /** Combined checksum of the full pieces. */
+  readonly checksum: number;
   /** Data after the full pieces. */
   readonly rest: Uint8Array;
 }
@@ -40,7 +40,7 @@ export interface PiecesSoFar {
 /** The value for a new snapshot, of which nothing is stored yet. */
 export const NO_PIECES: PiecesSoFar = {
   count: 0,
-  hash: 0,
+  checksum: 0,
   rest: new Uint8Array(0),
 };
 
@@ -68,7 +68,7 @@ export class PieceWriter implements SnapshotWriter {
   #filled: number;
   /** Number of stored pieces. */
   #count: number;
-  #hash: number;
+  #checksum: number;
   #offset: number;
   #isOver = false;
   /** Settles when all earlier calls have settled. */
@@ -80,7 +80,7 @@ export class PieceWriter implements SnapshotWriter {
     series: PieceSeries,
     options: { readonly target: SnapshotTarget; readonly soFar: PiecesSoFar },
   ) {
-    const { count, hash, rest } = options.soFar;
+    const { count, checksum, rest } = options.soFar;
     this.#source = source;
     this.#series = series;
     this.#target = options.target;
@@ -88,7 +88,7 @@ export class PieceWriter implements SnapshotWriter {
     this.#piece.set(rest);
     this.#filled = rest.length;
     this.#count = count;
-    this.#hash = hash;
+    this.#checksum = checksum;
     this.#offset = count * series.pieceBytes + rest.length;
   }
 
@@ -121,7 +121,12 @@ export class PieceWriter implements SnapshotWriter {
         const bytes = this.#offset;
         if (this.#filled > 0) await this.#store();
         const { id, pieceBytes } = this.#series;
-        await this.#target.add({ id, pieceBytes, bytes, hash: this.#hash });
+        await this.#target.add({
+          id,
+          pieceBytes,
+          bytes,
+          checksum: this.#checksum,
+        });
       } finally {
         this.#target.end();
       }
@@ -182,7 +187,7 @@ export class PieceWriter implements SnapshotWriter {
     const body = this.#piece.subarray(0, this.#filled);
     const row = this.#source.codec.set(key, body);
     await this.#target.store(row);
-    this.#hash = addHash(this.#hash, row.value);
+    this.#checksum = addChecksum(this.#checksum, row.value);
     this.#count++;
     this.#filled = 0;
   }
@@ -198,18 +203,18 @@ export async function readSoFar(
 ): Promise<PiecesSoFar> {
   const breather = new EventLoopYielder();
   let count = 0;
-  let hash = 0;
+  let checksum = 0;
   for (;;) {
     await breather.breathe();
     const key = numberedKey(group, PART.snapshots, id, count);
     const value = await kv.get(key);
     if (value === undefined || !codec.isIntact(key, value)) break;
     const rest = codec.body(key, value);
-    if (rest.length !== pieceBytes) return { count, hash, rest };
-    hash = addHash(hash, value);
+    if (rest.length !== pieceBytes) return { count, checksum, rest };
+    checksum = addChecksum(checksum, value);
     count++;
   }
-  return { ...NO_PIECES, count, hash };
+  return { ...NO_PIECES, count, checksum };
 }
 
 /** Protects a snapshot from removal while it is read. */
@@ -242,10 +247,10 @@ async function* readPieces(
   stored: StoredSnapshot & { readonly pins: ReaderPins },
   fromOffset: number,
 ): AsyncGenerator<Uint8Array> {
-  const { id, bytes, pieceBytes, hash: wanted } = stored.data;
+  const { id, bytes, pieceBytes, checksum: wanted } = stored.data;
   const first = Math.floor(fromOffset / pieceBytes);
   const breather = new EventLoopYielder();
-  let hash = 0;
+  let checksum = 0;
   for (let at = first; at * pieceBytes < bytes; at++) {
     await breather.breathe();
     const key = numberedKey(group, PART.snapshots, id, at);
@@ -262,19 +267,19 @@ async function* readPieces(
       const what = `it has ${body.length} bytes, expected ${expected}`;
       throw codec.corrupt(key, what);
     }
-    hash = addHash(hash, value ?? body);
+    checksum = addChecksum(checksum, value ?? body);
     const isLast = (at + 1) * pieceBytes >= bytes;
-    if (isLast && first === 0 && hash !== wanted) {
-      throw codec.corrupt(key, "the hash of the whole snapshot is wrong");
+    if (isLast && first === 0 && checksum !== wanted) {
+      throw codec.corrupt(key, "the checksum of the whole snapshot is wrong");
     }
     const skipped = Math.max(0, fromOffset - at * pieceBytes);
     if (skipped < body.length) yield copyBytes(body.subarray(skipped));
   }
 }
 
-/** Adds a piece to the combined hash. */
-function addHash(hash: number, value: Uint8Array): number {
-  return hashInteger(viewOf(value).getUint32(0, true), hash);
+/** Adds a piece to the combined checksum. */
+function addChecksum(checksum: number, value: Uint8Array): number {
+  return crc32(value.subarray(0, ROW_OVERHEAD_BYTES), checksum);
 }
 
 function overError(): RangeError {

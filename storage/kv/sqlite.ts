@@ -41,7 +41,7 @@ import {
   fullError,
   lockedError,
 } from "./errors.ts";
-import { isSameBytes } from "./bytes.ts";
+import { isSameBytes } from "../../src/util/bytes.ts";
 import { makeFolderOf } from "./database_folder.ts";
 import type {
   KvGuard,

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { hashBytes } from "../../src/codec/checksum.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
 import {
   confStateFromArray,
   confStateToArray,
@@ -18,19 +18,19 @@ import type {
   SnapshotMeta,
   TermRun,
 } from "../../src/core/types.ts";
-import { getU64, setU64, viewOf } from "./bytes.ts";
+import { getSafeU64, setU64, viewOf } from "../../src/util/bytes.ts";
 
-/** The parts that the state refers to by length and hash. */
+/** The parts that the state refers to by length and checksum. */
 export const LINKED = ["runs", "snapshotMeta", "conf"] as const;
 
 /** One of the parts in {@linkcode LINKED}. */
 export type LinkedPart = typeof LINKED[number];
 
-/** The expected length and hash of a part. */
+/** The expected length and checksum of a part. */
 export interface Link {
   /** Length in bytes, or 0 if the part does not exist. */
   readonly bytes: number;
-  readonly hash: number;
+  readonly checksum: number;
 }
 
 /** Describes the stored data of a snapshot. */
@@ -41,8 +41,8 @@ export interface SnapshotData {
   readonly bytes: number;
   /** Length of each piece. The last piece can be shorter. */
   readonly pieceBytes: number;
-  /** Combined hash of all pieces. */
-  readonly hash: number;
+  /** Combined checksum of all pieces. */
+  readonly checksum: number;
 }
 
 /** The content of a state row. */
@@ -55,7 +55,7 @@ export interface StateRow {
 }
 
 /** The link to a part that does not exist. */
-export const NO_LINK: Link = { bytes: 0, hash: 0 };
+export const NO_LINK: Link = { bytes: 0, checksum: 0 };
 
 /**
  * Body of the state row while the group's other rows are invalid. They are left
@@ -89,10 +89,10 @@ export function encodeState(state: StateRow): Uint8Array {
   ];
   numbers.forEach((value, at) => setU64(view, NUMBERS_AT + 8 * at, value));
   view.setUint32(PIECES_AT, data?.pieceBytes ?? 0, true);
-  view.setUint32(PIECES_AT + 4, data?.hash ?? 0, true);
+  view.setUint32(PIECES_AT + 4, data?.checksum ?? 0, true);
   LINKED.forEach((part, at) => {
     view.setUint32(LINKS_AT + 8 * at, links[part].bytes, true);
-    view.setUint32(LINKS_AT + 8 * at + 4, links[part].hash, true);
+    view.setUint32(LINKS_AT + 8 * at + 4, links[part].checksum, true);
   });
   return body;
 }
@@ -112,10 +112,10 @@ export function decodeState(body: Uint8Array): StateRow | undefined {
     );
   }
   const view = viewOf(body);
-  const number = (at: number): number => getU64(view, NUMBERS_AT + 8 * at);
+  const number = (at: number): number => getSafeU64(view, NUMBERS_AT + 8 * at);
   const link = (at: number): Link => ({
     bytes: view.getUint32(LINKS_AT + 8 * at, true),
-    hash: view.getUint32(LINKS_AT + 8 * at + 4, true),
+    checksum: view.getUint32(LINKS_AT + 8 * at + 4, true),
   });
   return {
     bounds: {
@@ -133,15 +133,15 @@ export function decodeState(body: Uint8Array): StateRow | undefined {
       id: number(7),
       bytes: number(8),
       pieceBytes: view.getUint32(PIECES_AT, true),
-      hash: view.getUint32(PIECES_AT + 4, true),
+      checksum: view.getUint32(PIECES_AT + 4, true),
     },
     links: { runs: link(0), snapshotMeta: link(1), conf: link(2) },
   };
 }
 
-/** Returns the length and the hash of the encoded part `bytes`. */
+/** Returns the length and the checksum of the encoded part `bytes`. */
 export function linkTo(bytes: Uint8Array): Link {
-  return { bytes: bytes.length, hash: hashBytes(bytes) };
+  return { bytes: bytes.length, checksum: crc32(bytes) };
 }
 
 /** Encodes term runs. Returns an empty array for an empty log. */

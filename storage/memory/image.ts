@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { copyBytes } from "../../src/codec/cbor.ts";
+import { copyBytes } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import {
   checkGroupWrite,

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { copyBytes, joinBytes } from "../../src/codec/cbor.ts";
+import { copyBytes, joinBytes } from "../../src/util/bytes.ts";
 import type {
   SnapshotReader,
   SnapshotWriter,

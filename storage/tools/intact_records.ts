@@ -4,7 +4,8 @@
  *
  * @module
  */
-import { RECORD_HEADER_BYTES, viewOf } from "../wal/format.ts";
+import { RECORD_HEADER_BYTES } from "../wal/format.ts";
+import { viewOf } from "../../src/util/bytes.ts";
 import { isKnownRecord } from "../wal/groups.ts";
 import { isIntact, readRecord, type RecordView } from "../wal/records.ts";
 

@@ -9,7 +9,7 @@ import type {
   BackupReader,
 } from "../../src/codec/backup_format.ts";
 import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
-import { originOf } from "../../src/codec/checksum.ts";
+import { originOf } from "../../src/codec/hash.ts";
 import type {
   ConfState,
   GroupId,

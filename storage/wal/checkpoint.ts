@@ -16,7 +16,7 @@ import type {
   Term,
   TermRun,
 } from "../../src/core/types.ts";
-import { getU64 } from "./format.ts";
+import { getU64 } from "../../src/util/bytes.ts";
 import {
   cborAt,
   HARD_STATE_BYTES,

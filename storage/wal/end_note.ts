@@ -26,13 +26,11 @@ import {
   checksum,
   decodePreamble,
   type FrameChain,
-  getU64,
   incarnationBytes,
   type LogIdentity,
   putPreamble,
-  putU64,
-  viewOf,
 } from "./format.ts";
+import { getU64, setU64, viewOf } from "../../src/util/bytes.ts";
 import type { LogPlace, Segment } from "./segment.ts";
 
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSAEND");
@@ -78,9 +76,9 @@ export function encodeEndNote(
   const view = viewOf(bytes);
   putPreamble(bytes, MAGIC, VERSION);
   bytes.set(incarnationBytes(identity.incarnation), 16);
-  putU64(view, 32, note.segment);
-  putU64(view, 40, note.offset);
-  putU64(view, 48, note.sequence);
+  setU64(view, 32, note.segment);
+  setU64(view, 40, note.offset);
+  setU64(view, 48, note.sequence);
   view.setUint32(56, note.checksum, true);
   view.setUint32(60, checksum(bytes, 0, 60, 0), true);
   return bytes;

@@ -1,5 +1,5 @@
 /**
- * Defines the bytes of the write-ahead log, format version 2. All integers are
+ * Defines the bytes of the write-ahead log, format version 1. All integers are
  * little endian. `u64` holds at most 2^53 - 1. `crc(bytes, seed)` is CRC-32
  * (IEEE) of `bytes` with the start value `seed`, as `zlib.crc32(bytes, seed)`.
  *
@@ -29,9 +29,6 @@
  * 52  n  deployment id, UTF-8
  *  +  u32  crc(everything before, 0): the *seed* of this file
  * ```
- *
- * Version 1 has no capacity: its deployment id length is at offset 40. Version
- * 1 stays readable for ever. A directory can contain files of both versions.
  *
  * After the header, a segment contains frames without gaps, then zeros.
  *
@@ -115,18 +112,20 @@
  *
  * @module
  */
-import zlib from "node:zlib";
-import { RaftError } from "../../src/contracts/errors.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
+import {
+  fromHex,
+  getU64,
+  setU64,
+  toHex,
+  viewOf,
+} from "../../src/util/bytes.ts";
 
-/** The format version that this release writes. */
-export const FORMAT_VERSION = 2;
-/** The oldest format version that this release reads. */
-export const OLDEST_FORMAT_VERSION = 1;
+/** The only format version that the log writes and reads. */
+export const FORMAT_VERSION = 1;
 
-/** Where a header stores the length of the deployment id, by version. */
-const LENGTH_AT: Readonly<Record<number, number>> = { 1: 40, 2: 48 };
-const LENGTH_AT_NOW = 48;
+/** Where a header stores the length of the deployment id. */
+const LENGTH_AT = 48;
 /**
  * Size of two header fields: the length before the deployment id and the
  * checksum after it.
@@ -168,8 +167,6 @@ export const RECORD = {
   relocate: 9,
 } as const;
 
-const TWO_POW_32 = 0x1_0000_0000;
-
 /** Computes the CRC-32 of `bytes[from, to)` with the start value `seed`. */
 export function checksum(
   bytes: Uint8Array,
@@ -177,36 +174,7 @@ export function checksum(
   to: number,
   seed: number,
 ): number {
-  return zlib.crc32(bytes.subarray(from, to), seed);
-}
-
-/**
- * Checks that the runtime supports the checksum.
- *
- * @throws {RaftError} `unsupported` on Node before 20.15.
- */
-export function requireChecksum(): void {
-  if (typeof zlib.crc32 === "function") return;
-  throw new RaftError(
-    "unsupported",
-    "Cannot use a write-ahead log: this runtime has no zlib.crc32, expected at least Node 20.15, Deno 2 or Bun 1.2",
-  );
-}
-
-/** Writes an integer from `[0, 2^53)` as 8 bytes. */
-export function putU64(view: DataView, at: number, value: number): void {
-  view.setUint32(at, value % TWO_POW_32, true);
-  view.setUint32(at + 4, Math.floor(value / TWO_POW_32), true);
-}
-
-/** Reads an integer that {@linkcode putU64} wrote. */
-export function getU64(view: DataView, at: number): number {
-  return view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_POW_32;
-}
-
-/** Returns a view of the same bytes. */
-export function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  return crc32(bytes.subarray(from, to), seed);
 }
 
 /** Identifies a log. */
@@ -220,7 +188,7 @@ export interface LogIdentity {
 export interface HeaderPlace {
   /** Number of the segment; 0 for the identity file. */
   readonly sequence: number;
-  /** Allocated bytes of the segment, or 0 if unknown. */
+  /** Allocated bytes of the segment; 0 for the identity file. */
   readonly capacity: number;
 }
 
@@ -239,15 +207,15 @@ export function encodeHeader(
     );
   }
   const bytes = new Uint8Array(
-    LENGTH_AT_NOW + FRAMING_BYTES + deployment.length,
+    LENGTH_AT + FRAMING_BYTES + deployment.length,
   );
   const view = viewOf(bytes);
   putPreamble(bytes, HEADER_MAGIC, FORMAT_VERSION);
   bytes.set(incarnationBytes(identity.incarnation), PREAMBLE_BYTES);
-  putU64(view, 32, place.sequence);
-  putU64(view, CAPACITY_AT, place.capacity);
-  view.setUint32(LENGTH_AT_NOW, deployment.length, true);
-  bytes.set(deployment, LENGTH_AT_NOW + 4);
+  setU64(view, 32, place.sequence);
+  setU64(view, CAPACITY_AT, place.capacity);
+  view.setUint32(LENGTH_AT, deployment.length, true);
+  bytes.set(deployment, LENGTH_AT + 4);
   const end = bytes.length - 4;
   view.setUint32(end, checksum(bytes, 0, end, 0), true);
   return bytes;
@@ -282,12 +250,11 @@ export type HeaderReading =
 export function decodeHeader(bytes: Uint8Array): HeaderReading {
   const version = decodePreamble(bytes, HEADER_MAGIC);
   if (version === undefined) return { type: "damaged" };
-  const lengthAt = LENGTH_AT[version];
-  if (lengthAt === undefined) return { type: "foreign", version };
-  if (bytes.length < lengthAt + FRAMING_BYTES) return { type: "damaged" };
+  if (version !== FORMAT_VERSION) return { type: "foreign", version };
+  if (bytes.length < LENGTH_AT + FRAMING_BYTES) return { type: "damaged" };
   const view = viewOf(bytes);
-  const start = lengthAt + 4;
-  const end = start + view.getUint32(lengthAt, true);
+  const start = LENGTH_AT + 4;
+  const end = start + view.getUint32(LENGTH_AT, true);
   if (end - start > MAX_DEPLOYMENT_BYTES || bytes.length < end + 4) {
     return { type: "damaged" };
   }
@@ -299,7 +266,7 @@ export function decodeHeader(bytes: Uint8Array): HeaderReading {
     type: "valid",
     identity: { deployment, incarnation },
     sequence: getU64(view, 32),
-    capacity: lengthAt === CAPACITY_AT ? 0 : getU64(view, CAPACITY_AT),
+    capacity: getU64(view, CAPACITY_AT),
     bytes: end + 4,
     seed,
   };
@@ -336,7 +303,7 @@ export function putPreamble(
 }
 
 /** Maximum length of a header. */
-export const MAX_HEADER_BYTES: number = LENGTH_AT_NOW + FRAMING_BYTES +
+export const MAX_HEADER_BYTES: number = LENGTH_AT + FRAMING_BYTES +
   MAX_DEPLOYMENT_BYTES;
 
 /** Creates a random incarnation of 32 hexadecimal digits. */
@@ -351,10 +318,7 @@ export function incarnationBytes(incarnation: string): Uint8Array {
       `Cannot encode the identity of a log: the incarnation is "${incarnation}", expected 32 lower-case hexadecimal digits`,
     );
   }
-  return Uint8Array.from(
-    { length: 16 },
-    (_, i) => Number.parseInt(incarnation.slice(2 * i, 2 * i + 2), 16),
-  );
+  return fromHex(incarnation);
 }
 
 /** The header of a frame. */
@@ -392,7 +356,7 @@ export function putFrameHead(
   view.setUint32(4, head.bodyBytes, true);
   view.setUint32(8, head.bodyChecksum, true);
   view.setUint32(12, head.previous, true);
-  putU64(view, 16, head.sequence);
+  setU64(view, 16, head.sequence);
   view.setUint32(24, head.type, true);
   const sum = checksum(bytes, 0, 28, placeSeed(place));
   view.setUint32(28, sum, true);

@@ -5,11 +5,11 @@
  */
 import {
   confStateToArray,
-  copyBytes,
   encodeCborBriefly,
   ENTRY_CODE,
   entryPayload,
 } from "../../src/codec/cbor.ts";
+import { copyBytes, setU64, viewOf } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type {
@@ -29,10 +29,8 @@ import {
   type FramePlace,
   type FrameType,
   putFrameHead,
-  putU64,
   RECORD,
   RECORD_HEADER_BYTES,
-  viewOf,
 } from "./format.ts";
 import { ENTRY_HEAD_BYTES, RUN_HEAD_BYTES, type RunHead } from "./records.ts";
 
@@ -247,8 +245,8 @@ export class FrameBuilder {
 
   #runHead({ term, first, count }: RunHead): void {
     this.#reserve(RUN_HEAD_BYTES);
-    putU64(this.#view, this.#length, term);
-    putU64(this.#view, this.#length + 8, first);
+    setU64(this.#view, this.#length, term);
+    setU64(this.#view, this.#length + 8, first);
     this.#view.setUint32(this.#length + 16, count, true);
     this.#length += RUN_HEAD_BYTES;
   }
@@ -267,7 +265,7 @@ export class FrameBuilder {
     const start = this.#length;
     this.#reserve(RECORD_HEADER_BYTES);
     this.#view.setUint32(start + 8, type, true);
-    putU64(this.#view, start + 12, group);
+    setU64(this.#view, start + 12, group);
     this.#length += RECORD_HEADER_BYTES;
     return start;
   }
@@ -286,7 +284,7 @@ export class FrameBuilder {
 
   #u64(value: number): void {
     this.#reserve(8);
-    putU64(this.#view, this.#length, value);
+    setU64(this.#view, this.#length, value);
     this.#length += 8;
   }
 

@@ -20,7 +20,6 @@ import {
   IDENTITY_PLACE,
   type LogIdentity,
   MAX_HEADER_BYTES,
-  OLDEST_FORMAT_VERSION,
 } from "./format.ts";
 
 /** The content of the identity file. */
@@ -77,7 +76,7 @@ export function foreignVersion(
 ): RaftError {
   return unsupported(
     at,
-    `its format version is ${version}, expected ${OLDEST_FORMAT_VERSION} to ${FORMAT_VERSION}`,
+    `its format version is ${version}, expected ${FORMAT_VERSION}`,
   );
 }
 

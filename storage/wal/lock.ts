@@ -26,12 +26,13 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import { createHash } from "node:crypto";
 import fs from "node:fs";
 import net from "node:net";
 import os from "node:os";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
+import { sha256 } from "../../src/codec/checksum.ts";
+import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { errorCode, isShortage } from "./errors.ts";
 import { sleep } from "../../src/util/timers.ts";
@@ -376,8 +377,8 @@ let ownKernel: string | undefined;
  */
 export function originOf(device: number): string {
   ownKernel ??= kernelId();
-  return createHash("sha256").update(`${ownKernel} ${device}`).digest("hex")
-    .slice(0, 8);
+  const text = new TextEncoder().encode(`${ownKernel} ${device}`);
+  return toHex(sha256(text)).slice(0, 8);
 }
 
 /** On Linux, the id changes with every restart. */

@@ -11,7 +11,8 @@ import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import type { RecordPlace } from "./entry_index.ts";
 import { corruption, failed } from "./errors.ts";
 import { readFully } from "./file_system.ts";
-import { RUN_RECORD_HEAD_BYTES, viewOf } from "./format.ts";
+import { RUN_RECORD_HEAD_BYTES } from "./format.ts";
+import { viewOf } from "../../src/util/bytes.ts";
 import type { GroupState } from "./groups.ts";
 import {
   isIntact,

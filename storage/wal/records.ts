@@ -5,10 +5,10 @@
  */
 import {
   confStateFromArray,
-  copyBytes,
   decodeCbor,
   entryFromPayload,
 } from "../../src/codec/cbor.ts";
+import { copyBytes, getU64, viewOf } from "../../src/util/bytes.ts";
 import type {
   AppliedConf,
   Entry,
@@ -19,13 +19,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../src/core/types.ts";
-import {
-  checksum,
-  getU64,
-  RECORD,
-  RECORD_HEADER_BYTES,
-  viewOf,
-} from "./format.ts";
+import { checksum, RECORD, RECORD_HEADER_BYTES } from "./format.ts";
 
 /** Length of an encoded hard state. */
 export const HARD_STATE_BYTES = 25;

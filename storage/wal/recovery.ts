@@ -314,10 +314,7 @@ function requireOwn(
   return reading;
 }
 
-/**
- * Checks the size of a segment. A header of version 1 has no capacity, so any
- * size is valid.
- */
+/** A segment gets its name only at its full size, so a short one is damaged. */
 function requireWhole(path: string, size: number, header: Header): void {
   if (size >= header.capacity) return;
   throw corruption(

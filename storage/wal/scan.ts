@@ -20,8 +20,8 @@ import {
   type FrameChain,
   type FrameHead,
   readFrameHead,
-  viewOf,
 } from "./format.ts";
+import { viewOf } from "../../src/util/bytes.ts";
 import { type FrameSource, type GroupTable, isKnownRecord } from "./groups.ts";
 import { readRecord, type RecordView } from "./records.ts";
 import { SegmentIndexBuilder } from "./segment_index.ts";

@@ -34,12 +34,10 @@ import {
   decodePreamble,
   FRAME_HEADER_BYTES,
   type FrameChain,
-  getU64,
   putPreamble,
-  putU64,
   RECORD,
-  viewOf,
 } from "./format.ts";
+import { getU64, setU64, viewOf } from "../../src/util/bytes.ts";
 import type { GroupId, MemberId } from "../../src/core/types.ts";
 import { readCheckpointHead } from "./checkpoint.ts";
 import type { FrameSource, GroupTable } from "./groups.ts";
@@ -113,11 +111,11 @@ export class SegmentIndexBuilder {
     const view = viewOf(head);
     view.setUint32(16, segment.seed, true);
     view.setUint32(20, this.before.checksum, true);
-    putU64(view, 24, this.before.sequence);
+    setU64(view, 24, this.before.sequence);
     view.setUint32(32, segment.after.checksum, true);
-    putU64(view, 40, segment.after.sequence);
-    putU64(view, 48, segment.base);
-    putU64(view, 56, segment.end);
+    setU64(view, 40, segment.after.sequence);
+    setU64(view, 48, segment.base);
+    setU64(view, 56, segment.end);
     const parts: Uint8Array[] = [head];
     for (const { bytes, length } of this.#chunks) {
       parts.push(bytes.subarray(0, length));
@@ -137,10 +135,10 @@ export class SegmentIndexBuilder {
     const { view, length: at } = chunk;
     view.setUint32(at, record.type, true);
     view.setUint32(at + 4, count, true);
-    putU64(view, at + 8, record.group);
-    putU64(view, at + 16, term);
-    putU64(view, at + 24, first);
-    putU64(view, at + 32, record.start + source.shift);
+    setU64(view, at + 8, record.group);
+    setU64(view, at + 16, term);
+    setU64(view, at + 24, first);
+    setU64(view, at + 32, record.start + source.shift);
     view.setUint32(at + 40, record.end - record.start, true);
     view.setUint32(at + 44, record.checksum, true);
     chunk.length = at + RUN_ITEM_BYTES;
@@ -153,7 +151,7 @@ export class SegmentIndexBuilder {
     const { view, length: at } = chunk;
     view.setUint32(at, type, true);
     view.setUint32(at + 4, size, true);
-    putU64(view, at + 8, source.frame);
+    setU64(view, at + 8, source.frame);
     chunk.bytes.set(bytes.subarray(start, end), at + RECORD_ITEM_HEAD_BYTES);
     chunk.length = at + RECORD_ITEM_HEAD_BYTES + size;
   }

@@ -26,7 +26,6 @@ import type {
   SnapshotMeta,
 } from "../../src/core/types.ts";
 import { failed } from "./errors.ts";
-import { requireChecksum } from "./format.ts";
 import {
   closeLog,
   compactLog,
@@ -82,10 +81,8 @@ export class WalStorage implements Storage {
    *
    * @throws {TypeError} If an option is unknown.
    * @throws {RangeError} If an option is out of range.
-   * @throws {RaftError} `unsupported` if the runtime is too old.
    */
   constructor(options: WalStorageOptions) {
-    requireChecksum();
     this.#settings = readOptions(options);
   }
 

@@ -8,7 +8,6 @@ import * as cborX from "cbor-x";
 import {
   confStateFromArray,
   confStateToArray,
-  copyBytes,
   decodeCbor,
   decodeConfChange,
   decodeStrictCbor,
@@ -19,7 +18,7 @@ import {
   entryFromPayload,
   entryPayload,
 } from "../../src/codec/cbor.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { copyBytes, toHex } from "../../src/util/bytes.ts";
 import { CONF, ENTRIES } from "../../src/testing/suites/transport_samples.ts";
 
 const LIMITS = { maxDepth: 2, maxItems: 5 };

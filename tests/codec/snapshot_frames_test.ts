@@ -8,8 +8,7 @@ import {
   SNAPSHOT_CHUNK_BYTES,
 } from "../../src/codec/snapshot_frames.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { joinBytes } from "../../src/codec/cbor.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { joinBytes, toHex } from "../../src/util/bytes.ts";
 import { inPieces } from "../rsm/support.ts";
 
 const contents: readonly (readonly unknown[])[] = [
@@ -129,9 +128,9 @@ describe("FrameReader", () => {
 describe("FrameWriter", () => {
   it("writes golden bytes", () => {
     assertEquals(framesOf(contents).map(toHex), [
-      "000000075314abe082646e616d6501",
-      "0000000de4ceaa7a820183430102036474657874f6",
-      "00000002003ff0458102",
+      "000000079b9ac7a482646e616d6501",
+      "0000000da0e97beb820183430102036474657874f6",
+      "00000002bf79b85b8102",
     ]);
   });
 

@@ -5,7 +5,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { encodeCbor } from "../../src/codec/cbor.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { toHex } from "../../src/util/bytes.ts";
 import {
   acceptToArray,
   helloToArray,

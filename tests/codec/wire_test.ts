@@ -6,7 +6,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { CborWriter } from "../../src/codec/cbor_writer.ts";
 import { encodeCbor } from "../../src/codec/cbor.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import {
   decodeEnvelopes,

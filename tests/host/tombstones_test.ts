@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { toHex } from "../../src/util/bytes.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import type { Storage } from "../../src/contracts/storage.ts";
 import { Tombstones } from "../../src/host/tombstones.ts";

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import * as z from "zod";
 import { encodeCbor } from "../../src/codec/cbor.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { CommandCodec } from "../../src/rsm/command_codec.ts";
 import {

@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { copyBytes, decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
+import { copyBytes } from "../../src/util/bytes.ts";
 import { digestOf } from "../../src/rsm/digest.ts";
 
 describe("digestOf()", () => {

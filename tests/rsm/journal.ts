@@ -3,12 +3,8 @@
  *
  * @module
  */
-import {
-  copyBytes,
-  decodeCbor,
-  encodeCbor,
-  joinBytes,
-} from "../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
+import { copyBytes, joinBytes } from "../../src/util/bytes.ts";
 import type {
   CommittedCommand,
   Schema,

@@ -7,7 +7,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { encodeCbor } from "../../src/codec/cbor.ts";
-import { toHex } from "../../src/util/describe_data.ts";
+import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
 import { Journal, type Line } from "./journal.ts";

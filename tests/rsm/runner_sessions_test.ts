@@ -5,7 +5,8 @@ import {
   MAX_RESULT_BYTES,
 } from "../../src/rsm/machine_runner.ts";
 import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
-import { copyBytes, encodeCbor } from "../../src/codec/cbor.ts";
+import { encodeCbor } from "../../src/codec/cbor.ts";
+import { copyBytes } from "../../src/util/bytes.ts";
 import { parseLimits, type SessionLimitOptions } from "../../src/rsm/limits.ts";
 import { Journal } from "./journal.ts";
 import {

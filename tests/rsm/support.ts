@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { joinBytes } from "../../src/codec/cbor.ts";
+import { joinBytes } from "../../src/util/bytes.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import type { CommandEntry, SnapshotMeta } from "../../src/core/types.ts";
 import type { SnapshotSource } from "../../src/contracts/state_machine.ts";

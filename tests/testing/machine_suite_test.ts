@@ -5,12 +5,8 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import {
-  copyBytes,
-  decodeCbor,
-  encodeCbor,
-  joinBytes,
-} from "../../src/codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
+import { copyBytes, joinBytes } from "../../src/util/bytes.ts";
 import { defineMachine } from "../../src/machines/define_machine.ts";
 import { machineCases } from "../../src/testing/mod.ts";
 import { isSame } from "../../src/util/is_same.ts";

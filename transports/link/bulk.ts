@@ -24,7 +24,7 @@ import {
   FRAME_KIND,
 } from "../../src/codec/wire.ts";
 import { type ByteChannel, RejectedError } from "./channel.ts";
-import { crc32 } from "./crc32.ts";
+import { crc32 } from "../../src/codec/checksum.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import type {

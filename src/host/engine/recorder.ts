@@ -31,7 +31,7 @@
  * @module
  */
 import { CborWriter } from "../../codec/cbor_writer.ts";
-import { hashBytes } from "../../codec/checksum.ts";
+import { crc32 } from "../../codec/checksum.ts";
 import type { CoreConfig } from "../../core/config.ts";
 import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
 import type { Ready } from "../../core/ready.ts";
@@ -223,7 +223,7 @@ export class RecordedNode extends RawNode {
     file.value(["state", stateOf(this)]);
     file.byte(0xff);
     const { length } = file;
-    const checksum = hashBytes(file.writtenSince(0));
+    const checksum = crc32(file.writtenSince(0));
     file.reserve(4);
     file.patch(length, 4, checksum);
     return file.finish();

@@ -6,7 +6,7 @@
  *
  * @module
  */
-import { hashInteger, hashText } from "../../codec/checksum.ts";
+import { hashInteger, hashText } from "../../codec/hash.ts";
 import { WAITING_TTL_MS } from "./types.ts";
 
 /**

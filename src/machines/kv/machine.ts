@@ -1,5 +1,5 @@
 import { interruptible } from "../../util/aborts.ts";
-import { hashInteger } from "../../codec/checksum.ts";
+import { hashInteger } from "../../codec/hash.ts";
 import { toItem, toLeaseItem, toRevisions, watchMachine } from "./answers.ts";
 import { holds, mostResultBytes, unknownType } from "./conditions.ts";
 import { Content } from "./content.ts";

@@ -26,7 +26,7 @@ import {
   hashInteger,
   hashPart,
   hashText,
-} from "../../codec/checksum.ts";
+} from "../../codec/hash.ts";
 
 /** The data of a key, without its value. */
 export interface KeyData {

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { hashInteger } from "../../codec/checksum.ts";
+import { hashInteger } from "../../codec/hash.ts";
 import type { KvWatcher } from "./queries.ts";
 import { type KeyEntry, RecordTree, type TreeCapture } from "./record_tree.ts";
 import { type KeyData, StoredValue } from "./records.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { hashBytes } from "../../codec/checksum.ts";
+import { crc32 } from "../../codec/checksum.ts";
 import { decodeCbor } from "../../codec/cbor.ts";
 import { RawNode } from "../../core/raw_node.ts";
 import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../core/types.ts";
@@ -115,7 +115,7 @@ function parseRecording(bytes: Uint8Array): Recording {
   }
   if (textAt(bytes, start) !== RECORDING_MAGIC) throw otherRelease("format");
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  if (view.getUint32(end) !== hashBytes(bytes.subarray(0, end))) {
+  if (view.getUint32(end) !== crc32(bytes.subarray(0, end))) {
     throw corrupt(
       "its checksum is wrong, so the file is damaged or incomplete",
     );

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { toHex } from "../../util/describe_data.ts";
+import { toHex } from "../../util/bytes.ts";
 import type { SimOverrides } from "./options.ts";
 import { isGroup } from "./overrides.ts";
 import {

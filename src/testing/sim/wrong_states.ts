@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { joinBytes } from "../../codec/cbor.ts";
+import { joinBytes } from "../../util/bytes.ts";
 import type { ConfState, LogIndex, MemberId } from "../../core/types.ts";
 import type { StopReason } from "../../contracts/status.ts";
 import type { SimGroup } from "./group.ts";

@@ -4,12 +4,8 @@
  * @module
  */
 import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
-import {
-  copyBytes,
-  decodeCbor,
-  encodeCbor,
-  joinBytes,
-} from "../../codec/cbor.ts";
+import { decodeCbor, encodeCbor } from "../../codec/cbor.ts";
+import { copyBytes, joinBytes } from "../../util/bytes.ts";
 import { parserOf } from "../../contracts/state_machine.ts";
 import type {
   CommittedCommand,

@@ -11,7 +11,7 @@ import type {
   TransportHandler,
   TransportIdentity,
 } from "../../contracts/transport.ts";
-import { joinBytes } from "../../codec/cbor.ts";
+import { joinBytes } from "../../util/bytes.ts";
 import { SAMPLES } from "./transport_samples.ts";
 import { sleep } from "../../util/timers.ts";
 

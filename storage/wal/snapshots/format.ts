@@ -55,7 +55,8 @@ import {
   encodeCbor,
 } from "../../../src/codec/cbor.ts";
 import type { GroupId, SnapshotMeta } from "../../../src/core/types.ts";
-import { checksum, getU64, putU64, viewOf } from "../format.ts";
+import { checksum } from "../format.ts";
+import { getU64, setU64, viewOf } from "../../../src/util/bytes.ts";
 
 /** The only format version that this release writes and reads. */
 export const SNAPSHOT_VERSION = 1;
@@ -90,7 +91,7 @@ export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
   view.setUint32(8, SNAPSHOT_VERSION, true);
   view.setUint32(12, checksum(bytes, 0, 12, 0), true);
   bytes.set(Buffer.from(header.incarnation, "hex"), PREAMBLE_BYTES);
-  putU64(view, 32, header.group);
+  setU64(view, 32, header.group);
   view.setUint32(40, meta.length, true);
   bytes.set(meta, HEADER_FIXED_BYTES);
   const end = bytes.length - 4;
@@ -189,7 +190,7 @@ export function encodeSnapshotFooter(
 ): Uint8Array {
   const bytes = new Uint8Array(FOOTER_BYTES);
   const view = viewOf(bytes);
-  putU64(view, 4, footer.bytes);
+  setU64(view, 4, footer.bytes);
   view.setUint32(12, footer.checksum, true);
   const sum = checksum(bytes, 0, 16, placeSeed(seed, footer.bytes));
   view.setUint32(16, sum, true);

@@ -3,8 +3,9 @@
  *
  * @module
  */
-import { createHash } from "node:crypto";
 import { join } from "node:path";
+import { sha256 } from "../../../src/codec/checksum.ts";
+import { toHex } from "../../../src/util/bytes.ts";
 import { errorCode } from "../errors.ts";
 import type { WalFileSystem } from "../file_system.ts";
 import {
@@ -29,7 +30,7 @@ export function draftName(
   token: string | undefined,
 ): string {
   if (token === undefined) return `${snapshotStem(name)}.part`;
-  const digest = createHash("sha256").update(token).digest("hex").slice(0, 32);
+  const digest = toHex(sha256(new TextEncoder().encode(token))).slice(0, 32);
   return `${snapshotStem(name)}-${digest}.part`;
 }
 

@@ -8,7 +8,8 @@ import {
   readFully,
   type WalFileSystem,
 } from "../file_system.ts";
-import { checksum, viewOf } from "../format.ts";
+import { checksum } from "../format.ts";
+import { viewOf } from "../../../src/util/bytes.ts";
 import {
   CHUNK_BYTES,
   CHUNK_HEADER_BYTES,

@@ -19,7 +19,7 @@ import {
   readFully,
   type WalFileSystem,
 } from "../file_system.ts";
-import { getU64, viewOf } from "../format.ts";
+import { getU64, viewOf } from "../../../src/util/bytes.ts";
 import {
   decodePiece,
   decodeSnapshotHeader,

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
-import { hashText } from "../../../src/codec/checksum.ts";
+import { hashText } from "../../../src/codec/hash.ts";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { tell } from "../support/outcomes.ts";

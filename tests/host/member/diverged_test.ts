@@ -5,7 +5,7 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { hashText } from "../../../src/codec/checksum.ts";
+import { hashText } from "../../../src/codec/hash.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import { type Report, tally } from "../../../src/host/member/opinions.ts";
 import { describeConviction } from "../../../src/host/member/verdict.ts";

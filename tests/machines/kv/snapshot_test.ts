@@ -15,8 +15,7 @@ import { readSnapshot } from "../../../src/machines/kv/snapshot.ts";
 import { Leases } from "../../../src/machines/kv/leases.ts";
 import { Store } from "../../../src/machines/kv/store.ts";
 import { FrameWriter } from "../../../src/codec/snapshot_frames.ts";
-import { joinBytes } from "../../../src/codec/cbor.ts";
-import { toHex } from "../../../src/util/describe_data.ts";
+import { joinBytes, toHex } from "../../../src/util/bytes.ts";
 import { inPieces, readAll, utf8 } from "../../rsm/support.ts";
 
 function put(key: string, value: Uint8Array): KvCommand {

@@ -22,7 +22,7 @@ import {
   stateKey,
 } from "../../../storage/kv/keys.ts";
 import { RowCodec } from "../../../storage/kv/rows.ts";
-import { hashBytes } from "../../../src/codec/checksum.ts";
+import { crc32 } from "../../../src/codec/checksum.ts";
 import { recordedBatches } from "../wal/bench.ts";
 import { INCARNATION, SMALL_LIMITS, storageOn } from "./kv_bench.ts";
 import { lookInto } from "../../verification/crash/steps.ts";
@@ -167,7 +167,7 @@ describe("KvStorage with inconsistent data", () => {
       INCARNATION.match(/../g) ?? [],
       (digits) => parseInt(digits, 16),
     );
-    const codec = new RowCodec("memory", hashBytes(incarnation));
+    const codec = new RowCodec("memory", crc32(incarnation));
     for (const [key, value] of pieces) {
       const copy = data.copy();
       const other = new Uint8Array(value.length - 4).fill(6);

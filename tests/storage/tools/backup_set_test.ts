@@ -46,8 +46,8 @@ describe("a backup of several groups", () => {
     const bytes = await bytesOf(backupOf(1), backupOf(2));
     const start = Buffer.from(bytes.subarray(0, 51)).toString("hex");
     assertEquals([start, (await read(bytes)).digest], [
-      "42414c534153455400000007b71c72b883637365740102000000130f1e2eba8264646174614c42414c534142414b0000000100",
-      "b548a9d9a7df46c5a009cfabb66ca53f704e70d7a92b37aef4bb3929189a0d01",
+      "42414c534153455400000007bc955f2a83637365740102000000138c694e2e8264646174614c42414c534142414b0000000100",
+      "3cee917302542067b312f5466b5463a3674e698a0bb4cada6e114002807bb3bd",
     ]);
   });
 

@@ -1,5 +1,5 @@
 /**
- * Tests the parts of format version 2 that are needed for deleting segments:
+ * Tests the parts of format version 1 that are needed for deleting segments:
  * checkpoints and records of snapshots, compactions and relocations. Add new
  * samples, but never change these bytes.
  */
@@ -16,13 +16,13 @@ import { FakeFileSystem } from "./fake_file_system.ts";
 import { DIRECTORY, inspect, toBytes, toLines } from "./bench.ts";
 
 const IDENTITY = `
-42414c534157414c02000000f202598f0123456789abcdef0123456789abcdef
+42414c534157414c010000001cadec9d0123456789abcdef0123456789abcdef
 00000000000000000000000000000000050000007375697465ab2f5307`;
 
 /** The files of a log whose oldest segment is number 7. */
 const FILES: Readonly<Record<string, string>> = {
   "0000000000000007.wal": `
-42414c534157414c02000000f202598f0123456789abcdef0123456789abcdef
+42414c534157414c010000001cadec9d0123456789abcdef0123456789abcdef
 0700000000000000000200000000000005000000737569746560f6a34eb54c4f
 4718010000840d7aff08cb93471300000000000000040000001bd17b6294505b
 7778000000080000000100000000000000030000000000000001000000000000
@@ -39,7 +39,7 @@ const FILES: Readonly<Record<string, string>> = {
 000026272801030000002d2e2fb54c4f47000000000000000042011ef1150000
 000000000002000000d184b10e`,
   "0000000000000008.wal": `
-42414c534157414c02000000f202598f0123456789abcdef0123456789abcdef
+42414c534157414c010000001cadec9d0123456789abcdef0123456789abcdef
 080000000000000000020000000000000500000073756974657f99f8acb54c4f
 4718010000840d7affd184b10e1600000000000000040000009f8b3bd894505b
 7778000000080000000100000000000000030000000000000001000000000000
@@ -94,7 +94,7 @@ function goldenDisk(): FakeFileSystem {
   return disk;
 }
 
-describe("WAL format version 2 after compaction", () => {
+describe("WAL format version 1 after compaction", () => {
   it("is decoded to the expected state", async () => {
     const { opened, state } = await inspect(goldenDisk());
     assertEquals(opened.repairs, []);

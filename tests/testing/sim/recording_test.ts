@@ -1,7 +1,7 @@
 /** Tests the flight recorder of hosts and the replay of its files. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { hashBytes } from "../../../src/codec/checksum.ts";
+import { crc32 } from "../../../src/codec/checksum.ts";
 import { RawNode } from "../../../src/core/mod.ts";
 import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
 import {
@@ -59,7 +59,7 @@ function forged(bytes: Uint8Array, text: string, other: string): Uint8Array {
     .join("").replace(text, other);
   const copy = Uint8Array.from(content, (one) => one.charCodeAt(0));
   const end = copy.length - 4;
-  new DataView(copy.buffer).setUint32(end, hashBytes(copy.subarray(0, end)));
+  new DataView(copy.buffer).setUint32(end, crc32(copy.subarray(0, end)));
   return copy;
 }
 

@@ -20,7 +20,6 @@ import {
   type ListenEvents,
   parseAddress,
 } from "../../../transports/link/channel.ts";
-import { crc32 } from "../../../transports/link/crc32.ts";
 import { ByteBudget } from "../../../transports/link/frame_reader.ts";
 import { openChannel } from "../../../transports/link/handshake.ts";
 import { LinkTransport } from "../../../transports/link/link_transport.ts";
@@ -117,19 +116,6 @@ describe("checkPeerAddress()", () => {
     for (const address of [...wrong, "\ud800:1"]) {
       assertThrows(() => checkPeerAddress(address), RangeError, `"${address}"`);
     }
-  });
-});
-
-describe("crc32()", () => {
-  it("returns the published check value", () => {
-    assertEquals(crc32(new TextEncoder().encode("123456789")), 0xcbf43926);
-  });
-
-  it("returns the same checksum if the data is passed in parts", () => {
-    const bytes = Uint8Array.from({ length: 1_000 }, (_, at) => at * 7);
-    const pieces = crc32(bytes.subarray(300), crc32(bytes.subarray(0, 300)));
-    assertEquals(pieces, crc32(bytes));
-    assert(crc32(bytes.subarray(1)) !== crc32(bytes));
   });
 });
 

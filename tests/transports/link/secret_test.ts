@@ -5,7 +5,7 @@
 import { once } from "node:events";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { toHex } from "../../../src/util/describe_data.ts";
+import { toHex } from "../../../src/util/bytes.ts";
 import {
   eventually,
   Host,

@@ -5,7 +5,7 @@ import {
   connect,
   constants,
 } from "node:http2";
-import { joinBytes } from "../../../../src/codec/cbor.ts";
+import { joinBytes } from "../../../../src/util/bytes.ts";
 import type {
   Message,
   MessageName,

@@ -3,7 +3,7 @@ import { Duplex } from "node:stream";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals } from "@std/assert";
-import { joinBytes } from "../../../../src/codec/cbor.ts";
+import { joinBytes } from "../../../../src/util/bytes.ts";
 import {
   type CallHandler,
   type Http2Call,

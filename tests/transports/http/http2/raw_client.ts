@@ -1,5 +1,5 @@
 /** A client of HTTP/2 that sends raw frames. */
-import { joinBytes } from "../../../../src/codec/cbor.ts";
+import { joinBytes } from "../../../../src/util/bytes.ts";
 import { encodeHeaders } from "../../../../transports/http/http2/hpack.ts";
 
 /** The first bytes of a client: the preface and empty settings. */

@@ -375,8 +375,8 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     tests: ["tests/storage/wal/snapshots/resume_test.ts"],
     patches: [{
       file: "storage/wal/snapshots/group_folder.ts",
-      find: `createHash("sha256").update(token)`,
-      replace: `createHash("sha256").update("token")`,
+      find: `.encode(token)`,
+      replace: `.encode("token")`,
     }],
   },
   {
