@@ -18,7 +18,7 @@
  */
 import { messageOf, RaftError } from "../src/contracts/errors.ts";
 import { toHex } from "../src/util/bytes.ts";
-import { checkGroupWrite } from "../src/codec/storage_checks.ts";
+import { checkGroupWrite } from "./common/log_bounds.ts";
 import type {
   GroupWrite,
   OpenedStorage,

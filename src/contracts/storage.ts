@@ -364,3 +364,13 @@ export interface Storage {
   /** Waits for all writes and releases the lock. Further calls do nothing. */
   close(): Promise<void>;
 }
+
+/**
+ * Returns the newest stored configuration of a group. The stored configuration
+ * can be older than an installed snapshot (H69).
+ */
+export function newestConf(
+  { conf, snapshot }: Pick<StoredGroup, "conf" | "snapshot">,
+): AppliedConf {
+  return conf !== undefined && conf.index > snapshot.index ? conf : snapshot;
+}

@@ -20,8 +20,11 @@ import { isSame } from "../util/is_same.ts";
 import { checkCount, checkOptions, checkText } from "../util/option_checks.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { GroupStatus } from "../contracts/status.ts";
-import type { Storage, StoredGroup } from "../contracts/storage.ts";
-import { newestConf } from "../codec/storage_checks.ts";
+import {
+  newestConf,
+  type Storage,
+  type StoredGroup,
+} from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import { addressOf, MEMBER_ADDRESS } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";

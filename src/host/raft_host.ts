@@ -14,7 +14,7 @@ import type {
   OpenedStorage,
   StoredGroup,
 } from "../contracts/storage.ts";
-import { TOMBSTONE_GROUP } from "../codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
   checkOptions,
   type OptionTable,

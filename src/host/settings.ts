@@ -20,7 +20,7 @@ import {
 import { parseLimits } from "../rsm/limits.ts";
 import { MAX_MESSAGE_ENTRIES, parseFeatures } from "../codec/schema.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
-import { TOMBSTONE_GROUP } from "../codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
   DEFAULT_STATE_CHECK_MS,
   type GroupOptions,

@@ -31,7 +31,7 @@ import {
   tombstoneEntry,
   type Verdict,
   verdictEntry,
-} from "../codec/storage_checks.ts";
+} from "../codec/host_records.ts";
 import { refuseDiverged, type VerdictRecord } from "./member/verdict.ts";
 import type { GroupSettings } from "./options.ts";
 

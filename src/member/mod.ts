@@ -172,7 +172,7 @@ const MEMBER_OPTIONS: Readonly<Record<string, readonly unknown[] | null>> = {
  * `identityMismatch` if the data belongs to another member, `unreachable` if
  * the address cannot be used, `corrupt`, `unsupportedFormat`, `storageFailed`,
  * `removedMember`, `machineFailed`.
- * @throws {Refusal} If `restore` or `forceNewCluster` is refused. The data is
+ * @throws {ToolError} If `restore` or `forceNewCluster` is refused. The data is
  * unchanged. `@balsa/raft/tools` exports this class.
  */
 export async function startMember<C, R, Q = void, A = unknown>(

@@ -8,7 +8,7 @@
  * @module
  */
 import { RaftError } from "../contracts/errors.ts";
-import type { StorageSet } from "../codec/storage_checks.ts";
+import type { StorageSet } from "../codec/host_records.ts";
 
 /**
  * Returns the ids of the opened storages. Their order may differ from the last

@@ -15,7 +15,7 @@ import { describeFound } from "../util/option_checks.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { GroupEvent } from "../contracts/status.ts";
 import type { Storage } from "../contracts/storage.ts";
-import type { StorageSet } from "../codec/storage_checks.ts";
+import type { StorageSet } from "../codec/host_records.ts";
 import type {
   SnapshotTransfer,
   Transport,

@@ -4,9 +4,8 @@
  * @module
  */
 import { dirname, resolve } from "node:path";
-import { syncAbove } from "../wal/directory.ts";
-import { nodeFileSystem } from "../wal/file_system.ts";
-import { failed } from "./errors.ts";
+import { nodeFileSystem, syncAbove } from "../node/file_system.ts";
+import { failed } from "../common/errors.ts";
 
 /**
  * Creates the folder of a file if it is missing, and makes it durable. A power
@@ -19,7 +18,7 @@ export async function makeFolderOf(file: string): Promise<void> {
   try {
     const directory = dirname(resolve(file));
     const made = fileSystem.makeDirectory(directory);
-    await syncAbove({ fileSystem, directory }, made);
+    await syncAbove(fileSystem, directory, made);
   } catch (error) {
     throw failed(`create the folder of "${file}"`, error);
   }

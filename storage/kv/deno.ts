@@ -31,23 +31,18 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import {
-  closedError,
-  failed,
-  fencedError,
-  fullError,
-  lockedError,
-} from "./errors.ts";
+import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
+import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
 import { makeFolderOf } from "./database_folder.ts";
 import { MAX_KEY_BYTES } from "./keys.ts";
 import type {
   KvGuard,
   KvLimits,
-  KvOperation,
-  KvRange,
   KvRow,
   OrderedKv,
+  RowOperation,
+  RowRange,
 } from "./ordered_kv.ts";
 import { toOwnBytes } from "./own_bytes.ts";
 import { sleep } from "../../src/util/timers.ts";
@@ -280,7 +275,7 @@ class DenoKv implements OrderedKv {
     return value === null ? undefined : toOwnBytes(this.name, value);
   }
 
-  async *list(range: KvRange): AsyncGenerator<KvRow> {
+  async *list(range: RowRange): AsyncGenerator<KvRow> {
     this.#requireOpen();
     const selector = {
       start: this.#keyOf(range.start),
@@ -295,7 +290,7 @@ class DenoKv implements OrderedKv {
     }
   }
 
-  commit(operations: readonly KvOperation[], guard?: KvGuard): Promise<void> {
+  commit(operations: readonly RowOperation[], guard?: KvGuard): Promise<void> {
     const done = this.#queue.then(() => this.#commit(operations, guard));
     this.#queue = done.catch(() => {});
     return done;
@@ -309,7 +304,7 @@ class DenoKv implements OrderedKv {
   }
 
   async #commit(
-    operations: readonly KvOperation[],
+    operations: readonly RowOperation[],
     guard: KvGuard | undefined,
   ): Promise<void> {
     for (let attempt = 1;; attempt++) {
@@ -327,7 +322,7 @@ class DenoKv implements OrderedKv {
   }
 
   async #tryCommit(
-    operations: readonly KvOperation[],
+    operations: readonly RowOperation[],
     guard: KvGuard | undefined,
   ): Promise<void> {
     this.#requireOpen();

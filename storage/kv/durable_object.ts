@@ -23,15 +23,16 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import { closedError, failed, fencedError, lockedError } from "./errors.ts";
+import { closedError, fencedError, lockedError } from "./errors.ts";
+import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
 import type {
   KvGuard,
   KvLimits,
-  KvOperation,
-  KvRange,
   KvRow,
   OrderedKv,
+  RowOperation,
+  RowRange,
 } from "./ordered_kv.ts";
 import { toOwnBytes } from "./own_bytes.ts";
 import { pageRows } from "./paging.ts";
@@ -133,7 +134,7 @@ class DurableObjectKv implements OrderedKv {
     return this.#read(key);
   }
 
-  list(range: KvRange): AsyncIterable<KvRow> {
+  list(range: RowRange): AsyncIterable<KvRow> {
     const order = range.reverse === true ? "DESC" : "ASC";
     const query =
       `SELECT k, v FROM ${this.name} WHERE k >= ? AND k < ? ORDER BY k ${order} LIMIT ?`;
@@ -147,7 +148,7 @@ class DurableObjectKv implements OrderedKv {
   }
 
   async commit(
-    operations: readonly KvOperation[],
+    operations: readonly RowOperation[],
     guard?: KvGuard,
   ): Promise<void> {
     this.#requireOpen();
@@ -166,7 +167,7 @@ class DurableObjectKv implements OrderedKv {
     this.#release();
   }
 
-  #apply(operations: readonly KvOperation[], guard?: KvGuard): void {
+  #apply(operations: readonly RowOperation[], guard?: KvGuard): void {
     if (guard !== undefined) {
       const found = this.#read(guard.key);
       if (!isSameBytes(found, guard.value)) throw fencedError(this.name);

@@ -10,11 +10,11 @@ import {
   entryFromPayload,
   entryPayload,
 } from "../../src/codec/cbor.ts";
-import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
+import { storedEntryBytes } from "../common/log_bounds.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import { getSafeU64, joinBytes, setU64, viewOf } from "../../src/util/bytes.ts";
 import { numberedKey, parseNumberedKey, PART } from "./keys.ts";
-import type { KvRow, KvSet } from "./ordered_kv.ts";
+import type { KvRow, RowSet } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES, type RowCodec } from "./rows.ts";
 
 const HEAD_BYTES = 17;
@@ -37,10 +37,10 @@ export function encodeEntry(
   { codec, valueBytes }: EntryRows,
   group: GroupId,
   entry: Entry,
-): KvSet[] {
+): RowSet[] {
   const payload = entryPayload(entry);
-  const pieceBytes = valueBytes - ROW_OVERHEAD_BYTES;
-  const firstBytes = Math.min(payload.length, pieceBytes - HEAD_BYTES);
+  const chunkBytes = valueBytes - ROW_OVERHEAD_BYTES;
+  const firstBytes = Math.min(payload.length, chunkBytes - HEAD_BYTES);
   const head = new Uint8Array(HEAD_BYTES);
   const view = viewOf(head);
   head[0] = ENTRY_CODE[entry.type];
@@ -48,12 +48,12 @@ export function encodeEntry(
   view.setUint32(9, payload.length, true);
   const isCut = firstBytes < payload.length;
   view.setUint32(13, isCut ? crc32(payload) : 0, true);
-  const keyOf = (piece: number) =>
-    numberedKey(group, PART.entries, entry.index, piece);
+  const keyOf = (chunk: number) =>
+    numberedKey(group, PART.entries, entry.index, chunk);
   const rows = [codec.set(keyOf(0), head, payload.subarray(0, firstBytes))];
-  for (let at = firstBytes; at < payload.length; at += pieceBytes) {
-    const piece = payload.subarray(at, at + pieceBytes);
-    rows.push(codec.set(keyOf(rows.length), piece));
+  for (let at = firstBytes; at < payload.length; at += chunkBytes) {
+    const chunk = payload.subarray(at, at + chunkBytes);
+    rows.push(codec.set(keyOf(rows.length), chunk));
   }
   return rows;
 }
@@ -61,13 +61,13 @@ export function encodeEntry(
 /** Joins the rows of entries. The rows may come in forward or reverse order. */
 export class EntryAssembler {
   readonly #rows: EntryRows;
-  /** Index of the entry that `#pieces` belongs to. */
+  /** Index of the entry that `#chunks` belongs to. */
   #index: LogIndex = 0;
   /**
-   * Pieces by number. If the rows come in reverse order, the first piece
+   * Chunks by number. If the rows come in reverse order, the first chunk
    * arrives last.
    */
-  #pieces: (Uint8Array | undefined)[] = [];
+  #chunks: (Uint8Array | undefined)[] = [];
 
   /** Creates an empty assembler. */
   constructor(rows: EntryRows) {
@@ -76,21 +76,21 @@ export class EntryAssembler {
 
   /**
    * Takes the next row. Returns an entry if the row completes it. Ignores
-   * pieces beyond the length of the entry.
+   * chunks beyond the length of the entry.
    *
    * @throws {RaftError} `corrupt` if the row is damaged.
    */
   take([key, value]: KvRow): StoredEntry | undefined {
     const { codec } = this.#rows;
-    const { number, piece } = codec.parse(key, () => parseNumberedKey(key));
+    const { number, chunk } = codec.parse(key, () => parseNumberedKey(key));
     if (number !== this.#index) {
       this.#index = number;
-      this.#pieces = [];
+      this.#chunks = [];
     }
-    this.#pieces[piece] = codec.body(key, value);
-    const head = this.#pieces[0];
-    // Either the first piece has not been read yet, or the entry is already
-    // complete and this piece is left over from a longer entry.
+    this.#chunks[chunk] = codec.body(key, value);
+    const head = this.#chunks[0];
+    // Either the first chunk has not been read yet, or the entry is already
+    // complete and this chunk is left over from a longer entry.
     if (head === undefined || head.length === 0) return undefined;
     return codec.parse(key, () => this.#assemble(head));
   }
@@ -106,9 +106,9 @@ export class EntryAssembler {
     const parts: Uint8Array[] = [];
     let bytes = 0;
     for (let at = 0; at === 0 || bytes < length; at++) {
-      const piece = this.#pieces[at];
-      if (piece === undefined) return undefined;
-      const part = at === 0 ? piece.subarray(HEAD_BYTES) : piece;
+      const chunk = this.#chunks[at];
+      if (chunk === undefined) return undefined;
+      const part = at === 0 ? chunk.subarray(HEAD_BYTES) : chunk;
       if (at > 0 && part.length === 0) break;
       parts.push(part);
       bytes += part.length;
@@ -120,7 +120,7 @@ export class EntryAssembler {
         `Cannot read entry ${this.#index}: its payload of ${payload.length} bytes does not match the length ${length} and the checksum in its row`,
       );
     }
-    this.#pieces = [new Uint8Array(0)];
+    this.#chunks = [new Uint8Array(0)];
     const term = getSafeU64(view, 1);
     const entry = entryFromPayload(head[0] ?? 0, term, this.#index, payload);
     return { entry, bytes: storedEntryBytes(entry) };

@@ -3,11 +3,8 @@
  *
  * @module
  */
-import {
-  isRaftError,
-  messageOf,
-  RaftError,
-} from "../../src/contracts/errors.ts";
+import { failed } from "../common/errors.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import { toHex } from "../../src/util/bytes.ts";
 
 /**
@@ -31,19 +28,6 @@ export function corruption(
     offset: 0,
     cause,
   });
-}
-
-/**
- * Wraps an error of the engine in a `RaftError`. Returns a `RaftError`
- * unchanged.
- */
-export function failed(action: string, error: unknown): RaftError {
-  if (isRaftError(error)) return error;
-  return new RaftError(
-    "storageFailed",
-    `Cannot ${action}: ${messageOf(error)}`,
-    { cause: error },
-  );
 }
 
 /** Creates the error for a commit that needs more space than there is. */

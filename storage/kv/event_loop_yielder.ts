@@ -18,7 +18,7 @@ export class EventLoopYielder {
   #lastTurnMs = 0;
 
   /** Yields if the last yield was more than `MAX_BURST_MS` ago. */
-  async breathe(): Promise<void> {
+  async yieldIfDue(): Promise<void> {
     if (performance.now() - this.#lastTurnMs < MAX_BURST_MS) return;
     // `setImmediate` is not enough, because Deno then reads no sockets.
     await sleep(0);

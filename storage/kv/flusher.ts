@@ -7,17 +7,18 @@
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { WriteOptions } from "../../src/contracts/storage.ts";
 import { EventLoopYielder } from "./event_loop_yielder.ts";
-import { failed, isFull } from "./errors.ts";
+import { isFull } from "./errors.ts";
+import { failed } from "../common/errors.ts";
 import type { PendingChange } from "./groups.ts";
-import { commitInPieces, type JournalTarget, writeChange } from "./journal.ts";
-import type { KvOperation } from "./ordered_kv.ts";
+import { commitInBatches, type JournalTarget, writeChange } from "./journal.ts";
+import type { RowOperation } from "./ordered_kv.ts";
 
 /** Provides the changes that a flusher writes. */
 export interface FlushSource {
   /** Returns and clears all pending changes. The flusher then writes them. */
   readonly take: () => PendingChange;
   /** Returns some obsolete rows to remove, or none. */
-  readonly findGarbage: () => Promise<readonly KvOperation[]>;
+  readonly findGarbage: () => Promise<readonly RowOperation[]>;
 }
 
 interface Waiter {
@@ -33,11 +34,11 @@ export class Flusher {
   #waiters: Waiter[] = [];
   /** Callers that wait for the running flush. */
   #flushing: Waiter[] | undefined;
-  /** Callers that wait for the next pieces of snapshots to be written. */
-  #pieceWaiters: Waiter[] = [];
+  /** Callers that wait for the next chunks of snapshots to be written. */
+  #chunkWaiters: Waiter[] = [];
   /** Settles when no flush is running. Never rejects. */
   #loop: Promise<void> | undefined;
-  readonly #breather = new EventLoopYielder();
+  readonly #yielder = new EventLoopYielder();
   #isClosing = false;
   #failure: RaftError | undefined;
 
@@ -73,14 +74,14 @@ export class Flusher {
   }
 
   /**
-   * Resolves when the pending pieces of snapshots are durable.
+   * Resolves when the pending chunks of snapshots are durable.
    *
    * @throws {RaftError} `snapshotFailed` if the disk has no space for them. The
    * storage continues without them.
    */
-  flushPieces(): Promise<void> {
+  flushChunks(): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
-    return this.#join(this.#pieceWaiters);
+    return this.#join(this.#chunkWaiters);
   }
 
   /** Flushes the pending changes, then stops. Never rejects. */
@@ -110,9 +111,9 @@ export class Flusher {
     try {
       let mayHaveGarbage = true;
       const isAwaited = () =>
-        this.#waiters.length > 0 || this.#pieceWaiters.length > 0;
+        this.#waiters.length > 0 || this.#chunkWaiters.length > 0;
       while (isAwaited() || mayHaveGarbage) {
-        await this.#breather.breathe();
+        await this.#yielder.yieldIfDue();
         const written = isAwaited() ? await this.#flush() : 0;
         mayHaveGarbage = await this.#clear(written);
       }
@@ -126,30 +127,30 @@ export class Flusher {
   async #flush(): Promise<number> {
     this.#flushing = this.#waiters;
     this.#waiters = [];
-    const pieceWaiters = this.#pieceWaiters.splice(0);
-    const { pieces, ...change } = this.#source.take();
+    const chunkWaiters = this.#chunkWaiters.splice(0);
+    const { chunks, ...change } = this.#source.take();
     try {
       await writeChange(this.#target, change);
       for (const { resolve } of this.#flushing) resolve();
       this.#flushing = undefined;
-      await this.#writePieces(pieces, pieceWaiters);
+      await this.#writeChunks(chunks, chunkWaiters);
     } catch (error) {
-      this.#pieceWaiters.push(...pieceWaiters);
+      this.#chunkWaiters.push(...chunkWaiters);
       throw error;
     }
-    return change.ahead.length + change.switch.length + pieces.length;
+    return change.ahead.length + change.switch.length + chunks.length;
   }
 
   /**
-   * Writes pieces of snapshots with their own commits. If the disk has no space
+   * Writes chunks of snapshots with their own commits. If the disk has no space
    * for them, only the snapshots fail (H56).
    */
-  async #writePieces(
-    pieces: readonly KvOperation[],
+  async #writeChunks(
+    chunks: readonly RowOperation[],
     waiters: readonly Waiter[],
   ): Promise<void> {
     try {
-      await commitInPieces(this.#target, pieces);
+      await commitInBatches(this.#target, chunks);
       for (const { resolve } of waiters) resolve();
     } catch (cause) {
       if (!isFull(cause)) throw cause;
@@ -172,7 +173,7 @@ export class Flusher {
     for (let removed = 0; !this.#isClosing;) {
       const garbage = await this.#source.findGarbage();
       try {
-        await commitInPieces(this.#target, garbage);
+        await commitInBatches(this.#target, garbage);
       } catch (error) {
         // Even a removal needs some space. A later call removes the rows.
         if (isFull(error)) return false;
@@ -180,7 +181,7 @@ export class Flusher {
       }
       removed += garbage.length;
       if (garbage.length === 0 || removed >= count) return garbage.length > 0;
-      await this.#breather.breathe();
+      await this.#yielder.yieldIfDue();
     }
     return false;
   }
@@ -191,11 +192,11 @@ export class Flusher {
     const waiters = [
       ...this.#flushing ?? [],
       ...this.#waiters,
-      ...this.#pieceWaiters,
+      ...this.#chunkWaiters,
     ];
     this.#flushing = undefined;
     this.#waiters = [];
-    this.#pieceWaiters = [];
+    this.#chunkWaiters = [];
     for (const { reject } of waiters) reject(this.#failure);
   }
 }

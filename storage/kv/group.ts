@@ -4,11 +4,7 @@
  *
  * @module
  */
-import {
-  compactBounds,
-  type LogBounds,
-  termAt,
-} from "../../src/codec/storage_checks.ts";
+import { compactBounds, type LogBounds, termAt } from "../common/log_bounds.ts";
 import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type {
   AppliedConf,
@@ -17,9 +13,9 @@ import type {
   LogIndex,
   SnapshotMeta,
 } from "../../src/core/types.ts";
-import { type Change, cut } from "./journal.ts";
-import { PART, pieceKey, stateKey } from "./keys.ts";
-import type { KvSet } from "./ordered_kv.ts";
+import { type AtomicChange, cut } from "./journal.ts";
+import { chunkKey, PART, stateKey } from "./keys.ts";
+import type { RowSet } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
 import type { EntryRows } from "./entry_rows.ts";
 import {
@@ -28,11 +24,11 @@ import {
   encodeMeta,
   encodeRuns,
   encodeState,
-  type Link,
   LINKED,
   type LinkedPart,
   linkTo,
   NO_LINK,
+  type PartLink,
   type SnapshotData,
 } from "./state_row.ts";
 
@@ -48,7 +44,7 @@ export interface StoredRoot {
   readonly lastIndex: LogIndex;
   /** Id of the snapshot's data, or 0 if there is none. */
   readonly dataId: number;
-  readonly links: Readonly<Record<LinkedPart, Link>>;
+  readonly links: Readonly<Record<LinkedPart, PartLink>>;
 }
 
 /** Used for a group without valid rows in the engine. */
@@ -64,7 +60,7 @@ export interface CheckedWrite {
   readonly write: GroupWrite;
   readonly bounds: LogBounds;
   /** The rows of each entry. */
-  readonly rows: readonly (readonly KvSet[])[];
+  readonly rows: readonly (readonly RowSet[])[];
 }
 
 /** The contents of a group. Values are replaced, never modified. */
@@ -92,7 +88,7 @@ export class Group {
    * `#rowsFrom + i`. If not empty, the list ends with the last entry of the
    * log.
    */
-  #rows: (readonly KvSet[])[] = [];
+  #rows: (readonly RowSet[])[] = [];
   #rowsFrom: LogIndex = 1;
   /**
    * The last written value of each part. A part is written again only if its
@@ -206,7 +202,11 @@ export class Group {
    * Moves all rows that are not stored yet into `change`. Returns a description
    * of the group's valid rows after that change.
    */
-  flush(stored: StoredRoot, change: Change, entryRows: EntryRows): StoredRoot {
+  flush(
+    stored: StoredRoot,
+    change: AtomicChange,
+    entryRows: EntryRows,
+  ): StoredRoot {
     const { bounds, hardState, data } = this.#now;
     const links = this.#flushParts(stored, change, entryRows);
     let index = this.#rowsFrom;
@@ -232,9 +232,9 @@ export class Group {
 
   #flushParts(
     stored: StoredRoot,
-    change: Change,
+    change: AtomicChange,
     entryRows: EntryRows,
-  ): Record<LinkedPart, Link> {
+  ): Record<LinkedPart, PartLink> {
     const links = { ...stored.links };
     const { bounds, snapshot, conf } = this.#now;
     const values = { runs: bounds.termRuns, snapshotMeta: snapshot, conf };
@@ -247,13 +247,13 @@ export class Group {
       const before = links[part];
       links[part] = bytes.length === 0 ? NO_LINK : linkTo(bytes);
       const size = entryRows.valueBytes - ROW_OVERHEAD_BYTES;
-      cut(bytes, size).forEach((piece, at) => {
-        const key = pieceKey(this.group, PART[part], at);
-        change.switch.push(entryRows.codec.set(key, piece));
+      cut(bytes, size).forEach((chunk, at) => {
+        const key = chunkKey(this.group, PART[part], at);
+        change.switch.push(entryRows.codec.set(key, chunk));
       });
       const first = Math.ceil(bytes.length / size);
       for (let at = first; at < Math.ceil(before.bytes / size); at++) {
-        const key = pieceKey(this.group, PART[part], at);
+        const key = chunkKey(this.group, PART[part], at);
         change.switch.push({ type: "delete", key });
       }
     }

@@ -4,32 +4,29 @@
  *
  * @module
  */
-import {
-  checkGroupWrite,
-  type LogBounds,
-} from "../../src/codec/storage_checks.ts";
+import { checkGroupWrite, type LogBounds } from "../common/log_bounds.ts";
 import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
-import { type Draft, encodeDraft } from "./draft.ts";
+import { encodePartial, type PartialSnapshot } from "./partial_snapshot.ts";
 import { encodeEntry } from "./entry_rows.ts";
 import { type CheckedWrite, Group, NO_ROOT, type StoredRoot } from "./group.ts";
-import type { Change } from "./journal.ts";
-import { draftKey, groupOf, stateKey } from "./keys.ts";
-import type { KvDelete, KvOperation, KvSet } from "./ordered_kv.ts";
-import type { ReadSource } from "./reader.ts";
+import type { AtomicChange } from "./journal.ts";
+import { groupOf, partialKey, stateKey } from "./keys.ts";
+import type { RowDelete, RowOperation, RowSet } from "./ordered_kv.ts";
+import type { RowSource } from "./reader.ts";
 import type { RecoveredGroup } from "./recovery.ts";
 import { DESTROYED_STATE, type SnapshotData } from "./state_row.ts";
 import { findGarbage } from "./sweep.ts";
 
 /** Everything that the next flush writes. */
-export interface PendingChange extends Change {
-  /** Pieces of unfinished snapshots. Written last, so that the groups exist. */
-  readonly pieces: readonly KvOperation[];
+export interface PendingChange extends AtomicChange {
+  /** Chunks of unfinished snapshots. Written last, so that the groups exist. */
+  readonly chunks: readonly RowOperation[];
 }
 
 /** All groups of an open storage. */
-export class GroupTable {
-  readonly #source: ReadSource;
+export class KvGroupTable {
+  readonly #source: RowSource;
   /** State of the groups after all writes so far. */
   readonly #groups = new Map<GroupId, Group>();
   /**
@@ -38,7 +35,7 @@ export class GroupTable {
    */
   readonly #roots = new Map<GroupId, StoredRoot | undefined>();
   /** Unfinished snapshots, by group. */
-  readonly #drafts = new Map<GroupId, Draft>();
+  readonly #partials = new Map<GroupId, PartialSnapshot>();
   /** Number of readers per snapshot id. */
   readonly #pins = new Map<number, number>();
   /** Groups with changes for the next flush. */
@@ -47,21 +44,21 @@ export class GroupTable {
   readonly #cut = new Set<GroupId>();
   /** Groups that have obsolete rows now. */
   readonly #withLeftovers = new Set<GroupId>();
-  /** Pieces of unfinished snapshots that the next flush writes. */
-  #pieces: KvOperation[] = [];
+  /** Chunks of unfinished snapshots that the next flush writes. */
+  #chunks: RowOperation[] = [];
   /**
    * Changes to the rows that describe unfinished snapshots. The next flush
    * writes them.
    */
-  #switch: KvOperation[] = [];
+  #switch: RowOperation[] = [];
 
   /** Creates the table with the recovered groups. */
-  constructor(source: ReadSource, found: readonly RecoveredGroup[]) {
+  constructor(source: RowSource, found: readonly RecoveredGroup[]) {
     this.#source = source;
-    for (const { group, root, draft } of found) {
+    for (const { group, root, partial } of found) {
       this.#groups.set(group.group, group);
       this.#roots.set(group.group, root);
-      if (draft !== undefined) this.#drafts.set(group.group, draft);
+      if (partial !== undefined) this.#partials.set(group.group, partial);
     }
   }
 
@@ -114,12 +111,12 @@ export class GroupTable {
   /** Destroys a group. Does nothing if the group does not exist. */
   destroy(group: GroupId): void {
     if (!this.#groups.delete(group)) return;
-    this.#drafts.delete(group);
+    this.#partials.delete(group);
     // Drop the group's pending rows. If the engine does not have the group yet,
     // these rows would be left without a group, which counts as damage.
-    this.#pieces = this.#pieces.filter(({ key }) => groupOf(key) !== group);
+    this.#chunks = this.#chunks.filter(({ key }) => groupOf(key) !== group);
     this.#switch = this.#switch.filter(({ key }) => groupOf(key) !== group);
-    this.#switch.push({ type: "delete", key: draftKey(group) });
+    this.#switch.push({ type: "delete", key: partialKey(group) });
     this.#mark(group);
   }
 
@@ -128,11 +125,15 @@ export class GroupTable {
    *
    * @throws {RangeError} If the group was destroyed meanwhile.
    */
-  addSnapshot(group: GroupId, draft: Draft, data: SnapshotData): void {
-    this.#requireDraft(group, draft);
-    this.require(group).addSnapshot({ meta: draft.meta, data });
-    this.#drafts.delete(group);
-    this.#switch.push({ type: "delete", key: draftKey(group) });
+  addSnapshot(
+    group: GroupId,
+    partial: PartialSnapshot,
+    data: SnapshotData,
+  ): void {
+    this.#requirePartial(group, partial);
+    this.require(group).addSnapshot({ meta: partial.meta, data });
+    this.#partials.delete(group);
+    this.#switch.push({ type: "delete", key: partialKey(group) });
     this.#mark(group);
   }
 
@@ -142,49 +143,49 @@ export class GroupTable {
   }
 
   /** Returns the unfinished snapshot of a group. */
-  draftOf(group: GroupId): Draft | undefined {
-    return this.#drafts.get(group);
+  partialOf(group: GroupId): PartialSnapshot | undefined {
+    return this.#partials.get(group);
   }
 
   /**
    * Adds an unfinished snapshot. A snapshot with a token also gets a row, so
    * that its transfer can continue after a restart. The row is written together
-   * with the pieces. If this write fails on a full disk, only the snapshot fails,
+   * with the chunks. If this write fails on a full disk, only the snapshot fails,
    * and the storage continues (H56).
    */
-  addDraft(group: GroupId, draft: Draft): void {
-    this.dropDraft(group);
-    this.#drafts.set(group, draft);
-    if (draft.token === "") return;
+  addPartial(group: GroupId, partial: PartialSnapshot): void {
+    this.dropPartial(group);
+    this.#partials.set(group, partial);
+    if (partial.token === "") return;
     const { codec, kv } = this.#source;
-    const row = codec.set(draftKey(group), encodeDraft(draft));
-    if (row.value.length <= kv.limits.valueBytes) this.#pieces.push(row);
+    const row = codec.set(partialKey(group), encodePartial(partial));
+    if (row.value.length <= kv.limits.valueBytes) this.#chunks.push(row);
   }
 
   /** Forgets an unfinished snapshot. Its rows become obsolete. */
-  dropDraft(group: GroupId): void {
-    if (this.#drafts.delete(group)) this.#withLeftovers.add(group);
+  dropPartial(group: GroupId): void {
+    if (this.#partials.delete(group)) this.#withLeftovers.add(group);
   }
 
   /**
-   * Adds a piece of a snapshot to the next flush.
+   * Adds a chunk of a snapshot to the next flush.
    *
    * @throws {RangeError} If the group was destroyed meanwhile.
    */
-  addPiece(group: GroupId, draft: Draft, piece: KvSet): void {
-    this.#requireDraft(group, draft);
-    this.#pieces.push(piece);
+  addChunk(group: GroupId, partial: PartialSnapshot, chunk: RowSet): void {
+    this.#requirePartial(group, partial);
+    this.#chunks.push(chunk);
   }
 
   /**
-   * Protects a snapshot from removal until {@linkcode GroupTable.unpin} is
+   * Protects a snapshot from removal until {@linkcode KvGroupTable.unpin} is
    * called.
    */
   pin(id: number): void {
     this.#pins.set(id, (this.#pins.get(id) ?? 0) + 1);
   }
 
-  /** Reverses {@linkcode GroupTable.pin}. */
+  /** Reverses {@linkcode KvGroupTable.pin}. */
   unpin(group: GroupId, id: number): void {
     const rest = (this.#pins.get(id) ?? 0) - 1;
     if (rest > 0) this.#pins.set(id, rest);
@@ -193,7 +194,7 @@ export class GroupTable {
   }
 
   /**
-   * True if the pieces of a snapshot must be kept. False if its group was
+   * True if the chunks of a snapshot must be kept. False if its group was
    * destroyed, even if there is a new group with the same id.
    */
   isKept(group: GroupId, id: number, of: Group): boolean {
@@ -207,9 +208,9 @@ export class GroupTable {
       prelude: [],
       ahead: [],
       switch: this.#switch,
-      pieces: this.#pieces,
+      chunks: this.#chunks,
     };
-    this.#pieces = [];
+    this.#chunks = [];
     this.#switch = [];
     for (const group of this.#dirty) this.#takeGroup(group, change);
     this.#dirty.clear();
@@ -219,19 +220,19 @@ export class GroupTable {
   }
 
   /** Returns some obsolete rows to remove. */
-  async findGarbage(): Promise<KvDelete[]> {
+  async findGarbage(): Promise<RowDelete[]> {
     for (const group of this.#withLeftovers) {
       this.#withLeftovers.delete(group);
       const root = this.#roots.get(group);
-      const draft = this.#drafts.get(group);
+      const partial = this.#partials.get(group);
       const kept = this.#groups.get(group)?.keptIds ?? [];
       const ids = [...kept, ...this.#pins.keys()];
-      if (draft !== undefined) ids.push(draft.id);
-      const hasDraft = draft !== undefined;
+      if (partial !== undefined) ids.push(partial.id);
+      const hasPartial = partial !== undefined;
       const garbage = await findGarbage(
         this.#source.kv,
         group,
-        { root, ids, hasDraft },
+        { root, ids, hasPartial },
       );
       if (garbage.length > 0) {
         this.#withLeftovers.add(group);
@@ -244,7 +245,7 @@ export class GroupTable {
     return [];
   }
 
-  #takeGroup(group: GroupId, change: Change): void {
+  #takeGroup(group: GroupId, change: AtomicChange): void {
     const image = this.#groups.get(group);
     const root = this.#roots.get(group);
     if (image !== undefined) {
@@ -265,8 +266,8 @@ export class GroupTable {
     this.#cut.add(group);
   }
 
-  #requireDraft(group: GroupId, draft: Draft): void {
-    if (this.#drafts.get(group) === draft) return;
+  #requirePartial(group: GroupId, partial: PartialSnapshot): void {
+    if (this.#partials.get(group) === partial) return;
     throw new RangeError(
       `Cannot write to a snapshot of group ${group}: the group was destroyed`,
     );

@@ -15,7 +15,8 @@ import {
   toHex,
   viewOf,
 } from "../../src/util/bytes.ts";
-import { corruption, failed, fencedError, nameRow } from "./errors.ts";
+import { corruption, fencedError, nameRow } from "./errors.ts";
+import { failed } from "../common/errors.ts";
 import {
   EPOCH_KEY,
   FIRST_KEY,
@@ -24,7 +25,7 @@ import {
   MAX_KEY_BYTES,
   STATE_RANGE,
 } from "./keys.ts";
-import type { KvGuard, KvSet, OrderedKv } from "./ordered_kv.ts";
+import type { KvGuard, OrderedKv, RowSet } from "./ordered_kv.ts";
 import { RowCodec } from "./rows.ts";
 
 /** The version of keys and values that this release writes. */
@@ -35,7 +36,7 @@ const INCARNATION_BYTES = 16;
 const HEAD_BYTES = MAGIC.length + 4 + INCARNATION_BYTES;
 
 /** The result of taking ownership of the data. */
-export interface Ownership {
+export interface DataOwnership {
   /** 32 lower-case hexadecimal digits. */
   readonly incarnation: string;
   /** The codec for every row except the identity. */
@@ -68,7 +69,7 @@ export interface Claim {
 export async function takeOwnership(
   kv: OrderedKv,
   claim: Claim,
-): Promise<Ownership> {
+): Promise<DataOwnership> {
   requireLimits(kv);
   const stored = await kv.get(IDENTITY_KEY);
   if (stored === undefined) return await found(kv, claim);
@@ -99,7 +100,7 @@ export async function takeOwnership(
  */
 export async function confirmOwnership(
   kv: OrderedKv,
-  { guard }: Ownership,
+  { guard }: DataOwnership,
 ): Promise<void> {
   const epoch = await kv.get(guard.key).catch((error) => {
     throw failed(`read "${kv.name}"`, error);
@@ -127,7 +128,7 @@ async function requireUnused(
 }
 
 /** Writes an identity and epoch 1 to an engine without data. */
-async function found(kv: OrderedKv, claim: Claim): Promise<Ownership> {
+async function found(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
   const range = { start: FIRST_KEY, end: LAST_KEY, limit: 1 };
   for await (const [key] of kv.list(range)) {
     const row = nameRow(kv.name, key);
@@ -150,9 +151,9 @@ async function found(kv: OrderedKv, claim: Claim): Promise<Ownership> {
 
 function possess(
   codec: RowCodec,
-  row: KvSet,
+  row: RowSet,
   of: { readonly incarnation: Uint8Array; readonly epoch: number },
-): Ownership {
+): DataOwnership {
   return {
     incarnation: toHex(of.incarnation),
     epoch: of.epoch,
@@ -171,7 +172,7 @@ function identityRow(
   { name }: OrderedKv,
   incarnation: Uint8Array,
   { deployment }: Claim,
-): KvSet {
+): RowSet {
   const version = new Uint8Array(4);
   viewOf(version).setUint32(0, FORMAT_VERSION, true);
   const text = new TextEncoder().encode(deployment);

@@ -15,17 +15,17 @@
 import { crc32 } from "../../src/codec/checksum.ts";
 import { joinBytes, viewOf } from "../../src/util/bytes.ts";
 import { JOURNAL_RANGE, journalKey, MARKER_KEY } from "./keys.ts";
-import type { KvGuard, KvOperation, OrderedKv } from "./ordered_kv.ts";
+import type { KvGuard, OrderedKv, RowOperation } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES, type RowCodec } from "./rows.ts";
 
 /** Rows to write atomically. */
-export interface Change {
+export interface AtomicChange {
   /** Rows to write first, but only if the change needs several commits. */
-  readonly prelude: KvOperation[];
+  readonly prelude: RowOperation[];
   /** Rows that stay invisible until the rows of `switch` are written. */
-  readonly ahead: KvOperation[];
+  readonly ahead: RowOperation[];
   /** Rows to write last. They make the change visible. */
-  readonly switch: KvOperation[];
+  readonly switch: RowOperation[];
 }
 
 /** Where changes are written. */
@@ -38,21 +38,21 @@ export interface JournalTarget {
 /** Writes a change atomically. */
 export async function writeChange(
   target: JournalTarget,
-  change: Change,
+  change: AtomicChange,
 ): Promise<void> {
   const { kv, guard } = target;
   const all = [...change.ahead, ...change.switch];
   if (all.length === 0) return;
   if (isOneCommit(kv, all)) return await kv.commit(all, guard);
-  await commitInPieces(target, [...change.prelude, ...change.ahead]);
+  await commitInBatches(target, [...change.prelude, ...change.ahead]);
   if (isOneCommit(kv, change.switch)) {
     return await kv.commit(change.switch, guard);
   }
   const journal = encodeOperations(change.switch);
-  const pieces = cut(journal, kv.limits.valueBytes - ROW_OVERHEAD_BYTES)
-    .map((piece, at) => target.codec.set(journalKey(at), piece));
-  await commitInPieces(target, pieces);
-  const marker = encodeMarker(pieces.length, crc32(journal));
+  const chunks = cut(journal, kv.limits.valueBytes - ROW_OVERHEAD_BYTES)
+    .map((chunk, at) => target.codec.set(journalKey(at), chunk));
+  await commitInBatches(target, chunks);
+  const marker = encodeMarker(chunks.length, crc32(journal));
   await kv.commit([target.codec.set(MARKER_KEY, marker)], guard);
   await carryOut(target, change.switch);
 }
@@ -71,12 +71,12 @@ export async function recoverJournal(target: JournalTarget): Promise<void> {
     count: body.getUint32(0, true),
     checksum: body.getUint32(4, true),
   }));
-  const pieces: Uint8Array[] = [];
+  const chunks: Uint8Array[] = [];
   for (let at = 0; at < count; at++) {
     const key = journalKey(at);
-    pieces.push(codec.body(key, await kv.get(key)));
+    chunks.push(codec.body(key, await kv.get(key)));
   }
-  const journal = joinBytes(pieces);
+  const journal = joinBytes(chunks);
   if (crc32(journal) !== checksum) {
     throw codec.corrupt(MARKER_KEY, "the journal does not match its marker");
   }
@@ -86,27 +86,27 @@ export async function recoverJournal(target: JournalTarget): Promise<void> {
 
 async function carryOut(
   target: JournalTarget,
-  operations: readonly KvOperation[],
+  operations: readonly RowOperation[],
 ): Promise<void> {
-  await commitInPieces(target, operations);
+  await commitInBatches(target, operations);
   await target.kv.commit([{ type: "delete", key: MARKER_KEY }], target.guard);
   await removeJournal(target);
 }
 
 async function removeJournal(target: JournalTarget): Promise<void> {
-  const keys: KvOperation[] = [];
+  const keys: RowOperation[] = [];
   for await (const [key] of target.kv.list(JOURNAL_RANGE)) {
     keys.push({ type: "delete", key });
   }
-  await commitInPieces(target, keys);
+  await commitInBatches(target, keys);
 }
 
 /**
  * Commits operations in order, with as many per commit as the engine allows.
  */
-export async function commitInPieces(
+export async function commitInBatches(
   { kv, guard }: JournalTarget,
-  operations: readonly KvOperation[],
+  operations: readonly RowOperation[],
 ): Promise<void> {
   let from = 0;
   while (from < operations.length) {
@@ -124,7 +124,7 @@ export async function commitInPieces(
 
 function isOneCommit(
   { limits }: OrderedKv,
-  operations: readonly KvOperation[],
+  operations: readonly RowOperation[],
 ): boolean {
   if (operations.length > limits.batchOps) return false;
   let bytes = 0;
@@ -132,7 +132,7 @@ function isOneCommit(
   return bytes <= limits.batchBytes;
 }
 
-function operationBytes(operation: KvOperation | undefined): number {
+function operationBytes(operation: RowOperation | undefined): number {
   if (operation === undefined) return 0;
   const { key } = operation;
   return operation.type === "set"
@@ -140,23 +140,23 @@ function operationBytes(operation: KvOperation | undefined): number {
     : key.length;
 }
 
-/** Splits bytes into pieces of at most `size` bytes. */
+/** Splits bytes into chunks of at most `size` bytes. */
 export function cut(bytes: Uint8Array, size: number): Uint8Array[] {
-  const pieces: Uint8Array[] = [];
+  const chunks: Uint8Array[] = [];
   for (let at = 0; at < bytes.length; at += size) {
-    pieces.push(bytes.subarray(at, at + size));
+    chunks.push(bytes.subarray(at, at + size));
   }
-  return pieces;
+  return chunks;
 }
 
-function encodeMarker(pieces: number, checksum: number): Uint8Array {
+function encodeMarker(chunks: number, checksum: number): Uint8Array {
   const body = new Uint8Array(8);
-  viewOf(body).setUint32(0, pieces, true);
+  viewOf(body).setUint32(0, chunks, true);
   viewOf(body).setUint32(4, checksum, true);
   return body;
 }
 
-function encodeOperations(operations: readonly KvOperation[]): Uint8Array {
+function encodeOperations(operations: readonly RowOperation[]): Uint8Array {
   const parts: Uint8Array[] = [];
   for (const operation of operations) {
     parts.push(encodeU32(operation.key.length), operation.key);
@@ -172,8 +172,8 @@ function encodeU32(value: number): Uint8Array {
   return bytes;
 }
 
-function decodeOperations(bytes: Uint8Array): KvOperation[] {
-  const operations: KvOperation[] = [];
+function decodeOperations(bytes: Uint8Array): RowOperation[] {
+  const operations: RowOperation[] = [];
   let at = 0;
   const take = (length: number): Uint8Array => {
     if (at + length > bytes.length) {

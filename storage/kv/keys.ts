@@ -7,13 +7,13 @@
  * 00 45                             epoch of the opening ("E")
  * 00 4a                             marker of a journal ("J")
  * 01 u64 group                      state, which defines the group's valid rows
- * 02 u64 group 01 u32 piece         term runs
- * 02 u64 group 02 u32 piece         metadata of the snapshot
- * 02 u64 group 03 u32 piece         configuration
- * 02 u64 group 04                   draft: an unfinished snapshot
- * 02 u64 group 05 u64 id u32 piece  data of snapshot `id`
- * 02 u64 group 06 u64 index u32 piece  entry
- * 03 u32 piece                      journal
+ * 02 u64 group 01 u32 chunk         term runs
+ * 02 u64 group 02 u32 chunk         metadata of the snapshot
+ * 02 u64 group 03 u32 chunk         configuration
+ * 02 u64 group 04                   partial snapshot: an unfinished snapshot
+ * 02 u64 group 05 u64 id u32 chunk  data of snapshot `id`
+ * 02 u64 group 06 u64 index u32 chunk  entry
+ * 03 u32 chunk                      journal
  * ```
  *
  * @module
@@ -34,14 +34,14 @@ export const PART = {
   runs: 1,
   snapshotMeta: 2,
   conf: 3,
-  draft: 4,
+  partial: 4,
   snapshots: 5,
   entries: 6,
 } as const;
 
 /**
  * A part whose keys contain two numbers: first the snapshot id or the entry
- * index, then the number of the piece.
+ * index, then the number of the chunk.
  */
 export type NumberedPart = typeof PART.snapshots | typeof PART.entries;
 
@@ -84,44 +84,44 @@ export function stateKey(group: GroupId): Uint8Array {
   return key;
 }
 
-/** Returns the key of a piece of the journal. */
-export function journalKey(piece: number): Uint8Array {
+/** Returns the key of a chunk of the journal. */
+export function journalKey(chunk: number): Uint8Array {
   const key = new Uint8Array(5);
   key[0] = JOURNAL;
-  viewOf(key).setUint32(1, piece);
+  viewOf(key).setUint32(1, chunk);
   return key;
 }
 
-/** Returns the key of a group's draft. */
-export function draftKey(group: GroupId): Uint8Array {
-  return partKey(group, PART.draft, 0);
+/** Returns the key of a group's partial snapshot. */
+export function partialKey(group: GroupId): Uint8Array {
+  return partKey(group, PART.partial, 0);
 }
 
 /**
- * Returns the key of one piece of a part. The part is `runs`, `snapshotMeta` or
+ * Returns the key of one chunk of a part. The part is `runs`, `snapshotMeta` or
  * `conf`, see {@linkcode PART}.
  */
-export function pieceKey(
+export function chunkKey(
   group: GroupId,
   part: number,
-  piece: number,
+  chunk: number,
 ): Uint8Array {
   const key = partKey(group, part, 4);
-  viewOf(key).setUint32(GROUP_BYTES + 1, piece);
+  viewOf(key).setUint32(GROUP_BYTES + 1, chunk);
   return key;
 }
 
-/** Returns the key of a piece of an entry or a snapshot. */
+/** Returns the key of a chunk of an entry or a snapshot. */
 export function numberedKey(
   group: GroupId,
   part: NumberedPart,
   number: number,
-  piece: number,
+  chunk: number,
 ): Uint8Array {
   const key = partKey(group, part, 12);
   const view = viewOf(key);
   setU64Be(view, GROUP_BYTES + 1, number);
-  view.setUint32(GROUP_BYTES + 9, piece);
+  view.setUint32(GROUP_BYTES + 9, chunk);
   return key;
 }
 
@@ -144,16 +144,16 @@ export function numberedRange(
 }
 
 /**
- * Returns the keys of the pieces of a part, starting with the piece `from`. The
+ * Returns the keys of the chunks of a part, starting with the chunk `from`. The
  * part must be the term runs, the metadata or the configuration.
  */
-export function pieceRange(
+export function chunkRange(
   group: GroupId,
   part: number,
   from: number,
 ): KeyRange {
   return {
-    start: pieceKey(group, part, from),
+    start: chunkKey(group, part, from),
     end: partKey(group, part + 1, 0),
   };
 }
@@ -172,7 +172,7 @@ export function partsRange(from: GroupId, to?: GroupId): KeyRange {
 /** Parses the key of an entry or a snapshot. */
 export function parseNumberedKey(
   key: Uint8Array,
-): { readonly number: number; readonly piece: number } {
+): { readonly number: number; readonly chunk: number } {
   const view = viewOf(key);
   if (key.length !== GROUP_BYTES + 13) {
     throw new Error(
@@ -183,7 +183,7 @@ export function parseNumberedKey(
   }
   return {
     number: getSafeU64Be(view, GROUP_BYTES + 1),
-    piece: view.getUint32(GROUP_BYTES + 9),
+    chunk: view.getUint32(GROUP_BYTES + 9),
   };
 }
 

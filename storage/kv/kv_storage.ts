@@ -27,18 +27,27 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import { checkRange } from "../../src/codec/storage_checks.ts";
-import { type Draft, isDraftOf } from "./draft.ts";
-import { failed } from "./errors.ts";
+import { checkRange } from "../common/log_bounds.ts";
+import { isPartialOf, type PartialSnapshot } from "./partial_snapshot.ts";
+import { failed } from "../common/errors.ts";
 import { Flusher } from "./flusher.ts";
 import type { Group } from "./group.ts";
-import { GroupTable } from "./groups.ts";
-import { confirmOwnership, type Ownership, takeOwnership } from "./identity.ts";
+import { KvGroupTable } from "./groups.ts";
+import {
+  confirmOwnership,
+  type DataOwnership,
+  takeOwnership,
+} from "./identity.ts";
 import type { OrderedKv } from "./ordered_kv.ts";
-import { readEntries, type ReadSource, readTail } from "./reader.ts";
+import { readEntries, readTail, type RowSource } from "./reader.ts";
 import { type RecoveredGroup, recoverGroups } from "./recovery.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
-import { NO_PIECES, pieceReader, PieceWriter, readSoFar } from "./snapshots.ts";
+import {
+  chunkReader,
+  ChunkWriter,
+  NOTHING_STORED,
+  readSoFar,
+} from "./snapshots.ts";
 
 /** Options of {@linkcode KvStorage}. */
 export interface KvStorageOptions {
@@ -69,7 +78,7 @@ const OPTIONS: OptionTable<KvStorageOptions> = {
 
 const DEFAULT_TAIL_BYTES = 4 << 20;
 const MAX_TOTAL_TAIL_BYTES = 64 << 20;
-const MAX_PIECE_BYTES = 256 << 10;
+const MAX_CHUNK_BYTES = 256 << 10;
 /**
  * Number of snapshot ids that are reserved each time the storage is opened. No
  * storage writes that many snapshots before it is closed.
@@ -79,10 +88,10 @@ const IDS_PER_EPOCH = 1 << 26;
 /** The parts of an open storage. */
 interface OpenData {
   readonly kv: OrderedKv;
-  readonly source: ReadSource;
-  readonly groups: GroupTable;
+  readonly source: RowSource;
+  readonly groups: KvGroupTable;
   readonly flusher: Flusher;
-  readonly ownership: Ownership;
+  readonly ownership: DataOwnership;
 }
 
 /**
@@ -230,7 +239,7 @@ export class KvStorage implements Storage {
   }
 
   /**
-   * See {@linkcode Storage.snapshotWriter}. The pieces of the snapshot become
+   * See {@linkcode Storage.snapshotWriter}. The chunks of the snapshot become
    * durable one by one. After a crash, `open` removes unfinished snapshots
    * without a token.
    *
@@ -271,7 +280,7 @@ export class KvStorage implements Storage {
     const { id } = stored.data;
     let isHeld = true;
     groups.pin(id);
-    return pieceReader(source, group, {
+    return chunkReader(source, group, {
       ...stored,
       pins: {
         token: `${ownership.incarnation}-${group}-${id}`,
@@ -321,7 +330,7 @@ export class KvStorage implements Storage {
       const source = { kv, codec, valueBytes };
       const target = { kv, codec, guard };
       const found = await recoverGroups(target, source);
-      const groups = new GroupTable(source, found);
+      const groups = new KvGroupTable(source, found);
       const flusher = new Flusher(target, {
         take: () => groups.take(),
         findGarbage: () => groups.findGarbage(),
@@ -342,7 +351,7 @@ export class KvStorage implements Storage {
   }
 
   async #describe(
-    source: ReadSource,
+    source: RowSource,
     found: readonly RecoveredGroup[],
   ): Promise<StoredGroup[]> {
     const share = Math.floor(MAX_TOTAL_TAIL_BYTES / Math.max(1, found.length));
@@ -362,25 +371,27 @@ export class KvStorage implements Storage {
     group: GroupId,
     wanted: { readonly token: string; readonly meta: SnapshotMeta },
   ): Promise<SnapshotWriter> {
-    const known = groups.draftOf(group);
+    const known = groups.partialOf(group);
     const isKnown = known !== undefined && wanted.token !== "" &&
-      isDraftOf(known, wanted);
-    const draft = isKnown ? known : this.#startDraft(ownership, source, wanted);
-    const series = { group, id: draft.id, pieceBytes: draft.pieceBytes };
-    if (!isKnown) groups.addDraft(group, draft);
-    const soFar = isKnown ? await readSoFar(source, series) : NO_PIECES;
+      isPartialOf(known, wanted);
+    const partial = isKnown
+      ? known
+      : this.#startPartial(ownership, source, wanted);
+    const series = { group, id: partial.id, chunkBytes: partial.chunkBytes };
+    if (!isKnown) groups.addPartial(group, partial);
+    const soFar = isKnown ? await readSoFar(source, series) : NOTHING_STORED;
     // Abandons the snapshot. The next flush or the next opening removes its
-    // pieces.
+    // chunks.
     const drop = async (): Promise<void> => {
-      groups.dropDraft(group);
+      groups.dropPartial(group);
       if (this.#data !== undefined) await flusher.flush().catch(() => {});
     };
     const target = {
-      store: async (piece: Parameters<typeof groups.addPiece>[2]) => {
+      store: async (chunk: Parameters<typeof groups.addChunk>[2]) => {
         this.#require();
-        groups.addPiece(group, draft, piece);
+        groups.addChunk(group, partial, chunk);
         try {
-          await flusher.flushPieces();
+          await flusher.flushChunks();
         } catch (error) {
           if (isRaftError(error, "snapshotFailed")) await drop();
           throw error;
@@ -388,25 +399,25 @@ export class KvStorage implements Storage {
       },
       add: (data: Parameters<typeof groups.addSnapshot>[2]) => {
         this.#require();
-        groups.addSnapshot(group, draft, data);
+        groups.addSnapshot(group, partial, data);
         return flusher.flush();
       },
       keep: () => wanted.token === "" ? drop() : Promise.resolve(),
       drop,
       end: () => void this.#writing.delete(group),
     };
-    return new PieceWriter(source, series, { target, soFar });
+    return new ChunkWriter(source, series, { target, soFar });
   }
 
-  #startDraft(
-    ownership: Ownership,
-    { valueBytes }: ReadSource,
+  #startPartial(
+    ownership: DataOwnership,
+    { valueBytes }: RowSource,
     wanted: { readonly token: string; readonly meta: SnapshotMeta },
-  ): Draft {
+  ): PartialSnapshot {
     return {
       ...wanted,
       id: ownership.epoch * IDS_PER_EPOCH + this.#lastId++,
-      pieceBytes: Math.min(MAX_PIECE_BYTES, valueBytes - ROW_OVERHEAD_BYTES),
+      chunkBytes: Math.min(MAX_CHUNK_BYTES, valueBytes - ROW_OVERHEAD_BYTES),
     };
   }
 

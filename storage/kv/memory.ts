@@ -13,10 +13,10 @@ import { closedError, fencedError, lockedError } from "./errors.ts";
 import type {
   KvGuard,
   KvLimits,
-  KvOperation,
-  KvRange,
   KvRow,
   OrderedKv,
+  RowOperation,
+  RowRange,
 } from "./ordered_kv.ts";
 
 /** Options of {@linkcode MemoryKv}. */
@@ -36,7 +36,7 @@ export interface MemoryKvOptions {
   readonly onCommit?:
     | ((
       commit: number,
-      operations: readonly KvOperation[],
+      operations: readonly RowOperation[],
     ) => void | Promise<void>)
     | undefined;
 }
@@ -124,7 +124,7 @@ export class MemoryKv {
   }
 
   async #commit(
-    operations: readonly KvOperation[],
+    operations: readonly RowOperation[],
     requireOpen: () => void,
   ): Promise<void> {
     this.#commits++;
@@ -139,7 +139,7 @@ interface RowStore {
   readonly limits: KvLimits;
   readonly all: () => readonly KvRow[];
   readonly commit: (
-    operations: readonly KvOperation[],
+    operations: readonly RowOperation[],
     requireOpen: () => void,
   ) => Promise<void>;
   readonly close: () => void;
@@ -173,7 +173,7 @@ class OpenMemoryKv implements OrderedKv {
     return value && copyBytes(value);
   }
 
-  async *list(range: KvRange): AsyncGenerator<KvRow> {
+  async *list(range: RowRange): AsyncGenerator<KvRow> {
     this.#requireOpen();
     const rows = this.#store.all();
     const from = lowerBound(rows, range.start);
@@ -187,7 +187,7 @@ class OpenMemoryKv implements OrderedKv {
     }
   }
 
-  commit(operations: readonly KvOperation[], guard?: KvGuard): Promise<void> {
+  commit(operations: readonly RowOperation[], guard?: KvGuard): Promise<void> {
     const own = operations.map(copyOperation);
     const done = this.#queue.then(() => this.#commit(own, guard));
     this.#queue = done.catch(() => {});
@@ -201,7 +201,7 @@ class OpenMemoryKv implements OrderedKv {
   }
 
   async #commit(
-    operations: readonly KvOperation[],
+    operations: readonly RowOperation[],
     guard: KvGuard | undefined,
   ): Promise<void> {
     this.#requireOpen();
@@ -221,7 +221,7 @@ class OpenMemoryKv implements OrderedKv {
 /** Returns the rows after applying the operations in order. */
 function apply(
   rows: readonly KvRow[],
-  operations: readonly KvOperation[],
+  operations: readonly RowOperation[],
 ): KvRow[] {
   const result = [...rows];
   for (const operation of operations) {
@@ -257,7 +257,7 @@ function lowerBound(rows: readonly KvRow[], key: Uint8Array): number {
   return low;
 }
 
-function copyOperation(operation: KvOperation): KvOperation {
+function copyOperation(operation: RowOperation): RowOperation {
   const key = copyBytes(operation.key);
   return operation.type === "set"
     ? { type: "set", key, value: copyBytes(operation.value) }
@@ -266,7 +266,7 @@ function copyOperation(operation: KvOperation): KvOperation {
 
 /** Throws if a commit exceeds the limits, so that tests notice. */
 function requireFit(
-  operations: readonly KvOperation[],
+  operations: readonly RowOperation[],
   limits: KvLimits,
 ): void {
   let bytes = 0;

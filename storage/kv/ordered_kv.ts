@@ -26,7 +26,7 @@
  */
 
 /** Sets a row, whether or not it exists. */
-export interface KvSet {
+export interface RowSet {
   /** The kind of operation. */
   readonly type: "set";
   /** Key of the row. */
@@ -36,7 +36,7 @@ export interface KvSet {
 }
 
 /** Removes a row, whether or not it exists. */
-export interface KvDelete {
+export interface RowDelete {
   /** The kind of operation. */
   readonly type: "delete";
   /** Key of the row. */
@@ -44,7 +44,7 @@ export interface KvDelete {
 }
 
 /** A change of one row. */
-export type KvOperation = KvSet | KvDelete;
+export type RowOperation = RowSet | RowDelete;
 
 /** A condition for a commit. */
 export interface KvGuard {
@@ -55,7 +55,7 @@ export interface KvGuard {
 }
 
 /** The rows to list. */
-export interface KvRange {
+export interface RowRange {
   /** Inclusive. */
   readonly start: Uint8Array;
   /** Exclusive. */
@@ -114,7 +114,7 @@ export interface OrderedKv {
    */
   get(key: Uint8Array): Promise<Uint8Array | undefined>;
   /** Lists the rows of a range. */
-  list(range: KvRange): AsyncIterable<KvRow>;
+  list(range: RowRange): AsyncIterable<KvRow>;
   /**
    * Applies all operations or none. Resolves when they are durable.
    *
@@ -122,7 +122,7 @@ export interface OrderedKv {
    * is left. The commit has then changed nothing, and smaller commits may
    * succeed. After any other error, the storage accepts no more writes.
    */
-  commit(operations: readonly KvOperation[], guard?: KvGuard): Promise<void>;
+  commit(operations: readonly RowOperation[], guard?: KvGuard): Promise<void>;
   /** Closes the engine and releases the data. Idempotent. */
   close(): Promise<void>;
 }

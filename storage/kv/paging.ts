@@ -5,7 +5,7 @@
  * @module
  */
 import { joinBytes } from "../../src/util/bytes.ts";
-import type { KvRange, KvRow } from "./ordered_kv.ts";
+import type { KvRow, RowRange } from "./ordered_kv.ts";
 
 const PAGE_BYTES = 1 << 20;
 const MAX_PAGE_ROWS = 512;
@@ -13,7 +13,7 @@ const FIRST_PAGE_ROWS = 4;
 const ZERO = new Uint8Array(1);
 
 /** A page of a range. */
-export interface Page {
+export interface RowPage {
   /** Inclusive. */
   readonly start: Uint8Array;
   /** Exclusive. */
@@ -27,8 +27,8 @@ export interface Page {
 
 /** Yields the rows of a range, page by page. */
 export async function* pageRows(
-  range: KvRange,
-  read: (page: Page) => readonly KvRow[] | Promise<readonly KvRow[]>,
+  range: RowRange,
+  read: (page: RowPage) => readonly KvRow[] | Promise<readonly KvRow[]>,
 ): AsyncGenerator<KvRow> {
   let { start, end } = range;
   let left = range.limit ?? Infinity;

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { type LogBounds, termAt } from "../../src/codec/storage_checks.ts";
+import { type LogBounds, termAt } from "../common/log_bounds.ts";
 import type { ReadRange } from "../../src/contracts/storage.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import { joinBytes } from "../../src/util/bytes.ts";
@@ -12,19 +12,19 @@ import {
   type EntryRows,
   type StoredEntry,
 } from "./entry_rows.ts";
-import { numberedKey, numberedRange, PART, pieceKey } from "./keys.ts";
+import { chunkKey, numberedKey, numberedRange, PART } from "./keys.ts";
 import type { OrderedKv } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
-import { type Link, type LinkedPart, linkTo } from "./state_row.ts";
+import { type LinkedPart, linkTo, type PartLink } from "./state_row.ts";
 
 /** The engine to read from, and how it stores entries. */
-export interface ReadSource extends EntryRows {
+export interface RowSource extends EntryRows {
   readonly kv: OrderedKv;
 }
 
 /** Reads the entries of a checked range; see `Storage.read`. */
 export async function readEntries(
-  source: ReadSource,
+  source: RowSource,
   bounds: LogBounds,
   range: ReadRange,
 ): Promise<Entry[]> {
@@ -52,7 +52,7 @@ export async function readEntries(
  * the last entry even if `maxBytes` is 0.
  */
 export async function readTail(
-  source: ReadSource,
+  source: RowSource,
   bounds: LogBounds,
   wanted: { readonly group: GroupId; readonly maxBytes: number },
 ): Promise<Entry[]> {
@@ -81,31 +81,31 @@ export async function readTail(
  * state.
  */
 export async function readPart(
-  { kv, codec }: ReadSource,
+  { kv, codec }: RowSource,
   group: GroupId,
-  wanted: { readonly part: LinkedPart; readonly link: Link },
+  wanted: { readonly part: LinkedPart; readonly link: PartLink },
 ): Promise<Uint8Array> {
   const { part, link } = wanted;
   const size = kv.limits.valueBytes - ROW_OVERHEAD_BYTES;
-  const pieces: Uint8Array[] = [];
+  const chunks: Uint8Array[] = [];
   for (let at = 0; at * size < link.bytes; at++) {
-    const key = pieceKey(group, PART[part], at);
-    pieces.push(codec.body(key, await kv.get(key)));
+    const key = chunkKey(group, PART[part], at);
+    chunks.push(codec.body(key, await kv.get(key)));
   }
-  const bytes = joinBytes(pieces);
+  const bytes = joinBytes(chunks);
   const found = linkTo(bytes);
   const isIt = found.bytes === link.bytes &&
     (link.bytes === 0 || found.checksum === link.checksum);
   if (isIt) return bytes;
   throw codec.corrupt(
-    pieceKey(group, PART[part], 0),
+    chunkKey(group, PART[part], 0),
     "it does not match the checksum in the state of the group",
   );
 }
 
 /** Checks that an entry has the expected index and term (H61). */
 function checkEntry(
-  source: ReadSource,
+  source: RowSource,
   bounds: LogBounds,
   found: { group: GroupId; index: LogIndex; stored: StoredEntry },
 ): void {
@@ -119,7 +119,7 @@ function checkEntry(
   );
 }
 
-function missing(source: ReadSource, group: GroupId, index: LogIndex): Error {
+function missing(source: RowSource, group: GroupId, index: LogIndex): Error {
   return source.codec.corrupt(
     numberedKey(group, PART.entries, index, 0),
     `entry ${index} of group ${group} is missing or incomplete`,

@@ -5,21 +5,21 @@
  * @module
  */
 import type { GroupId } from "../../src/core/types.ts";
-import { decodeDraft, type Draft } from "./draft.ts";
+import { decodePartial, type PartialSnapshot } from "./partial_snapshot.ts";
 import { Group, type GroupContents, type StoredRoot } from "./group.ts";
 import {
-  commitInPieces,
+  commitInBatches,
   type JournalTarget,
   recoverJournal,
 } from "./journal.ts";
 import {
-  draftKey,
   groupOf,
+  partialKey,
   partsRange,
   STATE_RANGE,
   stateKey,
 } from "./keys.ts";
-import { readPart, type ReadSource } from "./reader.ts";
+import { readPart, type RowSource } from "./reader.ts";
 import { findGarbage } from "./sweep.ts";
 import {
   decodeConf,
@@ -34,7 +34,7 @@ export interface RecoveredGroup {
   readonly group: Group;
   readonly root: StoredRoot;
   /** The unfinished snapshot of the group. */
-  readonly draft: Draft | undefined;
+  readonly partial: PartialSnapshot | undefined;
 }
 
 /**
@@ -44,7 +44,7 @@ export interface RecoveredGroup {
  */
 export async function recoverGroups(
   target: JournalTarget,
-  source: ReadSource,
+  source: RowSource,
 ): Promise<RecoveredGroup[]> {
   await recoverJournal(target);
   const states = await readStates(source);
@@ -62,7 +62,7 @@ export async function recoverGroups(
  * Reads the states of all groups in order. `undefined` for a destroyed group.
  */
 async function readStates(
-  { kv, codec }: ReadSource,
+  { kv, codec }: RowSource,
 ): Promise<Map<GroupId, StateRow | undefined>> {
   const states = new Map<GroupId, StateRow | undefined>();
   for await (const [key, value] of kv.list(STATE_RANGE)) {
@@ -78,7 +78,7 @@ async function readStates(
  * missing, the engine has lost it.
  */
 async function requireOwners(
-  { kv, codec }: ReadSource,
+  { kv, codec }: RowSource,
   groups: readonly GroupId[],
 ): Promise<void> {
   let from = 0;
@@ -96,7 +96,7 @@ async function requireOwners(
 }
 
 async function recoverGroup(
-  source: ReadSource,
+  source: RowSource,
   id: GroupId,
   state: StateRow,
 ): Promise<RecoveredGroup> {
@@ -119,21 +119,21 @@ async function recoverGroup(
   const { firstIndex, lastIndex } = bounds;
   const root = { firstIndex, lastIndex, dataId: data?.id ?? 0, links };
   const group = new Group(id, contents, root);
-  return { group, root, draft: await readDraft(source, id) };
+  return { group, root, partial: await readPartial(source, id) };
 }
 
 /**
- * Reads the draft of a group. Ignores a damaged draft: the snapshot is then
+ * Reads the partial snapshot of a group. Ignores a damaged partial snapshot: the snapshot is then
  * sent again from the start.
  */
-async function readDraft(
-  { kv, codec }: ReadSource,
+async function readPartial(
+  { kv, codec }: RowSource,
   group: GroupId,
-): Promise<Draft | undefined> {
-  const key = draftKey(group);
+): Promise<PartialSnapshot | undefined> {
+  const key = partialKey(group);
   const value = await kv.get(key);
   if (value === undefined || !codec.isIntact(key, value)) return undefined;
-  return decodeDraft(codec.body(key, value));
+  return decodePartial(codec.body(key, value));
 }
 
 async function clear(
@@ -141,17 +141,17 @@ async function clear(
   id: GroupId,
   recovered: RecoveredGroup | undefined,
 ): Promise<void> {
-  const draft = recovered?.draft;
+  const partial = recovered?.partial;
   const kept = {
     root: recovered?.root,
-    ids: draft === undefined ? [] : [draft.id],
-    hasDraft: draft !== undefined,
+    ids: partial === undefined ? [] : [partial.id],
+    hasPartial: partial !== undefined,
   };
   for (;;) {
     const garbage = await findGarbage(target.kv, id, kept);
     if (garbage.length === 0) break;
-    await commitInPieces(target, garbage);
+    await commitInBatches(target, garbage);
   }
   if (recovered !== undefined) return;
-  await commitInPieces(target, [{ type: "delete", key: stateKey(id) }]);
+  await commitInBatches(target, [{ type: "delete", key: stateKey(id) }]);
 }

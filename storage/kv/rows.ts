@@ -9,31 +9,31 @@
  * any row    u32 CRC-32 of the body, body
  * identity   "BALSAKVS", u32 version, 16 bytes incarnation, deployment (UTF-8)
  * epoch      u64 number of the opening
- * marker     u32 pieces, u32 checksum of the whole journal
- * journal    operations, split into pieces at any position:
+ * marker     u32 chunks, u32 checksum of the whole journal
+ * journal    operations, split into chunks at any position:
  *            u32 length of the key, key, then u32 0 to delete the row, or
  *            u32 1 + length of the value, value to set the row
  * state      u8 1, or 0 if the group was destroyed; u8 1 if there is a vote;
  *            u64 node, term, vote, commit, firstIndex, lastIndex, term before
  *            firstIndex; of the snapshot data: u64 id (0 if there is none),
- *            u64 length, u32 length of a piece, u32 checksum of the pieces' checksums;
+ *            u64 length, u32 length of a chunk, u32 checksum of the chunks' checksums;
  *            of runs, snapshot metadata and configuration: u32 length (0 if
  *            there is none), u32 checksum
  * runs       CBOR [[term, firstIndex]…]
  * meta       CBOR [index, term, configuration]
  * conf       CBOR [index, configuration]
- * draft      CBOR [id, token, length of a piece, index, term, configuration]
- * snapshot   data of a piece; all pieces but the last have the same size
- * entry      piece 0: u8 type, u64 term, u32 length of the payload, u32 checksum of
- *            the payload (0 if there is only one piece), payload;
- *            further pieces: payload
+ * partial snapshot      CBOR [id, token, length of a chunk, index, term, configuration]
+ * snapshot   data of a chunk; all chunks but the last have the same size
+ * entry      chunk 0: u8 type, u64 term, u32 length of the payload, u32 checksum of
+ *            the payload (0 if there is only one chunk), payload;
+ *            further chunks: payload
  * ```
  *
- * Runs, metadata and configuration are split into pieces of the maximum value
+ * Runs, metadata and configuration are split into chunks of the maximum value
  * size. These rows are obsolete and ignored:
  * - entries outside `[firstIndex, lastIndex]`,
  * - snapshots other than the one in the state, and
- * - pieces beyond the length in the state or entry.
+ * - chunks beyond the length in the state or entry.
  *
  * @module
  */
@@ -41,7 +41,7 @@ import { crc32 } from "../../src/codec/checksum.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import { corruption } from "./errors.ts";
 import { viewOf } from "../../src/util/bytes.ts";
-import type { KvSet } from "./ordered_kv.ts";
+import type { RowSet } from "./ordered_kv.ts";
 
 /** Length of the checksum, which precedes the body of every value. */
 export const ROW_OVERHEAD_BYTES = 4;
@@ -70,7 +70,7 @@ export class RowCodec {
   /**
    * Creates the operation that sets a row. `parts` are joined to form the body.
    */
-  set(key: Uint8Array, ...parts: readonly Uint8Array[]): KvSet {
+  set(key: Uint8Array, ...parts: readonly Uint8Array[]): RowSet {
     let length = ROW_OVERHEAD_BYTES;
     for (const part of parts) length += part.length;
     const value = new Uint8Array(length);

@@ -1,6 +1,6 @@
 /**
  * Writes and reads the data of snapshots. The data is split into numbered
- * pieces of equal size. They are stored under an id that is never used again.
+ * chunks of equal size. They are stored under an id that is never used again.
  *
  * @module
  */
@@ -16,29 +16,29 @@ import { EventLoopYielder } from "./event_loop_yielder.ts";
 import { copyBytes } from "../../src/util/bytes.ts";
 import type { StoredSnapshot } from "./group.ts";
 import { numberedKey, PART } from "./keys.ts";
-import type { KvSet } from "./ordered_kv.ts";
-import type { ReadSource } from "./reader.ts";
+import type { RowSet } from "./ordered_kv.ts";
+import type { RowSource } from "./reader.ts";
 import type { SnapshotData } from "./state_row.ts";
 
-/** Identifies the pieces of a snapshot. */
-export interface PieceSeries {
+/** Identifies the chunks of a snapshot. */
+export interface ChunkSeries {
   readonly group: GroupId;
   readonly id: number;
-  readonly pieceBytes: number;
+  readonly chunkBytes: number;
 }
 
 /** The stored part of an unfinished snapshot. */
-export interface PiecesSoFar {
-  /** Number of full pieces. */
+export interface StoredChunks {
+  /** Number of full chunks. */
   readonly count: number;
-  /** Combined checksum of the full pieces. */
+  /** Combined checksum of the full chunks. */
   readonly checksum: number;
-  /** Data after the full pieces. */
+  /** Data after the full chunks. */
   readonly rest: Uint8Array;
 }
 
 /** The value for a new snapshot, of which nothing is stored yet. */
-export const NO_PIECES: PiecesSoFar = {
+export const NOTHING_STORED: StoredChunks = {
   count: 0,
   checksum: 0,
   rest: new Uint8Array(0),
@@ -46,27 +46,27 @@ export const NO_PIECES: PiecesSoFar = {
 
 /** The destination of a writer. */
 export interface SnapshotTarget {
-  /** Stores a piece. It is durable when the promise resolves. */
-  readonly store: (piece: KvSet) => Promise<void>;
+  /** Stores a chunk. It is durable when the promise resolves. */
+  readonly store: (chunk: RowSet) => Promise<void>;
   /** Makes the whole snapshot durable and visible. */
   readonly add: (data: SnapshotData) => Promise<void>;
-  /** Keeps the stored pieces if the snapshot can be resumed. */
+  /** Keeps the stored chunks if the snapshot can be resumed. */
   readonly keep: () => Promise<void>;
-  /** Removes the stored pieces. Never rejects. */
+  /** Removes the stored chunks. Never rejects. */
   readonly drop: () => Promise<void>;
   /** Called when the writer has finished, with or without success. */
   readonly end: () => void;
 }
 
-/** Writes the chunks of one snapshot as pieces of equal size. */
-export class PieceWriter implements SnapshotWriter {
-  readonly #source: ReadSource;
-  readonly #series: PieceSeries;
+/** Writes the data of one snapshot as chunks of equal size. */
+export class ChunkWriter implements SnapshotWriter {
+  readonly #source: RowSource;
+  readonly #series: ChunkSeries;
   readonly #target: SnapshotTarget;
-  /** The current piece, filled up to `#filled`. */
-  readonly #piece: Uint8Array;
+  /** The current chunk, filled up to `#filled`. */
+  readonly #chunk: Uint8Array;
   #filled: number;
-  /** Number of stored pieces. */
+  /** Number of stored chunks. */
   #count: number;
   #checksum: number;
   #offset: number;
@@ -76,20 +76,20 @@ export class PieceWriter implements SnapshotWriter {
 
   /** Creates a writer that continues after the stored part. */
   constructor(
-    source: ReadSource,
-    series: PieceSeries,
-    options: { readonly target: SnapshotTarget; readonly soFar: PiecesSoFar },
+    source: RowSource,
+    series: ChunkSeries,
+    options: { readonly target: SnapshotTarget; readonly soFar: StoredChunks },
   ) {
     const { count, checksum, rest } = options.soFar;
     this.#source = source;
     this.#series = series;
     this.#target = options.target;
-    this.#piece = new Uint8Array(series.pieceBytes);
-    this.#piece.set(rest);
+    this.#chunk = new Uint8Array(series.chunkBytes);
+    this.#chunk.set(rest);
     this.#filled = rest.length;
     this.#count = count;
     this.#checksum = checksum;
-    this.#offset = count * series.pieceBytes + rest.length;
+    this.#offset = count * series.chunkBytes + rest.length;
   }
 
   /** Number of bytes written so far. */
@@ -98,9 +98,9 @@ export class PieceWriter implements SnapshotWriter {
   }
 
   /** See {@linkcode SnapshotWriter.write}. */
-  write(chunk: Uint8Array, at?: number): Promise<boolean> {
+  write(bytes: Uint8Array, at?: number): Promise<boolean> {
     if (this.#isOver) return Promise.reject(overError());
-    const own = copyBytes(chunk);
+    const own = copyBytes(bytes);
     return this.#enqueue(async () => {
       try {
         return await this.#write(own, at ?? this.#offset);
@@ -120,10 +120,10 @@ export class PieceWriter implements SnapshotWriter {
       try {
         const bytes = this.#offset;
         if (this.#filled > 0) await this.#store();
-        const { id, pieceBytes } = this.#series;
+        const { id, chunkBytes } = this.#series;
         await this.#target.add({
           id,
-          pieceBytes,
+          chunkBytes,
           bytes,
           checksum: this.#checksum,
         });
@@ -166,17 +166,17 @@ export class PieceWriter implements SnapshotWriter {
     return done;
   }
 
-  async #write(chunk: Uint8Array, at: number): Promise<boolean> {
+  async #write(bytes: Uint8Array, at: number): Promise<boolean> {
     if (at > this.#offset) return false;
-    let rest = chunk.subarray(this.#offset - at);
+    let rest = bytes.subarray(this.#offset - at);
     while (rest.length > 0) {
-      const room = this.#piece.length - this.#filled;
+      const room = this.#chunk.length - this.#filled;
       const part = rest.subarray(0, room);
-      this.#piece.set(part, this.#filled);
+      this.#chunk.set(part, this.#filled);
       this.#filled += part.length;
       this.#offset += part.length;
       rest = rest.subarray(part.length);
-      if (this.#filled === this.#piece.length) await this.#store();
+      if (this.#filled === this.#chunk.length) await this.#store();
     }
     return true;
   }
@@ -184,7 +184,7 @@ export class PieceWriter implements SnapshotWriter {
   async #store(): Promise<void> {
     const { group, id } = this.#series;
     const key = numberedKey(group, PART.snapshots, id, this.#count);
-    const body = this.#piece.subarray(0, this.#filled);
+    const body = this.#chunk.subarray(0, this.#filled);
     const row = this.#source.codec.set(key, body);
     await this.#target.store(row);
     this.#checksum = addChecksum(this.#checksum, row.value);
@@ -195,39 +195,39 @@ export class PieceWriter implements SnapshotWriter {
 
 /**
  * Reads the stored part of an unfinished snapshot, up to the first missing or
- * damaged piece.
+ * damaged chunk.
  */
 export async function readSoFar(
-  { kv, codec }: ReadSource,
-  { group, id, pieceBytes }: PieceSeries,
-): Promise<PiecesSoFar> {
-  const breather = new EventLoopYielder();
+  { kv, codec }: RowSource,
+  { group, id, chunkBytes }: ChunkSeries,
+): Promise<StoredChunks> {
+  const yielder = new EventLoopYielder();
   let count = 0;
   let checksum = 0;
   for (;;) {
-    await breather.breathe();
+    await yielder.yieldIfDue();
     const key = numberedKey(group, PART.snapshots, id, count);
     const value = await kv.get(key);
     if (value === undefined || !codec.isIntact(key, value)) break;
     const rest = codec.body(key, value);
-    if (rest.length !== pieceBytes) return { count, checksum, rest };
+    if (rest.length !== chunkBytes) return { count, checksum, rest };
     checksum = addChecksum(checksum, value);
     count++;
   }
-  return { ...NO_PIECES, count, checksum };
+  return { ...NOTHING_STORED, count, checksum };
 }
 
 /** Protects a snapshot from removal while it is read. */
 export interface ReaderPins {
   readonly token: string;
-  /** True if the pieces of the snapshot still exist. */
+  /** True if the chunks of the snapshot still exist. */
   readonly isKept: () => boolean;
   readonly release: () => void;
 }
 
 /** Creates a reader for a stored snapshot. */
-export function pieceReader(
-  source: ReadSource,
+export function chunkReader(
+  source: RowSource,
   group: GroupId,
   stored: StoredSnapshot & { readonly pins: ReaderPins },
 ): SnapshotReader {
@@ -236,23 +236,23 @@ export function pieceReader(
     meta: structuredClone(meta),
     bytes: data.bytes,
     token: pins.token,
-    chunks: (fromOffset = 0) => readPieces(source, group, stored, fromOffset),
+    chunks: (fromOffset = 0) => readChunks(source, group, stored, fromOffset),
     release: pins.release,
   };
 }
 
-async function* readPieces(
-  { kv, codec }: ReadSource,
+async function* readChunks(
+  { kv, codec }: RowSource,
   group: GroupId,
   stored: StoredSnapshot & { readonly pins: ReaderPins },
   fromOffset: number,
 ): AsyncGenerator<Uint8Array> {
-  const { id, bytes, pieceBytes, checksum: wanted } = stored.data;
-  const first = Math.floor(fromOffset / pieceBytes);
-  const breather = new EventLoopYielder();
+  const { id, bytes, chunkBytes, checksum: wanted } = stored.data;
+  const first = Math.floor(fromOffset / chunkBytes);
+  const yielder = new EventLoopYielder();
   let checksum = 0;
-  for (let at = first; at * pieceBytes < bytes; at++) {
-    await breather.breathe();
+  for (let at = first; at * chunkBytes < bytes; at++) {
+    await yielder.yieldIfDue();
     const key = numberedKey(group, PART.snapshots, id, at);
     const value = await kv.get(key);
     if (value === undefined && !stored.pins.isKept()) {
@@ -262,22 +262,22 @@ async function* readPieces(
       );
     }
     const body = codec.body(key, value);
-    const expected = Math.min(pieceBytes, bytes - at * pieceBytes);
+    const expected = Math.min(chunkBytes, bytes - at * chunkBytes);
     if (body.length !== expected) {
       const what = `it has ${body.length} bytes, expected ${expected}`;
       throw codec.corrupt(key, what);
     }
     checksum = addChecksum(checksum, value ?? body);
-    const isLast = (at + 1) * pieceBytes >= bytes;
+    const isLast = (at + 1) * chunkBytes >= bytes;
     if (isLast && first === 0 && checksum !== wanted) {
       throw codec.corrupt(key, "the checksum of the whole snapshot is wrong");
     }
-    const skipped = Math.max(0, fromOffset - at * pieceBytes);
+    const skipped = Math.max(0, fromOffset - at * chunkBytes);
     if (skipped < body.length) yield copyBytes(body.subarray(skipped));
   }
 }
 
-/** Adds a piece to the combined checksum. */
+/** Adds a chunk to the combined checksum. */
 function addChecksum(checksum: number, value: Uint8Array): number {
   return crc32(value.subarray(0, ROW_OVERHEAD_BYTES), checksum);
 }

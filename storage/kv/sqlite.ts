@@ -32,24 +32,19 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import { nodeFileSystem } from "../wal/file_system.ts";
-import type { DirectoryLock } from "../wal/lock.ts";
-import {
-  closedError,
-  failed,
-  fencedError,
-  fullError,
-  lockedError,
-} from "./errors.ts";
+import { nodeFileSystem } from "../node/file_system.ts";
+import type { DirectoryLock } from "../node/lock.ts";
+import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
+import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
 import { makeFolderOf } from "./database_folder.ts";
 import type {
   KvGuard,
   KvLimits,
-  KvOperation,
-  KvRange,
   KvRow,
   OrderedKv,
+  RowOperation,
+  RowRange,
 } from "./ordered_kv.ts";
 import { toOwnBytes } from "./own_bytes.ts";
 import { pageRows } from "./paging.ts";
@@ -280,7 +275,7 @@ class SqliteKv implements OrderedKv {
     return guarded(this.name, () => this.#read(key));
   }
 
-  list(range: KvRange): AsyncIterable<KvRow> {
+  list(range: RowRange): AsyncIterable<KvRow> {
     const statement = range.reverse === true ? this.#backward : this.#forward;
     return pageRows(range, ({ start, end, limit }) => {
       this.#requireOpen();
@@ -297,7 +292,7 @@ class SqliteKv implements OrderedKv {
 
   // deno-lint-ignore require-await -- a rejection, never a throw
   async commit(
-    operations: readonly KvOperation[],
+    operations: readonly RowOperation[],
     guard?: KvGuard,
   ): Promise<void> {
     this.#requireOpen();
@@ -344,7 +339,7 @@ class SqliteKv implements OrderedKv {
       : toOwnBytes(this.name, readField(row, "v"));
   }
 
-  #apply(operations: readonly KvOperation[], guard?: KvGuard): void {
+  #apply(operations: readonly RowOperation[], guard?: KvGuard): void {
     if (guard !== undefined) {
       const found = this.#read(guard.key);
       if (!isSameBytes(found, guard.value)) throw fencedError(this.name);

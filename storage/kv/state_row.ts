@@ -11,7 +11,7 @@ import {
   decodeCbor,
   encodeCbor,
 } from "../../src/codec/cbor.ts";
-import type { LogBounds } from "../../src/codec/storage_checks.ts";
+import type { LogBounds } from "../common/log_bounds.ts";
 import type {
   AppliedConf,
   HardState,
@@ -27,7 +27,7 @@ export const LINKED = ["runs", "snapshotMeta", "conf"] as const;
 export type LinkedPart = typeof LINKED[number];
 
 /** The expected length and checksum of a part. */
-export interface Link {
+export interface PartLink {
   /** Length in bytes, or 0 if the part does not exist. */
   readonly bytes: number;
   readonly checksum: number;
@@ -39,9 +39,9 @@ export interface SnapshotData {
   readonly id: number;
   /** Length of the data. */
   readonly bytes: number;
-  /** Length of each piece. The last piece can be shorter. */
-  readonly pieceBytes: number;
-  /** Combined checksum of all pieces. */
+  /** Length of each chunk. The last chunk can be shorter. */
+  readonly chunkBytes: number;
+  /** Combined checksum of all chunks. */
   readonly checksum: number;
 }
 
@@ -51,11 +51,11 @@ export interface StateRow {
   readonly bounds: Omit<LogBounds, "termRuns">;
   readonly hardState: HardState;
   readonly data: SnapshotData | undefined;
-  readonly links: Readonly<Record<LinkedPart, Link>>;
+  readonly links: Readonly<Record<LinkedPart, PartLink>>;
 }
 
 /** The link to a part that does not exist. */
-export const NO_LINK: Link = { bytes: 0, checksum: 0 };
+export const NO_LINK: PartLink = { bytes: 0, checksum: 0 };
 
 /**
  * Body of the state row while the group's other rows are invalid. They are left
@@ -65,8 +65,8 @@ export const DESTROYED_STATE: Uint8Array = new Uint8Array([0]);
 
 const NUMBERS = 9;
 const NUMBERS_AT = 2;
-const PIECES_AT = NUMBERS_AT + 8 * NUMBERS;
-const LINKS_AT = PIECES_AT + 8;
+const CHUNKS_AT = NUMBERS_AT + 8 * NUMBERS;
+const LINKS_AT = CHUNKS_AT + 8;
 const STATE_BYTES = LINKS_AT + 8 * LINKED.length;
 
 /** Encodes the body of a state row. */
@@ -88,8 +88,8 @@ export function encodeState(state: StateRow): Uint8Array {
     data?.bytes ?? 0,
   ];
   numbers.forEach((value, at) => setU64(view, NUMBERS_AT + 8 * at, value));
-  view.setUint32(PIECES_AT, data?.pieceBytes ?? 0, true);
-  view.setUint32(PIECES_AT + 4, data?.checksum ?? 0, true);
+  view.setUint32(CHUNKS_AT, data?.chunkBytes ?? 0, true);
+  view.setUint32(CHUNKS_AT + 4, data?.checksum ?? 0, true);
   LINKED.forEach((part, at) => {
     view.setUint32(LINKS_AT + 8 * at, links[part].bytes, true);
     view.setUint32(LINKS_AT + 8 * at + 4, links[part].checksum, true);
@@ -113,7 +113,7 @@ export function decodeState(body: Uint8Array): StateRow | undefined {
   }
   const view = viewOf(body);
   const number = (at: number): number => getSafeU64(view, NUMBERS_AT + 8 * at);
-  const link = (at: number): Link => ({
+  const link = (at: number): PartLink => ({
     bytes: view.getUint32(LINKS_AT + 8 * at, true),
     checksum: view.getUint32(LINKS_AT + 8 * at + 4, true),
   });
@@ -132,15 +132,15 @@ export function decodeState(body: Uint8Array): StateRow | undefined {
     data: number(7) === 0 ? undefined : {
       id: number(7),
       bytes: number(8),
-      pieceBytes: view.getUint32(PIECES_AT, true),
-      checksum: view.getUint32(PIECES_AT + 4, true),
+      chunkBytes: view.getUint32(CHUNKS_AT, true),
+      checksum: view.getUint32(CHUNKS_AT + 4, true),
     },
     links: { runs: link(0), snapshotMeta: link(1), conf: link(2) },
   };
 }
 
 /** Returns the length and the checksum of the encoded part `bytes`. */
-export function linkTo(bytes: Uint8Array): Link {
+export function linkTo(bytes: Uint8Array): PartLink {
   return { bytes: bytes.length, checksum: crc32(bytes) };
 }
 

@@ -8,14 +8,14 @@
 import type { GroupId } from "../../src/core/types.ts";
 import type { StoredRoot } from "./group.ts";
 import {
-  draftKey,
+  chunkRange,
   type KeyRange,
   numberedRange,
   PART,
+  partialKey,
   partsRange,
-  pieceRange,
 } from "./keys.ts";
-import type { KvDelete, OrderedKv } from "./ordered_kv.ts";
+import type { OrderedKv, RowDelete } from "./ordered_kv.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
 import { LINKED } from "./state_row.ts";
 
@@ -31,8 +31,8 @@ export interface Kept {
   readonly root: StoredRoot | undefined;
   /** Ids of further snapshots to keep, besides the one in `root`. */
   readonly ids: readonly number[];
-  /** True to keep the draft row. */
-  readonly hasDraft: boolean;
+  /** True to keep the row. */
+  readonly hasPartial: boolean;
 }
 
 /** Returns operations that remove some obsolete rows of a group, or none. */
@@ -40,9 +40,9 @@ export async function findGarbage(
   kv: OrderedKv,
   group: GroupId,
   kept: Kept,
-): Promise<KvDelete[]> {
+): Promise<RowDelete[]> {
   const limit = Math.min(kv.limits.batchOps, 256);
-  const found: KvDelete[] = [];
+  const found: RowDelete[] = [];
   let bytes = 0;
   for (const range of garbageRanges(kv, group, kept)) {
     const rest = { ...range, limit: limit - found.length };
@@ -59,15 +59,15 @@ export async function findGarbage(
 function garbageRanges(
   kv: OrderedKv,
   group: GroupId,
-  { root, ids, hasDraft }: Kept,
+  { root, ids, hasPartial }: Kept,
 ): KeyRange[] {
   if (root === undefined) return [partsRange(group, group + 1)];
   const size = kv.limits.valueBytes - ROW_OVERHEAD_BYTES;
   const ranges = LINKED.map((part) =>
-    pieceRange(group, PART[part], Math.ceil(root.links[part].bytes / size))
+    chunkRange(group, PART[part], Math.ceil(root.links[part].bytes / size))
   );
-  if (!hasDraft) {
-    const start = draftKey(group);
+  if (!hasPartial) {
+    const start = partialKey(group);
     ranges.push({ start, end: numberedRange(group, PART.snapshots, 0).start });
   }
   let from = 0;

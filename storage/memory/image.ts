@@ -14,7 +14,7 @@ import {
   type LogBounds,
   storedEntryBytes,
   termAt,
-} from "../../src/codec/storage_checks.ts";
+} from "../common/log_bounds.ts";
 import type {
   GroupWrite,
   ReadRange,

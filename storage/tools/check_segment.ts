@@ -5,7 +5,7 @@
  */
 import type { AppliedConf, GroupId, MemberId } from "../../src/core/types.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
-import { newestConf } from "../../src/codec/storage_checks.ts";
+import { newestConf } from "../../src/contracts/storage.ts";
 import { readCheckpoint } from "../wal/checkpoint.ts";
 import {
   checksum,
@@ -19,7 +19,7 @@ import {
   readFrameHead,
   RECORD,
 } from "../wal/format.ts";
-import { readFully, type WalFileSystem } from "../wal/file_system.ts";
+import { readFully, type WalFileSystem } from "../node/file_system.ts";
 import {
   isIntact,
   readConf,
@@ -31,7 +31,7 @@ import {
 } from "../wal/records.ts";
 import { findRemains, type ScanTarget } from "../wal/scan.ts";
 import { intactRecords } from "./intact_records.ts";
-import type { Replay } from "./replay.ts";
+import type { LogReplay } from "./replay.ts";
 
 /** Damaged or unfinished data in a file. */
 export interface Problem {
@@ -77,7 +77,7 @@ export interface SegmentPlace {
   /** Receives the traces in the intact records. */
   readonly traces: GroupTraces;
   /** Receives the intact records, if set. */
-  readonly replay?: Replay | undefined;
+  readonly replay?: LogReplay | undefined;
 }
 
 /** The result of checking a segment. */
@@ -110,7 +110,7 @@ export async function checkSegment(
       ? decodeHeader(encodeHeader(identity, { sequence, capacity }))
       : found;
     if (header.type !== "valid") {
-      const what = header.type === "foreign"
+      const what = header.type === "unknownVersion"
         ? `its format version is ${header.version}`
         : "its header is damaged";
       return hopeless(place, what);

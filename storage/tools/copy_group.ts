@@ -15,7 +15,7 @@ import type {
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
-import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
+import { storedEntryBytes } from "../common/log_bounds.ts";
 import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
 import { entriesOf } from "./dump.ts";
 
@@ -34,7 +34,7 @@ const DEFAULT_SKIP = 1_000_000_000_000;
 export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
 
 /** Reports progress in bytes read or written. */
-export type Progress = (doneBytes: number) => void;
+export type ProgressListener = (doneBytes: number) => void;
 
 /** A group and the storage that contains it. */
 export interface GroupSource {
@@ -63,7 +63,7 @@ export interface GroupTarget {
 export async function copyGroup(
   source: GroupSource,
   target: GroupTarget,
-  progress?: Progress,
+  progress?: ProgressListener,
 ): Promise<void> {
   const { stored } = source;
   const { snapshot } = stored;
@@ -153,7 +153,7 @@ export function idsOf(conf: ConfState): MemberId[] {
 async function copySnapshot(
   { storage, stored }: GroupSource,
   target: Pick<GroupTarget, "storage"> & { readonly group: GroupId },
-  progress: Progress | undefined,
+  progress: ProgressListener | undefined,
 ): Promise<void> {
   const { snapshot } = stored;
   const reader = await storage.snapshotReader(stored.group);
@@ -177,7 +177,7 @@ export async function installSnapshot(
     readonly meta: SnapshotMeta;
     readonly chunks: AsyncIterable<Uint8Array>;
   },
-  progress?: Progress,
+  progress?: ProgressListener,
 ): Promise<void> {
   const writer = await storage.snapshotWriter(group, meta);
   let done = 0;

@@ -7,10 +7,10 @@ import { join, resolve } from "node:path";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type { OpenedStorage } from "../../src/contracts/storage.ts";
 import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
-import { errorCode, failed } from "../wal/errors.ts";
+import { errorCode, failed } from "../common/errors.ts";
 import { describeSwap, holdsLog, unfinishedSwap } from "../wal/directory.ts";
 import { readIfThere } from "../wal/durable_file.ts";
-import { realPathOf, type WalFileSystem } from "../wal/file_system.ts";
+import { realPathOf, type WalFileSystem } from "../node/file_system.ts";
 import {
   decodeHeader,
   encodeHeader,
@@ -19,11 +19,11 @@ import {
   MAX_HEADER_BYTES,
 } from "../wal/format.ts";
 import { identityPath } from "../wal/identity.ts";
-import { lockHolder } from "../wal/lock.ts";
+import { lockHolder } from "../node/lock.ts";
 import { listSegments, segmentPath } from "../wal/segment.ts";
 import { listIfThere } from "../wal/snapshots/group_folder.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 
 /** Maximum number of attempts to read a directory that is being changed. */
 export const MAX_LOOKS = 5;
@@ -81,7 +81,7 @@ export async function readOwner(
  * @throws {RaftError} `corrupt` or `unsupportedFormat`.
  */
 export function ownerOf(reading: HeaderReading, file: string): DirectoryOwner {
-  if (reading.type === "foreign") {
+  if (reading.type === "unknownVersion") {
     throw new RaftError(
       "unsupportedFormat",
       `Cannot read "${file}": its format version is ${reading.version}`,
@@ -114,7 +114,7 @@ export async function lostIdentity(
 /**
  * @throws {RangeError} If the directory does not exist, or has neither an
  *   identity file nor segments.
- * @throws {Refusal} If its replacement was interrupted.
+ * @throws {ToolError} If its replacement was interrupted.
  */
 export function requireDataDirectory(
   fileSystem: WalFileSystem,
@@ -137,10 +137,10 @@ export function requireDataDirectory(
   );
 }
 
-/** @throws {Refusal} If the replacement of the directory was interrupted. */
+/** @throws {ToolError} If the replacement of the directory was interrupted. */
 export function refuseUnfinished(directory: string): void {
   const swap = unfinishedSwap(nodeFileSystem(), realPathOf(directory));
-  if (swap !== undefined) throw new Refusal(describeSwap(directory, swap));
+  if (swap !== undefined) throw new ToolError(describeSwap(directory, swap));
 }
 
 /**

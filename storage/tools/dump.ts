@@ -19,8 +19,8 @@ import {
 } from "../../src/util/option_checks.ts";
 import { decodeEntry } from "../../src/rsm/command_codec.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
-import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
-import { errorCode } from "../wal/errors.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
+import { errorCode } from "../common/errors.ts";
 import { MAX_LOOKS, openReadOnly } from "./data_directory.ts";
 
 /** Approximate number of bytes per read. */

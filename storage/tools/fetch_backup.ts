@@ -11,11 +11,11 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import { errorCode } from "../wal/errors.ts";
+import { errorCode } from "../common/errors.ts";
 import { nodeFileSystem } from "../wal/mod.ts";
-import type { Progress } from "./copy_group.ts";
+import type { ProgressListener } from "./copy_group.ts";
 import { fetchWithCa } from "./fetch_with_ca.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 import type { CheckedBackup } from "./restore.ts";
 
 /** Options of {@linkcode fetchBackup}. */
@@ -33,7 +33,7 @@ export interface FetchBackupOptions {
   /** Path of the file to create. It must not exist. */
   readonly file: string;
   /** Receives the number of downloaded bytes. */
-  readonly progress?: Progress | undefined;
+  readonly progress?: ProgressListener | undefined;
   /** Cancels the download. No file remains. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -55,7 +55,7 @@ const OPTIONS: OptionTable<FetchBackupOptions> = {
  * the file is complete and durable. When the promise rejects, there is no file.
  * If the process is killed at the very end, an empty file can remain.
  *
- * @throws {Refusal} If the file exists already.
+ * @throws {ToolError} If the file exists already.
  * @throws {RaftError} `unreachable` if the member does not answer with a
  *   backup or the connection breaks; `corrupt` if the backup is incomplete or
  *   damaged.
@@ -108,8 +108,8 @@ async function store(
   }
 }
 
-function isThere(file: string): Refusal {
-  return new Refusal(`Cannot write "${file}": the file exists already`);
+function isThere(file: string): ToolError {
+  return new ToolError(`Cannot write "${file}": the file exists already`);
 }
 
 async function bodyOf(

@@ -26,19 +26,22 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import {
   newestConf,
+  type Storage,
+  type StoredGroup,
+} from "../../src/contracts/storage.ts";
+import {
   parseHostRecord,
   storageSetEntry,
   TOMBSTONE_GROUP,
   verdictEntry,
-} from "../../src/codec/storage_checks.ts";
+} from "../../src/codec/host_records.ts";
 import {
   copyGroup,
   createGroup,
   idsOf,
-  type Progress,
+  type ProgressListener,
   readSkip,
   skipEntry,
 } from "./copy_group.ts";
@@ -49,9 +52,9 @@ import {
 } from "./data_directory.ts";
 import { entriesOf } from "./dump.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 import {
-  type Draft,
+  type NewDirectory,
   replaceDirectory,
   undoReplacement,
 } from "./replace_directory.ts";
@@ -99,7 +102,7 @@ export interface ForceOptions {
    */
   readonly skipRevisions?: number | undefined;
   /** Receives the number of copied bytes of the log. */
-  readonly progress?: Progress | undefined;
+  readonly progress?: ProgressListener | undefined;
 }
 
 const OPTIONS: OptionTable<ForceOptions> = {
@@ -176,7 +179,7 @@ export interface ForceOutcome extends ForcePlan {
 /**
  * Returns the plan of {@linkcode forceNewCluster} without changing anything.
  *
- * @throws {Refusal} If the operation would be refused.
+ * @throws {ToolError} If the operation would be refused.
  * @throws {RangeError} If an option is wrong.
  * @throws {RaftError} If a directory cannot be opened.
  */
@@ -241,8 +244,8 @@ export async function forceNewCluster(
 function forcing(
   log: ReadOnlyLog,
   plan: ForcePlan,
-  progress: Progress | undefined,
-): Draft["fill"] {
+  progress: ProgressListener | undefined,
+): NewDirectory["fill"] {
   return async (storage, incarnation) => {
     for (const { group, ...forced } of plan.groups) {
       const stored = log.opened.groups.find((it) => it.group === group);
@@ -304,7 +307,7 @@ async function planFor(
   const { directory, owner } = log;
   const { asGroup, deployment } = options;
   if (deployment === owner.deployment) {
-    throw new Refusal(
+    throw new ToolError(
       `Cannot force a new cluster: "${deployment}" is the name of the old deployment, expected a new name, which keeps old members out`,
     );
   }
@@ -325,7 +328,7 @@ async function planFor(
       leftOut.push(group);
       continue;
     }
-    throw new Refusal(
+    throw new ToolError(
       `Cannot force a new cluster: "${directory}" also contains group ${group}, expected --group for each group in the directory`,
     );
   }
@@ -390,7 +393,7 @@ async function planGroup(
   }
   if (conf.witnesses.includes(stored.node)) throw isWitness(group, stored.node);
   if (stored.lastIndex === 0) {
-    throw new Refusal(
+    throw new ToolError(
       `Cannot force a new cluster: group ${group} has no data in "${log.directory}"`,
     );
   }
@@ -461,14 +464,14 @@ function addressOf(conf: ConfState, node: MemberId): string | undefined {
   return conf.addresses.find(({ id }) => id === node)?.address;
 }
 
-function isWitness(group: GroupId, node: MemberId): Refusal {
-  return new Refusal(
+function isWitness(group: GroupId, node: MemberId): ToolError {
+  return new ToolError(
     `Cannot force a new cluster: member ${node} of group ${group} is a witness, which has no data`,
   );
 }
 
-function inUse({ directory, heldBy }: ReadOnlyLog): Refusal {
-  return new Refusal(
+function inUse({ directory, heldBy }: ReadOnlyLog): ToolError {
+  return new ToolError(
     `Cannot force a new cluster: process ${heldBy} is using "${directory}", stop it first`,
   );
 }

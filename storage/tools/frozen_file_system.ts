@@ -6,8 +6,8 @@
  */
 import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { errorCode, reasonOf } from "../wal/errors.ts";
-import type { DirectoryLock } from "../wal/lock.ts";
+import { errorCode, reasonOf } from "../common/errors.ts";
+import type { DirectoryLock } from "../node/lock.ts";
 import type { FileHandle, OpenMode, WalFileSystem } from "../wal/mod.ts";
 import { isZero } from "../wal/segment.ts";
 

@@ -13,11 +13,11 @@ import type {
   Term,
   TermRun,
 } from "../../src/core/types.ts";
-import type {
-  StorageRepair,
-  StoredGroup,
+import {
+  newestConf,
+  type StorageRepair,
+  type StoredGroup,
 } from "../../src/contracts/storage.ts";
-import { newestConf } from "../../src/codec/storage_checks.ts";
 import { nodeFileSystem, type WalStorage } from "../wal/mod.ts";
 import { listFiles, openReadOnly } from "./data_directory.ts";
 

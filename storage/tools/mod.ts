@@ -25,7 +25,7 @@
  */
 export type { ExitCode, ToolIo } from "./cli/io.ts";
 export { runTool } from "./cli/run.ts";
-export type { Progress } from "./copy_group.ts";
+export type { ProgressListener } from "./copy_group.ts";
 export { dump, type DumpedEntry, type DumpOptions } from "./dump.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
 export { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";
@@ -45,7 +45,7 @@ export {
   type Inspection,
   type SnapshotInspection,
 } from "./inspect.ts";
-export { Refusal } from "./refusal.ts";
+export { ToolError } from "./tool_error.ts";
 export {
   planRepair,
   repair,
@@ -61,5 +61,5 @@ export {
   verifyBackup,
 } from "./restore.ts";
 export type { Problem } from "./check_segment.ts";
-export type { Dropped } from "./salvage.ts";
-export { type Verdict, type Verification, verify } from "./verify.ts";
+export type { DroppedData } from "./salvage.ts";
+export { type DirectoryHealth, type Verification, verify } from "./verify.ts";

@@ -15,11 +15,11 @@ import type {
   OpenedStorage,
   StorageIdentity,
 } from "../../src/contracts/storage.ts";
-import { realPathOf } from "../wal/file_system.ts";
+import { realPathOf } from "../node/file_system.ts";
 import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
 import { readOwner, requireDataDirectory } from "./data_directory.ts";
 import { forceNewCluster, type ForceOptions } from "./force_new_cluster.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 import {
   keptDirectories,
   removeParts,
@@ -90,7 +90,7 @@ export class RecoveringStorage extends WalStorage {
   /**
    * Recovers the directory if necessary, and opens it.
    *
-   * @throws {Refusal} If the recovery is refused, or if the directory has no
+   * @throws {ToolError} If the recovery is refused, or if the directory has no
    * data of the group.
    * @throws {RangeError} If it is not a data directory, or if an option is
    * wrong.
@@ -111,7 +111,7 @@ export class RecoveringStorage extends WalStorage {
     const opened = await super.open(identity);
     if (opened.groups.some((it) => it.group === group)) return opened;
     await this.close();
-    throw new Refusal(
+    throw new ToolError(
       `Cannot start from "${directory}": it has no data of group ${group}, expected a directory with this group, or an empty one for a restore`,
     );
   }
@@ -160,7 +160,7 @@ async function forceOnce(
   const owner = await readOwner(nodeFileSystem(), path);
   if (owner.incarnation !== incarnation) {
     if (owner.deployment === deployment) return;
-    throw new Refusal(
+    throw new ToolError(
       `Cannot force a new cluster: "${directory}" has the incarnation ${owner.incarnation}, expected ${incarnation}`,
     );
   }
@@ -179,7 +179,7 @@ async function forceOnce(
  * Refuses a copy of a directory from which a new cluster was already forced.
  * That cluster may have accepted writes since then.
  *
- * @throws {Refusal} If the old directory was kept next to `path`.
+ * @throws {ToolError} If the old directory was kept next to `path`.
  */
 async function refuseIfForced(
   path: string,
@@ -188,7 +188,7 @@ async function refuseIfForced(
   for (const kept of keptDirectories(path, "force")) {
     const owner = await readOwner(nodeFileSystem(), kept);
     if (owner.incarnation !== incarnation) continue;
-    throw new Refusal(
+    throw new ToolError(
       `Cannot force a new cluster: this was already done, and "${kept}" is the old directory. "${path}" is a copy of it. The new cluster may have accepted writes since then, so start from its data`,
     );
   }

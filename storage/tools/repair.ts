@@ -16,26 +16,25 @@ import {
   type LogIndex,
   type MemberId,
 } from "../../src/core/types.ts";
-import type { StoredGroup } from "../../src/contracts/storage.ts";
+import { newestConf, type StoredGroup } from "../../src/contracts/storage.ts";
 import {
-  newestConf,
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../src/codec/storage_checks.ts";
+} from "../../src/codec/host_records.ts";
 import { nodeFileSystem, type WalStorage } from "../wal/mod.ts";
 import { type GroupTrace, withConf } from "./check_segment.ts";
 import {
   copyGroup,
   createGroup,
   type GroupSource,
-  type Progress,
+  type ProgressListener,
   readSkip,
   skipEntry,
 } from "./copy_group.ts";
 import { holderOf } from "./data_directory.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 import { replaceDirectory, undoReplacement } from "./replace_directory.ts";
-import { type Dropped, nodeOf, type Salvage, salvage } from "./salvage.ts";
+import { type DroppedData, nodeOf, type Salvage, salvage } from "./salvage.ts";
 import type { Verification } from "./verify.ts";
 
 /** A group that the repair keeps. */
@@ -65,7 +64,7 @@ export interface RepairPlan {
   /** True if some required data cannot be read. */
   readonly isNeeded: boolean;
   /** Required data that cannot be read. `verification` lists all damage. */
-  readonly dropped: readonly Dropped[];
+  readonly dropped: readonly DroppedData[];
   /** Groups that the repair keeps. */
   readonly groups: readonly SavedGroup[];
   /**
@@ -97,7 +96,7 @@ export interface RepairOutcome extends RepairPlan {
 /**
  * Returns the plan of {@linkcode repair} without changing anything.
  *
- * @throws {Refusal} If the directory is in use or cannot be repaired.
+ * @throws {ToolError} If the directory is in use or cannot be repaired.
  * @throws {RangeError} If it is not a data directory.
  */
 export async function planRepair(directory: string): Promise<RepairPlan> {
@@ -111,7 +110,7 @@ export async function planRepair(directory: string): Promise<RepairPlan> {
 async function refuseHeld(path: string): Promise<void> {
   const heldBy = await holderOf(path);
   if (heldBy === null) return;
-  throw new Refusal(
+  throw new ToolError(
     `Cannot repair "${path}": process ${heldBy} is using it, stop it first`,
   );
 }
@@ -147,7 +146,7 @@ async function examine(path: string): Promise<Examination> {
   );
   if (isNeeded && isEmpty) {
     await log.close();
-    throw new Refusal(
+    throw new ToolError(
       `Cannot repair "${path}": it has no usable data: ${dropped[0]?.why}`,
     );
   }
@@ -193,12 +192,12 @@ function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
  * entries may be missing. The report is written before the directories are
  * swapped.
  *
- * @throws The errors of {@linkcode planRepair}, and a {@linkcode Refusal} if no
+ * @throws The errors of {@linkcode planRepair}, and a {@linkcode ToolError} if no
  *   repair is needed.
  */
 export async function repair(
   directory: string,
-  progress?: Progress,
+  progress?: ProgressListener,
 ): Promise<RepairOutcome> {
   const path = await undoReplacement(directory);
   await refuseHeld(path);
@@ -209,7 +208,7 @@ export async function repair(
     const end = () => log.close();
     if (!plan.isNeeded) {
       await end();
-      throw new Refusal(
+      throw new ToolError(
         `Cannot repair "${path}": it needs no repair`,
       );
     }
@@ -235,7 +234,7 @@ export async function repair(
 async function copyAll(
   { kept, log, lost }: Examination,
   storage: WalStorage,
-  progress: Progress | undefined,
+  progress: ProgressListener | undefined,
 ): Promise<void> {
   for (const { newest, saved, source } of kept) {
     const { group, lastIndex, node } = source.stored;

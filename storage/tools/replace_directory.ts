@@ -8,13 +8,13 @@ import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
 import { unfinishedSwap } from "../wal/directory.ts";
-import { realPathOf } from "../wal/file_system.ts";
-import { lockDirectory, lockHolder } from "../wal/lock.ts";
+import { realPathOf } from "../node/file_system.ts";
+import { lockDirectory, lockHolder } from "../node/lock.ts";
 import { refuseUnfinished, requireDataDirectory } from "./data_directory.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 
 /** Describes the contents of a new directory. */
-export interface Draft {
+export interface NewDirectory {
   /** Deployment of the new directory. */
   readonly deployment: string;
   /** Writes the data. Called after the new directory was opened. */
@@ -62,7 +62,7 @@ function stampOf(now: Date): string {
 export async function replaceDirectory(
   directory: string,
   reason: string,
-  prepare: () => Promise<Draft>,
+  prepare: () => Promise<NewDirectory>,
 ): Promise<Replacement> {
   const path = realPathOf(directory);
   requireDataDirectory(nodeFileSystem(), path);
@@ -109,13 +109,13 @@ async function createAndSwap(
     readonly stamp: string;
     readonly kept: string;
   },
-  draft: Draft,
+  next: NewDirectory,
 ): Promise<string> {
   try {
-    const made = await makeDirectory(path, stamp, draft);
+    const made = await makeDirectory(path, stamp, next);
     const { incarnation } = made;
     try {
-      await draft.announce?.({ incarnation, kept });
+      await next.announce?.({ incarnation, kept });
       fs.renameSync(path, kept);
       putInPlace(made.path, path, () => fs.renameSync(kept, path));
     } catch (error) {
@@ -124,7 +124,7 @@ async function createAndSwap(
     }
     return incarnation;
   } finally {
-    await draft.end?.();
+    await next.end?.();
   }
 }
 
@@ -142,7 +142,7 @@ function putInPlace(made: string, path: string, undo: () => void): void {
  * directory and removes the new one. Otherwise changes nothing.
  *
  * @returns The path of the directory, with links resolved.
- * @throws {Refusal} If the replacement is still running.
+ * @throws {ToolError} If the replacement is still running.
  */
 export async function undoReplacement(directory: string): Promise<string> {
   const path = realPathOf(directory);
@@ -150,7 +150,7 @@ export async function undoReplacement(directory: string): Promise<string> {
   if (swap === undefined) return path;
   const heldBy = await lockHolder(swap.kept);
   if (heldBy !== undefined) {
-    throw new Refusal(
+    throw new ToolError(
       `Cannot use "${path}": process ${heldBy} is replacing it`,
     );
   }
@@ -173,15 +173,15 @@ function renameToFree(from: string, to: string): void {
  * Creates a directory that does not exist yet. If this fails, no directory
  * remains.
  *
- * @throws {Refusal} If the path is in use.
+ * @throws {ToolError} If the path is in use.
  */
 export async function placeDirectory(
   directory: string,
-  draft: Draft,
+  next: NewDirectory,
 ): Promise<Replacement> {
   const path = realPathOf(directory);
   requireEmpty(path);
-  const made = await makeDirectory(path, stampOf(new Date()), draft);
+  const made = await makeDirectory(path, stampOf(new Date()), next);
   try {
     // Another process may have created the directory in the meantime.
     requireEmpty(path);
@@ -220,7 +220,7 @@ export async function removeParts(path: string): Promise<void> {
 }
 
 /**
- * @throws {Refusal} If the path is a file or a directory with contents, or if
+ * @throws {ToolError} If the path is a file or a directory with contents, or if
  * the replacement of the directory was interrupted.
  */
 export function requireEmpty(directory: string): void {
@@ -234,7 +234,7 @@ export function requireEmpty(directory: string): void {
     refuseUnfinished(directory);
     return refuseMount(path);
   }
-  throw new Refusal(
+  throw new ToolError(
     `Cannot use "${directory}": it ${
       there.isDirectory() ? "contains" : "is"
     } ${what}, expected an empty directory or none`,
@@ -244,7 +244,7 @@ export function requireEmpty(directory: string): void {
 /** A mount point cannot be renamed, so its directory cannot be replaced. */
 function refuseMount(path: string): void {
   if (fs.statSync(path).dev === fs.statSync(dirname(path)).dev) return;
-  throw new Refusal(
+  throw new ToolError(
     `Cannot use "${path}": it is a mount point, expected a directory below it`,
   );
 }
@@ -262,7 +262,7 @@ interface Made {
 async function makeDirectory(
   target: string,
   stamp: string,
-  { deployment, fill }: Draft,
+  { deployment, fill }: NewDirectory,
 ): Promise<Made> {
   const part = `${target}.part-${stamp}`;
   const path = `${target}.new-${stamp}`;
@@ -312,7 +312,7 @@ function giveToOwner(made: string, target: string): void {
 
 function refuseIfThere(path: string): void {
   if (!fs.existsSync(path)) return;
-  throw new Refusal(
+  throw new ToolError(
     `Cannot use "${path}": it already exists, probably from an earlier attempt`,
   );
 }

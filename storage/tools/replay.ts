@@ -44,25 +44,25 @@ export interface FramedPlace extends RecordPlace {
 }
 
 /** Consecutive entries of one term. */
-interface Run {
+interface EntryRun {
   readonly term: Term;
   readonly first: LogIndex;
   last: LogIndex;
 }
 
 /** Entries that the log contains, whether or not their data is intact. */
-interface Span extends Run {
+interface Span extends EntryRun {
   /** False if lost records may have replaced the entries before these. */
   readonly isLinked: boolean;
 }
 
 /** Entries whose data is intact. */
-interface IntactRun extends Run {
+interface IntactRun extends EntryRun {
   readonly place: FramedPlace;
 }
 
 /** Receives the intact records of a log in order, and the gaps between them. */
-export class Replay {
+export class LogReplay {
   readonly #groups = new Map<GroupId, GroupReplay>();
 
   /** The groups that the records have not destroyed, ascending. */
@@ -111,7 +111,7 @@ export class GroupReplay {
     this.group = group;
   }
 
-  /** See {@linkcode Replay.gap}. */
+  /** See {@linkcode LogReplay.gap}. */
   gap(): void {
     this.#isAfterGap = true;
   }
@@ -233,7 +233,7 @@ export class GroupReplay {
   }
 
   /** Appends entries. They replace all entries from their first index on. */
-  #append(run: Run): void {
+  #append(run: EntryRun): void {
     const { first, term } = run;
     if (first <= (this.#spans.at(-1)?.last ?? 0)) {
       this.#spans = cutBefore(this.#spans, first);
@@ -299,7 +299,10 @@ export class GroupReplay {
 }
 
 /** Removes the entries from `index` on. */
-function cutBefore<R extends Run>(runs: readonly R[], index: LogIndex): R[] {
+function cutBefore<R extends EntryRun>(
+  runs: readonly R[],
+  index: LogIndex,
+): R[] {
   return runs.filter(({ first }) => first < index)
     .map((run) => run.last < index ? run : { ...run, last: index - 1 });
 }

@@ -29,11 +29,11 @@ import {
   idsOf,
   installSnapshot,
   MAX_SKIP,
-  type Progress,
+  type ProgressListener,
   readSkip,
   skipEntry,
 } from "./copy_group.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 import { placeDirectory, requireEmpty } from "./replace_directory.ts";
 
 /** Options of {@linkcode restore}. */
@@ -84,7 +84,7 @@ export interface RestoreOptions {
    */
   readonly skipRevisions?: number | undefined;
   /** Receives the number of restored bytes. */
-  readonly progress?: Progress | undefined;
+  readonly progress?: ProgressListener | undefined;
 }
 
 const OPTIONS: OptionTable<RestoreOptions> = {
@@ -126,7 +126,7 @@ const SKIP_STEP = 1_000_000_000;
  */
 export async function verifyBackup(
   file: string,
-  progress?: Progress,
+  progress?: ProgressListener,
 ): Promise<CheckedBackup> {
   let done = 0;
   const contents = await readBackup(readFile(file), async (reader) => {
@@ -143,7 +143,7 @@ export async function verifyBackup(
  * the backup. The backup is checked completely before anything is written. If
  * the operation fails, no directory remains.
  *
- * @throws {Refusal} If the directory is not empty, or if the backup is from a
+ * @throws {ToolError} If the directory is not empty, or if the backup is from a
  * deployment with the same name and `sameDeployment` is not set.
  * @throws {RangeError} If an option is wrong.
  * @throws {RaftError} `corrupt` if the backup is damaged, `unsupportedFormat`
@@ -158,7 +158,7 @@ export async function restore(
   const checked = await verifyBackup(file);
   const { digest, groups, manifest } = checked;
   if (manifest.index === 0 && groups.length === 1) {
-    throw new Refusal(
+    throw new ToolError(
       `Cannot restore "${file}": the backup is empty, create a new cluster without it`,
     );
   }
@@ -182,7 +182,7 @@ export async function restore(
         done += reader.bytes;
       });
       if (read.digest === digest) return;
-      throw new Refusal(`Cannot restore "${file}": it has changed meanwhile`);
+      throw new ToolError(`Cannot restore "${file}": it has changed meanwhile`);
     },
   });
   const conf = confFor(manifest, digest, options);
@@ -190,7 +190,7 @@ export async function restore(
 }
 
 /** Where and how a group is restored. */
-interface GroupTarget {
+interface RestoreTarget {
   readonly storage: Pick<Storage, "write" | "snapshotWriter">;
   readonly group: GroupId;
   readonly id: MemberId;
@@ -201,8 +201,8 @@ interface GroupTarget {
 
 async function restoreGroup(
   reader: BackupReader,
-  { conf, group, id, steps, storage }: GroupTarget,
-  progress: Progress,
+  { conf, group, id, steps, storage }: RestoreTarget,
+  progress: ProgressListener,
 ): Promise<void> {
   const { index, term } = reader.manifest;
   // Members can be restored with different numbers, and then have different
@@ -246,7 +246,7 @@ function confFor(
   }
   const isSame = deployment === manifest.deployment;
   if (isSame && options.sameDeployment !== true) {
-    throw new Refusal(
+    throw new ToolError(
       `Cannot restore "${options.file}": the backup is from deployment "${deployment}", expected another name; if every old member is destroyed, use --same-deployment`,
     );
   }

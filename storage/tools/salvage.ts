@@ -14,7 +14,7 @@ import {
 } from "../../src/core/types.ts";
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
-import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { decodeHeader } from "../wal/format.ts";
 import type { GroupState } from "../wal/groups.ts";
 import { identityPath } from "../wal/identity.ts";
@@ -32,12 +32,12 @@ import {
 } from "./data_directory.ts";
 import { entriesOf } from "./dump.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
-import { Refusal } from "./refusal.ts";
-import { Replay } from "./replay.ts";
+import { ToolError } from "./tool_error.ts";
+import { LogReplay } from "./replay.ts";
 import { type Verification, verifyOnce } from "./verify.ts";
 
 /** Data that cannot be read. */
-export interface Dropped {
+export interface DroppedData {
   /** Path of the file. */
   readonly file: string;
   /** Position in the file where the damage starts, in bytes. */
@@ -52,7 +52,7 @@ interface Readable {
   /** The readable part of each group. */
   readonly groups: readonly GroupSource[];
   /** Empty if all required data can be read. */
-  readonly dropped: readonly Dropped[];
+  readonly dropped: readonly DroppedData[];
   /** Ends the reading of `groups`. */
   readonly close: () => Promise<void>;
 }
@@ -66,12 +66,12 @@ export interface Salvage extends Readable {
 /**
  * Checks all files and finds the readable part of each group.
  *
- * @throws {Refusal} If the directory has lost its identity, or opening fails
+ * @throws {ToolError} If the directory has lost its identity, or opening fails
  *   for another reason than damage.
  */
 export async function salvage(directory: string): Promise<Salvage> {
   const traces: GroupTraces = new Map();
-  const replay = new Replay();
+  const replay = new LogReplay();
   // Do not pass `heldBy`, because no other process uses the directory. If the
   // directory is locked, this process holds the lock.
   const verification = await verifyOnce(directory, { traces, replay });
@@ -106,7 +106,7 @@ function sourceOf(
  */
 async function hostRecords(
   log: ReadSource,
-  replay: Replay,
+  replay: LogReplay,
 ): Promise<GroupSource[]> {
   const group = TOMBSTONE_GROUP;
   const replayed = replay.groups.find((it) => it.group === group);
@@ -156,7 +156,7 @@ async function open(
 ): Promise<Readable> {
   const log = await openFrozen(directory, view);
   const { owner, storage } = log;
-  const dropped: Dropped[] = [];
+  const dropped: DroppedData[] = [];
   const groups = (await readableGroups(log, dropped))
     .map((stored) => ({ storage, stored }));
   return { owner, groups, dropped, close: () => storage.close() };
@@ -168,7 +168,7 @@ async function rebuild(
   fileSystem: FrozenFileSystem,
   { error, replay, traces }: {
     readonly error: RaftError;
-    readonly replay: Replay;
+    readonly replay: LogReplay;
     readonly traces: GroupTraces;
   },
 ): Promise<Readable> {
@@ -214,7 +214,7 @@ async function findOwner(
   }
   const header = await lostIdentity(view, directory);
   if (header === undefined) {
-    throw new Refusal(
+    throw new ToolError(
       `Cannot repair "${directory}": neither the identity file nor any segment has a valid header`,
     );
   }
@@ -227,7 +227,7 @@ async function findOwner(
  */
 async function readableGroups(
   { storage, opened }: ReadOnlyLog,
-  dropped: Dropped[],
+  dropped: DroppedData[],
 ): Promise<StoredGroup[]> {
   const groups: StoredGroup[] = [];
   for (const stored of opened.groups) {
@@ -270,8 +270,8 @@ async function readOneByOne(
   return lastIndex;
 }
 
-function notDamage(directory: string, error: RaftError): Refusal {
-  return new Refusal(
+function notDamage(directory: string, error: RaftError): ToolError {
+  return new ToolError(
     `Cannot repair "${directory}": ${error.code}: ${error.message}`,
   );
 }

@@ -11,10 +11,10 @@ import type {
   MemberId,
   Term,
 } from "../../src/core/types.ts";
-import type { StoredGroup } from "../../src/contracts/storage.ts";
-import { newestConf, TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
+import { newestConf, type StoredGroup } from "../../src/contracts/storage.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { openReadOnly, type ReadOnlyLog } from "./data_directory.ts";
-import { Refusal } from "./refusal.ts";
+import { ToolError } from "./tool_error.ts";
 
 /** The data of one group in one directory. */
 interface Survivor {
@@ -37,7 +37,7 @@ interface Survivor {
  *
  * @param only The only group to check. Its program cannot start normally,
  * because another group is lost.
- * @throws {Refusal} If one of these reasons applies, or a directory is in use.
+ * @throws {ToolError} If one of these reasons applies, or a directory is in use.
  * @throws {RangeError} If a directory belongs to another deployment.
  * @throws {RaftError} If a directory cannot be opened.
  */
@@ -78,7 +78,7 @@ export async function refuseIfBetterSurvivor(
   const advice = isAnyBest
     ? ""
     : ". No directory has the newest data of all groups. Recover each group from its best directory, without --other";
-  throw new Refusal(
+  throw new ToolError(
     `Cannot force a new cluster from "${log.directory}": ${reason}${advice}`,
   );
 }
@@ -100,7 +100,7 @@ function survivorsOf(
 
 function requireIdle({ directory, heldBy }: ReadOnlyLog): void {
   if (heldBy === null) return;
-  throw new Refusal(
+  throw new ToolError(
     `Cannot force a new cluster: process ${heldBy} is using "${directory}", stop it first`,
   );
 }
@@ -139,7 +139,7 @@ function isAhead(a: Survivor, b: Survivor): boolean {
  * start without data loss. A repaired directory does not count, because the
  * group refuses its new incarnation.
  *
- * @throws {Refusal} If the survivors can elect a leader.
+ * @throws {ToolError} If the survivors can elect a leader.
  */
 function refuseQuorum(group: readonly Survivor[]): void {
   const newest = group.reduce((a, b) =>
@@ -161,7 +161,7 @@ function refuseQuorum(group: readonly Survivor[]): void {
   };
   if (!usable.some(canWin)) return;
   const members = new Set(usable.map(({ id }) => id));
-  throw new Refusal(
+  throw new ToolError(
     `Cannot force a new cluster: members ${
       [...members].sort((a, b) => a - b).join(", ")
     } of group ${newest.group} are a quorum of ${

@@ -11,8 +11,11 @@ import type {
   StoredGroup,
 } from "../../src/contracts/storage.ts";
 import { readIfThere } from "../wal/durable_file.ts";
-import { endNotePath, readEndNote } from "../wal/end_note.ts";
-import { errorCode, reasonOf } from "../wal/errors.ts";
+import {
+  readShutdownMarker,
+  shutdownMarkerPath,
+} from "../wal/shutdown_marker.ts";
+import { errorCode, reasonOf } from "../common/errors.ts";
 import { decodeHeader, FRAME, type FrameHead } from "../wal/format.ts";
 import { identityPath } from "../wal/identity.ts";
 import {
@@ -51,14 +54,14 @@ import type {
   FrozenFileSystem,
   UnreadableBlock,
 } from "./frozen_file_system.ts";
-import type { Progress } from "./copy_group.ts";
-import type { Replay } from "./replay.ts";
+import type { ProgressListener } from "./copy_group.ts";
+import type { LogReplay } from "./replay.ts";
 
 /** Maximum number of attempts to check a directory that changes meanwhile. */
 const MAX_LOOKS = 5;
 
 /** Tells whether the directory can be opened. */
-export type Verdict =
+export type DirectoryHealth =
   | {
     /** The directory can be opened. `problems` names each damaged group. */
     readonly type: "opens";
@@ -103,7 +106,7 @@ export interface Verification {
   /** All damage and all leftovers. */
   readonly problems: readonly Problem[];
   /** Tells whether the directory can be opened. */
-  readonly verdict: Verdict;
+  readonly verdict: DirectoryHealth;
 }
 
 /**
@@ -117,7 +120,7 @@ export interface Verification {
  */
 export async function verify(
   directory: string,
-  progress?: Progress,
+  progress?: ProgressListener,
 ): Promise<Verification> {
   const path = resolve(directory);
   for (let look = 1;; look++) {
@@ -156,11 +159,11 @@ export interface VerifyOnceOptions {
    */
   readonly heldBy?: number | null | undefined;
   /** Receives the number of bytes that were read. */
-  readonly progress?: Progress | undefined;
+  readonly progress?: ProgressListener | undefined;
   /** Receives the traces of all groups in the intact data. */
   readonly traces?: GroupTraces | undefined;
   /** Receives the intact records. */
-  readonly replay?: Replay | undefined;
+  readonly replay?: LogReplay | undefined;
 }
 
 /** Like {@linkcode verify}, but looks only once. */
@@ -187,7 +190,7 @@ export async function verifyOnce(
       bytes += size;
       progress?.(bytes);
     }
-    await checkEndNote(place, owner);
+    await checkShutdownMarker(place, owner);
     for await (const size of snapshotsOf(place, owner)) {
       snapshots++;
       bytes += size;
@@ -229,7 +232,7 @@ interface Place {
   readonly directory: string;
   readonly problems: Problem[];
   readonly traces: GroupTraces;
-  readonly replay: Replay | undefined;
+  readonly replay: LogReplay | undefined;
 }
 
 /**
@@ -379,17 +382,17 @@ function sizeOf(fileSystem: FrozenFileSystem, path: string): number {
 }
 
 /**
- * Checks that the end note is intact. `verdictOf` checks that the log ends at
+ * Checks that the clean-shutdown marker is intact. `verdictOf` checks that the log ends at
  * the recorded position.
  */
-async function checkEndNote(
+async function checkShutdownMarker(
   { fileSystem, directory, problems }: Place,
   identity: DirectoryOwner,
 ): Promise<void> {
   try {
-    await readEndNote({ fileSystem, directory, identity });
+    await readShutdownMarker({ fileSystem, directory, identity });
   } catch (error) {
-    const path = endNotePath(directory);
+    const path = shutdownMarkerPath(directory);
     problems.push(
       isRaftError(error)
         ? problemOf(error, path)
@@ -454,7 +457,10 @@ async function verdictOf(
   directory: string,
   fileSystem: FrozenFileSystem,
 ): Promise<
-  { readonly verdict: Verdict; readonly opened?: readonly StoredGroup[] }
+  {
+    readonly verdict: DirectoryHealth;
+    readonly opened?: readonly StoredGroup[];
+  }
 > {
   try {
     const log = await openFrozen(directory, fileSystem, { asHost: true });

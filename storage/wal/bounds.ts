@@ -9,7 +9,7 @@ import {
   compactBounds,
   type LogBounds,
   termAt,
-} from "../../src/codec/storage_checks.ts";
+} from "../common/log_bounds.ts";
 import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type { GroupId, LogIndex, SnapshotMeta } from "../../src/core/types.ts";
 import type { FrameBuilder } from "./frame_builder.ts";
@@ -66,7 +66,7 @@ export class BoundsTable {
   encode(
     batch: readonly GroupWrite[],
     builder: FrameBuilder,
-    shelf: SnapshotTracker,
+    snapshots: SnapshotTracker,
   ): GroupId[] {
     const groups: GroupId[] = [];
     const before: (LogBounds | undefined)[] = [];
@@ -74,7 +74,7 @@ export class BoundsTable {
       for (const write of batch) {
         const current = this.#bounds.get(write.group);
         const next = checkGroupWrite(write, current);
-        checkAgainstSnapshots(write, shelf);
+        checkAgainstSnapshots(write, snapshots);
         builder.append(write);
         groups.push(write.group);
         before.push(current);
@@ -117,12 +117,12 @@ export class BoundsTable {
  */
 function checkAgainstSnapshots(
   write: GroupWrite,
-  shelf: SnapshotTracker,
+  snapshots: SnapshotTracker,
 ): void {
   const { create, group, snapshot, entries } = write;
-  if (create !== undefined) shelf.requireRemoved(group);
+  if (create !== undefined) snapshots.requireRemoved(group);
   if (snapshot !== undefined) {
-    const stored = shelf.newest(group)?.meta;
+    const stored = snapshots.newest(group)?.meta;
     if (stored?.index === snapshot.index && stored.term === snapshot.term) {
       return;
     }
@@ -131,7 +131,7 @@ function checkAgainstSnapshots(
     );
   }
   const first = entries[0];
-  const contained = shelf.current(group)?.index ?? 0;
+  const contained = snapshots.current(group)?.index ?? 0;
   if (first === undefined || first.index > contained) return;
   throw new RangeError(
     `Cannot write to group ${group}: entry ${first.index} is already in the snapshot at index ${contained}`,

@@ -24,7 +24,7 @@
 import type { GroupId } from "../../src/core/types.ts";
 import type { StorageDamage } from "../../src/contracts/storage.ts";
 import { removeLater } from "./durable_file.ts";
-import { failed, lacksHandle } from "./errors.ts";
+import { failed, lacksHandle } from "../common/errors.ts";
 import type { GroupTable } from "./groups.ts";
 import type { SealedSegments } from "./sealed_segments.ts";
 import type { LogObserver } from "./log_tail.ts";
@@ -47,7 +47,7 @@ const LEAST_SEGMENTS = 2;
 export interface CompactorOptions extends Pick<RelocationOptions, "compact"> {
   readonly source: ReadSource;
   readonly groups: GroupTable;
-  readonly ledger: SealedSegments;
+  readonly segments: SealedSegments;
   readonly writer: LogWriter;
   /** Size of a full segment. */
   readonly segmentBytes: number;
@@ -91,7 +91,7 @@ export class Compactor implements LogObserver {
   sealed(segment: Segment): void {
     const { sequence, headerBytes, base, end } = segment;
     const hasCheckpoint = base > headerBytes;
-    this.#options.ledger.add({ sequence, hasCheckpoint, base, end });
+    this.#options.segments.add({ sequence, hasCheckpoint, base, end });
     // Try again: the unreadable segment may be readable now.
     this.#unreadable = undefined;
     this.#reported.clear();
@@ -131,11 +131,11 @@ export class Compactor implements LogObserver {
   }
 
   async #freeOldest(): Promise<boolean> {
-    const { ledger, retainSegments, writer } = this.#options;
-    const [oldest] = ledger.sealed;
+    const { segments, retainSegments, writer } = this.#options;
+    const [oldest] = segments.sealed;
     const isDead = oldest !== undefined &&
       this.#countDead() > retainSegments && this.#canGo(0);
-    if (!isDead || ledger.isHeld(oldest.sequence)) return false;
+    if (!isDead || segments.isHeld(oldest.sequence)) return false;
     try {
       // The record that made the segment obsolete may not be durable yet.
       await writer.flushed();
@@ -147,7 +147,7 @@ export class Compactor implements LogObserver {
 
   /** Deletes a segment durably. Returns false if that failed. */
   async #remove({ sequence }: SealedSegment): Promise<boolean> {
-    const { groups, ledger, source, writer } = this.#options;
+    const { groups, segments, source, writer } = this.#options;
     const { fileSystem, directory } = source;
     const path = segmentPath(directory, sequence);
     try {
@@ -166,7 +166,7 @@ export class Compactor implements LogObserver {
       writer.fail(failed(`remove "${path}"`, error));
       return false;
     }
-    ledger.dropOldest();
+    segments.dropOldest();
     groups.live.forget(sequence);
     return true;
   }
@@ -177,9 +177,9 @@ export class Compactor implements LogObserver {
    * the segment has no live entries afterwards.
    */
   async #emptyOldest(): Promise<boolean> {
-    const { compact, groups, ledger, source, writer } = this.#options;
+    const { compact, groups, segments, source, writer } = this.#options;
     const at = this.#countDead();
-    const oldest = ledger.sealed[at];
+    const oldest = segments.sealed[at];
     if (oldest === undefined || !this.#canGo(at) || !this.#isTooLarge(at)) {
       return false;
     }
@@ -207,8 +207,8 @@ export class Compactor implements LogObserver {
 
   /** Counts the segments before the first one that holds live records. */
   #countDead(): number {
-    const { groups, ledger } = this.#options;
-    const { sealed } = ledger;
+    const { groups, segments } = this.#options;
+    const { sealed } = segments;
     const living = sealed.findIndex(({ sequence }) =>
       groups.live.recordsIn(sequence) > 0
     );
@@ -220,8 +220,8 @@ export class Compactor implements LogObserver {
    * them must have a checkpoint.
    */
   #canGo(at: number): boolean {
-    const { ledger, writer } = this.#options;
-    const next = ledger.sealed[at + 1];
+    const { segments, writer } = this.#options;
+    const next = segments.sealed[at + 1];
     return next?.hasCheckpoint ?? writer.hasCheckpoint;
   }
 
@@ -230,9 +230,11 @@ export class Compactor implements LogObserver {
    * `from` do not count.
    */
   #isTooLarge(from: number): boolean {
-    const { groups, ledger, segmentBytes, writer } = this.#options;
+    const { groups, segments, segmentBytes, writer } = this.#options;
     let bytes = writer.activeBytes;
-    for (const { base, end } of ledger.sealed.slice(from)) bytes += end - base;
+    for (const { base, end } of segments.sealed.slice(from)) {
+      bytes += end - base;
+    }
     const limit = Math.max(
       MOST_OVERHEAD * groups.live.bytes,
       LEAST_SEGMENTS * segmentBytes,

@@ -6,9 +6,15 @@
 import { basename, dirname, join } from "node:path";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { removeDurably } from "./durable_file.ts";
-import { endNotePath, readEndNote } from "./end_note.ts";
-import { corruption, errorCode } from "./errors.ts";
-import { readFully, realPathOf, type WalFileSystem } from "./file_system.ts";
+import { readShutdownMarker, shutdownMarkerPath } from "./shutdown_marker.ts";
+import { corruption } from "../common/errors.ts";
+import {
+  isDenied,
+  readFully,
+  realPathOf,
+  syncAbove,
+  type WalFileSystem,
+} from "../node/file_system.ts";
 import {
   decodeHeader,
   type LogIdentity,
@@ -21,7 +27,7 @@ import {
   type StoredIdentity,
   writeIdentity,
 } from "./identity.ts";
-import type { DirectoryLock } from "./lock.ts";
+import type { DirectoryLock } from "../node/lock.ts";
 import { listFolder } from "./snapshots/group_folder.ts";
 import {
   createSegment,
@@ -67,9 +73,9 @@ export async function openDirectory(
   const lock = await fileSystem.lock(directory);
   try {
     if (await isLeftOver(options)) {
-      // Delete the end note first and the identity file last. If the process is
+      // Delete the clean-shutdown marker first and the identity file last. If the process is
       // killed in between, the next start still recognizes the leftover log.
-      await removeDurably(fileSystem, endNotePath(directory));
+      await removeDurably(fileSystem, shutdownMarkerPath(directory));
       await removeDurably(fileSystem, identityPath(directory));
     }
     const stored = await readIdentity(fileSystem, directory, deployment) ??
@@ -193,35 +199,14 @@ async function isLeftOver(options: DirectoryOptions): Promise<boolean> {
     if (!isRaftError(error, "identityMismatch")) throw error;
     const identity = await readUnused(options);
     if (identity === undefined) throw error;
-    const note = await readEndNote({ fileSystem, directory, identity });
-    if (note !== undefined && note.sequence > 0) throw error;
+    const marker = await readShutdownMarker({
+      fileSystem,
+      directory,
+      identity,
+    });
+    if (marker !== undefined && marker.sequence > 0) throw error;
     return true;
   }
-}
-
-/**
- * Syncs all parent directories, because a new directory is durable only when
- * its parent is synced (H51). This includes directories that existed before:
- * the process that created them may have been killed before it synced them.
- */
-export async function syncAbove(
-  { fileSystem, directory }: Pick<DirectoryOptions, "fileSystem" | "directory">,
-  made: readonly string[],
-): Promise<void> {
-  for (let at = directory; at !== dirname(at); at = dirname(at)) {
-    try {
-      await fileSystem.syncDirectory(dirname(at));
-    } catch (error) {
-      // The process may lack access to directories that it did not create.
-      if (made.includes(at) || !isDenied(error)) throw error;
-    }
-  }
-}
-
-function isDenied(error: unknown): boolean {
-  // Deno's error for a missing permission has no code.
-  return (error instanceof Error && error.name === "NotCapable") ||
-    ["EACCES", "EPERM", "EROFS", "EINVAL"].includes(errorCode(error) ?? "");
 }
 
 /**
@@ -234,7 +219,7 @@ async function makeLog(
   made: readonly string[],
 ): Promise<StoredIdentity> {
   const { fileSystem, directory, deployment, segmentBytes } = options;
-  await syncAbove(options, made);
+  await syncAbove(fileSystem, directory, made);
   let identity = await adoptIdentity(options);
   if (identity === undefined) {
     const incarnation = options.incarnation ?? mintIncarnation();

@@ -5,12 +5,12 @@
  * @module
  */
 import { dirname } from "node:path";
-import { errorCode } from "./errors.ts";
+import { errorCode } from "../common/errors.ts";
 import {
   readFully,
   type WalFileSystem,
   writeFullyLater,
-} from "./file_system.ts";
+} from "../node/file_system.ts";
 
 /**
  * Writes `parts` to a file and replaces an existing one. The file is durable
@@ -21,9 +21,9 @@ export async function writeDurably(
   path: string,
   ...parts: readonly Uint8Array[]
 ): Promise<void> {
-  const draft = `${path}.tmp`;
-  removeIfThere(fileSystem, draft);
-  const file = fileSystem.open(draft, "create");
+  const temporary = `${path}.tmp`;
+  removeIfThere(fileSystem, temporary);
+  const file = fileSystem.open(temporary, "create");
   let isComplete = false;
   try {
     let at = 0;
@@ -36,9 +36,9 @@ export async function writeDurably(
   } finally {
     fileSystem.close(file);
     // On a full disk, the incomplete file would occupy the last free space.
-    if (!isComplete) await removeLater(fileSystem, draft).catch(() => {});
+    if (!isComplete) await removeLater(fileSystem, temporary).catch(() => {});
   }
-  fileSystem.rename(draft, path);
+  fileSystem.rename(temporary, path);
   await fileSystem.syncDirectory(dirname(path));
 }
 

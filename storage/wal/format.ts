@@ -11,7 +11,7 @@
  *   segment is damage.
  * - `0000000000000001.idx`: optional index of a segment, see
  *   `segment_index.ts`.
- * - `closed`: see `end_note.ts`.
+ * - `closed`: see `shutdown_marker.ts`.
  * - `snapshots/`: see `snapshots/format.ts`.
  * - `lock-*`: see `lock.ts`.
  * - `*.tmp`: an unfinished file. Ignored.
@@ -243,14 +243,14 @@ export interface Header extends HeaderPlace {
 export type HeaderReading =
   | ({ readonly type: "valid" } & Header)
   /** A valid header of an unsupported format version. */
-  | { readonly type: "foreign"; readonly version: number }
+  | { readonly type: "unknownVersion"; readonly version: number }
   | { readonly type: "damaged" };
 
 /** Decodes a header at the start of `bytes`. */
 export function decodeHeader(bytes: Uint8Array): HeaderReading {
   const version = decodePreamble(bytes, HEADER_MAGIC);
   if (version === undefined) return { type: "damaged" };
-  if (version !== FORMAT_VERSION) return { type: "foreign", version };
+  if (version !== FORMAT_VERSION) return { type: "unknownVersion", version };
   if (bytes.length < LENGTH_AT + FRAMING_BYTES) return { type: "damaged" };
   const view = viewOf(bytes);
   const start = LENGTH_AT + 4;

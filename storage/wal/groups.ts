@@ -6,7 +6,7 @@
  * @module
  */
 import type { RaftError } from "../../src/contracts/errors.ts";
-import { compactBounds, termAt } from "../../src/codec/storage_checks.ts";
+import { compactBounds, termAt } from "../common/log_bounds.ts";
 import type {
   AppliedConf,
   GroupId,

@@ -7,9 +7,9 @@
  */
 import { join } from "node:path";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { corruption, unsupported } from "./errors.ts";
+import { corruption, unsupported } from "../common/errors.ts";
 import { readIfThere, writeDurably } from "./durable_file.ts";
-import type { WalFileSystem } from "./file_system.ts";
+import type { WalFileSystem } from "../node/file_system.ts";
 import {
   decodeHeader,
   encodeHeader,
@@ -62,7 +62,9 @@ export async function readIdentity(
 
 function requireValid(reading: HeaderReading, file: string): Header {
   const at = { file, offset: 0 };
-  if (reading.type === "foreign") throw foreignVersion(at, reading.version);
+  if (reading.type === "unknownVersion") {
+    throw unknownVersion(at, reading.version);
+  }
   if (reading.type === "damaged" || reading.sequence !== 0) {
     throw corruption(at, "its header is damaged");
   }
@@ -70,7 +72,7 @@ function requireValid(reading: HeaderReading, file: string): Header {
 }
 
 /** Creates the error for an unsupported format version. */
-export function foreignVersion(
+export function unknownVersion(
   at: { readonly file: string; readonly offset: number },
   version: number,
 ): RaftError {

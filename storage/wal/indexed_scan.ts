@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { corruption, errorCode } from "./errors.ts";
-import { readFully } from "./file_system.ts";
+import { corruption, errorCode } from "../common/errors.ts";
+import { readFully } from "../node/file_system.ts";
 import {
   FRAME,
   FRAME_HEADER_BYTES,

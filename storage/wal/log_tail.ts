@@ -5,8 +5,12 @@
  *
  * @module
  */
-import { endOf, removeEndNote, writeEndNote } from "./end_note.ts";
-import { writeFully, writeFullyLater } from "./file_system.ts";
+import {
+  endOf,
+  removeShutdownMarker,
+  writeShutdownMarker,
+} from "./shutdown_marker.ts";
+import { writeFully, writeFullyLater } from "../node/file_system.ts";
 import {
   FRAME,
   FRAME_HEADER_BYTES,
@@ -74,8 +78,8 @@ export class LogTail {
   readonly #observers: LogObserver[] = [];
   #active: Segment;
   #chain: FrameChain;
-  /** True if the directory contains an end note. */
-  #hasEndNote: boolean;
+  /** True if the directory contains a clean-shutdown marker. */
+  #hasShutdownMarker: boolean;
 
   /** Continues a recovered log. */
   constructor(log: RecoveredLog, options: LogTailOptions) {
@@ -83,7 +87,7 @@ export class LogTail {
     this.#groups = log.groups;
     this.#active = log.active;
     this.#chain = log.chain;
-    this.#hasEndNote = log.endNote !== undefined;
+    this.#hasShutdownMarker = log.shutdownMarker !== undefined;
     this.#supply = new SegmentSupply({ ...options, spare: log.spare });
   }
 
@@ -105,9 +109,9 @@ export class LogTail {
    * @throws Any file system error. Nothing may be written after that.
    */
   async write(builder: FrameBuilder, onWritten: () => void): Promise<void> {
-    if (this.#hasEndNote) {
-      await removeEndNote(this.#options.place);
-      this.#hasEndNote = false;
+    if (this.#hasShutdownMarker) {
+      await removeShutdownMarker(this.#options.place);
+      this.#hasShutdownMarker = false;
     }
     if (!fits(this.#active, builder.length)) await this.#rotate();
     if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
@@ -123,19 +127,19 @@ export class LogTail {
   }
 
   /**
-   * Writes the end note, so that the next opening can distinguish a lost end of
+   * Writes the clean-shutdown marker, so that the next opening can distinguish a lost end of
    * the log from an unfinished write.
    */
-  async noteEnd(): Promise<void> {
-    // The first write after an open removes the old end note. If the note still
-    // exists, nothing was written, and the note is still correct.
-    if (this.#hasEndNote) return;
+  async markShutdown(): Promise<void> {
+    // The first write after an open removes the old clean-shutdown marker. If the marker still
+    // exists, nothing was written, and the marker is still correct.
+    if (this.#hasShutdownMarker) return;
     if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
     const { sequence, type } = this.#chain;
     const isMarked = sequence === 0 || type === FRAME.closed;
     if (!isMarked) await this.#putMark(FRAME.closed);
-    const note = endOf(this.#active, this.#chain);
-    await writeEndNote(this.#options.place, note);
+    const marker = endOf(this.#active, this.#chain);
+    await writeShutdownMarker(this.#options.place, marker);
   }
 
   /** Closes all files, even if one of them causes an error. */

@@ -11,10 +11,10 @@
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { WriteOptions } from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
-import { failed } from "./errors.ts";
+import { failed } from "../common/errors.ts";
 import { FrameBuilder } from "./frame_builder.ts";
 import { type LogObserver, LogTail, type LogTailOptions } from "./log_tail.ts";
-import type { DirectoryLock } from "./lock.ts";
+import type { DirectoryLock } from "../node/lock.ts";
 import type { RecoveredLog } from "./recovery.ts";
 
 /** A frame that has reached this size takes no more batches. */
@@ -207,7 +207,7 @@ export class LogWriter {
     return settled;
   }
 
-  /** Writes all remaining batches and the end note. Never rejects. */
+  /** Writes all remaining batches and the clean-shutdown marker. Never rejects. */
   async close(): Promise<void> {
     const last = this.#queue.at(-1);
     if (last !== undefined && !last.builder.isEmpty) last.isUrgent = true;
@@ -216,9 +216,9 @@ export class LogWriter {
     try {
       if (this.#failure === undefined) {
         // If another process has taken the lock, that process may have appended
-        // to the log. The end note would then be wrong.
+        // to the log. The clean-shutdown marker would then be wrong.
         this.#options.lock.confirm();
-        await this.#tail.noteEnd();
+        await this.#tail.markShutdown();
       }
     } catch (error) {
       this.fail(error);

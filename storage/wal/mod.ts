@@ -19,7 +19,7 @@
  * @module
  */
 export { WalStorage } from "./wal.ts";
-export type { DirectoryLock } from "./lock.ts";
+export type { DirectoryLock } from "../node/lock.ts";
 export type { WalStorageOptions } from "./options.ts";
 export type { FlushMode } from "./log_tail.ts";
 export {
@@ -27,4 +27,4 @@ export {
   nodeFileSystem,
   type OpenMode,
   type WalFileSystem,
-} from "./file_system.ts";
+} from "../node/file_system.ts";

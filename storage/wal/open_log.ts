@@ -16,7 +16,7 @@ import { Compactor } from "./compaction.ts";
 import { openDirectory } from "./directory.ts";
 import type { GroupState, GroupTable } from "./groups.ts";
 import { SealedSegments } from "./sealed_segments.ts";
-import type { DirectoryLock } from "./lock.ts";
+import type { DirectoryLock } from "../node/lock.ts";
 import { LogWriter } from "./log_writer.ts";
 import type { WalSettings } from "./options.ts";
 import type { ReadSource, RecordSource } from "./reader.ts";
@@ -37,7 +37,7 @@ export interface OpenLog {
   readonly bounds: BoundsTable;
   readonly source: ReadSource;
   readonly store: SnapshotStore;
-  readonly shelf: SnapshotTracker;
+  readonly snapshots: SnapshotTracker;
   readonly compactor: Compactor;
   readonly indexer: SegmentIndexer;
 }
@@ -74,7 +74,7 @@ export async function closeLog(log: OpenLog): Promise<void> {
   await log.compactor.close();
   await log.store.close();
   await log.writer.close();
-  await log.shelf.close();
+  await log.snapshots.close();
   await log.indexer.close();
   // Ignore an error. The lock ends when the process exits.
   await log.lock.release().catch(() => {});
@@ -87,12 +87,15 @@ export async function closeLog(log: OpenLog): Promise<void> {
  * @throws {RangeError} If `through` is after the group's current snapshot.
  */
 export async function compactLog(
-  { bounds, shelf, writer }: Pick<OpenLog, "bounds" | "shelf" | "writer">,
+  { bounds, snapshots, writer }: Pick<
+    OpenLog,
+    "bounds" | "snapshots" | "writer"
+  >,
   group: GroupId,
   through: LogIndex,
 ): Promise<void> {
   const { firstIndex } = bounds.require(group);
-  const index = shelf.current(group)?.index ?? 0;
+  const index = snapshots.current(group)?.index ?? 0;
   if (!Number.isSafeInteger(through) || through > index) {
     throw new RangeError(
       `Cannot compact group ${group} through ${through}: its snapshot is at ${index}`,
@@ -142,8 +145,8 @@ async function openLocked(
       ...await choices.carryOut(log),
     ];
     const described = describe(log, { choices, repairs, tails });
-    const remaining = choices.strangers.filter((group) =>
-      log.shelf.isRemaining(group)
+    const remaining = choices.orphans.filter((group) =>
+      log.snapshots.isRemaining(group)
     );
     const opened = remaining.length === 0
       ? described
@@ -170,14 +173,14 @@ function assemble(
   const { lock, observer, store, recovered, recordSeed, ...place } = parts;
   const { groups } = recovered;
   const bounds = new BoundsTable();
-  const ledger = new SealedSegments(
+  const segments = new SealedSegments(
     recovered.sealed,
     () => compactor.nudge(),
   );
   const source: ReadSource = {
     ...place,
     recordSeed,
-    hold: (segments) => ledger.hold(segments),
+    hold: (held) => segments.hold(held),
   };
   const writer = new LogWriter(recovered, {
     ...settings,
@@ -190,10 +193,10 @@ function assemble(
     ...settings,
     source,
     groups,
-    ledger,
+    segments,
     writer,
     compact: (group, through) =>
-      compactLog({ bounds, shelf, writer }, group, through),
+      compactLog({ bounds, snapshots, writer }, group, through),
     onDamage: (damage) => observer.damaged(damage),
   });
   writer.observe(compactor);
@@ -203,7 +206,7 @@ function assemble(
     onFailure: (error) => writer.fail(error),
   });
   writer.observe(indexer);
-  const shelf = new SnapshotTracker({
+  const snapshots = new SnapshotTracker({
     store,
     retain: settings.retainSnapshots,
     isHeld: (group, meta) => bounds.isHeld(group, meta),
@@ -211,7 +214,7 @@ function assemble(
   });
   return {
     ...{ lock, writer, groups, bounds, source },
-    ...{ store, shelf, compactor, indexer },
+    ...{ store, snapshots, compactor, indexer },
   };
 }
 
@@ -237,7 +240,7 @@ async function readNewest(
 }
 
 function describe(
-  { bounds, groups, shelf, source }: OpenLog,
+  { bounds, groups, snapshots, source }: OpenLog,
   found: {
     readonly choices: SnapshotChoices;
     readonly repairs: readonly StorageRepair[];
@@ -246,10 +249,10 @@ function describe(
 ): OpenedStorage {
   const stored = groups.list().map((state) => {
     const { group } = state;
-    shelf.begin(group, found.choices.of(state));
+    snapshots.begin(group, found.choices.of(state));
     bounds.add(state);
     const tail = found.tails.get(group) ?? [];
-    return { ...describeGroup(state, shelf), tail };
+    return { ...describeGroup(state, snapshots), tail };
   });
   return {
     incarnation: source.identity.incarnation,
@@ -261,14 +264,14 @@ function describe(
 /** Returns the stored data of a group, but leaves `tail` empty. */
 export function describeGroup(
   state: GroupState,
-  shelf: SnapshotTracker,
+  snapshots: SnapshotTracker,
 ): StoredGroup {
   const { group, node, hardState, conf, damage } = state;
   const { firstIndex, lastIndex, prevTerm, termRuns } = state;
   return {
     ...{ group, node, hardState, conf },
     ...{ firstIndex, lastIndex, prevTerm, termRuns: [...termRuns] },
-    snapshot: shelf.current(group) ?? state.snapshot,
+    snapshot: snapshots.current(group) ?? state.snapshot,
     tail: [],
     damage,
   };
@@ -280,7 +283,7 @@ class SnapshotChoices {
   readonly #directory: string;
   readonly #choices = new Map<GroupId, SnapshotChoice>();
   /** Groups that have snapshot files, but do not exist in the log. */
-  readonly strangers: GroupId[] = [];
+  readonly orphans: GroupId[] = [];
 
   constructor(store: SnapshotStore, directory: string) {
     this.#store = store;
@@ -309,7 +312,7 @@ class SnapshotChoices {
       }
     }
     for (const group of found.keys()) {
-      if (groups.get(group) === undefined) this.strangers.push(group);
+      if (groups.get(group) === undefined) this.orphans.push(group);
     }
   }
 
@@ -318,7 +321,7 @@ class SnapshotChoices {
    * Keeps all snapshots of damaged groups, because `repair` may need them.
    */
   async carryOut(
-    { groups, shelf }: Pick<OpenLog, "groups" | "shelf">,
+    { groups, snapshots }: Pick<OpenLog, "groups" | "snapshots">,
   ): Promise<StorageRepair[]> {
     const repairs: StorageRepair[] = [];
     for (const [group, { damaged, unwanted }] of this.#choices) {
@@ -332,8 +335,8 @@ class SnapshotChoices {
     }
     // A killed process may have left snapshot files of groups that it had
     // destroyed. If they cannot be removed, only these groups are affected.
-    for (const group of this.strangers) {
-      await shelf.end(group, Promise.resolve()).catch(() => {});
+    for (const group of this.orphans) {
+      await snapshots.end(group, Promise.resolve()).catch(() => {});
     }
     if (this.#store.failure !== undefined) throw this.#store.failure;
     this.#store.sweep();

@@ -8,7 +8,7 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import { nodeFileSystem, type WalFileSystem } from "./file_system.ts";
+import { nodeFileSystem, type WalFileSystem } from "../node/file_system.ts";
 import type { FlushMode } from "./log_tail.ts";
 
 /** Options of {@linkcode WalStorage}. */

@@ -5,12 +5,12 @@
  * @module
  */
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
-import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
+import { storedEntryBytes } from "../common/log_bounds.ts";
 import type { ReadRange } from "../../src/contracts/storage.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import type { RecordPlace } from "./entry_index.ts";
-import { corruption, failed } from "./errors.ts";
-import { readFully } from "./file_system.ts";
+import { corruption, failed } from "../common/errors.ts";
+import { readFully } from "../node/file_system.ts";
 import { RUN_RECORD_HEAD_BYTES } from "./format.ts";
 import { viewOf } from "../../src/util/bytes.ts";
 import type { GroupState } from "./groups.ts";

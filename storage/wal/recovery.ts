@@ -6,10 +6,15 @@
  */
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { StorageRepair } from "../../src/contracts/storage.ts";
-import { corruption, type FileOffset } from "./errors.ts";
+import { corruption, type FileOffset } from "../common/errors.ts";
 import { removeIfThere } from "./durable_file.ts";
-import { type EndNote, endOf, readEndNote, requireEnd } from "./end_note.ts";
-import { readFully, writeFully } from "./file_system.ts";
+import {
+  endOf,
+  readShutdownMarker,
+  requireEnd,
+  type ShutdownMarker,
+} from "./shutdown_marker.ts";
+import { readFully, writeFully } from "../node/file_system.ts";
 import {
   CHAIN_START,
   decodeHeader,
@@ -22,7 +27,7 @@ import { GroupTable } from "./groups.ts";
 import { IndexCollection, type PendingIndex } from "./index_collection.ts";
 import { scanIndexed } from "./indexed_scan.ts";
 import { GONE } from "./live_bytes.ts";
-import { foreignVersion, requireDeployment } from "./identity.ts";
+import { requireDeployment, unknownVersion } from "./identity.ts";
 import {
   findRemains,
   scanSegment,
@@ -53,8 +58,8 @@ export interface RecoveredLog {
   /** The last frame. */
   readonly chain: FrameChain;
   readonly repairs: readonly StorageRepair[];
-  /** The end note. It must be removed before the next frame is written. */
-  readonly endNote: EndNote | undefined;
+  /** The clean-shutdown marker. It must be removed before the next frame is written. */
+  readonly shutdownMarker: ShutdownMarker | undefined;
   /**
    * The indexes of full segments without a valid index file, and the unfinished
    * index of the active segment.
@@ -145,13 +150,13 @@ async function recoverFiles(
   files: ScanTarget[],
   accept: (groups: GroupTable) => Promise<void>,
 ): Promise<RecoveredLog> {
-  const endNote = await readEndNote(place);
+  const shutdownMarker = await readShutdownMarker(place);
   const end = await findEnd(place, files);
   const { dirtyEnd, groups, spare } = end;
   requireEntries(place, groups);
   const { base, end: activeEnd } = end.scan;
   const active = toSegment(end.at, { base, end: activeEnd });
-  requireEnd(endNote, endOf(active, end.scan.chain), active.path);
+  requireEnd(shutdownMarker, endOf(active, end.scan.chain), active.path);
   await accept(groups);
   const repairs: StorageRepair[] = [...end.indexes.repairs];
   // All checks have passed. Recovery changes files only from here on.
@@ -172,7 +177,7 @@ async function recoverFiles(
     spare: spare && toSegment(spare, emptyBounds(spare)),
     chain: end.scan.chain,
     repairs,
-    endNote,
+    shutdownMarker,
     pendingIndexes: end.indexes.pending,
   };
 }
@@ -299,7 +304,9 @@ function requireOwn(
   const at: FileOffset = { file: path, offset: 0 };
   const reading = decodeHeader(found);
   if (reading.type === "damaged") throw corruption(at, "its header is damaged");
-  if (reading.type === "foreign") throw foreignVersion(at, reading.version);
+  if (reading.type === "unknownVersion") {
+    throw unknownVersion(at, reading.version);
+  }
   requireDeployment(reading.identity, identity.deployment, path);
   if (reading.identity.incarnation !== identity.incarnation) {
     throw new RaftError(

@@ -9,7 +9,7 @@ import type { GroupId, LogIndex } from "../../src/core/types.ts";
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
 import type { StorageDamage } from "../../src/contracts/storage.ts";
 import type { RecordPlace } from "./entry_index.ts";
-import { isDamage } from "./errors.ts";
+import { isDamage } from "../common/errors.ts";
 import type { FrameBuilder } from "./frame_builder.ts";
 import type { GroupTable } from "./groups.ts";
 import type { LogWriter } from "./log_writer.ts";
@@ -77,16 +77,16 @@ export async function relocate(
   let writtenBytes = writer.writtenBytes;
   try {
     for (let at = 0; at < records.length && !isStopping();) {
-      const piece = takeSpan(records, at, maxCount);
-      const views = await readIntact(source, piece);
+      const span = takeSpan(records, at, maxCount);
+      const views = await readIntact(source, span);
       if (isRaftError(views)) {
-        if (piece.length === 1) await drop(records[at++], views, options);
-        maxCount = Math.ceil(piece.length / 2);
+        if (span.length === 1) await drop(records[at++], views, options);
+        maxCount = Math.ceil(span.length / 2);
         continue;
       }
-      at += piece.length;
+      at += span.length;
       maxCount *= 2;
-      const bytes = piece.reduce((sum, { place }) => sum + place.bytes, 0);
+      const bytes = span.reduce((sum, { place }) => sum + place.bytes, 0);
       const enough = writtenBytes + MAX_GROWTH * bytes;
       // If other batches are waiting, let the log write them first.
       for (let i = 0; i < PATIENCE && writer.isBusy; i++) {
@@ -95,7 +95,7 @@ export async function relocate(
       }
       writtenBytes = writer.writtenBytes;
       await writer.insert((builder) => {
-        views.forEach((view, i) => copyLive(builder, groups, view, piece[i]));
+        views.forEach((view, i) => copyLive(builder, groups, view, span[i]));
       });
     }
   } finally {
@@ -106,10 +106,10 @@ export async function relocate(
 /** Reads records. Returns the error if one of them is damaged. */
 async function readIntact(
   source: ReadSource,
-  piece: readonly MovedRecord[],
+  span: readonly MovedRecord[],
 ): Promise<readonly RecordView[] | RaftError> {
   try {
-    return await readSpan(source, piece);
+    return await readSpan(source, span);
   } catch (error) {
     if (isDamage(error)) return error;
     throw error;

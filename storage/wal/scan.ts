@@ -5,12 +5,12 @@
  */
 import { Buffer } from "node:buffer";
 import { dirname } from "node:path";
-import { corruption, unsupported } from "./errors.ts";
+import { corruption, unsupported } from "../common/errors.ts";
 import {
   type FileHandle,
   readFully,
   type WalFileSystem,
-} from "./file_system.ts";
+} from "../node/file_system.ts";
 import {
   CHAIN_START,
   checksum,

@@ -17,7 +17,7 @@ import {
   type OpenMode,
   type WalFileSystem,
   writeFully,
-} from "./file_system.ts";
+} from "../node/file_system.ts";
 
 const INDEX_NAME = /^\d{16}\.idx(\.tmp)?$/;
 const SEGMENT_NAME = /^(\d{16})\.wal$/;
@@ -160,10 +160,10 @@ export async function createSegment(
   const { capacity, layout } = plan;
   const { fileSystem, directory } = place;
   const path = segmentPath(directory, sequence);
-  const draft = `${path}.tmp`;
+  const temporary = `${path}.tmp`;
   const header = encodeHeader(place.identity, { sequence, capacity });
-  removeIfThere(fileSystem, draft);
-  const file = fileSystem.open(draft, "create");
+  removeIfThere(fileSystem, temporary);
+  const file = fileSystem.open(temporary, "create");
   try {
     writeFully(fileSystem, file, header, 0);
     const from = layout === "hole"
@@ -171,7 +171,7 @@ export async function createSegment(
       : header.length;
     await fillWithZeros(fileSystem, file, from, capacity);
     await fileSystem.sync(file);
-    fileSystem.rename(draft, path);
+    fileSystem.rename(temporary, path);
     await fileSystem.syncDirectory(directory);
     return {
       sequence,
@@ -185,7 +185,7 @@ export async function createSegment(
     };
   } catch (error) {
     fileSystem.close(file);
-    removeQuietly(fileSystem, draft);
+    removeQuietly(fileSystem, temporary);
     throw error;
   }
 }

@@ -5,7 +5,7 @@
  * @module
  */
 import { removeIfThere, writeDurably } from "./durable_file.ts";
-import { isShortage } from "./errors.ts";
+import { isShortage } from "../common/errors.ts";
 import { FRAME } from "./format.ts";
 import type { PendingIndex } from "./index_collection.ts";
 import type { LogObserver, WrittenFrame } from "./log_tail.ts";
@@ -28,7 +28,7 @@ export interface SegmentIndexerOptions {
 }
 
 /** The fields of a frame that the header of the next frame depends on. */
-type FrameLink = Pick<WrittenFrame, "sequence" | "checksum">;
+type IndexedFrame = Pick<WrittenFrame, "sequence" | "checksum">;
 
 /** Writes index files for full segments. */
 export class SegmentIndexer implements LogObserver {
@@ -39,7 +39,7 @@ export class SegmentIndexer implements LogObserver {
    * The last frame of each full segment for which `sealed` has not been called
    * yet.
    */
-  readonly #seals = new Map<number, FrameLink>();
+  readonly #seals = new Map<number, IndexedFrame>();
   /** Resolves when all scheduled files are written. Never rejects. */
   #work: Promise<void> = Promise.resolve();
 

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { isShortage } from "./errors.ts";
+import { isShortage } from "../common/errors.ts";
 import {
   createSegment,
   type LogPlace,

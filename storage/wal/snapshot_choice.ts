@@ -5,9 +5,9 @@
  * @module
  */
 import { join } from "node:path";
-import { termAt } from "../../src/codec/storage_checks.ts";
+import { termAt } from "../common/log_bounds.ts";
 import type { LogIndex, SnapshotMeta, Term } from "../../src/core/types.ts";
-import { corruption } from "./errors.ts";
+import { corruption } from "../common/errors.ts";
 import type { GroupState } from "./groups.ts";
 import type { StoredSnapshotFile } from "./snapshots/store.ts";
 

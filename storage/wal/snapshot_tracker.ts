@@ -11,11 +11,11 @@ import type {
   SnapshotWriter,
   SnapshotWriterOptions,
 } from "../../src/contracts/storage.ts";
-import { reasonOf } from "./errors.ts";
+import { reasonOf } from "../common/errors.ts";
 import type { SnapshotStore, WholeSnapshotFile } from "./snapshots/store.ts";
 
 /** Options of {@linkcode SnapshotTracker}. */
-export interface ShelfOptions {
+export interface SnapshotTrackerOptions {
   readonly store: SnapshotStore;
   /** Number of snapshots to keep per group, including the current one. */
   readonly retain: number;
@@ -36,7 +36,7 @@ interface Life {
 
 /** Tracks the snapshots of all groups. */
 export class SnapshotTracker {
-  readonly #options: ShelfOptions;
+  readonly #options: SnapshotTrackerOptions;
   readonly #lives = new Map<GroupId, Life>();
   /** Destroyed groups whose files are being removed. */
   readonly #leaving = new Map<GroupId, Promise<void>>();
@@ -44,7 +44,7 @@ export class SnapshotTracker {
   readonly #remaining = new Map<GroupId, unknown>();
 
   /** Creates a tracker without groups. */
-  constructor(options: ShelfOptions) {
+  constructor(options: SnapshotTrackerOptions) {
     this.#options = options;
   }
 
@@ -240,7 +240,7 @@ export class SnapshotTracker {
 }
 
 /** The functions that {@linkcode TrackedWriter} calls at `commit`. */
-interface ShelvingTarget {
+interface CommitTarget {
   /**
    * True if the snapshot is not older than the current one. A snapshot with the
    * same index can replace a damaged one (H60).
@@ -258,9 +258,9 @@ interface ShelvingTarget {
  */
 class TrackedWriter implements SnapshotWriter {
   readonly #writer: SnapshotWriter;
-  readonly #target: ShelvingTarget;
+  readonly #target: CommitTarget;
 
-  constructor(writer: SnapshotWriter, target: ShelvingTarget) {
+  constructor(writer: SnapshotWriter, target: CommitTarget) {
     this.#writer = writer;
     this.#target = target;
   }

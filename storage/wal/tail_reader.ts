@@ -7,7 +7,7 @@
  * @module
  */
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
-import { storedEntryBytes } from "../../src/codec/storage_checks.ts";
+import { storedEntryBytes } from "../common/log_bounds.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import type { GroupState } from "./groups.ts";
 import {
@@ -16,7 +16,7 @@ import {
   takeSpan,
   type WantedRun,
 } from "./reader.ts";
-import { isDamage } from "./errors.ts";
+import { isDamage } from "../common/errors.ts";
 import { readRun, type RecordView } from "./records.ts";
 
 /**

@@ -5,7 +5,7 @@
  * @module
  */
 import { RaftError } from "../../src/contracts/errors.ts";
-import { checkRange } from "../../src/codec/storage_checks.ts";
+import { checkRange } from "../common/log_bounds.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -25,7 +25,7 @@ import type {
   LogIndex,
   SnapshotMeta,
 } from "../../src/core/types.ts";
-import { failed } from "./errors.ts";
+import { failed } from "../common/errors.ts";
 import {
   closeLog,
   compactLog,
@@ -138,7 +138,7 @@ export class WalStorage implements Storage {
     const after = leavingOf(log, batch);
     let isEncoded = false;
     const written = log.writer.append((builder) => {
-      const groups = log.bounds.encode(batch, builder, log.shelf);
+      const groups = log.bounds.encode(batch, builder, log.snapshots);
       isEncoded = true;
       return groups;
     }, after === undefined ? options : { ...options, after });
@@ -169,13 +169,13 @@ export class WalStorage implements Storage {
 
   /** See {@linkcode Storage.readGroup}. */
   async readGroup(group: GroupId): Promise<StoredGroup | undefined> {
-    const { writer, groups, shelf } = this.#requireLog();
+    const { writer, groups, snapshots } = this.#requireLog();
     await writer.settle(group);
     if (writer.failure !== undefined) throw writer.failure;
     const damage = groups.get(group)?.damage;
-    if (damage === undefined) await shelf.dropUninstalled(group);
+    if (damage === undefined) await snapshots.dropUninstalled(group);
     const state = groups.get(group);
-    return state && describeGroup(state, shelf);
+    return state && describeGroup(state, snapshots);
   }
 
   /**
@@ -207,10 +207,10 @@ export class WalStorage implements Storage {
     meta: SnapshotMeta,
     options?: SnapshotWriterOptions,
   ): Promise<SnapshotWriter> {
-    const { bounds, shelf, writer } = this.#requireLog();
+    const { bounds, snapshots, writer } = this.#requireLog();
     if (writer.failure !== undefined) throw writer.failure;
     bounds.require(group);
-    return await shelf.writer(group, meta, options);
+    return await snapshots.writer(group, meta, options);
   }
 
   /**
@@ -219,7 +219,7 @@ export class WalStorage implements Storage {
    */
   // deno-lint-ignore require-await -- a rejection, never a throw
   async snapshotReader(group: GroupId): Promise<SnapshotReader | undefined> {
-    return this.#requireLog().shelf.reader(group);
+    return this.#requireLog().snapshots.reader(group);
   }
 
   /**
@@ -236,15 +236,15 @@ export class WalStorage implements Storage {
   destroyGroup(group: GroupId): Promise<void> {
     const log = this.#log;
     if (log === undefined) return Promise.reject(this.#closedError());
-    const { bounds, compactor, shelf, writer } = log;
+    const { bounds, compactor, snapshots, writer } = log;
     const isThere = bounds.remove(group);
     const isGone = writer.append((builder) => {
       if (!isThere) return [];
       builder.destroy(group);
       return [group];
     });
-    if (!isThere && !shelf.isRemaining(group)) return isGone;
-    return shelf.end(group, isGone).then(() => compactor.nudge());
+    if (!isThere && !snapshots.isRemaining(group)) return isGone;
+    return snapshots.end(group, isGone).then(() => compactor.nudge());
   }
 
   /** Makes all writes durable and releases the lock. Never rejects. */
@@ -281,12 +281,12 @@ export class WalStorage implements Storage {
     written: Promise<void>,
   ): void {
     for (const { group, create, snapshot } of batch) {
-      if (create !== undefined) log.shelf.begin(group, create.snapshot);
+      if (create !== undefined) log.snapshots.begin(group, create.snapshot);
       if (snapshot === undefined) continue;
-      log.shelf.install(group, snapshot);
+      log.snapshots.install(group, snapshot);
       const tidyUp = async () => {
         await written;
-        await log.shelf.prune(group);
+        await log.snapshots.prune(group);
         log.compactor.nudge();
       };
       // Ignore a failed write here, because `write` also rejects.
@@ -313,12 +313,12 @@ export class WalStorage implements Storage {
  * a promise that settles after the removal. Otherwise returns `undefined`.
  */
 function leavingOf(
-  { shelf }: OpenLog,
+  { snapshots }: OpenLog,
   batch: readonly GroupWrite[],
 ): Promise<void> | undefined {
-  if (!shelf.isLeaving) return undefined;
+  if (!snapshots.isLeaving) return undefined;
   const leaving = batch.flatMap(({ group, create }) =>
-    create === undefined ? [] : shelf.leaving(group) ?? []
+    create === undefined ? [] : snapshots.leaving(group) ?? []
   );
   if (leaving.length === 0) return undefined;
   const gone = Promise.all(leaving).then(() => {});

@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { CommittedCommand } from "../../src/contracts/state_machine.ts";
-import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { Journal } from "./support/machines.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import {

@@ -5,7 +5,7 @@ import { toHex } from "../../src/util/bytes.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import type { Storage } from "../../src/contracts/storage.ts";
 import { Tombstones } from "../../src/host/tombstones.ts";
-import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 
 async function openStorage(): Promise<Storage> {

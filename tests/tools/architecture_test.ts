@@ -25,6 +25,15 @@ interface Wall {
 /** The parts that all higher parts may import. */
 const common: readonly string[] = ["util", "contracts", "codec"];
 
+/** What a storage in files may import. It never imports another storage. */
+const fileStorage: readonly string[] = [
+  ...common,
+  "storage/common",
+  "storage/node",
+  "node:",
+  "npm:zod",
+];
+
 /**
  * The allowed imports of each part. A name with a colon, such as `node:`,
  * allows all specifiers that begin with it.
@@ -56,11 +65,13 @@ const walls: Readonly<Record<string, Wall>> = {
   testing: {
     code: [...common, "core", "rsm", "host", "machines", "storage/memory"],
   },
-  "storage/memory": { code: common, types: ["core"] },
-  "storage/wal": { code: [...common, "node:"], types: ["core"] },
-  "storage/kv": { code: [...common, "storage/wal", "node:"], types: ["core"] },
+  "storage/common": { code: common, types: ["core"] },
+  "storage/node": { code: [...common, "storage/common", "node:"] },
+  "storage/memory": { code: [...common, "storage/common"], types: ["core"] },
+  "storage/wal": { code: fileStorage, types: ["core"] },
+  "storage/kv": { code: fileStorage, types: ["core"] },
   "storage/tools": {
-    code: [...common, "core", "rsm", "storage/wal", "transports/node", "node:"],
+    code: [...fileStorage, "core", "rsm", "storage/wal", "transports/node"],
   },
   "transports/memory": { code: common, types: ["core"] },
   "transports/link": { code: [...common, "node:"], types: ["core"] },

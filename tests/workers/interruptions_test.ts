@@ -9,7 +9,7 @@ import * as z from "zod";
 import { defineMachine } from "../../src/machines/define_machine.ts";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type { GroupEvent, HostEvent } from "../../src/contracts/status.ts";
-import { TOMBSTONE_GROUP } from "../../src/codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { WorkerHost, type WorkerHostOptions } from "../../src/workers/mod.ts";
 import { ViewClock } from "../../src/workers/remote_group.ts";
 import { MemoryStorage } from "../../storage/memory.ts";

@@ -275,8 +275,8 @@ async function attempt<T>(run: () => Promise<T>): Promise<T> {
   } catch (error) {
     if (error instanceof RangeError) throw usage(error.message);
     const { isRaftError } = await import("@balsa/raft");
-    const { Refusal } = await import("@balsa/raft/tools");
-    const code = error instanceof Refusal ? EXIT.data : EXIT.failed;
+    const { ToolError } = await import("@balsa/raft/tools");
+    const code = error instanceof ToolError ? EXIT.data : EXIT.failed;
     const reason = messageOf(error);
     // Errors of the system name only the file.
     const message = reason.startsWith("Cannot ")

@@ -7,7 +7,7 @@
  */
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
-import type { Verdict } from "../../codec/storage_checks.ts";
+import type { Verdict } from "../../codec/host_records.ts";
 import type { GroupSettings } from "../options.ts";
 import { describeCamps, type Report, type Tally } from "./opinions.ts";
 

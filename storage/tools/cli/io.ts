@@ -5,8 +5,8 @@
  * @module
  */
 import { isRaftError } from "../../../src/contracts/errors.ts";
-import { reasonOf } from "../../wal/errors.ts";
-import { Refusal } from "../refusal.ts";
+import { reasonOf } from "../../common/errors.ts";
+import { ToolError } from "../tool_error.ts";
 
 /**
  * Exit code of a command: 0 success and no damage; 1 damage or failure; 2 wrong
@@ -52,7 +52,7 @@ export class UsageError extends Error {
 
 /** Returns the exit code for an error. */
 export function exitCodeOf(error: unknown): ExitCode {
-  if (error instanceof Refusal) return EXIT.refused;
+  if (error instanceof ToolError) return EXIT.refused;
   if (error instanceof UsageError || error instanceof RangeError) {
     return EXIT.usage;
   }

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { TOMBSTONE_GROUP } from "../../../src/codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { dump } from "../dump.ts";
 import {
   filesOf,

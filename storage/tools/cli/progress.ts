@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { Progress } from "../copy_group.ts";
+import type { ProgressListener } from "../copy_group.ts";
 import { formatBytes, type ToolIo } from "./io.ts";
 
 /** Milliseconds between two updates of the bar. */
@@ -12,7 +12,7 @@ const BAR_WIDTH = 30;
 
 /** A progress bar. */
 export interface Bar {
-  readonly progress: Progress;
+  readonly progress: ProgressListener;
   /** Removes the bar from the terminal. */
   end(): void;
 }

@@ -111,7 +111,7 @@ export function snapshotSeed(header: Uint8Array): number {
 export type HeadReading =
   | { readonly type: "valid"; readonly headerBytes: number }
   /** The file has another format version. */
-  | { readonly type: "foreign"; readonly version: number }
+  | { readonly type: "unknownVersion"; readonly version: number }
   | { readonly type: "damaged" };
 
 /** Reads the length of the header from its first `HEADER_FIXED_BYTES` bytes. */
@@ -122,7 +122,7 @@ export function readSnapshotHead(bytes: Uint8Array): HeadReading {
     view.getUint32(12, true) === checksum(bytes, 0, 12, 0);
   if (!isPreamble) return { type: "damaged" };
   const version = view.getUint32(8, true);
-  if (version !== SNAPSHOT_VERSION) return { type: "foreign", version };
+  if (version !== SNAPSHOT_VERSION) return { type: "unknownVersion", version };
   if (bytes.length < HEADER_FIXED_BYTES) return { type: "damaged" };
   const length = view.getUint32(40, true);
   if (length > MAX_META_BYTES) return { type: "damaged" };
@@ -198,20 +198,20 @@ export function encodeSnapshotFooter(
 }
 
 /** The next part of the file: a chunk, the footer or damaged bytes. */
-export type Piece =
+export type BodyItem =
   | { readonly type: "chunk"; readonly data: Uint8Array }
   | { readonly type: "footer"; readonly footer: SnapshotFooter }
   | { readonly type: "damaged"; readonly what: string };
 
 /**
- * Decodes the piece at the start of `bytes`. `offset` is the number of data
+ * Decodes the item at the start of `bytes`. `offset` is the number of data
  * bytes before it. The returned data is a view of `bytes`.
  */
-export function decodePiece(
+export function decodeBodyItem(
   bytes: Uint8Array,
   seed: number,
   offset: number,
-): Piece {
+): BodyItem {
   if (bytes.length < CHUNK_HEADER_BYTES) {
     return { type: "damaged", what: "the file ends too early" };
   }
@@ -236,7 +236,11 @@ export function decodePiece(
   return { type: "chunk", data: bytes.subarray(CHUNK_HEADER_BYTES, end) };
 }
 
-function decodeFooter(bytes: Uint8Array, seed: number, offset: number): Piece {
+function decodeFooter(
+  bytes: Uint8Array,
+  seed: number,
+  offset: number,
+): BodyItem {
   if (bytes.length < FOOTER_BYTES) {
     return { type: "damaged", what: "the file ends within its footer" };
   }

@@ -6,8 +6,8 @@
 import { join } from "node:path";
 import { sha256 } from "../../../src/codec/checksum.ts";
 import { toHex } from "../../../src/util/bytes.ts";
-import { errorCode } from "../errors.ts";
-import type { WalFileSystem } from "../file_system.ts";
+import { errorCode } from "../../common/errors.ts";
+import type { WalFileSystem } from "../../node/file_system.ts";
 import {
   parseSnapshotName,
   type SnapshotName,
@@ -16,7 +16,7 @@ import {
   type WholeSnapshotFile,
 } from "./snapshot_file.ts";
 
-const DRAFT_NAME = /^(\d{16})-\d+(-[0-9a-f]{32})?\.part$/;
+const TEMPORARY_NAME = /^(\d{16})-\d+(-[0-9a-f]{32})?\.part$/;
 const GONE_NAME = /\.(snap|part)\.gone$/;
 
 /** Returns the index of a stored snapshot, damaged or not. */
@@ -24,8 +24,8 @@ export function indexOf(file: StoredSnapshotFile): number {
   return file.state === "whole" ? file.meta.index : file.index;
 }
 
-/** Returns the file name of a snapshot's draft. */
-export function draftName(
+/** Returns the file name of a snapshot's temporary file. */
+export function temporaryName(
   name: SnapshotName,
   token: string | undefined,
 ): string {
@@ -46,7 +46,7 @@ export class GroupFolder {
   readonly #doomed = new Set<string>();
   /** Removals in progress. They never reject. */
   readonly #removals = new Set<Promise<void>>();
-  /** Drafts that were discarded but could not be removed. */
+  /** Temporary files that were discarded but could not be removed. */
   readonly #spoilt = new Set<string>();
   #isClosed = false;
 
@@ -138,7 +138,7 @@ export class GroupFolder {
   }
 
   /**
-   * True if the draft was discarded, but could not be removed. It must not be
+   * True if the temporary file was discarded, but could not be removed. It must not be
    * resumed, because lost data may look intact after a failed flush (H44).
    */
   isSpoilt(path: string): boolean {
@@ -152,15 +152,15 @@ export class GroupFolder {
   }
 
   /**
-   * Removes `.gone` files, and drafts without a token, which cannot be resumed.
-   * Also removes drafts with a token if `isKept` returns false. Never fails: a
+   * Removes `.gone` files, and temporary files without a token, which cannot be resumed.
+   * Also removes temporary files with a token if `isKept` returns false. Never fails: a
    * file that cannot be removed only takes disk space.
    */
   sweep(isKept: (name: string, index: number) => boolean): void {
     for (const name of this.#listQuietly()) {
       const path = join(this.path, name);
       if (GONE_NAME.test(name)) this.#removeLater(path);
-      const match = DRAFT_NAME.exec(name);
+      const match = TEMPORARY_NAME.exec(name);
       if (match === null) continue;
       const isResumable = match[2] !== undefined;
       if (isResumable && isKept(name, Number(match[1]))) continue;

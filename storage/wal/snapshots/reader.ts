@@ -6,11 +6,11 @@
 import type { SnapshotMeta } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { SnapshotReader } from "../../../src/contracts/storage.ts";
-import { corruption, errorCode, failed } from "../errors.ts";
-import type { WalFileSystem } from "../file_system.ts";
-import { PieceReader } from "./piece_reader.ts";
+import { corruption, errorCode, failed } from "../../common/errors.ts";
+import type { WalFileSystem } from "../../node/file_system.ts";
+import { ChunkReader } from "./chunk_reader.ts";
 import {
-  type OpenFile,
+  type OpenSnapshotFile,
   readFooter,
   readHeader,
   requireEnd,
@@ -90,7 +90,7 @@ export class SnapshotFileReader implements SnapshotReader {
   }
 
   async *#read(
-    open: OpenFile,
+    open: OpenSnapshotFile,
     fromOffset: number,
   ): AsyncGenerator<Uint8Array, void, undefined> {
     const { fileSystem, file, path } = open;
@@ -99,20 +99,20 @@ export class SnapshotFileReader implements SnapshotReader {
     // Another snapshot may have replaced the file meanwhile.
     const found = wholeFile(path, header, footer);
     if (found.token !== this.#source.token) throw gone(path);
-    const reader = new PieceReader(fileSystem, file, start);
+    const reader = new ChunkReader(fileSystem, file, start);
     await reader.skip(fromOffset);
     const isFromStart = reader.offset === 0;
     for (;;) {
       const { offset } = reader;
-      const piece = await reader.next();
-      if (piece.type === "chunk") {
+      const item = await reader.next();
+      if (item.type === "chunk") {
         const known = Math.max(0, fromOffset - offset);
-        if (known < piece.data.length) yield piece.data.subarray(known);
+        if (known < item.data.length) yield item.data.subarray(known);
         continue;
       }
       const at = { file: path, offset: reader.position };
-      if (piece.type === "damaged") throw corruption(at, piece.what);
-      if (isFromStart && piece.footer.checksum !== reader.checksum) {
+      if (item.type === "damaged") throw corruption(at, item.what);
+      if (isFromStart && item.footer.checksum !== reader.checksum) {
         throw corruption(at, "the checksum of its data is wrong");
       }
       requireEnd(open, reader.position);

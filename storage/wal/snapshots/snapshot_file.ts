@@ -13,15 +13,15 @@ import {
   failed,
   type FileOffset,
   unsupported,
-} from "../errors.ts";
+} from "../../common/errors.ts";
 import {
   type FileHandle,
   readFully,
   type WalFileSystem,
-} from "../file_system.ts";
+} from "../../node/file_system.ts";
 import { getU64, viewOf } from "../../../src/util/bytes.ts";
 import {
-  decodePiece,
+  decodeBodyItem,
   decodeSnapshotHeader,
   FOOTER_BYTES,
   HEADER_FIXED_BYTES,
@@ -31,7 +31,7 @@ import {
   type SnapshotHeader,
   snapshotSeed,
 } from "./format.ts";
-import { PieceReader } from "./piece_reader.ts";
+import { ChunkReader } from "./chunk_reader.ts";
 
 /** A file that was valid when it was last read or written. */
 export interface WholeSnapshotFile {
@@ -130,7 +130,7 @@ export async function inspectSnapshot(
     try {
       const { header, start } = await readHeader(fileSystem, file, path);
       requireOwner(header, owner, { path, name });
-      const footer = await checkPieces({ fileSystem, file, path }, start);
+      const footer = await checkChunks({ fileSystem, file, path }, start);
       return wholeFile(path, header, footer);
     } finally {
       fileSystem.close(file);
@@ -145,13 +145,13 @@ export async function inspectSnapshot(
 }
 
 /** Offset of the first chunk, and the seed of its checksum. */
-export interface Start {
+export interface BodyStart {
   readonly seed: number;
   readonly position: number;
 }
 
 /** An open file. */
-export interface OpenFile {
+export interface OpenSnapshotFile {
   readonly fileSystem: WalFileSystem;
   readonly file: FileHandle;
   readonly path: string;
@@ -166,13 +166,13 @@ export async function readHeader(
   fileSystem: WalFileSystem,
   file: FileHandle,
   path: string,
-): Promise<{ readonly header: SnapshotHeader; readonly start: Start }> {
+): Promise<{ readonly header: SnapshotHeader; readonly start: BodyStart }> {
   const at = { file: path, offset: 0 };
   const size = fileSystem.size(file);
   const head = new Uint8Array(Math.min(HEADER_FIXED_BYTES, size));
   const filled = await readFully(fileSystem, file, head, 0);
   const reading = readSnapshotHead(head.subarray(0, filled));
-  if (reading.type === "foreign") {
+  if (reading.type === "unknownVersion") {
     throw unsupported(
       at,
       `its format version is ${reading.version}, expected ${SNAPSHOT_VERSION}`,
@@ -227,24 +227,24 @@ function requireOwner(
  *
  * @throws {RaftError} `corrupt`.
  */
-async function checkPieces(
-  { fileSystem, file, path }: OpenFile,
-  start: Start,
+async function checkChunks(
+  { fileSystem, file, path }: OpenSnapshotFile,
+  start: BodyStart,
 ): Promise<SnapshotFooter> {
-  const reader = new PieceReader(fileSystem, file, {
+  const reader = new ChunkReader(fileSystem, file, {
     ...start,
     isShared: true,
   });
   for (;;) {
-    const piece = await reader.next();
-    if (piece.type === "chunk") continue;
+    const item = await reader.next();
+    if (item.type === "chunk") continue;
     const at = { file: path, offset: reader.position };
-    if (piece.type === "damaged") throw corruption(at, piece.what);
-    if (piece.footer.checksum !== reader.checksum) {
+    if (item.type === "damaged") throw corruption(at, item.what);
+    if (item.footer.checksum !== reader.checksum) {
       throw corruption(at, "the checksum of its data is wrong");
     }
     requireEnd({ fileSystem, file, path }, reader.position);
-    return piece.footer;
+    return item.footer;
   }
 }
 
@@ -254,25 +254,25 @@ async function checkPieces(
  * @throws {RaftError} `corrupt`.
  */
 export async function readFooter(
-  { fileSystem, file, path }: OpenFile,
-  { position, seed }: Start,
+  { fileSystem, file, path }: OpenSnapshotFile,
+  { position, seed }: BodyStart,
 ): Promise<SnapshotFooter> {
   const size = fileSystem.size(file);
   const at = Math.max(position, size - FOOTER_BYTES);
   const bytes = new Uint8Array(FOOTER_BYTES);
   const length = await readFully(fileSystem, file, bytes, at);
-  const piece = decodePiece(
+  const item = decodeBodyItem(
     bytes.subarray(0, length),
     seed,
     getU64(viewOf(bytes), 4),
   );
-  if (piece.type === "footer") return piece.footer;
+  if (item.type === "footer") return item.footer;
   throw corruption({ file: path, offset: at }, "its footer is damaged");
 }
 
 /** @throws {RaftError} `corrupt` if anything follows the footer. */
 export function requireEnd(
-  { fileSystem, file, path }: OpenFile,
+  { fileSystem, file, path }: OpenSnapshotFile,
   footerPosition: number,
 ): void {
   const end = footerPosition + FOOTER_BYTES;

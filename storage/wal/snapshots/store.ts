@@ -26,17 +26,17 @@ import {
   lacksHandle,
   reasonOf,
   snapshotFailed,
-} from "../errors.ts";
-import type { WalFileSystem } from "../file_system.ts";
+} from "../../common/errors.ts";
+import type { WalFileSystem } from "../../node/file_system.ts";
 import type { LogIdentity } from "../format.ts";
-import { Draft } from "./draft.ts";
+import { TemporaryFile } from "./temporary_file.ts";
 import { encodeSnapshotHeader } from "./format.ts";
 import {
-  draftName,
   GroupFolder,
   indexOf,
   listFolder,
   listIfThere,
+  temporaryName,
 } from "./group_folder.ts";
 import { SnapshotFileReader } from "./reader.ts";
 import {
@@ -150,7 +150,7 @@ export class SnapshotStore {
   }
 
   /**
-   * Removes files that earlier processes left, except resumable drafts. Runs in
+   * Removes files that earlier processes left, except resumable temporary files. Runs in
    * the background.
    */
   sweep(): void {
@@ -164,8 +164,8 @@ export class SnapshotStore {
 
   /**
    * Starts a snapshot. Only one per group can be written at a time. With a
-   * token, the writer resumes the valid part of the draft with that token.
-   * Drafts with other tokens are removed. When `commit` resolves, `files`
+   * token, the writer resumes the valid part of the temporary file with that token.
+   * Temporary files with other tokens are removed. When `commit` resolves, `files`
    * contains the new snapshot, which replaces any file with the same index and
    * term.
    *
@@ -270,7 +270,7 @@ export class SnapshotStore {
   }
 
   /**
-   * Closes all files and keeps resumable drafts. After that, nothing is
+   * Closes all files and keeps resumable temporary files. After that, nothing is
    * removed, not even when a reader is released, because another process may
    * own the directory.
    */
@@ -317,22 +317,22 @@ export class SnapshotStore {
     const folder = this.#folder(group);
     const path = join(folder.path, `${snapshotStem(meta)}.snap`);
     const header = { incarnation: this.#incarnation, group, meta };
-    const name = draftName(meta, token);
-    const draftPath = join(folder.path, name);
+    const name = temporaryName(meta, token);
+    const temporaryPath = join(folder.path, name);
     await this.#makeFolder(folder.path);
     folder.sweep((other) => token === undefined || other === name);
-    const draft = await this.#draft(
+    const temporary = await this.#openTemporary(
       folder,
-      draftPath,
+      temporaryPath,
       encodeSnapshotHeader(header),
     );
     return new SnapshotFileWriter({
       path,
-      draft,
+      temporary,
       isResumable: token !== undefined,
       publish: async (footer) => {
         if (this.#failure !== undefined) throw this.#failure;
-        this.#fileSystem.rename(draftPath, path);
+        this.#fileSystem.rename(temporaryPath, path);
         try {
           await this.#syncFolders(folder.path);
         } finally {
@@ -344,7 +344,7 @@ export class SnapshotStore {
         }
         folder.sweep((_, index) => index > meta.index);
       },
-      discard: () => folder.discard(draftPath),
+      discard: () => folder.discard(temporaryPath),
       end: () => void this.#writers.delete(group),
     });
   }
@@ -353,21 +353,21 @@ export class SnapshotStore {
     return listFolder(this.#fileSystem, dirname(path)).includes(basename(path));
   }
 
-  async #draft(
+  async #openTemporary(
     folder: GroupFolder,
     path: string,
     header: Uint8Array,
-  ): Promise<Draft> {
+  ): Promise<TemporaryFile> {
     const place = { fileSystem: this.#fileSystem, path, header };
     try {
       if (this.#isThere(path)) {
-        const draft = folder.isSpoilt(path)
+        const temporary = folder.isSpoilt(path)
           ? undefined
-          : await Draft.resume(place);
-        if (draft !== undefined) return draft;
+          : await TemporaryFile.resume(place);
+        if (temporary !== undefined) return temporary;
         await folder.discard(path);
       }
-      return await Draft.begin(place);
+      return await TemporaryFile.begin(place);
     } catch (error) {
       await folder.discard(path);
       throw snapshotFailed(path, error);

@@ -1,12 +1,12 @@
 /**
- * Writes the data of one snapshot to a draft.
+ * Writes the data of one snapshot to a temporary file.
  *
  * @module
  */
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { SnapshotWriter } from "../../../src/contracts/storage.ts";
-import { snapshotFailed } from "../errors.ts";
-import type { Draft } from "./draft.ts";
+import { snapshotFailed } from "../../common/errors.ts";
+import type { TemporaryFile } from "./temporary_file.ts";
 import {
   CHUNK_BYTES,
   CHUNK_HEADER_BYTES,
@@ -18,15 +18,15 @@ import { noop } from "../../../src/util/tasks.ts";
 export interface WriterTarget {
   /** Final path of the snapshot. */
   readonly path: string;
-  readonly draft: Draft;
-  /** True if a suspended draft can be resumed later. */
+  readonly temporary: TemporaryFile;
+  /** True if a suspended temporary file can be resumed later. */
   readonly isResumable: boolean;
   /**
-   * Gives the finished and closed draft its final name. Resolves when the new
+   * Gives the finished and closed temporary file its final name. Resolves when the new
    * name is durable.
    */
   readonly publish: (footer: SnapshotFooter) => Promise<void>;
-  /** Removes the closed draft. Never rejects. */
+  /** Removes the closed temporary file. Never rejects. */
   readonly discard: () => Promise<void>;
   /** Called when the writer is finished, with or without success. */
   readonly end: () => void;
@@ -47,14 +47,14 @@ export class SnapshotFileWriter implements SnapshotWriter {
   /** Why the writer accepts no more data. */
   #refusal: Error | undefined;
 
-  /** Creates a writer that appends to the data in the draft. */
+  /** Creates a writer that appends to the data in the temporary file. */
   constructor(target: WriterTarget) {
     this.#target = target;
   }
 
   /** See {@linkcode SnapshotWriter.offset}. */
   get offset(): number {
-    return this.#target.draft.offset + this.#filled - CHUNK_HEADER_BYTES;
+    return this.#target.temporary.offset + this.#filled - CHUNK_HEADER_BYTES;
   }
 
   /** See {@linkcode SnapshotWriter.write}. */
@@ -72,12 +72,12 @@ export class SnapshotFileWriter implements SnapshotWriter {
   commit(): Promise<void> {
     return this.#inTurn(async () => {
       if (this.#refusal !== undefined) throw this.#refusal;
-      const { draft } = this.#target;
+      const { temporary } = this.#target;
       const footer = await this.#guard(async () => {
         await this.#flush();
-        return { bytes: draft.offset, ...await draft.finish() };
+        return { bytes: temporary.offset, ...await temporary.finish() };
       });
-      draft.close();
+      temporary.close();
       try {
         await this.#target.publish(footer);
       } catch (error) {
@@ -91,7 +91,7 @@ export class SnapshotFileWriter implements SnapshotWriter {
   abort(): Promise<void> {
     return this.#inTurn(async () => {
       if (this.#refusal !== undefined) return;
-      this.#target.draft.close();
+      this.#target.temporary.close();
       const discarded = this.#target.discard();
       this.#end();
       await discarded;
@@ -105,11 +105,11 @@ export class SnapshotFileWriter implements SnapshotWriter {
       if (this.#refusal !== undefined) return;
       await this.#guard(async () => {
         await this.#flush();
-        // Sync the draft before it is suspended. If the sync fails, discard the
-        // draft: a later sync could succeed although data is lost (H44).
-        await this.#target.draft.sync();
+        // Sync the temporary file before it is suspended. If the sync fails, discard the
+        // temporary file: a later sync could succeed although data is lost (H44).
+        await this.#target.temporary.sync();
       });
-      this.#target.draft.close();
+      this.#target.temporary.close();
       this.#end();
     });
   }
@@ -128,22 +128,22 @@ export class SnapshotFileWriter implements SnapshotWriter {
   async #flush(): Promise<void> {
     if (this.#filled === CHUNK_HEADER_BYTES) return;
     const chunk = this.#chunk.subarray(0, this.#filled);
-    await this.#target.draft.add(chunk);
+    await this.#target.temporary.add(chunk);
     this.#filled = CHUNK_HEADER_BYTES;
   }
 
-  /** Runs `work`. Discards the draft if `work` fails. */
+  /** Runs `work`. Discards the temporary file if `work` fails. */
   async #guard<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work();
     } catch (error) {
-      this.#target.draft.close();
+      this.#target.temporary.close();
       throw await this.#drop(error);
     }
   }
 
   /**
-   * Discards the closed draft and returns the error for the caller. Does not
+   * Discards the closed temporary file and returns the error for the caller. Does not
    * retry, because a second flush could succeed although data is lost (H44).
    */
   async #drop(cause: unknown): Promise<Error> {

@@ -7,7 +7,7 @@
 import { spawn } from "node:child_process";
 import process from "node:process";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { lockDirectory } from "../../../storage/wal/lock.ts";
+import { lockDirectory } from "../../../storage/node/lock.ts";
 import { nodeFileSystem, WalStorage } from "../../../storage/wal/mod.ts";
 
 const [directory = "", ...words] = process.argv.slice(2);

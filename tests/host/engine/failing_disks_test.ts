@@ -7,7 +7,7 @@ import { isRaftError } from "../../../src/contracts/errors.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import type { HostEvent } from "../../../src/contracts/status.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
-import type { WalFileSystem } from "../../../storage/wal/file_system.ts";
+import type { WalFileSystem } from "../../../storage/node/file_system.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { Journal } from "../support/machines.ts";

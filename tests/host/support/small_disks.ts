@@ -11,7 +11,7 @@ import {
   type FileHandle,
   nodeFileSystem,
   type WalFileSystem,
-} from "../../../storage/wal/file_system.ts";
+} from "../../../storage/node/file_system.ts";
 
 /** A directory on a disk with little space. */
 export interface SmallDisk {

@@ -12,10 +12,10 @@ import {
   metaAt,
 } from "../../../src/testing/suites/storage_samples.ts";
 import {
-  type KvOperation,
   KvStorage,
   MemoryKv,
   type OrderedKv,
+  type RowOperation,
 } from "../../../storage/kv/mod.ts";
 import { numberedKey, PART } from "../../../storage/kv/keys.ts";
 import { SystemError } from "../wal/fake_file_system.ts";
@@ -110,12 +110,12 @@ describe("KvStorage on an engine without a lock, opened twice (H80)", () => {
 describe("KvStorage on an engine without space for a snapshot", () => {
   it("rejects only the snapshot and stores the next one that fits (H56)", async () => {
     const prefix = numberedKey(1, PART.snapshots, 0, 0).subarray(0, 10);
-    const isPiece = ({ key }: KvOperation) =>
+    const isChunk = ({ key }: RowOperation) =>
       prefix.every((byte, at) => key[at] === byte);
     let isFull = true;
     const data = new MemoryKv({
       onCommit: (_, operations) => {
-        if (isFull && operations.some(isPiece)) {
+        if (isFull && operations.some(isChunk)) {
           throw new SystemError("ENOSPC", "commit");
         }
       },
@@ -444,7 +444,7 @@ describe("KvStorage with an unfinished snapshot (H65, H66)", () => {
     }
   });
 
-  it("resumes at the first piece that is missing or damaged", async () => {
+  it("resumes at the first chunk that is missing or damaged", async () => {
     const kv = await start();
     const storage = await opened(kv);
     const writer = await storage.snapshotWriter(1, meta, { token: "a" });

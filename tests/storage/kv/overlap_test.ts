@@ -170,11 +170,11 @@ describe("KvStorage with two snapshots of the same index", () => {
     const data = new MemoryKv();
     const storage = await withTen(data);
     await store(storage, 1);
-    const piece = data.rows().find(([key]) =>
+    const chunk = data.rows().find(([key]) =>
       key[0] === 2 && key[9] === PART.snapshots
     );
-    assert(piece !== undefined, "there is no piece");
-    const [key, value] = piece;
+    assert(chunk !== undefined, "there is no chunk");
+    const [key, value] = chunk;
     value[10] = (value[10] ?? 0) ^ 1;
     data.put(key, value);
     await assertRejects(() => firstByte(storage), RaftError, "checksum");
@@ -194,11 +194,11 @@ describe("KvStorage with a large obsolete snapshot", () => {
     let most = 0;
     const data: MemoryKv = new MemoryKv({
       onCommit: (_, operations) => {
-        const pieces = operations.filter(({ type, key }) =>
+        const chunks = operations.filter(({ type, key }) =>
           type === "delete" && key[0] === 2 && key[9] === PART.snapshots
         );
-        removed += pieces.length;
-        most = Math.max(most, pieces.length);
+        removed += chunks.length;
+        most = Math.max(most, chunks.length);
       },
     });
     const storage = await withTen(data);
@@ -209,9 +209,9 @@ describe("KvStorage with a large obsolete snapshot", () => {
     for (let group = 2; removed < 144 && group < 20; group++) {
       await storage.write([createGroup(group)]);
     }
-    assert(removed >= 144, `only ${removed} pieces were removed`);
-    // A piece has 64 KiB here.
-    assert(most <= 66, `${most} pieces were removed at once`);
+    assert(removed >= 144, `only ${removed} chunks were removed`);
+    // A chunk has 64 KiB here.
+    assert(most <= 66, `${most} chunks were removed at once`);
     await storage.close();
   });
 });

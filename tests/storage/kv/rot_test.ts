@@ -15,10 +15,10 @@ import {
 } from "../../../src/testing/suites/storage_samples.ts";
 import { type KvRow, KvStorage, MemoryKv } from "../../../storage/kv/mod.ts";
 import {
+  chunkKey,
   MARKER_KEY,
   numberedKey,
   PART,
-  pieceKey,
   stateKey,
 } from "../../../storage/kv/keys.ts";
 import { RowCodec } from "../../../storage/kv/rows.ts";
@@ -156,19 +156,19 @@ describe("KvStorage with inconsistent data", () => {
     // value in any of them.
     assert(told.includes(numberedKey(7, PART.entries, 11, 0).join()));
     assert(told.includes(stateKey(7).join()));
-    assert(told.includes(pieceKey(7, PART.runs, 0).join()));
+    assert(told.includes(chunkKey(7, PART.runs, 0).join()));
   });
 
-  it("detects a snapshot with a piece of another snapshot", async () => {
+  it("detects a snapshot with a chunk of another snapshot", async () => {
     const data = await sample();
-    const pieces = data.rows().filter(([key]) => key[9] === PART.snapshots);
-    assertEquals(pieces.length, 3);
+    const chunks = data.rows().filter(([key]) => key[9] === PART.snapshots);
+    assertEquals(chunks.length, 3);
     const incarnation = Uint8Array.from(
       INCARNATION.match(/../g) ?? [],
       (digits) => parseInt(digits, 16),
     );
     const codec = new RowCodec("memory", crc32(incarnation));
-    for (const [key, value] of pieces) {
+    for (const [key, value] of chunks) {
       const copy = data.copy();
       const other = new Uint8Array(value.length - 4).fill(6);
       copy.put(key, codec.set(key, other).value);

@@ -25,7 +25,7 @@ import {
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/codec/storage_checks.ts";
+} from "../../../src/codec/host_records.ts";
 import { breathe } from "../wal/steps.ts";
 import { fingerprint, founders, type Site, withSite } from "./support.ts";
 

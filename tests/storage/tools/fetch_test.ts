@@ -4,7 +4,12 @@ import process from "node:process";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { isRaftError } from "@balsa/raft";
-import { fetchBackup, Refusal, runTool, verifyBackup } from "@balsa/raft/tools";
+import {
+  fetchBackup,
+  runTool,
+  ToolError,
+  verifyBackup,
+} from "@balsa/raft/tools";
 import { backupChunks } from "../../../src/codec/backup_format.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { type Site, withSite } from "./support.ts";
@@ -164,7 +169,7 @@ describe("fetchBackup", () => {
       const error = await assertRejects(() =>
         fetchBackup({ url: "http://127.0.0.1:1/", file })
       );
-      assert(error instanceof Refusal);
+      assert(error instanceof ToolError);
       assertEquals(readFileSync(file, "utf8"), "precious");
       assert(!existsSync(`${file}.part`));
     }));
@@ -185,7 +190,7 @@ describe("fetchBackup", () => {
         assertEquals(whole.length, 1);
         for (const result of results) {
           if (result.status === "fulfilled") continue;
-          assert(result.reason instanceof Refusal, String(result.reason));
+          assert(result.reason instanceof ToolError, String(result.reason));
         }
         assertEquals((await verifyBackup(file)).manifest, manifest);
         assertEquals(readdirSync(site.directory), ["file"]);

@@ -5,7 +5,7 @@ import {
   type ForceOptions,
   inspect,
   planForceNewCluster,
-  Refusal,
+  ToolError,
 } from "@balsa/raft/tools";
 import { isRaftError } from "@balsa/raft";
 import type { ConfChange, Entry } from "@balsa/raft/core";
@@ -306,7 +306,7 @@ describe("force-new-cluster", () => {
     const error = await assertRejects(() =>
       forceNewCluster(options(site, more))
     );
-    assert(error instanceof Refusal || error instanceof RangeError);
+    assert(error instanceof ToolError || error instanceof RangeError);
     assertEquals(fingerprint(site.path("3")), before);
     return error.message;
   }
@@ -366,7 +366,7 @@ describe("force-new-cluster", () => {
       const members = founders(3);
       await site.start("3", OLD, { id: 3, members });
       const error = await assertRejects(() => forceNewCluster(options(site)));
-      assert(error instanceof Refusal);
+      assert(error instanceof ToolError);
       assertMatch(error.message, /process \d+ is using/);
     }));
 });

@@ -18,7 +18,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { inspect, planRepair, Refusal, verify } from "@balsa/raft/tools";
+import { inspect, planRepair, ToolError, verify } from "@balsa/raft/tools";
 import { flip, keepSnapshot, makeLog, openLog } from "./logs.ts";
 import { fingerprint, type Site, withSite } from "./support.ts";
 
@@ -120,7 +120,7 @@ describe("verify", () => {
           // Repair must not drop a file that it cannot read. The data may be
           // intact, for example if only a permission is missing.
           await assertRejects(() =>
-            planRepair(directory), Refusal);
+            planRepair(directory), ToolError);
           assert(!await opens(directory), name);
         },
       )

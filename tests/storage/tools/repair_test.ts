@@ -19,14 +19,14 @@ import {
   inspect,
   planForceNewCluster,
   planRepair,
-  Refusal,
   repair,
+  ToolError,
   verify,
 } from "@balsa/raft/tools";
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/codec/storage_checks.ts";
+} from "../../../src/codec/host_records.ts";
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
 import { breathe } from "../wal/steps.ts";
 import {
@@ -496,7 +496,7 @@ describe("repair", () => {
         ),
       );
       const error = await assertRejects(() => repair(directory));
-      assert(error instanceof Refusal, String(error));
+      assert(error instanceof ToolError, String(error));
       assertMatch(
         error.message,
         /it has no usable data: .*\.snap/,
@@ -508,18 +508,18 @@ describe("repair", () => {
       const directory = site.path("log");
       await closedLog(directory);
       const whole = await assertRejects(() => repair(directory));
-      assert(whole instanceof Refusal);
+      assert(whole instanceof ToolError);
       assertMatch(whole.message, /it needs no repair/);
       const storage = await openLog(directory);
       const used = await assertRejects(() => repair(directory));
-      assert(used instanceof Refusal);
+      assert(used instanceof ToolError);
       assertMatch(used.message, /process \d+ is using it/);
       await storage.close();
       // All groups lose their first entries, and none has a snapshot.
       rmSync(segments(directory)[0] ?? "");
       const before = fingerprint(directory);
       const hopeless = await assertRejects(() => repair(directory));
-      assert(hopeless instanceof Refusal, String(hopeless));
+      assert(hopeless instanceof ToolError, String(hopeless));
       assertEquals(fingerprint(directory), before);
       assert(!existsSync(`${directory}.new`));
     }));

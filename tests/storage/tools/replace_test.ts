@@ -27,9 +27,9 @@ import {
   inspect,
   planForceNewCluster,
   planRepair,
-  Refusal,
   repair,
   restore,
+  ToolError,
 } from "@balsa/raft/tools";
 import {
   placeDirectory,
@@ -37,7 +37,7 @@ import {
 } from "../../../storage/tools/replace_directory.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { Tombstones } from "../../../src/host/tombstones.ts";
-import { TOMBSTONE_GROUP } from "../../../src/codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { flip, makeLog, openLog } from "./logs.ts";
 import { fingerprint, type Site, withSite } from "./support.ts";
 
@@ -161,14 +161,14 @@ describe("Replacing a directory", () => {
         () => planRepair(directory),
       ];
       for (const look of looks) {
-        const refusal = await assertRejects(look, Refusal, "was interrupted");
+        const refusal = await assertRejects(look, ToolError, "was interrupted");
         assert(refusal.message.includes(kept));
       }
       assert(!existsSync(directory));
       // A start script may create the directory again.
       mkdirSync(directory);
       for (const look of looks) {
-        await assertRejects(look, Refusal, "was interrupted");
+        await assertRejects(look, ToolError, "was interrupted");
       }
       const outcome = await forceNewCluster(optionsFor(directory));
       assertEquals(fingerprint(outcome.kept), before);
@@ -267,7 +267,7 @@ describe("Replacing a directory", () => {
       const placing = placeDirectory(directory, { deployment: "orders", fill });
       await assertRejects(
         () => placing,
-        Refusal,
+        ToolError,
         "expected an empty directory",
       );
       assertEquals(besides(site), []);
@@ -417,6 +417,6 @@ describe("restore", () => {
         id: 1,
         members: [{ id: 1, address: "a:1" }],
       };
-      await assertRejects(() => restore(options), Refusal, "it is a file");
+      await assertRejects(() => restore(options), ToolError, "it is a file");
     }));
 });

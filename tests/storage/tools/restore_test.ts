@@ -6,9 +6,9 @@ import { isRaftError } from "@balsa/raft";
 import {
   forceNewCluster,
   inspect,
-  Refusal,
   restore,
   type RestoreOptions,
+  ToolError,
   verify,
   verifyBackup,
 } from "@balsa/raft/tools";
@@ -227,7 +227,7 @@ describe("restore", () => {
       const error = await assertRejects(() =>
         restore(options(site, { directory }))
       );
-      assert(error instanceof Refusal);
+      assert(error instanceof ToolError);
       assertMatch(error.message, /expected an empty directory or none/);
     }));
 
@@ -238,7 +238,7 @@ describe("restore", () => {
       const error = await assertRejects(() =>
         restore(options(site, { deployment }))
       );
-      assert(error instanceof Refusal);
+      assert(error instanceof ToolError);
       assertMatch(error.message, /is from deployment "orders"/);
       const sameDeployment = true;
       const members = [{ id: 1, address: addressOf(1) }];

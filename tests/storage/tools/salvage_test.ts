@@ -17,7 +17,7 @@ import { WalStorage } from "@balsa/raft/storage/wal";
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/codec/storage_checks.ts";
+} from "../../../src/codec/host_records.ts";
 import {
   CONF,
   ENTRY_COUNT,

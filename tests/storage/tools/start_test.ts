@@ -18,7 +18,7 @@ import {
 } from "@std/assert";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { type MemberOptions, startMember } from "@balsa/raft/member";
-import { forceNewCluster, inspect, Refusal } from "@balsa/raft/tools";
+import { forceNewCluster, inspect, ToolError } from "@balsa/raft/tools";
 import type {
   KvAnswer,
   KvCommand,
@@ -206,7 +206,7 @@ describe("startMember() with restore", () => {
       const options = await makeBackup(site);
       const other = await start(site, { group: 2 });
       await other.stop();
-      const error = await assertRejects(() => run(site, options), Refusal);
+      const error = await assertRejects(() => run(site, options), ToolError);
       assertStringIncludes(error.message, "it has no data of group 1");
       rmSync(site.path("data"), { recursive: true });
       mkdirSync(site.path("data"));
@@ -220,7 +220,11 @@ describe("startMember() with restore", () => {
       const options = await makeBackup(site);
       mkdirSync(site.path("data.before-repair-20261121T115045"));
       mkdirSync(site.path("data.new-20261121T115045"));
-      await assertRejects(() => run(site, options), Refusal, "was interrupted");
+      await assertRejects(
+        () => run(site, options),
+        ToolError,
+        "was interrupted",
+      );
       assertEquals(existsSync(site.path("data")), false);
     }));
 
@@ -267,7 +271,7 @@ describe("startMember() with forceNewCluster", () => {
       const incarnation = "0".repeat(32);
       const error = await assertRejects(
         () => start(site, { forceNewCluster: { incarnation } }),
-        Refusal,
+        ToolError,
       );
       assertStringIncludes(error.message, `expected ${incarnation}`);
       assertEquals(fingerprint(site.path("data")), before);
@@ -279,7 +283,7 @@ describe("startMember() with forceNewCluster", () => {
       const options = await makeSurvivor(site);
       const before = fingerprint(site.path("data"));
       const same = { ...options, deployment: "orders" };
-      await assertRejects(() => start(site, same), Refusal, "a new name");
+      await assertRejects(() => start(site, same), ToolError, "a new name");
       const used = { ...options, id: 2, members: founders(2) };
       await assertRejects(() => start(site, used), RangeError, "is not new");
       assertEquals(fingerprint(site.path("data")), before);
@@ -293,7 +297,7 @@ describe("startMember() with forceNewCluster", () => {
       await run(site, options, "new", 2);
       site.destroy("data");
       renameSync(site.path("copy"), site.path("data"));
-      await assertRejects(() => run(site, options), Refusal, "already done");
+      await assertRejects(() => run(site, options), ToolError, "already done");
       assertEquals((await inspect(site.path("data"))).deployment, "orders");
     }));
 

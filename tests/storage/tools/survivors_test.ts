@@ -18,13 +18,13 @@ import {
   forceNewCluster,
   type ForceOptions,
   inspect,
-  Refusal,
+  ToolError,
 } from "@balsa/raft/tools";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/codec/storage_checks.ts";
+} from "../../../src/codec/host_records.ts";
 import {
   addressOf,
   contents,
@@ -94,7 +94,7 @@ function optionsFor(
 async function refusal(site: Site, options: ForceOptions): Promise<string> {
   const before = fingerprint(site.directory);
   const error = await assertRejects(() => forceNewCluster(options));
-  assert(error instanceof Refusal || error instanceof RangeError);
+  assert(error instanceof ToolError || error instanceof RangeError);
   assertEquals(fingerprint(site.directory), before);
   return error.message;
 }

@@ -18,7 +18,7 @@ import type {
   OpenedStorage,
   StorageIdentity,
 } from "../../../src/contracts/storage.ts";
-import { TOMBSTONE_GROUP } from "../../../src/codec/storage_checks.ts";
+import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { Journal } from "../../host/support/machines.ts";

@@ -51,7 +51,7 @@ const SEGMENT = `
 0000010000b54c4f470000000000000000c3a4f2b60600000000000000030000
 003b123986`;
 
-const END_NOTE = `
+const SHUTDOWN_MARKER = `
 42414c5341454e4401000000efd98bac0123456789abcdef0123456789abcdef
 0100000000000000c50200000000000006000000000000003b123986cc9f073c`;
 
@@ -168,7 +168,7 @@ describe("WAL format version 1", () => {
     const end = segment.findLastIndex((byte) => byte !== 0) + 1;
     assertEquals(toLines(disk.get(`${DIRECTORY}/identity`)), IDENTITY);
     assertEquals(toLines(segment.subarray(0, end)), SEGMENT);
-    assertEquals(toLines(disk.get(`${DIRECTORY}/closed`)), END_NOTE);
+    assertEquals(toLines(disk.get(`${DIRECTORY}/closed`)), SHUTDOWN_MARKER);
   });
 
   it("has index files with exactly the expected bytes, and open() uses them", async () => {
@@ -193,7 +193,7 @@ describe("WAL format version 1", () => {
 
   it("is decoded to the expected state", async () => {
     const disk = goldenDisk();
-    disk.put(`${DIRECTORY}/closed`, toBytes(END_NOTE));
+    disk.put(`${DIRECTORY}/closed`, toBytes(SHUTDOWN_MARKER));
     const { opened, state } = await inspect(disk);
     assertEquals(opened.incarnation, "0123456789abcdef".repeat(2));
     assertEquals(opened.repairs, []);

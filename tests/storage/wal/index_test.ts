@@ -145,8 +145,8 @@ describe("WalStorage index files", () => {
     const [one = "", two = ""] = indexFiles(disk);
     const own = disk.get(one);
     const twin = await closedTwin();
-    const strangers = [disk.get(two), other.disk.get(one), twin.get(one)];
-    for (const content of strangers) {
+    const orphans = [disk.get(two), other.disk.get(one), twin.get(one)];
+    for (const content of orphans) {
       assert(content.join() !== own.join());
       const mixed = disk.kill();
       mixed.put(one, content);

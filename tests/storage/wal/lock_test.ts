@@ -14,10 +14,10 @@ import { MemoryNetwork } from "@balsa/raft/transports/memory";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { nodeFileSystem, WalStorage } from "../../../storage/wal/mod.ts";
 import {
+  bootIdOf,
   lockDirectory,
   lockHolder,
-  originOf,
-} from "../../../storage/wal/lock.ts";
+} from "../../../storage/node/lock.ts";
 import { createGroup } from "../../../src/testing/suites/storage_samples.ts";
 import { sendSignal } from "../../e2e/chaos/cluster.ts";
 import { DEPLOYMENT } from "./bench.ts";
@@ -243,7 +243,7 @@ describe("Lock of a data directory", () => {
   it("cannot be taken while a process that uses another mount updates the lock file", () =>
     inFolder(async (folder) => {
       const device = fs.statSync(folder).dev + 1;
-      const path = join(folder, `lock-${originOf(device)}-7-01234567`);
+      const path = join(folder, `lock-${bootIdOf(device)}-7-01234567`);
       // Through another mount, the system refuses connections to the socket of
       // a living process, as to the socket of a dead one.
       await listener(path, ({ kill }) => kill());

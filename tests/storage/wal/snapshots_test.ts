@@ -142,12 +142,12 @@ describe("WalStorage with snapshots", () => {
       await writer.write(new Uint8Array(300_000));
     }
     const after = disk.kill();
-    const drafts = () => after.paths().filter((path) => /part/.test(path));
-    assertEquals(drafts().length, 2);
+    const temporaries = () => after.paths().filter((path) => /part/.test(path));
+    assertEquals(temporaries().length, 2);
     const again = await openOn(after);
     await again.close();
-    assertEquals(drafts().length, 1);
-    assert(drafts()[0]?.includes("/2/"));
+    assertEquals(temporaries().length, 1);
+    assert(temporaries()[0]?.includes("/2/"));
     await storage.close();
   });
 

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { it } from "node:test";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
-import { newestConf } from "../../../../src/codec/storage_checks.ts";
+import { newestConf } from "../../../../src/contracts/storage.ts";
 import { freePorts, sleep } from "../../chaos/cluster.ts";
 import { run } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";

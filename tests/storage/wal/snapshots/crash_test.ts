@@ -1,5 +1,5 @@
 /**
- * Simulates a power loss before every single operation of a run with drafts,
+ * Simulates a power loss before every single operation of a run with temporary files,
  * commits, pruning and removal. The disk keeps any part of the unflushed data.
  * In every case, committed snapshots must exist, incomplete ones must not be
  * visible, and durably removed ones must not return (H51, H54).
@@ -43,7 +43,7 @@ interface Promises {
   suspended: number;
 }
 
-/** Writes a draft of the snapshot at index 11, up to the offset `end`. */
+/** Writes a temporary file of the snapshot at index 11, up to the offset `end`. */
 async function writeDraft(store: SnapshotStore, end: number) {
   const data = dataOf(11, BYTES);
   const writer = await store.writer(1, richMeta(11), { token: TOKEN });
@@ -125,7 +125,7 @@ async function checkKilled(
 ): Promise<void> {
   const store = storeOn(disk);
   const writer = await store.writer(1, richMeta(11), { token: TOKEN });
-  assert(writer.offset >= promises.suspended, "the draft is too short");
+  assert(writer.offset >= promises.suspended, "the temporary is too short");
   await writer.suspend();
   await check(disk, promises);
 }

@@ -39,7 +39,7 @@ async function assertUnharmed(
   store: SnapshotStore,
 ): Promise<void> {
   assertEquals(indexesOf(store, 1), [5]);
-  assertEquals(disk.paths().length, 1, "a draft is left over");
+  assertEquals(disk.paths().length, 1, "a temporary is left over");
   assertEquals(disk.openCount, 0);
   await storeSnapshot(store, 1, richMeta(9), [dataOf(9, 1000)]);
   const after = disk.crash();
@@ -119,7 +119,7 @@ describe("SnapshotStore on a failing disk", () => {
     }
   });
 
-  it("keeps no draft if the flush fails when the writer is suspended (H44)", async () => {
+  it("keeps no temporary file if the flush fails when the writer is suspended (H44)", async () => {
     const { disk, store } = await started();
     const writer = await store.writer(1, richMeta(8), { token: "t" });
     await writer.write(dataOf(8, 1000));
@@ -237,7 +237,7 @@ describe("SnapshotStore on a failing disk", () => {
 });
 
 describe("SnapshotStore.close", () => {
-  it("keeps drafts that can be resumed, and removes all other drafts", async () => {
+  it("keeps temporary files that can be resumed, and removes all other temporary files", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const resumable = await store.writer(1, richMeta(8), { token: "t" });

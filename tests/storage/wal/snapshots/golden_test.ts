@@ -36,8 +36,9 @@ describe("Snapshot format version 1", () => {
     const first = await store.writer(3, richMeta(7), { token: "t" });
     await first.write(new TextEncoder().encode("what came first"));
     await first.suspend();
-    const draft = "0000000000000007-2-e3b98a4da31a127d4bde6e43033f66ba.part";
-    assertEquals(disk.paths(), [snapshotPath(3, draft)]);
+    const temporary =
+      "0000000000000007-2-e3b98a4da31a127d4bde6e43033f66ba.part";
+    assertEquals(disk.paths(), [snapshotPath(3, temporary)]);
     const second = await store.writer(3, richMeta(7), { token: "t" });
     await second.write(new TextEncoder().encode(", and the rest"));
     await second.commit();

@@ -69,12 +69,12 @@ describe("SnapshotStore with two concurrent first snapshots", () => {
 });
 
 describe("SnapshotStore with a writer that is being created", () => {
-  it("waits for the writer before it closes, and keeps the draft", async () => {
+  it("waits for the writer before it closes, and keeps the temporary file", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
-    const draft = await store.writer(1, richMeta(8), { token: "t" });
-    await draft.write(dataOf(8, 1000));
-    await draft.suspend();
+    const temporary = await store.writer(1, richMeta(8), { token: "t" });
+    await temporary.write(dataOf(8, 1000));
+    await temporary.suspend();
     const open = gate(disk, ({ type }) => type === "read");
     const beginning = store.writer(1, richMeta(8), { token: "t" });
     await settle();
@@ -95,9 +95,9 @@ describe("SnapshotStore with a writer that is being created", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     await storeSnapshot(store, 1, richMeta(5), [dataOf(5, 100)]);
-    const draft = await store.writer(1, richMeta(8), { token: "t" });
-    await draft.write(dataOf(8, 1000));
-    await draft.suspend();
+    const temporary = await store.writer(1, richMeta(8), { token: "t" });
+    await temporary.write(dataOf(8, 1000));
+    await temporary.suspend();
     const open = gate(disk, ({ type }) => type === "read");
     const beginning = store.writer(1, richMeta(8), { token: "t" });
     const removing = store.removeGroup(1);
@@ -107,8 +107,8 @@ describe("SnapshotStore with a writer that is being created", () => {
     await beginning.then((writer) => writer.abort(), () => {});
     assertEquals(disk.paths(), []);
     assertEquals(disk.openCount, 0);
-    // A new group with the same id does not resume the old draft. `close` also
-    // closes the file of the new draft.
+    // A new group with the same id does not resume the old temporary file. `close` also
+    // closes the file of the new temporary file.
     const writer = await store.writer(1, richMeta(8), { token: "t" });
     assertEquals(writer.offset, 0);
     await store.close();
@@ -135,8 +135,8 @@ describe("SnapshotStore after close", () => {
   });
 });
 
-describe("SnapshotStore with a draft that cannot be removed", () => {
-  it("does not resume the draft after a failed flush (H44)", async () => {
+describe("SnapshotStore with a temporary that cannot be removed", () => {
+  it("does not resume the temporary file after a failed flush (H44)", async () => {
     const disk = new FakeFileSystem();
     disk.forgetsFailedSyncs = true;
     const store = storeOn(disk);
@@ -158,7 +158,7 @@ describe("SnapshotStore with a draft that cannot be removed", () => {
       RaftError,
     );
     assertEquals(error.code, "snapshotFailed");
-    // Now the draft can be removed, so the next writer starts from the
+    // Now the temporary file can be removed, so the next writer starts from the
     // beginning.
     disk.onOperation = () => {};
     const next = await store.writer(1, richMeta(8), { token: "t" });

@@ -1,6 +1,6 @@
 /**
  * Tests snapshots that arrive in parts, with restarts in between. A suspended
- * draft is verified and resumed. The writer skips data that is already stored.
+ * temporary file is verified and resumed. The writer skips data that is already stored.
  * Data of different snapshots is never mixed (H65, H66).
  */
 import { describe, it } from "node:test";
@@ -40,10 +40,13 @@ async function suspend(
   await writer.suspend();
 }
 
-/** Returns the path of the only draft. */
+/** Returns the path of the only temporary file. */
 function draftOf(disk: FakeFileSystem): string {
   const [path, ...more] = disk.paths().filter((it) => it.endsWith(".part"));
-  assert(path !== undefined && more.length === 0, "expected exactly one draft");
+  assert(
+    path !== undefined && more.length === 0,
+    "expected exactly one temporary",
+  );
   return path;
 }
 
@@ -98,7 +101,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
     assertEquals(again.files(1), store.files(1));
   });
 
-  it("discards the draft when a snapshot with another token begins, even at the same index (H65)", async () => {
+  it("discards the temporary file when a snapshot with another token begins, even at the same index (H65)", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     await suspend(store, DATA.subarray(0, 400_000), "one leader");
@@ -111,7 +114,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
     await assertStored(disk, other);
   });
 
-  it("does not resume the draft for a snapshot with other metadata", async () => {
+  it("does not resume the temporary file for a snapshot with other metadata", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     await suspend(store, DATA);
@@ -124,7 +127,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
     assertEquals(disk.paths(), []);
   });
 
-  it("keeps the draft while the member stores its own older snapshot", async () => {
+  it("keeps the temporary file while the member stores its own older snapshot", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     await suspend(store, DATA.subarray(0, 400_000));
@@ -132,7 +135,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
     const writer = await store.writer(1, richMeta(8), { token: "t" });
     assertEquals(writer.offset, 400_000);
     await writer.suspend();
-    // A snapshot with the same or a higher index makes the draft obsolete.
+    // A snapshot with the same or a higher index makes the temporary file obsolete.
     await storeSnapshot(store, 1, richMeta(8), [dataOf(8, 100)]);
     assertEquals(disk.paths().filter((it) => it.endsWith(".part")), []);
   });
@@ -167,7 +170,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
     }
   });
 
-  it("resumes a finished draft that was never renamed", async () => {
+  it("resumes a finished temporary file that was never renamed", async () => {
     const disk = new FakeFileSystem();
     const writer = await storeOn(disk).writer(1, richMeta(8), { token: "t" });
     await writer.write(DATA);

@@ -409,7 +409,7 @@ const START_MUTANTS: readonly Mutant[] = [
     what: "a member starts with a configuration older than its snapshot's",
     tests: ["tests/host/snapshots/starting_test.ts"],
     patches: [{
-      file: "src/codec/storage_checks.ts",
+      file: "src/contracts/storage.ts",
       find:
         `return conf !== undefined && conf.index > snapshot.index ? conf : snapshot;`,
       replace: `return conf ?? snapshot;`,

@@ -8,7 +8,7 @@ import type { Mutant } from "../mutant.ts";
 const BOUNDS = "storage/wal/bounds.ts";
 const COMPACTION = "storage/wal/compaction.ts";
 const DURABLE_FILE = "storage/wal/durable_file.ts";
-const END_NOTE = "storage/wal/end_note.ts";
+const SHUTDOWN_MARKER = "storage/wal/shutdown_marker.ts";
 const GROUPS = "storage/wal/groups.ts";
 const OPEN_LOG = "storage/wal/open_log.ts";
 const READER = "storage/wal/reader.ts";
@@ -16,7 +16,7 @@ const RECORDS = "storage/wal/records.ts";
 const RECOVERY = "storage/wal/recovery.ts";
 const SCAN = "storage/wal/scan.ts";
 const SEGMENT = "storage/wal/segment.ts";
-const SHELF = "storage/wal/snapshot_tracker.ts";
+const TRACKER = "storage/wal/snapshot_tracker.ts";
 const TAIL = "storage/wal/log_tail.ts";
 const WRITER = "storage/wal/log_writer.ts";
 
@@ -108,12 +108,12 @@ const NAME_MUTANTS: readonly Mutant[] = [
     id: "renamed-file-not-durable",
     hazard: "H51",
     what: "the directory is not flushed after a file is replaced",
-    tests: ["tests/storage/wal/end_note_test.ts"],
+    tests: ["tests/storage/wal/shutdown_marker_test.ts"],
     patches: [{
       file: DURABLE_FILE,
-      find: `fileSystem.rename(draft, path);
+      find: `fileSystem.rename(temporary, path);
   await fileSystem.syncDirectory(dirname(path));`,
-      replace: `fileSystem.rename(draft, path);`,
+      replace: `fileSystem.rename(temporary, path);`,
     }],
   },
   {
@@ -123,9 +123,9 @@ const NAME_MUTANTS: readonly Mutant[] = [
     tests: CRASH_TESTS,
     patches: [{
       file: SEGMENT,
-      find: `fileSystem.rename(draft, path);
+      find: `fileSystem.rename(temporary, path);
     await fileSystem.syncDirectory(directory);`,
-      replace: `fileSystem.rename(draft, path);`,
+      replace: `fileSystem.rename(temporary, path);`,
     }],
   },
   {
@@ -136,8 +136,8 @@ const NAME_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: SEGMENT,
       find: `await fileSystem.sync(file);
-    fileSystem.rename(draft, path);`,
-      replace: `fileSystem.rename(draft, path);`,
+    fileSystem.rename(temporary, path);`,
+      replace: `fileSystem.rename(temporary, path);`,
     }],
   },
   {
@@ -193,22 +193,23 @@ const OPENING_MUTANTS: readonly Mutant[] = [
     id: "lost-end-unnoticed",
     hazard: "H47, H61",
     what: "the log opens although its end was lost after a clean close",
-    tests: ["tests/storage/wal/end_note_test.ts"],
+    tests: ["tests/storage/wal/shutdown_marker_test.ts"],
     patches: [{
-      file: END_NOTE,
+      file: SHUTDOWN_MARKER,
       find: `if (isThere) return;`,
       replace: `if (isThere || found.offset > 0) return;`,
     }],
   },
   {
-    id: "note-of-the-end-outlives-it",
+    id: "shutdown-marker-outlives-the-restart",
     hazard: "H50",
-    what: "the log does not delete its end note before the next write",
-    tests: ["tests/storage/wal/end_note_test.ts"],
+    what:
+      "the log does not delete its clean-shutdown marker before the next write",
+    tests: ["tests/storage/wal/shutdown_marker_test.ts"],
     patches: [{
       file: TAIL,
-      find: `await removeEndNote(this.#options.place);`,
-      replace: `void removeEndNote;`,
+      find: `await removeShutdownMarker(this.#options.place);`,
+      replace: `void removeShutdownMarker;`,
     }],
   },
   {
@@ -323,7 +324,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     tests: CONTRACT_TESTS,
     patches: [{
       file: BOUNDS,
-      find: `checkAgainstSnapshots(write, shelf);
+      find: `checkAgainstSnapshots(write, snapshots);
         builder`,
       replace: `void checkAgainstSnapshots;
         builder`,
@@ -335,7 +336,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a snapshot becomes current although the log lacks its last entry",
     tests: ["tests/storage/wal/snapshots_test.ts"],
     patches: [{
-      file: SHELF,
+      file: TRACKER,
       find: `if (isNewer && isHeld(group, meta)) life.meta = meta;`,
       replace: `if (isNewer) life.meta = meta;`,
     }],
@@ -349,7 +350,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
       "tests/verification/crash/crash_states_test.ts",
     ],
     patches: [{
-      file: SHELF,
+      file: TRACKER,
       find: `await settled();`,
       replace: `void settled;`,
     }],
@@ -360,7 +361,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a snapshot gets its final name before its footer is durable",
     tests: ["tests/storage/wal/snapshots/crash_test.ts"],
     patches: [{
-      file: "storage/wal/snapshots/draft.ts",
+      file: "storage/wal/snapshots/temporary_file.ts",
       find:
         `await writeFullyLater(this.#fileSystem, this.#file, bytes, position);
     await this.sync();`,
@@ -369,7 +370,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "draft-of-another-token-goes-on",
+    id: "transfer-of-another-token-resumed",
     hazard: "H65",
     what: "a partial snapshot is resumed for a transfer with another token",
     tests: ["tests/storage/wal/snapshots/resume_test.ts"],

@@ -1,5 +1,5 @@
 /**
- * Creates the errors of the log, with file and offset.
+ * Creates the errors of the storages, and classifies those of file systems.
  *
  * @module
  */
@@ -85,7 +85,7 @@ export function isShortage(error: unknown): boolean {
 }
 
 /**
- * Wraps a file system error in a `RaftError`. Returns a `RaftError` unchanged.
+ * Wraps an error of a file system or an engine in a `RaftError`. Returns a `RaftError` unchanged.
  */
 export function failed(action: string, error: unknown): RaftError {
   if (isRaftError(error)) return error;

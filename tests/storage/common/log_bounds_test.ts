@@ -4,20 +4,24 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
-import { type Entry, entryBytes, type TermRun } from "../../src/core/types.ts";
+import {
+  type Entry,
+  entryBytes,
+  type TermRun,
+} from "../../../src/core/types.ts";
 import {
   checkGroupWrite,
   compactBounds,
   type LogBounds,
   storedEntryBytes,
   termAt,
-} from "../../src/codec/storage_checks.ts";
+} from "../../../storage/common/log_bounds.ts";
 import {
   append,
   command,
   createGroup,
   metaAt,
-} from "../../src/testing/suites/storage_samples.ts";
+} from "../../../src/testing/suites/storage_samples.ts";
 
 /**
  * The bounds of a log whose entries have these terms, starting at `firstIndex`.

@@ -8,10 +8,10 @@
  * Thrown if a tool refuses to run, for example because a process uses the
  * directory. Nothing was changed.
  */
-export class Refusal extends Error {
-  /** Creates a refusal. `message` is for people. */
+export class ToolError extends Error {
+  /** Creates the error. `message` is for people. */
   constructor(message: string) {
     super(message);
-    this.name = "Refusal";
+    this.name = "ToolError";
   }
 }

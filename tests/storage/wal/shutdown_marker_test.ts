@@ -1,5 +1,5 @@
 /**
- * Tests the end note, which `close` writes. With the note, a missing end of the
+ * Tests the clean-shutdown marker, which `close` writes. With the marker, a missing end of the
  * log is damage, even if the remaining frames are valid (H48).
  */
 import { describe, it } from "node:test";
@@ -35,7 +35,7 @@ async function closedLog(): Promise<FakeFileSystem> {
   return disk;
 }
 
-describe("WalStorage with the end note that close() writes", () => {
+describe("WalStorage with the clean-shutdown marker that close() writes", () => {
   it("detects that the log was cut between two batches, and reports the position", async () => {
     const disk = await closedLog();
     const path = segmentFile(1);
@@ -48,7 +48,7 @@ describe("WalStorage with the end note that close() writes", () => {
       const before = short.fingerprint();
       await assertCorrupt(short, { file: path, offset: cut });
       assertEquals(short.kill().fingerprint(), before);
-      // Without the note, the log looks like that of a killed process.
+      // Without the marker, the log looks like that of a killed process.
       short.remove(NOTE);
       assertEquals((await inspect(short)).opened.repairs, []);
     }
@@ -64,7 +64,7 @@ describe("WalStorage with the end note that close() writes", () => {
     await assertCorrupt(disk, { file: last, offset: HEADER_BYTES });
   });
 
-  it("removes the note durably just before the first write", async () => {
+  it("removes the marker durably just before the first write", async () => {
     const disk = await closedLog();
     const before = disk.get(NOTE).slice();
     const idle = await openOn(disk);
@@ -76,7 +76,7 @@ describe("WalStorage with the end note that close() writes", () => {
       if (type !== "write" || !path.endsWith(".wal")) return;
       written.push(path);
       const lost = disk.crash();
-      assert(!lost.paths().includes(NOTE), "a crash restores the note");
+      assert(!lost.paths().includes(NOTE), "a crash restores the marker");
     };
     await storage.write([append(1, [command(1, 3)])]);
     assertEquals(written, [segmentFile(1)]);
@@ -84,13 +84,13 @@ describe("WalStorage with the end note that close() writes", () => {
     assertEquals((await inspect(disk.kill())).opened.repairs, []);
   });
 
-  it("keeps the note if the power fails after the log was closed (H51)", async () => {
+  it("keeps the marker if the power fails after the log was closed (H51)", async () => {
     const disk = await closedLog();
     const after = disk.crash();
     assertEquals(after.get(NOTE), disk.get(NOTE));
   });
 
-  it("writes no note after a failure", async () => {
+  it("writes no marker after a failure", async () => {
     const disk = await closedLog();
     const storage = await openOn(disk);
     disk.onOperation = ({ type }) => {
@@ -101,7 +101,7 @@ describe("WalStorage with the end note that close() writes", () => {
     assert(!disk.paths().includes(NOTE));
   });
 
-  it("writes the note completely or not at all if close() is interrupted", async () => {
+  it("writes the marker completely or not at all if close() is interrupted", async () => {
     for (let steps = 0;; steps++) {
       const { disk, storage } = await newLog();
       let left = steps;
@@ -124,7 +124,7 @@ describe("WalStorage with the end note that close() writes", () => {
     }
   });
 
-  it("rejects a note of another version as unsupportedFormat, and a note of another log as corrupt", async () => {
+  it("rejects a marker of another version as unsupportedFormat, and a marker of another log as corrupt", async () => {
     const disk = await closedLog();
     const bytes = disk.get(NOTE);
     const view = new DataView(bytes.buffer, bytes.byteOffset);

@@ -34,13 +34,13 @@ import process from "node:process";
 import { sha256 } from "../../src/codec/checksum.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { errorCode, isShortage } from "./errors.ts";
+import { errorCode, isShortage } from "../common/errors.ts";
 import { sleep } from "../../src/util/timers.ts";
 
-/** Name of a lock file: id of the holder's origin, process id, random part. */
+/** Name of a lock file: the holder's boot id, process id, random part. */
 const LOCK_NAME = /^lock-([0-9a-f]{8})-(\d{1,15})-[0-9a-f]{8}$/;
-/** Replaces the origin in the name of a lock file that is not a socket. */
-const NO_ORIGIN = "00000000";
+/** Replaces the boot id in the name of a lock file that is not a socket. */
+const NO_BOOT_ID = "00000000";
 /**
  * Maximum length of a socket path on macOS. Linux allows 107 bytes. Node
  * truncates longer paths silently.
@@ -90,8 +90,8 @@ export interface DirectoryLock {
 /** The parts of a lock file's name. */
 interface LockFile {
   readonly path: string;
-  /** See {@linkcode originOf}. */
-  readonly origin: string;
+  /** See {@linkcode bootIdOf}. */
+  readonly bootId: string;
   readonly pid: number;
 }
 
@@ -108,7 +108,7 @@ export async function lockDirectory(
 ): Promise<DirectoryLock> {
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const left = await findLeftLocks(folder, timing);
-    const lock = await HeldLock.take(folder, timing);
+    const lock = await HeldDirectoryLock.take(folder, timing);
     try {
       if (await isAlone(lock, left)) {
         await removeLocks(left, timing);
@@ -180,7 +180,10 @@ async function findLeftLocks(
 }
 
 /** True if no other process holds the lock or is taking it. */
-async function isAlone(lock: HeldLock, { times }: LeftLocks): Promise<boolean> {
+async function isAlone(
+  lock: HeldDirectoryLock,
+  { times }: LeftLocks,
+): Promise<boolean> {
   for (const file of listLocks(dirname(lock.path))) {
     if (file.path === lock.path) continue;
     const isLeft = times.has(file.path) &&
@@ -202,9 +205,9 @@ async function removeLocks(
 
 function listLocks(folder: string): LockFile[] {
   return fs.readdirSync(folder).flatMap((name) => {
-    const [, origin, pid] = LOCK_NAME.exec(name) ?? [];
-    if (origin === undefined) return [];
-    return [{ path: join(folder, name), origin, pid: Number(pid) }];
+    const [, bootId, pid] = LOCK_NAME.exec(name) ?? [];
+    if (bootId === undefined) return [];
+    return [{ path: join(folder, name), bootId, pid: Number(pid) }];
   });
 }
 
@@ -244,7 +247,7 @@ async function stateOf(file: LockFile): Promise<LockState> {
     if (isShortage(error)) throw error;
     if (timeOf(file) === undefined) return "left";
     const isLeft = errorCode(error) === "ECONNREFUSED" &&
-      file.origin === originOf(fs.statSync(dirname(file.path)).dev);
+      file.bootId === bootIdOf(fs.statSync(dirname(file.path)).dev);
     return isLeft ? "left" : "unknown";
   }
 }
@@ -258,7 +261,7 @@ function heldError(folder: string, { path, pid }: LockFile): RaftError {
 }
 
 /** See {@linkcode DirectoryLock}. */
-class HeldLock implements DirectoryLock {
+class HeldDirectoryLock implements DirectoryLock {
   readonly path: string;
   /** Closes the socket. `undefined` if the lock has none. */
   readonly #stopListening: (() => Promise<void>) | undefined;
@@ -284,20 +287,27 @@ class HeldLock implements DirectoryLock {
   }
 
   /** Creates the lock file. @throws Any file system error. */
-  static async take(folder: string, timing: LockTiming): Promise<HeldLock> {
-    const pathFor = (origin: string) => {
+  static async take(
+    folder: string,
+    timing: LockTiming,
+  ): Promise<HeldDirectoryLock> {
+    const pathFor = (bootId: string) => {
       const random = crypto.randomUUID().slice(0, 8);
-      return join(folder, `lock-${origin}-${process.pid}-${random}`);
+      return join(folder, `lock-${bootId}-${process.pid}-${random}`);
     };
-    const path = pathFor(originOf(fs.statSync(folder).dev));
+    const path = pathFor(bootIdOf(fs.statSync(folder).dev));
     try {
-      return new HeldLock(path, await withSocketPath(path, listen), timing);
+      return new HeldDirectoryLock(
+        path,
+        await withSocketPath(path, listen),
+        timing,
+      );
     } catch {
       // Sockets may not work in this directory, so create a plain file. If the
       // error had another cause, creating the plain file fails too.
-      const plain = pathFor(NO_ORIGIN);
+      const plain = pathFor(NO_BOOT_ID);
       fs.closeSync(fs.openSync(plain, "wx", 0o600));
-      return new HeldLock(plain, undefined, timing);
+      return new HeldDirectoryLock(plain, undefined, timing);
     }
   }
 
@@ -375,7 +385,7 @@ let ownKernel: string | undefined;
  * @param device Device number of the data directory. If a file system is
  * mounted twice and the mounts do not share their sockets, the numbers differ.
  */
-export function originOf(device: number): string {
+export function bootIdOf(device: number): string {
   ownKernel ??= kernelId();
   const text = new TextEncoder().encode(`${ownKernel} ${device}`);
   return toHex(sha256(text)).slice(0, 8);

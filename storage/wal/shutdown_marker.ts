@@ -1,5 +1,5 @@
 /**
- * Reads and writes the file `closed`, the end note. It records where the log
+ * Reads and writes the file `closed`, the clean-shutdown marker. It records where the log
  * ended when it was closed. If the log ends elsewhere at the next start, data
  * was lost. If the file is missing, the log was not closed, and its last write
  * may be unfinished. After a restart, the log removes the file durably before
@@ -7,7 +7,7 @@
  *
  * ```text
  *  0  8  magic "BALSAEND"
- *  8 u32  version of the note, 1
+ *  8 u32  version of the marker, 1
  * 12 u32  crc(bytes 0..12, 0)
  * 16 16  incarnation
  * 32 u64  number of the segment where the log ends
@@ -21,7 +21,7 @@
  */
 import { join } from "node:path";
 import { readIfThere, removeDurably, writeDurably } from "./durable_file.ts";
-import { corruption, unsupported } from "./errors.ts";
+import { corruption, unsupported } from "../common/errors.ts";
 import {
   checksum,
   decodePreamble,
@@ -35,10 +35,10 @@ import type { LogPlace, Segment } from "./segment.ts";
 
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSAEND");
 const VERSION = 1;
-const NOTE_BYTES = 64;
+const MARKER_BYTES = 64;
 
 /** The position where a log ends. */
-export interface EndNote {
+export interface ShutdownMarker {
   /** Number of the segment. */
   readonly segment: number;
   /** Offset after the last frame. */
@@ -49,16 +49,16 @@ export interface EndNote {
   readonly checksum: number;
 }
 
-/** Returns the path of the end note in a directory. */
-export function endNotePath(directory: string): string {
+/** Returns the path of the clean-shutdown marker in a directory. */
+export function shutdownMarkerPath(directory: string): string {
   return join(directory, "closed");
 }
 
-/** Returns the end note for a log with this active segment and last frame. */
+/** Returns the clean-shutdown marker for a log with this active segment and last frame. */
 export function endOf(
   segment: Pick<Segment, "sequence" | "end">,
   chain: FrameChain,
-): EndNote {
+): ShutdownMarker {
   return {
     segment: segment.sequence,
     offset: segment.end,
@@ -67,50 +67,50 @@ export function endOf(
   };
 }
 
-/** Encodes an end note. */
-export function encodeEndNote(
+/** Encodes a clean-shutdown marker. */
+export function encodeShutdownMarker(
   identity: LogIdentity,
-  note: EndNote,
+  marker: ShutdownMarker,
 ): Uint8Array {
-  const bytes = new Uint8Array(NOTE_BYTES);
+  const bytes = new Uint8Array(MARKER_BYTES);
   const view = viewOf(bytes);
   putPreamble(bytes, MAGIC, VERSION);
   bytes.set(incarnationBytes(identity.incarnation), 16);
-  setU64(view, 32, note.segment);
-  setU64(view, 40, note.offset);
-  setU64(view, 48, note.sequence);
-  view.setUint32(56, note.checksum, true);
+  setU64(view, 32, marker.segment);
+  setU64(view, 40, marker.offset);
+  setU64(view, 48, marker.sequence);
+  view.setUint32(56, marker.checksum, true);
   view.setUint32(60, checksum(bytes, 0, 60, 0), true);
   return bytes;
 }
 
-/** Writes the end note. It is durable when the promise resolves. */
-export async function writeEndNote(
+/** Writes the clean-shutdown marker. It is durable when the promise resolves. */
+export async function writeShutdownMarker(
   place: LogPlace,
-  note: EndNote,
+  marker: ShutdownMarker,
 ): Promise<void> {
-  const path = endNotePath(place.directory);
-  const bytes = encodeEndNote(place.identity, note);
+  const path = shutdownMarkerPath(place.directory);
+  const bytes = encodeShutdownMarker(place.identity, marker);
   await writeDurably(place.fileSystem, path, bytes);
 }
 
-/** Removes the end note. The removal is durable when the promise resolves. */
-export async function removeEndNote(place: LogPlace): Promise<void> {
-  await removeDurably(place.fileSystem, endNotePath(place.directory));
+/** Removes the clean-shutdown marker. The removal is durable when the promise resolves. */
+export async function removeShutdownMarker(place: LogPlace): Promise<void> {
+  await removeDurably(place.fileSystem, shutdownMarkerPath(place.directory));
 }
 
 /**
- * Reads the end note. Returns `undefined` if there is none, because the process
+ * Reads the clean-shutdown marker. Returns `undefined` if there is none, because the process
  * was killed or the log is new.
  *
- * @throws {RaftError} `corrupt` if the note is damaged or belongs to another
+ * @throws {RaftError} `corrupt` if the marker is damaged or belongs to another
  * log, `unsupportedFormat` if it has another version.
  */
-export async function readEndNote(
+export async function readShutdownMarker(
   place: LogPlace,
-): Promise<EndNote | undefined> {
-  const path = endNotePath(place.directory);
-  const bytes = await readIfThere(place.fileSystem, path, NOTE_BYTES + 1);
+): Promise<ShutdownMarker | undefined> {
+  const path = shutdownMarkerPath(place.directory);
+  const bytes = await readIfThere(place.fileSystem, path, MARKER_BYTES + 1);
   if (bytes === undefined) return undefined;
   const at = { file: path, offset: 0 };
   const version = decodePreamble(bytes, MAGIC);
@@ -118,12 +118,12 @@ export async function readEndNote(
     throw unsupported(at, `its version is ${version}, expected ${VERSION}`);
   }
   const view = viewOf(bytes);
-  const isWhole = version !== undefined && bytes.length === NOTE_BYTES &&
+  const isWhole = version !== undefined && bytes.length === MARKER_BYTES &&
     view.getUint32(60, true) === checksum(bytes, 0, 60, 0);
-  if (!isWhole) throw corruption(at, "the end note is damaged");
+  if (!isWhole) throw corruption(at, "the clean-shutdown marker is damaged");
   const own = incarnationBytes(place.identity.incarnation);
   if (!own.every((byte, i) => bytes[16 + i] === byte)) {
-    throw corruption(at, "the end note belongs to another log");
+    throw corruption(at, "the clean-shutdown marker belongs to another log");
   }
   return {
     segment: getU64(view, 32),
@@ -139,17 +139,17 @@ export async function readEndNote(
  * @throws {RaftError} `corrupt`, with the position where the log ends.
  */
 export function requireEnd(
-  note: EndNote | undefined,
-  found: EndNote,
+  marker: ShutdownMarker | undefined,
+  found: ShutdownMarker,
   path: string,
 ): void {
-  if (note === undefined) return;
-  const isThere = note.segment === found.segment &&
-    note.offset === found.offset && note.sequence === found.sequence &&
-    note.checksum === found.checksum;
+  if (marker === undefined) return;
+  const isThere = marker.segment === found.segment &&
+    marker.offset === found.offset && marker.sequence === found.sequence &&
+    marker.checksum === found.checksum;
   if (isThere) return;
   throw corruption(
     { file: path, offset: found.offset },
-    `the log ends here with frame ${found.sequence}, but it was closed at offset ${note.offset} of segment ${note.segment} with frame ${note.sequence}`,
+    `the log ends here with frame ${found.sequence}, but it was closed at offset ${marker.offset} of segment ${marker.segment} with frame ${marker.sequence}`,
   );
 }

@@ -1,5 +1,5 @@
 /**
- * All file operations of the log. Tests replace this interface to simulate
+ * All file operations of the storages. Tests replace this interface to simulate
  * disks that are full, fail or lose data.
  *
  * @module
@@ -7,6 +7,7 @@
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import process from "node:process";
+import { errorCode } from "../common/errors.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 
@@ -156,6 +157,33 @@ function syncDirectory(path: string): Promise<void> {
       else resolve();
     });
   });
+}
+
+/**
+ * Syncs all parent directories, because a new directory is durable only when
+ * its parent is synced (H51). This includes directories that existed before:
+ * the process that created them may have been killed before it synced them.
+ */
+export async function syncAbove(
+  fileSystem: WalFileSystem,
+  directory: string,
+  made: readonly string[],
+): Promise<void> {
+  for (let at = directory; at !== dirname(at); at = dirname(at)) {
+    try {
+      await fileSystem.syncDirectory(dirname(at));
+    } catch (error) {
+      // The process may lack access to directories that it did not create.
+      if (made.includes(at) || !isDenied(error)) throw error;
+    }
+  }
+}
+
+/** True if the process has no access to a path. */
+export function isDenied(error: unknown): boolean {
+  // Deno's error for a missing permission has no code.
+  return (error instanceof Error && error.name === "NotCapable") ||
+    ["EACCES", "EPERM", "EROFS", "EINVAL"].includes(errorCode(error) ?? "");
 }
 
 /**

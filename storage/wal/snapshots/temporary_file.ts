@@ -1,5 +1,5 @@
 /**
- * Writes the draft of a snapshot: a file that grows chunk by chunk and is
+ * Writes the temporary file of a snapshot: a file that grows chunk by chunk and is
  * ignored until it is complete.
  *
  * @module
@@ -9,7 +9,7 @@ import {
   readFully,
   type WalFileSystem,
   writeFullyLater,
-} from "../file_system.ts";
+} from "../../node/file_system.ts";
 import { checksum } from "../format.ts";
 import {
   CHUNK_HEADER_BYTES,
@@ -17,7 +17,7 @@ import {
   sealChunk,
   snapshotSeed,
 } from "./format.ts";
-import { PieceReader } from "./piece_reader.ts";
+import { ChunkReader } from "./chunk_reader.ts";
 
 /**
  * Number of bytes between two syncs. A single large sync would delay the
@@ -25,15 +25,15 @@ import { PieceReader } from "./piece_reader.ts";
  */
 const SYNC_STEP_BYTES = 1 << 20;
 
-/** The location of a draft and its header. */
-export interface DraftPlace {
+/** The location of a temporary file and its header. */
+export interface TemporaryPlace {
   readonly fileSystem: WalFileSystem;
   readonly path: string;
   readonly header: Uint8Array;
 }
 
-/** How much of a draft is written. */
-interface Progress {
+/** How much of a temporary file is written. */
+interface WritePosition {
   /** Offset in the file for the next chunk. */
   position: number;
   /** Number of data bytes so far. */
@@ -43,14 +43,18 @@ interface Progress {
 }
 
 /** An incomplete snapshot file. The caller must `close` it after any error. */
-export class Draft {
+export class TemporaryFile {
   readonly #fileSystem: WalFileSystem;
   readonly #file: FileHandle;
   readonly #seed: number;
-  readonly #at: Progress;
+  readonly #at: WritePosition;
   #unsyncedBytes = 0;
 
-  private constructor(place: DraftPlace, file: FileHandle, at: Progress) {
+  private constructor(
+    place: TemporaryPlace,
+    file: FileHandle,
+    at: WritePosition,
+  ) {
     this.#fileSystem = place.fileSystem;
     this.#file = file;
     this.#seed = snapshotSeed(place.header);
@@ -58,7 +62,7 @@ export class Draft {
   }
 
   /** Creates a new file. Errors of the file system pass through. */
-  static async begin(place: DraftPlace): Promise<Draft> {
+  static async begin(place: TemporaryPlace): Promise<TemporaryFile> {
     const { fileSystem, header, path } = place;
     const file = fileSystem.open(path, "create");
     try {
@@ -68,23 +72,25 @@ export class Draft {
       throw error;
     }
     const position = header.length;
-    return new Draft(place, file, { position, offset: 0, checksum: 0 });
+    return new TemporaryFile(place, file, { position, offset: 0, checksum: 0 });
   }
 
   /**
    * Continues an existing file after its last valid chunk. All chunks are
    * verified, because some may have been lost in a power failure.
    *
-   * @returns `undefined` if the file is a draft of another snapshot.
+   * @returns `undefined` if the file is a temporary file of another snapshot.
    */
-  static async resume(place: DraftPlace): Promise<Draft | undefined> {
+  static async resume(
+    place: TemporaryPlace,
+  ): Promise<TemporaryFile | undefined> {
     const { fileSystem, header, path } = place;
     const file = fileSystem.open(path, "update");
     try {
       if (await startsWith(fileSystem, file, header)) {
         const at = await measure(place, file);
         fileSystem.truncate(file, at.position);
-        return new Draft(place, file, at);
+        return new TemporaryFile(place, file, at);
       }
     } catch (error) {
       fileSystem.close(file);
@@ -163,17 +169,17 @@ async function startsWith(
 
 /** Finds the end of the last valid chunk. */
 async function measure(
-  { fileSystem, header }: DraftPlace,
+  { fileSystem, header }: TemporaryPlace,
   file: FileHandle,
-): Promise<Progress> {
-  const reader = new PieceReader(fileSystem, file, {
+): Promise<WritePosition> {
+  const reader = new ChunkReader(fileSystem, file, {
     position: header.length,
     seed: snapshotSeed(header),
     isShared: true,
   });
   for (;;) {
-    const piece = await reader.next();
-    if (piece.type === "chunk") continue;
+    const item = await reader.next();
+    if (item.type === "chunk") continue;
     const { checksum: sum, offset, position } = reader;
     return { position, offset, checksum: sum };
   }

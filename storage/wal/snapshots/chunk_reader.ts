@@ -7,20 +7,20 @@ import {
   type FileHandle,
   readFully,
   type WalFileSystem,
-} from "../file_system.ts";
+} from "../../node/file_system.ts";
 import { checksum } from "../format.ts";
 import { viewOf } from "../../../src/util/bytes.ts";
 import {
+  type BodyItem,
   CHUNK_BYTES,
   CHUNK_HEADER_BYTES,
-  decodePiece,
-  type Piece,
+  decodeBodyItem,
 } from "./format.ts";
 
-const PIECE_BYTES = CHUNK_HEADER_BYTES + CHUNK_BYTES;
+const MAX_ITEM_BYTES = CHUNK_HEADER_BYTES + CHUNK_BYTES;
 
 /** Where to start reading. */
-export interface PieceStart {
+export interface ChunkStart {
   /** Length of the header. */
   readonly position: number;
   readonly seed: number;
@@ -34,16 +34,16 @@ export interface PieceStart {
 }
 
 /**
- * Reads the pieces of an open file. Holds at most one chunk in memory, even if
+ * Reads the chunks and the footer of an open file. Holds at most one chunk in memory, even if
  * a length field is damaged (H132). Reads do not block the caller's thread, so
  * other work can run between two chunks (H74).
  */
-export class PieceReader {
+export class ChunkReader {
   readonly #fileSystem: WalFileSystem;
   readonly #file: FileHandle;
   readonly #seed: number;
   /**
-   * The shared buffer, as large as the largest piece so far. `undefined` if the
+   * The shared buffer, as large as the largest item so far. `undefined` if the
    * data is not shared.
    */
   #shared: Uint8Array | undefined;
@@ -51,11 +51,11 @@ export class PieceReader {
   #offset = 0;
   #checksum = 0;
 
-  /** Creates a reader whose next piece is the first chunk. */
+  /** Creates a reader whose next item is the first chunk. */
   constructor(
     fileSystem: WalFileSystem,
     file: FileHandle,
-    start: PieceStart,
+    start: ChunkStart,
   ) {
     this.#fileSystem = fileSystem;
     this.#file = file;
@@ -64,39 +64,39 @@ export class PieceReader {
     if (start.isShared === true) this.#shared = new Uint8Array(0);
   }
 
-  /** File offset of the next piece. */
+  /** File offset of the next item. */
   get position(): number {
     return this.#position;
   }
 
-  /** Number of data bytes before the next piece. */
+  /** Number of data bytes before the next item. */
   get offset(): number {
     return this.#offset;
   }
 
   /**
-   * CRC-32 of the data before the next piece. Wrong if chunks were skipped.
+   * CRC-32 of the data before the next item. Wrong if chunks were skipped.
    */
   get checksum(): number {
     return this.#checksum;
   }
 
-  /** Reads the next piece. Advances only if the piece is a chunk. */
-  async next(): Promise<Piece> {
-    const bytes = await this.#read(PIECE_BYTES);
-    const piece = decodePiece(bytes, this.#seed, this.#offset);
-    if (piece.type === "chunk") {
-      const { data } = piece;
+  /** Reads the next item. Advances only if the item is a chunk. */
+  async next(): Promise<BodyItem> {
+    const bytes = await this.#read(MAX_ITEM_BYTES);
+    const item = decodeBodyItem(bytes, this.#seed, this.#offset);
+    if (item.type === "chunk") {
+      const { data } = item;
       this.#checksum = checksum(data, 0, data.length, this.#checksum);
       this.#pass(data.length);
     }
-    return piece;
+    return item;
   }
 
   /**
    * Skips the chunks that end at or before `offset` without reading their data.
    * If one of these chunks has a damaged length field, `next` then returns a
-   * damaged piece.
+   * damaged item.
    */
   async skip(offset: number): Promise<void> {
     while (this.#offset < offset) {

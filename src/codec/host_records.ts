@@ -1,0 +1,97 @@
+/**
+ * The records that a host stores about itself: tombstones of destroyed members,
+ * verdicts on their states, and the set of its storages.
+ *
+ * @module
+ */
+import { decodeCbor, encodeCbor } from "./cbor.ts";
+import type { Entry, GroupId, LogIndex, MemberId } from "../core/types.ts";
+
+/**
+ * Number of the group in which a host stores its tombstones of destroyed
+ * members and its verdicts. No Raft group can have this number. Storages treat it
+ * like any other group.
+ */
+export const TOMBSTONE_GROUP: GroupId = Number.MAX_SAFE_INTEGER;
+
+/**
+ * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a destroyed
+ * member: the CBOR array `[group, node]`.
+ */
+export function tombstoneEntry(
+  index: LogIndex,
+  { group, node }: { readonly group: GroupId; readonly node: MemberId },
+): Entry {
+  return { type: "command", term: 1, index, data: encodeCbor([group, node]) };
+}
+
+/** What the comparisons of the states have found about a host's member. */
+export interface Verdict {
+  /** Index of a comparison. A start disregards it and all earlier ones. */
+  readonly index: LogIndex;
+  /** Why the member must not serve, or `null` if it may. */
+  readonly message: string | null;
+}
+
+/**
+ * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a verdict: the
+ * CBOR array `[group, index, message]`.
+ */
+export function verdictEntry(
+  index: LogIndex,
+  group: GroupId,
+  verdict: Verdict,
+): Entry {
+  const data = encodeCbor([group, verdict.index, verdict.message]);
+  return { type: "command", term: 1, index, data };
+}
+
+/** The storages of a host with several workers. */
+export interface StorageSet {
+  /**
+   * Id of this storage: its incarnation when it joined the set. A repair changes
+   * the incarnation, but not this id.
+   */
+  readonly own: string;
+  /** Ids of all storages, by the number of their worker. */
+  readonly all: readonly string[];
+}
+
+/**
+ * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a set of
+ * storages: the CBOR array `[own, all]`.
+ */
+export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
+  const data = encodeCbor([set.own, set.all]);
+  return { type: "command", term: 1, index, data };
+}
+
+/** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
+export type HostRecord =
+  | { readonly group: GroupId; readonly node: MemberId }
+  | { readonly group: GroupId; readonly verdict: Verdict }
+  | StorageSet;
+
+/**
+ * Decodes an entry of {@linkcode TOMBSTONE_GROUP}. Returns `undefined` if it is
+ * malformed.
+ */
+export function parseHostRecord(entry: Entry): HostRecord | undefined {
+  let value: unknown;
+  try {
+    value = entry.type === "command" ? decodeCbor(entry.data) : undefined;
+  } catch {
+    return undefined;
+  }
+  if (!Array.isArray(value)) return undefined;
+  const [own, all] = value;
+  if (Array.isArray(all)) {
+    const isValid = [own, ...all].every((id) => typeof id === "string");
+    return isValid ? { own, all } : undefined;
+  }
+  const [group, number, message] = value;
+  if (![group, number].every(Number.isSafeInteger)) return undefined;
+  if (value.length === 2) return { group, node: number };
+  if (message !== null && typeof message !== "string") return undefined;
+  return { group, verdict: { index: number, message } };
+}

@@ -1,0 +1,58 @@
+/**
+ * Encodes and decodes the row of an unfinished snapshot, so that the
+ * snapshot can be resumed. See `rows.ts` for the format.
+ *
+ * @module
+ */
+import {
+  confStateFromArray,
+  confStateToArray,
+  decodeCbor,
+  encodeCbor,
+} from "../../src/codec/cbor.ts";
+import type { SnapshotMeta } from "../../src/core/types.ts";
+import { isSameBytes } from "../../src/util/bytes.ts";
+
+/** An unfinished snapshot. */
+export interface PartialSnapshot {
+  /** Id that is part of the keys of the stored chunks. */
+  readonly id: number;
+  /** Identifies the exact bytes of the snapshot. */
+  readonly token: string;
+  readonly chunkBytes: number;
+  readonly meta: SnapshotMeta;
+}
+
+/** Encodes the body of a row. */
+export function encodePartial(
+  { id, token, chunkBytes, meta }: PartialSnapshot,
+): Uint8Array {
+  const { index, term, conf } = meta;
+  const parts = [id, token, chunkBytes, index, term, confStateToArray(conf)];
+  return encodeCbor(parts);
+}
+
+/** Decodes the body of a row. Returns `undefined` if it is malformed. */
+export function decodePartial(body: Uint8Array): PartialSnapshot | undefined {
+  const value: unknown = decodeCbor(body);
+  if (!Array.isArray(value)) return undefined;
+  const [id, token, chunkBytes, index, term, conf]: unknown[] = value;
+  if (
+    typeof id !== "number" || typeof token !== "string" ||
+    typeof chunkBytes !== "number" || typeof index !== "number" ||
+    typeof term !== "number"
+  ) return undefined;
+  const meta = { index, term, conf: confStateFromArray(conf) };
+  return { id, token, chunkBytes, meta };
+}
+
+/** True if a partial snapshot has the wanted token and metadata. */
+export function isPartialOf(
+  partial: PartialSnapshot,
+  wanted: { readonly token: string; readonly meta: SnapshotMeta },
+): boolean {
+  return isSameBytes(
+    encodePartial(partial),
+    encodePartial({ ...partial, token: wanted.token, meta: wanted.meta }),
+  );
+}
