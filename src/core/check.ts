@@ -51,9 +51,9 @@ function checkRole(raft: Raft): void {
   );
 }
 
-/** Checks the state of leases, fast failover and sleep. */
+/** Checks the state of leases, fast failover and quiescing. */
 function checkTime(raft: Raft): void {
-  const { config, lease, log, rest, role, suspicion } = raft;
+  const { config, lease, log, quiescence, role, suspicion } = raft;
   assertInvariant(
     lease.ignoreCandidateTicks >= 0 &&
       lease.ignoreCandidateTicks <= config.electionTicks &&
@@ -74,14 +74,14 @@ function checkTime(raft: Raft): void {
     `a ${role} holds back a pre-vote request`,
   );
   assertInvariant(
-    !rest.isAsleep || raft.leader !== null &&
+    !quiescence.isQuiesced || raft.leader !== null &&
         log.commitIndex === log.lastIndex && config.checkQuorum,
-    `a ${role} sleeps with leader ${raft.leader}, last index ${log.lastIndex} and commit index ${log.commitIndex}`,
+    `a ${role} is quiesced with leader ${raft.leader}, last index ${log.lastIndex} and commit index ${log.commitIndex}`,
   );
   assertInvariant(
-    !rest.isAsleep || role === "follower" ||
+    !quiescence.isQuiesced || role === "follower" ||
       (role === "leader" && isSettled(raft)),
-    `a ${role} sleeps although work is left`,
+    `a ${role} is quiesced although work is left`,
   );
 }
 

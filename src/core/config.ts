@@ -149,9 +149,9 @@ export interface CoreConfig {
    */
   readonly priorityTicks: number;
   /**
-   * Idle ticks after which a leader puts its group to sleep. 0 turns this off.
+   * Idle ticks after which a leader quiesces its group. 0 turns this off.
    * Must be at least `electionTicks`, so that the leader has heard from a
-   * quorum in the meantime. The group can sleep even if some members do not
+   * quorum in the meantime. The group can quiesce even if some members do not
    * answer. Requires `checkQuorum`.
    *
    * @default {0}

@@ -146,23 +146,23 @@ export class Preference {
   }
 }
 
-/** Whether this member sleeps, and how long it has been idle. */
-export class Rest {
-  /** Whether this member ignores ticks. Candidates never sleep. */
-  isAsleep = false;
+/** Whether this member is quiesced, and how long it has been idle. */
+export class Quiescence {
+  /** Whether this member ignores ticks. Candidates never quiesce. */
+  isQuiesced = false;
   /** Ticks for which this leader has been idle. */
   idleTicks = 0;
   /** Last index of this leader's log at the last tick. */
   lastIndex = 0;
   /**
-   * Members that did not answer before this leader fell asleep. They may lack
+   * Members that did not answer before this leader quiesced. They may lack
    * entries. Empty while awake, and on followers.
    */
   absent: readonly MemberId[] = NOBODY;
 
-  /** Wakes this member if it sleeps. Restarts the count of idle ticks. */
+  /** Wakes this member if it is quiesced. Restarts the count of idle ticks. */
   end(): void {
-    this.isAsleep = false;
+    this.isQuiesced = false;
     this.idleTicks = 0;
     this.absent = NOBODY;
   }

@@ -317,7 +317,7 @@ export interface Removed extends MessageHeader {
 export type RemovalReason = "removed" | "replacedDisk";
 
 /**
- * An idle leader tells a follower to sleep. The follower stops its election
+ * An idle leader tells a follower to quiesce. The follower stops its election
  * timer if its log ends at `commitIndex`. Later events wake it again.
  */
 export interface Quiesce extends MessageHeader {

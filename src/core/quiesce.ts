@@ -1,18 +1,18 @@
 /**
- * Sleep of idle groups: the members stop their timers and heartbeats until an
+ * Idle groups quiesce: their members stop their timers and heartbeats until an
  * event, such as a message or a call, wakes them (H107).
  *
- * Some members may sleep while others are awake. A follower that missed the
- * leader's request to sleep stays awake. After its election timeout, it asks
- * for pre-votes. This wakes the sleeping members. They refuse the pre-vote,
- * because they still have a leader.
+ * Some members may be quiesced while others are awake. A follower that missed
+ * the leader's request to quiesce stays awake. After its election timeout, it
+ * asks for pre-votes. This wakes the quiesced members. They refuse the
+ * pre-vote, because they still have a leader.
  *
- * A group can fall asleep even if some members do not answer, as long as a
+ * A group can quiesce even if some members do not answer, as long as a
  * quorum answers. A silent voter that was down asks for pre-votes when it
  * returns. But a learner never does this, and a silent member that was only
- * disconnected may be asleep. These members send nothing, although they may lack
- * entries. So the leader remembers the silent members (see `absent`), and the
- * leader's host tries to reach them.
+ * disconnected may be quiesced. These members send nothing, although they may
+ * lack entries. So the leader remembers the silent members (see `absent`), and
+ * the leader's host tries to reach them.
  *
  * @module
  */
@@ -25,19 +25,19 @@ import { jointVote } from "./tracker.ts";
 import type { MemberId } from "./types.ts";
 
 /**
- * Called at every tick of a leader. Puts the group to sleep if it has been idle
+ * Called at every tick of a leader. Quiesces the group if it has been idle
  * for long enough.
  *
- * @returns True if the leader now sleeps.
+ * @returns True if the leader is now quiesced.
  */
 export function maybeQuiesce(raft: Raft): boolean {
-  const { rest, log } = raft;
+  const { quiescence, log } = raft;
   const { quiesceTicks } = raft.config;
   if (quiesceTicks === 0) return false;
-  const isIdle = rest.lastIndex === log.lastIndex && isSettled(raft);
-  rest.lastIndex = log.lastIndex;
-  rest.idleTicks = isIdle ? rest.idleTicks + 1 : 0;
-  if (rest.idleTicks < quiesceTicks) return false;
+  const isIdle = quiescence.lastIndex === log.lastIndex && isSettled(raft);
+  quiescence.lastIndex = log.lastIndex;
+  quiescence.idleTicks = isIdle ? quiescence.idleTicks + 1 : 0;
+  if (quiescence.idleTicks < quiesceTicks) return false;
   for (const [to, { countedIndex }] of raft.tracker.progress) {
     // The receiver of `quiesce` commits its whole log. So do not send `quiesce`
     // to a member that has not acknowledged the leader's whole log: that member
@@ -51,8 +51,8 @@ export function maybeQuiesce(raft: Raft): boolean {
       commitIndex: log.commitIndex,
     });
   }
-  rest.isAsleep = true;
-  rest.absent = raft.tracker.members.filter((id) => isSilent(raft, id));
+  quiescence.isQuiesced = true;
+  quiescence.absent = raft.tracker.members.filter((id) => isSilent(raft, id));
   return true;
 }
 
@@ -62,9 +62,10 @@ export function maybeQuiesce(raft: Raft): boolean {
  * change or transfer may be pending.
  *
  * The leader must have applied all entries. If its state machine fails, the
- * leader stops. The other members would not notice this while they sleep.
+ * leader stops. The other members would not notice this while they are
+ * quiesced.
  *
- * Always false without check-quorum. Without check-quorum, sleeping members
+ * Always false without check-quorum. Without check-quorum, quiesced members
  * could grant pre-votes, and a member that is awake could win an election.
  */
 export function isSettled(raft: Raft): boolean {
@@ -93,24 +94,24 @@ function isSilent({ config, id: self, tracker }: Raft, id: MemberId): boolean {
 }
 
 /**
- * Called when the leader asks a follower to sleep. The follower agrees if its
+ * Called when the leader asks a follower to quiesce. The follower agrees if its
  * log ends at the leader's commit index. Otherwise, it tells the leader that it
  * is awake.
  */
 export function handleQuiesce(raft: Raft, message: Quiesce): void {
-  const { config, log, rest } = raft;
+  const { config, log, quiescence } = raft;
   const agrees = config.quiesceTicks > 0 && config.checkQuorum &&
     log.lastIndex === message.commitIndex;
   if (!agrees) {
-    // This follower may be asleep although it lacks entries, so wake it.
-    rest.end();
+    // This follower may be quiesced although it lacks entries, so wake it.
+    quiescence.end();
     ping(raft, message.from);
     return;
   }
   // This follower has the leader's whole log. Otherwise, the leader would not
-  // have asked it to sleep.
+  // have asked it to quiesce.
   log.commitTo(message.commitIndex);
-  rest.isAsleep = true;
+  quiescence.isQuiesced = true;
 }
 
 /**
@@ -121,19 +122,19 @@ export function handleQuiesce(raft: Raft, message: Quiesce): void {
  * woke it.
  */
 export function wake(raft: Raft, cause: MemberId | null): void {
-  const { rest, leader } = raft;
-  if (!rest.isAsleep) return;
-  rest.end();
-  // If the group stays idle, it sleeps again after two election timeouts. By
+  const { quiescence, leader } = raft;
+  if (!quiescence.isQuiesced) return;
+  quiescence.end();
+  // If the group stays idle, it quiesces again after two election timeouts. By
   // then, the leader knows which members answer. The leader does not wait for
   // the full `quiesceTicks`, because it wakes often while a member is absent.
   const { electionTicks, quiesceTicks } = raft.config;
-  rest.idleTicks = Math.max(0, quiesceTicks - 2 * electionTicks);
+  quiescence.idleTicks = Math.max(0, quiesceTicks - 2 * electionTicks);
   if (raft.role === "leader") {
     raft.electionElapsed = 0;
     raft.heartbeatElapsed = 0;
     for (const [id, progress] of raft.tracker.progress) {
-      // A member that answered before the sleep may be down by now.
+      // A member that answered before the group quiesced may be down by now.
       progress.recentActive = id === raft.id;
     }
     broadcastHeartbeat(raft, 0);
@@ -145,22 +146,22 @@ export function wake(raft: Raft, cause: MemberId | null): void {
  * already in `absent`. A follower wakes only if `peer` is its leader.
  */
 export function wakeWithout(raft: Raft, peer: MemberId): void {
-  const { leader, rest, role } = raft;
+  const { leader, quiescence, role } = raft;
   const isNews = role === "leader"
-    ? !rest.absent.includes(peer)
+    ? !quiescence.absent.includes(peer)
     : peer === leader;
   if (isNews) wake(raft, null);
 }
 
 /**
- * Returns true if a message wakes this sleeping member. Late answers and
+ * Returns true if a message wakes this quiesced member. Late answers and
  * `quiesce` start no new work, so they do not wake it. However, every message
  * from a member in `absent` wakes this member, because the message shows that
  * the absent member has returned. A heartbeat response with `sentAt` 0 is a
  * ping, which also wakes this member.
  */
 export function isWaking(raft: Raft, message: Message): boolean {
-  if (raft.rest.absent.includes(message.from)) return true;
+  if (raft.quiescence.absent.includes(message.from)) return true;
   switch (message.type) {
     case "quiesce":
     case "proposeResponse":

@@ -18,8 +18,8 @@ import {
   Lease,
   Omission,
   Preference,
+  Quiescence,
   ReadOnly,
-  Rest,
   Suspicion,
 } from "./member_state.ts";
 import type { Message, ProposeResponse } from "./message.ts";
@@ -142,8 +142,8 @@ export class Raft {
   isMachineStalled = false;
   /** Whether this leader has tried a transfer since it became stalled. */
   hasHandedOver = false;
-  /** Whether this member sleeps, and how long it has been idle. */
-  readonly rest: Rest = new Rest();
+  /** Whether this member is quiesced, and how long it has been idle. */
+  readonly quiescence: Quiescence = new Quiescence();
   /** What this member knows about removals. */
   readonly departure: Departure = new Departure();
   /** Removes the payloads from entries for witnesses. */
@@ -425,7 +425,7 @@ export class Raft {
     this.lease.isForfeited = false;
     this.suspicion.clear();
     this.preference.reset();
-    this.rest.end();
+    this.quiescence.end();
     this.departure.reset();
     this.pendingConfIndex = 0;
     this.uncommittedBytes = 0;

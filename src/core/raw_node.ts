@@ -193,23 +193,23 @@ export class RawNode {
     return ledAt(this.#raft);
   }
   /**
-   * Whether this member sleeps. A sleeping member ignores ticks, so you can
-   * omit them. Every other call may wake the member, so check this property
+   * Whether this member is quiesced. A quiesced member ignores ticks, so you
+   * can omit them. Every other call may wake the member, so check this property
    * again after each call.
    */
   get quiesced(): boolean {
-    return this.#raft.rest.isAsleep;
+    return this.#raft.quiescence.isQuiesced;
   }
   /**
-   * The members that did not answer when this leader fell asleep; empty while
+   * The members that did not answer when this leader quiesced; empty while
    * the leader is awake. Such a member may lack entries. If the absent member
-   * sleeps too, it does not request the missing entries. So call
+   * is quiesced too, it does not request the missing entries. So call
    * {@linkcode wake} when it is reachable again. Also call {@linkcode wake}
    * from time to time, because the host may not notice that the member is
    * reachable.
    */
   get absent(): readonly MemberId[] {
-    return this.#raft.rest.absent;
+    return this.#raft.quiescence.absent;
   }
 
   /**
@@ -276,7 +276,9 @@ export class RawNode {
     suspectLeader(this.#raft, id);
   }
 
-  /** Wakes this member if it sleeps. A follower then also wakes its leader. */
+  /**
+   * Wakes this member if it is quiesced. A follower then also wakes its leader.
+   */
   wake(): void {
     wake(this.#raft, null);
   }

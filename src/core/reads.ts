@@ -50,7 +50,7 @@ export function requestRead(raft: Raft, context: number): boolean {
  */
 export function takeRead(raft: Raft, request: ReadRequest): boolean {
   const { readOnly, log } = raft;
-  raft.rest.idleTicks = 0;
+  raft.quiescence.idleTicks = 0;
   if (readOnly.count >= raft.config.maxPendingReads) return false;
   if (!raft.committedInTerm) {
     readOnly.held.push(request);

@@ -80,7 +80,7 @@ export interface CoreStatus {
    * without a round of heartbeats.
    */
   readonly leaseUntil: number;
-  /** Whether this member sleeps and needs no ticks. */
+  /** Whether this member is quiesced and needs no ticks. */
   readonly quiesced: boolean;
   /**
    * Whether this member may have lost its log. True for a voter that started
@@ -123,7 +123,7 @@ export function statusOf(raft: Raft): CoreStatus {
     uncommittedBytes: raft.uncommittedBytes,
     pendingReads: raft.readOnly.count,
     leaseUntil: leaseUntil(raft),
-    quiesced: raft.rest.isAsleep,
+    quiesced: raft.quiescence.isQuiesced,
     fresh: raft.fresh,
     stalled: raft.disk.isStalled,
     machineStalled: raft.isMachineStalled,

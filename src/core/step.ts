@@ -80,7 +80,9 @@ export function step(raft: Raft, message: Message): StepResult {
     if (message.type === "propose") answerProposal(raft, message, "notMember");
     return "accepted";
   }
-  if (raft.rest.isAsleep && isWaking(raft, message)) wake(raft, message.from);
+  if (raft.quiescence.isQuiesced && isWaking(raft, message)) {
+    wake(raft, message.from);
+  }
   switch (message.type) {
     case "propose":
     case "readIndex":

@@ -28,7 +28,7 @@ export function tick(raft: Raft, now: number, isMachineStalled: boolean): void {
   raft.now = Math.max(raft.now, Math.floor(now));
   if (!raft.isStalled) raft.hasHandedOver = false;
   raft.isMachineStalled = isMachineStalled;
-  if (raft.rest.isAsleep) return;
+  if (raft.quiescence.isQuiesced) return;
   raft.disk.tick();
   if (raft.lease.ignoreCandidateTicks > 0) raft.lease.ignoreCandidateTicks--;
   if (raft.role === "leader") tickLeader(raft);
@@ -50,7 +50,7 @@ function tickElection(raft: Raft): void {
     raft.leader = null;
     raft.suspicion.clear();
   } else if (raft.config.quiesceTicks > 0 && raft.leader !== null) {
-    // This member cannot campaign. Its leader may be asleep and count this
+    // This member cannot campaign. Its leader may be quiesced and count this
     // member as absent, so wake the leader. Do not reset `electionElapsed`,
     // because this member would then ignore candidates again.
     if (raft.electionElapsed % raft.electionTimeout === 0) {

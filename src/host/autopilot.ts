@@ -133,7 +133,7 @@ const OPTIONS: OptionTable<AutopilotOptions> = {
  * The autopilot makes one change at a time, and removes at most one voter per
  * `goneMs`. The autopilot measures how long each member has been silent. The
  * measurement starts again when the leader or the voters change, and after the
- * leader's process was suspended. The time during which the group sleeps
+ * leader's process was suspended. The time during which the group is quiesced
  * (`quiesceTicks`) does not count.
  *
  * Resolves when the member stops or the signal aborts.
@@ -269,7 +269,7 @@ class Autopilot {
       this.#sights = new Map();
       return;
     }
-    // The members of a sleeping group send nothing.
+    // The members of a quiesced group send nothing.
     if (status.quiesced) return;
     this.#sights = new Map(
       status.members.map(({ id, lastContactMs, lostLog, matchIndex }) => {

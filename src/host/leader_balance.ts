@@ -105,7 +105,7 @@ export class LeaderBalance implements HostObserver {
 
   /**
    * Uses a timer instead of ticks, because a host has no ticks while all its
-   * groups sleep.
+   * groups quiesce.
    */
   #startTimer(): number {
     return this.#options.clock.setTimer(() => this.step(), STEP_MS);

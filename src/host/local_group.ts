@@ -171,7 +171,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
         ? reads.addLeased(query, wait, core.commitIndex)
         : reads.addStale(query, wait);
       if (consistency !== "linearizable") member.serve();
-      // A sleeping member does not check deadlines. So wake it while reads are
+      // A quiesced member does not check deadlines. So wake it while reads are
       // pending, for example during a slow query.
       if (reads.pendingCount > 0) member.wake();
       return answer;

@@ -304,7 +304,8 @@ export class WorkerHost<M extends Machines = Machines>
 
   /**
    * Wakes the other members of a group whose leader has failed. While they
-   * sleep, they do not notice the failure, because this host is still connected.
+   * are quiesced, they do not notice the failure, because this host is still
+   * connected.
    */
   #wakeOthers({ conf, group, id: self, role, term }: GroupStatus): void {
     if (role !== "leader") return;

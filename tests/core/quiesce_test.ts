@@ -6,14 +6,14 @@ import { leaders, Timeline } from "./timeline.ts";
 
 const QUIESCE_TICKS = 20;
 
-/** Creates a group led by member 1 in which all members sleep. */
-function asleep(
+/** Creates a group led by member 1 in which all members are quiesced. */
+function quiescedGroup(
   size = 3,
   options: ClusterOptions = {},
 ): [Cluster, Timeline] {
   const [cluster, time] = idle(size, options);
   time.pass(QUIESCE_TICKS + 1);
-  assertEquals(sleepers(cluster), [...cluster.members.keys()]);
+  assertEquals(quiescedIds(cluster), [...cluster.members.keys()]);
   return [cluster, time];
 }
 
@@ -30,7 +30,7 @@ function idle(
   return [cluster, new Timeline(cluster)];
 }
 
-function sleepers(cluster: Cluster): MemberId[] {
+function quiescedIds(cluster: Cluster): MemberId[] {
   return [...cluster.members.keys()].filter((id) => cluster.node(id).quiesced);
 }
 
@@ -47,18 +47,18 @@ function traffic(cluster: Cluster, time: Timeline, ticks: number): Message[] {
 }
 
 describe("an idle group", () => {
-  it("falls asleep after quiesceTicks, and then ignores ticks", () => {
+  it("quiesces after quiesceTicks, and then ignores ticks", () => {
     const [cluster, time] = idle();
     time.pass(QUIESCE_TICKS);
-    assertEquals(sleepers(cluster), []);
+    assertEquals(quiescedIds(cluster), []);
     time.pass(1);
-    assertEquals(sleepers(cluster), [1, 2, 3]);
+    assertEquals(quiescedIds(cluster), [1, 2, 3]);
     assertEquals(traffic(cluster, time, 1_000), []);
     assertEquals(leaders(cluster), [1]);
     assertEquals(cluster.node(1).status().quiesced, true);
   });
 
-  it("tells followers the commit index when it falls asleep (H31)", () => {
+  it("tells followers the commit index when it quiesces (H31)", () => {
     const [cluster] = idle();
     cluster.drop = (m) => m.type === "appendEntries" && m.commitIndex === 3;
     cluster.node(1).propose([bytes("b")]);
@@ -115,7 +115,7 @@ describe("an idle group", () => {
     cluster.node(1).readIndex(1);
     time.pass(10);
     assertEquals(leaders(cluster), [1]);
-    assertEquals(sleepers(cluster), []);
+    assertEquals(quiescedIds(cluster), []);
   });
 
   it("stays awake during a transfer of leadership", () => {
@@ -125,11 +125,11 @@ describe("an idle group", () => {
     cluster.node(1).transferLeadership(3);
     time.pass(8);
     assertEquals(cluster.node(1).status().transferTarget, 3);
-    assertEquals(sleepers(cluster), []);
+    assertEquals(quiescedIds(cluster), []);
     const [other, timeOfOther] = idle(3, { configs: { 3: { priority: 1 } } });
     timeOfOther.pass(100);
     assertEquals(leaders(other), [3]);
-    assertEquals(sleepers(other), [1, 2, 3]);
+    assertEquals(quiescedIds(other), [1, 2, 3]);
   });
 
   it("restarts its idle time after every write and read", () => {
@@ -143,14 +143,14 @@ describe("an idle group", () => {
       act(cluster.node(1));
       cluster.settle();
       time.pass(QUIESCE_TICKS - 1);
-      assertEquals(sleepers(cluster), []);
+      assertEquals(quiescedIds(cluster), []);
     }
   });
 
   it("stays awake without check-quorum, or if one member has quiesceTicks 0", () => {
     const [cluster, time] = idle(3, { config: { checkQuorum: false } });
     time.pass(3 * QUIESCE_TICKS);
-    assertEquals(sleepers(cluster), []);
+    assertEquals(quiescedIds(cluster), []);
     const [mixed, timeOfMixed] = idle(3, {
       configs: { 3: { quiesceTicks: 0 } },
     });
@@ -175,18 +175,18 @@ describe("an idle group", () => {
     );
   });
 
-  it("falls asleep if it has only one member", () => {
-    const [cluster, time] = asleep(1);
+  it("quiesces if it has only one member", () => {
+    const [cluster, time] = quiescedGroup(1);
     cluster.node(1).propose([bytes("b")]);
     cluster.settle();
     assertEquals(cluster.node(1).commitIndex, 3);
     assertEquals(cluster.node(1).quiesced, false);
     time.pass(QUIESCE_TICKS + 1);
-    assertEquals(sleepers(cluster), [1]);
+    assertEquals(quiescedIds(cluster), [1]);
   });
 });
 
-describe("a sleeping group (H107)", () => {
+describe("a quiesced group (H107)", () => {
   it("wakes after any call to any member, except for a tick", () => {
     const calls: Record<string, (node: RawNode) => void> = {
       wake: (node) => node.wake(),
@@ -206,17 +206,17 @@ describe("a sleeping group (H107)", () => {
     };
     for (const [what, call] of Object.entries(calls)) {
       for (const id of [1, 2]) {
-        const [cluster] = asleep();
+        const [cluster] = quiescedGroup();
         call(cluster.node(id));
         cluster.settle();
-        assertEquals(sleepers(cluster), [], `${what} at ${id}`);
+        assertEquals(quiescedIds(cluster), [], `${what} at ${id}`);
       }
     }
   });
 
   it("immediately answers a write and a read on any member", () => {
     for (const id of [1, 2]) {
-      const [cluster] = asleep();
+      const [cluster] = quiescedGroup();
       cluster.node(id).readIndex(9);
       cluster.node(id).propose([bytes("b")]);
       cluster.settle();
@@ -227,18 +227,18 @@ describe("a sleeping group (H107)", () => {
 
   it("wakes when a member restarts, and keeps its leader", () => {
     for (const id of [2, 3]) {
-      const [cluster, time] = asleep();
+      const [cluster, time] = quiescedGroup();
       cluster.member(id).restart();
       time.until(() => cluster.node(id).leader === 1, 25);
       assertEquals(leaders(cluster), [1]);
       assertEquals(cluster.node(1).term, 1);
       time.pass(2 * QUIESCE_TICKS);
-      assertEquals(sleepers(cluster), [1, 2, 3]);
+      assertEquals(quiescedIds(cluster), [1, 2, 3]);
     }
   });
 
   it("elects a new leader when its leader restarts", () => {
-    const [cluster, time] = asleep();
+    const [cluster, time] = quiescedGroup();
     cluster.member(1).restart();
     time.until(() => leaders(cluster).length === 1, 60);
     cluster.node(2).propose([bytes("b")]);
@@ -251,7 +251,7 @@ describe("a sleeping group (H107)", () => {
   });
 
   it("elects a new leader when the leader's process is reported as ended", () => {
-    const [cluster] = asleep();
+    const [cluster] = quiescedGroup();
     cluster.drop = (m) => m.from === 1 || m.to === 1;
     cluster.node(2).suspectLeader(1);
     cluster.node(3).suspectLeader(1);
@@ -259,8 +259,8 @@ describe("a sleeping group (H107)", () => {
     assertEquals(leaders(cluster).filter((id) => id !== 1).length, 1);
   });
 
-  it("makes a sleeping leader step down if the other members have elected a new one", () => {
-    const [cluster, time] = asleep();
+  it("makes a quiesced leader step down if the other members have elected a new one", () => {
+    const [cluster, time] = quiescedGroup();
     cluster.drop = (m) => m.from === 1 || m.to === 1;
     cluster.node(2).wake();
     time.until(() => leaders(cluster).length === 2, 60);
@@ -275,13 +275,13 @@ describe("a sleeping group (H107)", () => {
       const [cluster, time] = idle();
       cluster.drop = (m) => m.type === "quiesce" && m.to === lost;
       time.pass(QUIESCE_TICKS + 1);
-      assertEquals(sleepers(cluster), [1, 2, 3].filter((id) => id !== lost));
+      assertEquals(quiescedIds(cluster), [1, 2, 3].filter((id) => id !== lost));
       cluster.drop = () => false;
       time.pass(25);
       assertEquals(leaders(cluster), [1]);
       assertEquals(cluster.node(lost).term, 1);
       time.pass(QUIESCE_TICKS);
-      assertEquals(sleepers(cluster), [1, 2, 3]);
+      assertEquals(quiescedIds(cluster), [1, 2, 3]);
     }
   });
 
@@ -294,10 +294,10 @@ describe("a sleeping group (H107)", () => {
     cluster.settle();
     cluster.drop = (m) => m.type === "quiesce" && m.to === 3;
     time.pass(QUIESCE_TICKS + 2);
-    assertEquals(sleepers(cluster), [1, 2]);
+    assertEquals(quiescedIds(cluster), [1, 2]);
     cluster.drop = () => false;
     time.pass(2 * QUIESCE_TICKS + 5);
-    assertEquals(sleepers(cluster), [1, 2, 3]);
+    assertEquals(quiescedIds(cluster), [1, 2, 3]);
   });
 
   it("keeps a follower awake if its log differs from the leader's", () => {
@@ -323,7 +323,7 @@ describe("a sleeping group (H107)", () => {
   });
 
   it("wakes after a ping, but not after a late answer to a heartbeat", () => {
-    const [cluster, time] = asleep();
+    const [cluster, time] = quiescedGroup();
     const answer: Message = {
       type: "heartbeatResponse",
       from: 2,
@@ -341,7 +341,7 @@ describe("a sleeping group (H107)", () => {
   });
 
   it("gives a woken leader a full election timeout to hear from a quorum", () => {
-    const [cluster, time] = asleep();
+    const [cluster, time] = quiescedGroup();
     cluster.drop = (m) => m.to === 1;
     cluster.node(1).wake();
     time.pass(9);
@@ -350,22 +350,22 @@ describe("a sleeping group (H107)", () => {
     assertEquals(cluster.node(1).role, "follower");
   });
 
-  it("falls asleep two election timeouts after a wake-up if there is nothing to do", () => {
+  it("quiesces two election timeouts after a wake-up if there is nothing to do", () => {
     const [cluster, time] = idle(3, { config: { quiesceTicks: 100 } });
     cluster.drop = (m) => m.to === 3 || m.from === 3;
     time.pass(150);
-    assertEquals(sleepers(cluster), [1, 2]);
+    assertEquals(quiescedIds(cluster), [1, 2]);
     assertEquals(cluster.node(1).absent, [3]);
     cluster.node(1).wake();
     time.pass(10);
-    assertEquals(sleepers(cluster), []);
+    assertEquals(quiescedIds(cluster), []);
     time.pass(11);
-    assertEquals(sleepers(cluster), [1, 2]);
+    assertEquals(quiescedIds(cluster), [1, 2]);
     assertEquals(cluster.node(1).absent, [3]);
   });
 
   it("refuses pre-votes like a group that is awake (H05)", () => {
-    const [cluster] = asleep();
+    const [cluster] = quiescedGroup();
     cluster.drop = (m) => m.to === 1 || m.from === 1;
     cluster.node(2).step({
       type: "requestPreVote",
@@ -385,7 +385,7 @@ describe("a group with a member that does not answer (H107)", () => {
   const PATIENCE = 10 + QUIESCE_TICKS + 1;
 
   /**
-   * Creates a group in which member 3 is gone and the others fell asleep after
+   * Creates a group in which member 3 is gone and the others quiesced after
    * a write.
    */
   function without3(): [Cluster, Timeline] {
@@ -393,12 +393,12 @@ describe("a group with a member that does not answer (H107)", () => {
     cluster.drop = (m) => m.from === 3 || m.to === 3;
     cluster.node(1).propose([bytes("b")]);
     time.pass(PATIENCE, [1, 2]);
-    assertEquals(sleepers(cluster), [1, 2]);
+    assertEquals(quiescedIds(cluster), [1, 2]);
     assertEquals(cluster.node(1).absent, [3]);
     return [cluster, time];
   }
 
-  it("sleeps if a quorum has all entries", () => {
+  it("quiesces if a quorum has all entries", () => {
     const [cluster, time] = without3();
     assertEquals(cluster.node(2).commitIndex, 3);
     const sent: Message[] = [];
@@ -407,7 +407,7 @@ describe("a group with a member that does not answer (H107)", () => {
     assertEquals(sent, []);
   });
 
-  it("sleeps even if a joining member never answers", () => {
+  it("quiesces even if a joining member never answers", () => {
     const [cluster, time] = idle();
     cluster.node(1).proposeConfChange({
       transition: "simple",
@@ -415,7 +415,7 @@ describe("a group with a member that does not answer (H107)", () => {
     });
     time.pass(2 * QUIESCE_TICKS);
     assertEquals(cluster.node(1).conf.staging, [4]);
-    assertEquals(sleepers(cluster), [1, 2, 3]);
+    assertEquals(quiescedIds(cluster), [1, 2, 3]);
   });
 
   it("stays awake without a quorum", () => {
@@ -425,7 +425,7 @@ describe("a group with a member that does not answer (H107)", () => {
       const left = Array.from({ length: size - gone }, (_, i) => i + 1);
       for (let tick = 0; tick < 3 * PATIENCE; tick++) {
         time.pass(1, left);
-        assertEquals(sleepers(cluster), [], `${gone} of ${size} are gone`);
+        assertEquals(quiescedIds(cluster), [], `${gone} of ${size} are gone`);
       }
       assertEquals(leaders(cluster), []);
     }
@@ -437,7 +437,7 @@ describe("a group with a member that does not answer (H107)", () => {
       m.from === 5 || m.to === 5 || m.type === "appendEntries" && m.to === 4;
     cluster.node(1).propose([bytes("b")]);
     time.pass(3 * PATIENCE, [1, 2, 3, 4]);
-    assertEquals(sleepers(cluster), []);
+    assertEquals(quiescedIds(cluster), []);
     assertEquals(cluster.node(1).commitIndex, 3);
   });
 
@@ -448,16 +448,16 @@ describe("a group with a member that does not answer (H107)", () => {
     time.until(() => cluster.node(3).commitIndex === 3, 25);
     assertEquals([leaders(cluster), cluster.node(1).term], [[1], 1]);
     time.pass(PATIENCE);
-    assertEquals(sleepers(cluster), [1, 2, 3]);
+    assertEquals(quiescedIds(cluster), [1, 2, 3]);
     assertEquals(cluster.node(1).absent, []);
   });
 
-  it("sends a sleeping member its missing entries as soon as the leader wakes", () => {
-    const [cluster, time] = asleep();
+  it("sends a quiesced member its missing entries as soon as the leader wakes", () => {
+    const [cluster, time] = quiescedGroup();
     cluster.drop = (m) => m.from === 3 || m.to === 3;
     cluster.node(2).propose([bytes("b")]);
     time.pass(PATIENCE);
-    assertEquals(sleepers(cluster), [1, 2, 3]);
+    assertEquals(quiescedIds(cluster), [1, 2, 3]);
     assertEquals(cluster.node(3).lastIndex, 2);
     assertEquals(cluster.node(1).absent, [3]);
     cluster.drop = () => false;
@@ -466,7 +466,7 @@ describe("a group with a member that does not answer (H107)", () => {
     time.pass(1);
     assertEquals(cluster.node(3).commitIndex, 3);
     time.pass(PATIENCE);
-    assertEquals(sleepers(cluster), [1, 2, 3]);
+    assertEquals(quiescedIds(cluster), [1, 2, 3]);
     assertEquals(cluster.node(1).absent, []);
   });
 
@@ -485,18 +485,18 @@ describe("a group with a member that does not answer (H107)", () => {
     assertEquals(cluster.node(1).quiesced, false);
   });
 
-  it("stays asleep after another report that the member is unreachable", () => {
+  it("stays quiesced after another report that the member is unreachable", () => {
     const [cluster] = without3();
     for (const id of [1, 2]) {
       cluster.node(id).reportUnreachable(3);
       cluster.node(id).suspectLeader(3);
     }
-    assertEquals(sleepers(cluster), [1, 2]);
+    assertEquals(quiescedIds(cluster), [1, 2]);
     cluster.node(1).reportUnreachable(2);
-    assertEquals(sleepers(cluster), [2]);
+    assertEquals(quiescedIds(cluster), [2]);
   });
 
-  it("loses no entry if the sleeping leader fails and the member returns", () => {
+  it("loses no entry if the quiesced leader fails and the member returns", () => {
     const [cluster, time] = without3();
     cluster.drop = (m) => m.from === 1 || m.to === 1;
     cluster.member(3).restart();
@@ -505,14 +505,14 @@ describe("a group with a member that does not answer (H107)", () => {
     assertEquals(commands(cluster.member(3).applied), ["a", "b"]);
   });
 
-  it("lets the lease expire while the leader sleeps, because there may be a new leader", () => {
+  it("lets the lease expire while the leader is quiesced, because there may be a new leader", () => {
     const [cluster, time] = idle(3, { config: { leaseMs: 400 } });
     cluster.drop = (m) => m.from === 3 || m.to === 3;
     time.pass(PATIENCE, [1, 2]);
-    assertEquals(sleepers(cluster), [1, 2]);
+    assertEquals(quiescedIds(cluster), [1, 2]);
     const { leaseUntil } = cluster.node(1);
     assert(leaseUntil <= time.now + 400, `${leaseUntil} at ${time.now}`);
-    // Only the old leader is isolated. It continues to sleep.
+    // Only the old leader is isolated. It stays quiesced.
     cluster.drop = (m) => m.from === 1 || m.to === 1;
     cluster.member(3).restart();
     time.until(() => leaders(cluster).length === 2, 100);

@@ -417,7 +417,7 @@ describe("runAutopilot() when it cannot know how long a member is gone", () => {
       }));
   }
 
-  it("removes no member of a sleeping group, and does not wake the group", () =>
+  it("removes no member of a quiesced group, and does not wake the group", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world, VOTERS, { quiesceTicks: 20 });
       trial.run();
@@ -425,7 +425,7 @@ describe("runAutopilot() when it cannot know how long a member is gone", () => {
       const sent = world.network.sent.length;
       await world.advance(10 * GONE_MS);
       assertEquals(world.network.sent.length, sent);
-      // After the sleep, the first messages of this member are late.
+      // After waking, the first messages of this member are late.
       trial.gone.add((await trial.follower()).id);
       const leader = await trial.leader();
       await world.value(leader.propose("a"));

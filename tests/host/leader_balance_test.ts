@@ -81,7 +81,7 @@ async function countsAfterRollingRestart(
 
 describe("a rolling restart", () => {
   for (const quiesceTicks of [0, 100]) {
-    const which = quiesceTicks === 0 ? "many groups" : "many sleeping groups";
+    const which = quiesceTicks === 0 ? "many groups" : "many quiesced groups";
     it(`leaves the leaders of ${which} spread over the hosts`, () =>
       withWorld(3, async (world) => {
         const options = { count: 6, priority: 0, quiesceTicks };

@@ -1,15 +1,15 @@
 /**
  * Symptom: the only voter of a group promoted its only learner and crashed.
  * After the restart, the voter campaigned forever, but never got the vote of
- * the promoted member (simulator seed 226, with groups that may sleep).
+ * the promoted member (simulator seed 226, with groups that may quiesce).
  *
  * Cause: the learner pinged its leader after each random election timeout, in
- * case the leader was asleep. Each ping reset the learner's timer. A member
+ * case the leader was quiesced. Each ping reset the learner's timer. A member
  * that knows a leader answers candidates only if its timer has reached the
  * minimum election timeout. If the random timeout was equal to the minimum, the
  * ping always reset the timer first. So the learner ignored all candidates.
  *
- * Why no test found it: the tests for sleeping groups have no learners, or the
+ * Why no test found it: the tests for quiesced groups have no learners, or the
  * leader answers the ping.
  */
 import { describe, it } from "node:test";
@@ -53,7 +53,7 @@ function sent(core: RawNode): Message[] {
   return messages;
 }
 
-describe("a learner in a group that may sleep", () => {
+describe("a learner in a group that may quiesce", () => {
   it("answers candidates if it has had no leader for an election timeout", () => {
     const core = newLearner();
     core.step({

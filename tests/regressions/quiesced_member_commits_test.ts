@@ -2,7 +2,7 @@
  * Symptom: after a partition, a member applied commands that its group had
  * never committed, and missed committed ones.
  *
- * Cause: a leader can put its group to sleep while some members are
+ * Cause: a leader can quiesce its group while some members are
  * disconnected. The leader's message told even those members to commit their
  * whole log if it was as long as the leader's log. This is correct only for
  * members that have acknowledged all entries. The others may have entries of an
@@ -10,14 +10,14 @@
  *
  * Why no test found it: the bug occurs only if the logs have the same length.
  * Also, the first message after the partition must be the one that puts the
- * group to sleep.
+ * group to quiesce.
  */
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { bytes, Cluster, commands } from "../core/cluster.ts";
 import { leaders, Timeline } from "../core/timeline.ts";
 
-it("a disconnected member does not commit its own entries when the group falls asleep", () => {
+it("a disconnected member does not commit its own entries when the group quiesces", () => {
   const cluster = new Cluster(3, { config: { quiesceTicks: 20 } });
   const time = new Timeline(cluster);
   cluster.elect(1);

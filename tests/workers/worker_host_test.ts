@@ -439,7 +439,7 @@ describe("WorkerHost with one member", () => {
   });
 
   for (const failing of ["thread", "storage"]) {
-    it(`wakes a sleeping group if the ${failing} of its leader fails`, async () => {
+    it(`wakes a quiesced group if the ${failing} of its leader fails`, async () => {
       let isBroken = false;
       const onFlush = () => {
         if (isBroken) throw new Error("The disk is broken");

@@ -8,7 +8,7 @@ import type { KvGroup } from "../http/store.ts";
 
 /**
  * Number of groups that change their members at the same time. While a group
- * waits for a new voter, it cannot sleep.
+ * waits for a new voter, it cannot quiesce.
  */
 const MAX_PARALLEL = 16;
 

@@ -175,7 +175,7 @@ const GAUGES: readonly Gauge[] = [
     "member_last_contact_seconds",
     "Time since the last message from the other member, if one of the two is the leader.",
     // Two followers exchange messages only during elections, and the members of
-    // a sleeping group exchange none.
+    // a quiesced group exchange none.
     (status) =>
       ofOthers(
         status,

@@ -363,7 +363,7 @@ export class Memberships {
     }
     const mustWait = running.stage === "catchingUp" && core.role === "leader" &&
       this.#lagging(running).length > 0;
-    // Wake the group: a sleeping leader would not notice that a new voter has
+    // Wake the group: a quiesced leader would not notice that a new voter has
     // started.
     if (mustWait) core.wake();
     else this.#propose(running, changeOf(steps, conf, options), "final");

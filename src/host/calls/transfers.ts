@@ -217,7 +217,7 @@ export class Transfers {
     } else if (core.role === "leader" && !this.#options.isAlive(target)) {
       // During a transfer, the group accepts no writes. So do not start it while
       // the target may be down: `tick` starts it when the target answers. A
-      // sleeping leader sends no heartbeats, so wake it.
+      // quiesced leader sends no heartbeats, so wake it.
       core.wake();
     } else {
       transfer.to = target;

@@ -69,7 +69,7 @@ export interface Participant {
   /** True if a turn will call {@linkcode applySlice}. Set by the engine. */
   applying: boolean;
   /** True if the member needs no ticks until a message or a call wakes it. */
-  readonly isAsleep: boolean;
+  readonly isQuiesced: boolean;
   /**
    * The members that did not respond to this leader of a quiesced group. If
    * there are any, the engine calls {@linkcode checkAbsentMembers} from time to
@@ -337,7 +337,7 @@ export class HostEngine implements TransportHandler {
     if (this.#members.get(member.group) !== member) return;
     this.#members.delete(member.group);
     this.#incomplete.delete(member);
-    this.#letSleep(member);
+    this.#letQuiesce(member);
     const { group, id } = member;
     this.events.emit({ type: "stopped", group, id, reason });
   }
@@ -494,7 +494,7 @@ export class HostEngine implements TransportHandler {
     this.#marked.push(member);
   }
 
-  #letSleep(member: Participant): void {
+  #letQuiesce(member: Participant): void {
     this.#awake.delete(member);
     if (this.#awake.size === 0) this.#ticker.stop();
   }
@@ -537,7 +537,7 @@ export class HostEngine implements TransportHandler {
         member.collect(now);
         this.#maybeApplyLater(member);
         this.#noteAbsentMembers(member);
-        if (member.isAsleep) this.#letSleep(member);
+        if (member.isQuiesced) this.#letQuiesce(member);
       } catch (error) {
         member.fail(error);
       }
@@ -603,7 +603,7 @@ export class HostEngine implements TransportHandler {
       });
     this.storageFailure = failure;
     for (const member of [...this.#members.values()]) member.fail(failure);
-    // Otherwise, the other hosts would wait for the members of sleeping groups.
+    // Otherwise, the other hosts would wait for the members of quiesced groups.
     void this.#options.transport.close().catch(() => {});
   }
 }

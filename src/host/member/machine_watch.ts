@@ -57,7 +57,7 @@ export class MachineWatch {
     this.#applier = applier;
   }
 
-  /** True while the watch needs ticks, even if the group sleeps. */
+  /** True while the watch needs ticks, even if the group is quiesced. */
   get isWatching(): boolean {
     return this.#ticks > 0 || this.#options.runner.pending !== undefined;
   }

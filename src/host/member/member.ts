@@ -227,7 +227,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.memberships.pendingCount;
   }
 
-  get isAsleep(): boolean {
+  get isQuiesced(): boolean {
     if (this.isStopped) return true;
     return this.core.quiesced && this.pendingCount === 0 &&
       this.#stopping === null && !this.machineWatch.isWatching;

@@ -110,7 +110,7 @@ export class Timeouts<C, R> {
       now,
     );
     if (commands.length === 0 || pausedUntil > now) return;
-    // Only the leader proposes the commands. Wake the group, because a sleeping
+    // Only the leader proposes the commands. Wake the group, because a quiesced
     // follower does not notice that its leader has failed.
     if (leadership === undefined) return core.wake();
     // Until a new leader has applied an entry of its own term, its machine may

@@ -136,7 +136,7 @@ export class SnapshotTaker {
   #failures = 0;
   /**
    * Starts the next attempt after a failure; otherwise `null`. This is a timer,
-   * because a sleeping group has no ticks.
+   * because a quiesced group has no ticks.
    */
   #retryTimer: number | null = null;
   /** Set if the storage does not support snapshots. */
@@ -340,7 +340,7 @@ export class SnapshotTaker {
   }
 
   /**
-   * Reports a snapshot that makes no progress. Uses a timer, because a sleeping
+   * Reports a snapshot that makes no progress. Uses a timer, because a quiesced
    * group has no ticks.
    */
   #watch(run: Run): void {

@@ -150,7 +150,7 @@ export class SimGroup {
   }
 
   /**
-   * Whether due commands may have kept the group awake. A group falls asleep
+   * Whether due commands may have kept the group awake. A group quiesces
    * `quiesceTicks` after its last entry, which may be a comparison of the states.
    * The factor 2 allows for slow clocks and disks.
    */

@@ -69,8 +69,8 @@ export async function runLiveness(
   if (tailShape(options) === "hungLeader") await serveWithHungMachine(world);
   await converge(world, "after a write");
   await awaitPreferred(world);
-  await sleepWithoutOne(world);
-  await converge(world, "after a sleep, without a write");
+  await quiesceWithoutOne(world);
+  await converge(world, "after quiescing, without a write");
   await awaitCalls(world);
   for (const { changes } of groups) changes.check();
 }
@@ -571,11 +571,11 @@ function describePreferred(group: SimGroup): string {
  * reconnects the host. The groups must then find the host again without a new
  * write. Does nothing if the options of the run prevent quiescence.
  */
-async function sleepWithoutOne(world: Simulation): Promise<void> {
+async function quiesceWithoutOne(world: Simulation): Promise<void> {
   const { groups, hosts, marks, network, options: { core, flags } } = world;
-  const maySleep = (core.quiesceTicks ?? 0) > 0 &&
+  const mayQuiesce = (core.quiesceTicks ?? 0) > 0 &&
     flags.flat().every(({ checkQuorum }) => checkQuorum !== false);
-  if (!maySleep) return;
+  if (!mayQuiesce) return;
   const limitMs = patienceMs(world);
   /** Waits until `holds` was true once for each group. */
   const untilEach = (
@@ -594,12 +594,12 @@ async function sleepWithoutOne(world: Simulation): Promise<void> {
       },
     });
   };
-  const isAsleep = (group: SimGroup, round: number) =>
+  const isQuiesced = (group: SimGroup, round: number) =>
     group.leader()?.core?.quiesced === true ||
     // At the time limit, accept a group that due commands keep awake.
     round * world.electionMs >= limitMs && group.isKeptAwake;
-  await untilEach("some groups are awake although idle", isAsleep);
-  marks.hit("tailAsleep");
+  await untilEach("some groups are awake although idle", isQuiesced);
+  marks.hit("tailQuiesced");
   const lost = hosts.find((host) =>
     host.isRunning &&
     groups.every((group) =>
@@ -631,11 +631,11 @@ async function sleepWithoutOne(world: Simulation): Promise<void> {
   await untilEach(
     "some groups are awake because one member is unreachable",
     (group, round) =>
-      isAsleep(group, round) &&
+      isQuiesced(group, round) &&
       (isUndisturbed(group) || group.leader()?.id !== lost.id),
   );
   network.heal(links);
-  marks.hit("tailSleptWithoutOne");
+  marks.hit("tailQuiescedWithoutOne");
 }
 
 async function awaitCalls(world: Simulation): Promise<void> {

@@ -273,7 +273,7 @@ export class SimMember implements MemberView {
       suspect();
     });
     around(node, "wake", (wake) => {
-      if (node.absent.length > 0) marks.hit("sleptWithoutMember");
+      if (node.absent.length > 0) marks.hit("quiescedWithoutMember");
       wake();
     });
     around(node, "dropLease", (drop) => {

@@ -203,7 +203,7 @@ describe("RaftMetrics", () => {
     ]);
   });
 
-  it("shows no time since the last message in a sleeping group", () => {
+  it("shows no time since the last message in a quiesced group", () => {
     const metrics = new RaftMetrics();
     for (const quiesced of [false, true]) {
       const status = { leader: 2, members: [follower(2)], quiesced };

@@ -51,7 +51,7 @@ async function holds(
 }
 
 describe("changeMembership()", () => {
-  it("notices that a new voter has started, even if the group sleeps meanwhile (H107)", () =>
+  it("notices that a new voter has started, even if the group quiesces meanwhile (H107)", () =>
     withWorld(4, async (world) => {
       const options = { members: FOUNDERS, quiesceTicks: 20 };
       const { leader } = await world.ledGroup(options);

@@ -403,7 +403,7 @@ describe("Relaying", () => {
         assert(frames.filter(isRelayed).length < 60);
         assertEquals(leader.status().role, "leader");
         if (quiesceTicks === 0) return;
-        await world.until("the group sleeps", () => leader.status().quiesced);
+        await world.until("the group quiesces", () => leader.status().quiesced);
       }));
   }
 

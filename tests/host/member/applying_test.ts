@@ -303,7 +303,7 @@ function participant(group: number, parts: Partial<Participant>): Participant {
     },
     marked: false,
     applying: false,
-    isAsleep: false,
+    isQuiesced: false,
     absent: [],
     pendingCount: 0,
     hasApplies: false,

@@ -120,7 +120,7 @@ describe("a leader whose apply() never returns (H20)", () => {
 
   it("hands over in a group that can quiesce", () =>
     withMachines(3, async (scene) => {
-      await scene.world.until("asleep", () => scene.leader.status().quiesced);
+      await scene.world.until("quiesced", () => scene.leader.status().quiesced);
       await hangLeader(scene);
     }, { quiesceTicks: 10 }));
 

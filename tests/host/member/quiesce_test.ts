@@ -22,7 +22,7 @@ const GONE = {
 } as const;
 
 /** Starts a group and waits until it is quiesced. */
-async function asleep(world: World): Promise<{
+async function quiescedGroup(world: World): Promise<{
   readonly leader: TestGroup;
   readonly follower: TestGroup;
   readonly members: readonly TestGroup[];
@@ -56,12 +56,12 @@ function tellGone(world: World, gone: TestGroup, to: TestGroup): void {
 describe("a quiesced group", () => {
   it("sends nothing, runs no turn and has no timer", () =>
     withWorld(3, async (world) => {
-      await asleep(world);
+      await quiescedGroup(world);
     }));
 
   it("wakes for a proposal on any member, and is quiesced again", () =>
     withWorld(3, async (world) => {
-      const { leader, follower } = await asleep(world);
+      const { leader, follower } = await quiescedGroup(world);
       const { term } = leader.status();
       await world.value(follower.propose("b"));
       assertEquals(await world.value(leader.read(null)), ["a", "b"]);
@@ -80,7 +80,7 @@ describe("a quiesced group", () => {
   ) {
     it(`replaces a silent leader after a follower has refused a ${what}`, () =>
       withWorld(3, async (world) => {
-        const { follower, leader, members } = await asleep(world);
+        const { follower, leader, members } = await quiescedGroup(world);
         world.network.isolate(addressOf(leader.id));
         const error = await world.error(call(follower));
         assert(isRaftError(error, "notLeader"), String(error));
@@ -90,7 +90,7 @@ describe("a quiesced group", () => {
 
   it("wakes for a read on any member", () =>
     withWorld(3, async (world) => {
-      const { leader, follower } = await asleep(world);
+      const { leader, follower } = await quiescedGroup(world);
       assertEquals(await world.value(follower.read(null)), ["a"]);
       await world.advance(60 * TICK_MS);
       await assertSilent(world);
@@ -99,7 +99,7 @@ describe("a quiesced group", () => {
 
   it("transfers the leadership before its leader stops", () =>
     withWorld(3, async (world) => {
-      const { leader, members } = await asleep(world);
+      const { leader, members } = await quiescedGroup(world);
       const { term } = leader.status();
       await world.value(leader.stop());
       const others = members.filter((member) => member !== leader);
@@ -112,7 +112,7 @@ describe("a quiesced group", () => {
 
   it("elects another leader when its leader's process has ended (H107)", () =>
     withWorld(3, async (world) => {
-      const { leader, members } = await asleep(world);
+      const { leader, members } = await quiescedGroup(world);
       await world.value(world.place(leader.id).host.stop());
       const others = members.filter((member) => member !== leader);
       for (const other of others) tellGone(world, leader, other);
@@ -135,7 +135,7 @@ describe("a quiesced group", () => {
 
   it("keeps its leader when a follower restarts (H107)", () =>
     withWorld(3, async (world) => {
-      const { leader, follower } = await asleep(world);
+      const { leader, follower } = await quiescedGroup(world);
       const { term } = leader.status();
       const again = await world.restart(follower.id, new Journal(), QUIET);
       await world.until("the follower is ready", () => again.status().ready);
@@ -158,7 +158,7 @@ describe("quiesced groups with a missing member (H107)", () => {
   async function leftBehind(
     world: World,
   ): Promise<readonly [leader: TestGroup, follower: TestGroup]> {
-    const { leader, follower } = await asleep(world);
+    const { leader, follower } = await quiescedGroup(world);
     world.network.isolate(addressOf(follower.id));
     await world.value(leader.propose("b"));
     await world.until(

@@ -285,7 +285,7 @@ describe("StateMachine.dueCommands", () => {
       assert(last.reason.message.includes("the alarms broke"));
     }));
 
-  it("wakes a sleeping group, even if its leader is gone", () =>
+  it("wakes a quiesced group, even if its leader is gone", () =>
     withWorld(3, async (world) => {
       const players = await start(world, { quiesceTicks: 20 });
       const [leader, ...others] = players;
@@ -294,12 +294,12 @@ describe("StateMachine.dueCommands", () => {
         leader.member.proposeAll(["set a 5000", "set b 9000"]),
       );
       await world.until(
-        "the group sleeps",
+        "the group quiesces",
         () => players.every(({ member }) => member.status().quiesced),
       );
       await applied(world, leader.machine, "ring a");
       await world.until(
-        "the group sleeps again",
+        "the group quiesces again",
         () => players.every(({ member }) => member.status().quiesced),
       );
       world.network.unplug(addressOf(leader.member.id));

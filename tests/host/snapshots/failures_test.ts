@@ -142,14 +142,14 @@ for (const step of ["snapshot", "chunks"] as const) {
         assert(first < 10, `${counts}`);
       }));
 
-    it("is called again while the group sleeps, but not after the member has stopped", () =>
+    it("is called again while the group is quiesced, but not after the member has stopped", () =>
       withWorld(1, async (world) => {
         const machine = new Fragile(step);
         const options = { snapshotEntries: 10, quiesceTicks: 20 };
         const member = await world.member(1, machine, options);
         await world.leader([member]);
         await write(world, member, lines("a", 10));
-        await world.until("the group sleeps", () => member.status().quiesced);
+        await world.until("the group quiesces", () => member.status().quiesced);
         machine.failsAt = null;
         await world.until(
           "the snapshot is taken",
@@ -159,7 +159,7 @@ for (const step of ["snapshot", "chunks"] as const) {
         assertEquals(world.clock.timerCount, 0);
         machine.failsAt = step;
         await write(world, member, lines("b", 10));
-        await world.until("the group sleeps", () => member.status().quiesced);
+        await world.until("the group quiesces", () => member.status().quiesced);
         assertEquals(world.clock.timerCount, 1);
         await world.value(member.stop());
         assertEquals(world.clock.timerCount, 0);
@@ -312,7 +312,7 @@ describe("a snapshot source", () => {
 });
 
 describe("a snapshot that hangs", () => {
-  it("is reported every minute while the group sleeps, but not after the member has stopped", () =>
+  it("is reported every minute while the group is quiesced, but not after the member has stopped", () =>
     withWorld(1, async (world) => {
       const options = { snapshotEntries: 10, quiesceTicks: 20 };
       const member = await world.member(1, new Journal(), options);
@@ -321,7 +321,7 @@ describe("a snapshot that hangs", () => {
       const disk = world.disk(1);
       disk.holdsChunks = true;
       await write(world, member, lines("a", 10));
-      await world.until("the group sleeps", () => member.status().quiesced);
+      await world.until("the group quiesces", () => member.status().quiesced);
       for (const count of [1, 2]) {
         await world.advance(60_000);
         assertEquals(problemsIn(events).length, count);
@@ -335,7 +335,7 @@ describe("a snapshot that hangs", () => {
       assertEquals(world.clock.timerCount, 0);
       disk.holdsChunks = true;
       await write(world, member, lines("b", 10));
-      await world.until("the group sleeps", () => member.status().quiesced);
+      await world.until("the group quiesces", () => member.status().quiesced);
       assertEquals(world.clock.timerCount, 1);
       await world.value(member.stop());
       assertEquals(world.clock.timerCount, 0);

@@ -26,12 +26,12 @@ const LEFT_OUT: ReadonlySet<string> = new Set([
   "heartbeatElapsed",
   "electionTimeout",
   // These features are off in a search: reads, the detection of hanging disks,
-  // sleep, priorities and witnesses.
+  // quiescing, priorities and witnesses.
   "readOnly",
   "disk",
   "isMachineStalled",
   "hasHandedOver",
-  "rest",
+  "quiescence",
   "preference",
   "omission",
 ]);

@@ -186,23 +186,24 @@ const LEASES: readonly Mutant[] = [
 ];
 
 /** Bugs in quiesced groups and in the detection of hanging disks. */
-const REST: readonly Mutant[] = [
+const QUIESCING: readonly Mutant[] = [
   {
-    id: "sleeper-never-wakes",
+    id: "quiesced-never-wakes",
     hazard: "H107",
-    what: "messages do not wake a sleeping member",
+    what: "messages do not wake a quiesced member",
     tests: ["tests/core/quiesce_test.ts"],
     patches: [{
       file: STEP,
-      find:
-        `if (raft.rest.isAsleep && isWaking(raft, message)) wake(raft, message.from);`,
+      find: `if (raft.quiescence.isQuiesced && isWaking(raft, message)) {
+    wake(raft, message.from);
+  }`,
       replace: ``,
     }],
   },
   {
     id: "proposal-does-not-wake",
     hazard: "H107",
-    what: "a proposal does not wake a sleeping leader",
+    what: "a proposal does not wake a quiesced leader",
     tests: ["tests/core/quiesce_test.ts"],
     patches: [{
       file: RAW_NODE,
@@ -213,9 +214,9 @@ const REST: readonly Mutant[] = [
     }],
   },
   {
-    id: "sleep-without-agreement",
+    id: "quiesce-without-agreement",
     hazard: "H107",
-    what: "a follower sleeps although it has more entries than the leader",
+    what: "a follower quiesces although it has more entries than the leader",
     tests: ["tests/core/quiesce_test.ts"],
     patches: [{
       file: QUIESCE,
@@ -224,14 +225,14 @@ const REST: readonly Mutant[] = [
     }],
   },
   {
-    id: "sleeping-follower-unheard",
+    id: "quiesced-follower-unheard",
     hazard: "H107",
-    what: "a follower that cannot sleep yet does not tell the leader",
+    what: "a follower that cannot quiesce yet does not tell the leader",
     tests: ["tests/core/quiesce_test.ts"],
     patches: [
       {
         file: QUIESCE,
-        find: `rest.end();
+        find: `quiescence.end();
     ping(raft, message.from);`,
         replace: ``,
       },
@@ -255,20 +256,20 @@ const REST: readonly Mutant[] = [
     ],
   },
   {
-    id: "sleep-forgets-absent",
+    id: "quiesce-forgets-absent",
     hazard: "H107",
-    what: "a sleeping leader does not remember which members were absent",
+    what: "a quiesced leader does not remember which members were absent",
     patches: [{
       file: QUIESCE,
       find:
-        `rest.absent = raft.tracker.members.filter((id) => isSilent(raft, id));`,
+        `quiescence.absent = raft.tracker.members.filter((id) => isSilent(raft, id));`,
       replace: ``,
     }],
   },
   {
-    id: "sleep-needs-everybody",
+    id: "quiesce-needs-everybody",
     hazard: "H107",
-    what: "a group cannot sleep while one member is down",
+    what: "a group cannot quiesce while one member is down",
     patches: [{
       file: QUIESCE,
       find: `if (isSilent(raft, id)) continue;`,
@@ -312,4 +313,4 @@ const REST: readonly Mutant[] = [
 ];
 
 /** All mutants of this file. */
-export const TIME: readonly Mutant[] = [...LEASES, ...REST];
+export const TIME: readonly Mutant[] = [...LEASES, ...QUIESCING];
