@@ -145,7 +145,7 @@ function nullable<T>(field: Field<T>): Field<T | null> {
   };
 }
 
-const founding: Field<ConfState | undefined> = {
+const bootstrapConf: Field<ConfState | undefined> = {
   width: 1,
   write(writer, conf) {
     if (conf === undefined) writer.null();
@@ -235,7 +235,7 @@ const LAYOUTS: {
     prevLogTerm: natural,
     commitIndex: natural,
     entries,
-    founding,
+    bootstrapConf,
     recheck: optionalFlag,
   }],
   appendEntriesResponse: [6, {
@@ -250,14 +250,14 @@ const LAYOUTS: {
     round: natural,
     sentAt: natural,
     leaderCommit: optional,
-    stamp: optional,
+    echoedTimestamp: optional,
   }],
   heartbeatResponse: [8, {
     round: natural,
     sentAt: natural,
     leaseMs: natural,
     priority: natural,
-    stamp: optional,
+    timestamp: optional,
   }],
   installSnapshot: [9, { snapshot }],
   timeoutNow: [10, {}],

@@ -53,7 +53,7 @@ function checkRole(raft: Raft): void {
 
 /** Checks the state of leases, fast failover and quiescing. */
 function checkTime(raft: Raft): void {
-  const { config, lease, log, quiescence, role, suspicion } = raft;
+  const { config, lease, log, quiescence, role, failureDetector } = raft;
   assertInvariant(
     lease.ignoreCandidateTicks >= 0 &&
       lease.ignoreCandidateTicks <= config.electionTicks &&
@@ -62,15 +62,15 @@ function checkTime(raft: Raft): void {
   );
   assertInvariant(
     lease.ignoreCandidateTicks === 0 || role !== "preCandidate",
-    "a preCandidate has promised to ignore candidates",
+    "a preCandidate has granted a lease",
   );
   assertInvariant(
-    suspicion.of === null ||
-      (role === "follower" && suspicion.of === raft.leader),
-    `a ${role} that follows ${raft.leader} suspects ${suspicion.of}`,
+    failureDetector.suspect === null ||
+      (role === "follower" && failureDetector.suspect === raft.leader),
+    `a ${role} that follows ${raft.leader} suspects ${failureDetector.suspect}`,
   );
   assertInvariant(
-    suspicion.held === null || role === "follower",
+    failureDetector.held === null || role === "follower",
     `a ${role} holds back a pre-vote request`,
   );
   assertInvariant(

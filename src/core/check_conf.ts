@@ -16,7 +16,7 @@ const VERIFIED = new WeakMap<ConfState, readonly MemberId[]>();
  * are consistent with it.
  */
 export function checkMembership(raft: Raft): void {
-  const { id, role, departure, tracker } = raft;
+  const { id, role, removal, tracker } = raft;
   const { conf } = tracker;
   const members = verifiedMembers(conf);
   assertInvariant(
@@ -29,7 +29,7 @@ export function checkMembership(raft: Raft): void {
     `a witness is ${role}`,
   );
   assertInvariant(
-    role === "follower" || departure.removal === null,
+    role === "follower" || removal.notice === null,
     `a removed member is ${role}`,
   );
   assertInvariant(

@@ -127,7 +127,7 @@ export interface CoreConfig {
   /**
    * Milliseconds for which a follower ignores candidates after each contact
    * with its leader, even after a restart. During this time the leader can
-   * answer reads without asking the followers (thesis §6.4.1). 0 turns leases
+   * serve reads without asking the followers (thesis §6.4.1). 0 turns leases
    * off. Must be shorter than `electionTicks - 2` ticks, even if the members'
    * clocks run at different speeds.
    *
@@ -152,7 +152,7 @@ export interface CoreConfig {
    * Idle ticks after which a leader quiesces its group. 0 turns this off.
    * Must be at least `electionTicks`, so that the leader has heard from a
    * quorum in the meantime. The group can quiesce even if some members do not
-   * answer. Requires `checkQuorum`.
+   * respond. Requires `checkQuorum`.
    *
    * @default {0}
    */

@@ -22,8 +22,8 @@ export type CampaignKind = "preVote" | "election" | "transfer";
  *
  * It must be a voter that may lead, is not the leader (H08) and has a complete
  * log (H80). All committed membership changes must be applied (H77), and the
- * disk and the state machine must work (H20). If the member has promised to
- * ignore candidates, it may campaign only for a leadership transfer.
+ * disk and the state machine must work (H20). If the member has granted a
+ * lease, it may campaign only for a leadership transfer.
  *
  * @returns True if a campaign has started.
  */
@@ -32,7 +32,7 @@ export function maybeCampaign(raft: Raft, kind: CampaignKind): boolean {
   // Terms above 2^53 - 1 cannot be counted exactly.
   if (raft.term >= Number.MAX_SAFE_INTEGER) return false;
   if (raft.log.mayHoldUnappliedConf || raft.isStalled) return false;
-  // This member has promised to vote for no candidate, not even for itself.
+  // The lease that it has granted binds this member's own vote too.
   if (kind !== "transfer" && raft.lease.ignoreCandidateTicks > 0) return false;
   campaign(raft, kind);
   return true;
@@ -85,10 +85,10 @@ function campaign(raft: Raft, kind: CampaignKind): void {
 
 /**
  * Called at every tick of a pre-candidate. Repeats the request for pre-votes
- * once, shortly after the first request, for all voters that have not answered.
- * These voters may have ignored the first request because their last contact
- * with the leader was slightly later than this member's. Without the second
- * request, this member would have to wait for its next election timeout.
+ * once, shortly after the first request, for all voters that have not
+ * responded. These voters may have ignored the first request because their last
+ * contact with the leader was slightly later than this member's. Without the
+ * second request, this member would have to wait for its next election timeout.
  */
 export function repeatPreVotes(raft: Raft): void {
   const { config, electionElapsed, log, profile, term, tracker } = raft;
@@ -132,9 +132,9 @@ function sendVoteRequest(raft: Raft, request: VoteRequest): void {
 }
 
 /**
- * Answers a request for a vote or a pre-vote, even if this member is not a
- * voter. The candidate decides whether the answer counts (H11). A repeated
- * request gets the same answer (H14).
+ * Responds to a request for a vote or a pre-vote, even if this member is not a
+ * voter. The candidate decides whether the response counts (H11). A repeated
+ * request gets the same response (H14).
  */
 export function handleVoteRequest(
   raft: Raft,
@@ -173,9 +173,9 @@ function commitNews({ log, profile }: Raft): { committed?: EntryId } {
 }
 
 /**
- * Adopts the commit index from the answer to a vote request. A committed entry
- * stays committed, so the term of the sender does not matter. Ignores the commit
- * index while this member has a leader, which reports it too.
+ * Adopts the commit index from the response to a vote request. A committed
+ * entry stays committed, so the term of the sender does not matter. Ignores the
+ * commit index while this member has a leader, which reports it too.
  */
 export function learnCommit(
   raft: Raft,
@@ -187,7 +187,7 @@ export function learnCommit(
 }
 
 /**
- * Counts the answer to a vote request, but only if it belongs to the current
+ * Counts the response to a vote request, but only if it belongs to the current
  * campaign (H03).
  */
 export function handleVoteResponse(

@@ -2,7 +2,7 @@
  * Fast failover. If a follower learns that the leader's process has ended, it
  * asks for pre-votes without waiting for its election timeout. All other rules
  * still apply. A leader that is still in contact with a quorum remains leader
- * (thesis §4.2.3, §9.6). Members keep their lease promises.
+ * (thesis §4.2.3, §9.6). Members keep their lease grants.
  *
  * If two members ask for pre-votes at the same time, one of them gives up its
  * campaign, so that they do not split the votes (see `settleTie`).
@@ -23,63 +23,65 @@ const HEARTBEATS_PER_RANK = 2;
 
 /** See `RawNode.suspectLeader`. */
 export function suspectLeader(raft: Raft, id: MemberId): void {
-  const { config, profile, suspicion } = raft;
+  const { config, profile, failureDetector } = raft;
   if (!profile.fastFailover || !config.checkQuorum) return;
   if (raft.role !== "follower" || raft.leader !== id) return;
-  if (suspicion.of === id) return;
-  suspicion.of = id;
-  suspicion.waitTicks = raft.lease.ignoreCandidateTicks +
+  if (failureDetector.suspect === id) return;
+  failureDetector.suspect = id;
+  failureDetector.waitTicks = raft.lease.ignoreCandidateTicks +
     rankOf(raft, raft.id) * HEARTBEATS_PER_RANK * config.heartbeatTicks;
-  answerHeld(raft);
-  if (suspicion.waitTicks === 0) maybeCampaign(raft, "preVote");
+  respondToHeld(raft);
+  if (failureDetector.waitTicks === 0) maybeCampaign(raft, "preVote");
 }
 
 /** See `RawNode.forgetLeader`. */
 export function forgetLeader(raft: Raft): void {
   if (raft.role !== "follower" || raft.config.leaseMs > 0) return;
   raft.leader = null;
-  raft.suspicion.clear();
+  raft.failureDetector.clear();
 }
 
 /**
  * Called at every tick. If the leader has failed, campaigns after this member's
  * delay.
  */
-export function tickSuspicion(raft: Raft): void {
-  const { suspicion } = raft;
-  if (suspicion.of === null || raft.role !== "follower") return;
-  answerHeld(raft);
-  if (suspicion.waitTicks === 0) return;
-  suspicion.waitTicks--;
-  if (suspicion.waitTicks === 0) maybeCampaign(raft, "preVote");
+export function tickFailureDetector(raft: Raft): void {
+  const { failureDetector } = raft;
+  if (failureDetector.suspect === null || raft.role !== "follower") return;
+  respondToHeld(raft);
+  if (failureDetector.waitTicks === 0) return;
+  failureDetector.waitTicks--;
+  if (failureDetector.waitTicks === 0) maybeCampaign(raft, "preVote");
 }
 
 /**
  * Keeps a pre-vote request that this member ignored because it has a leader.
  * The leader may have failed, and the candidate may have noticed the failure
- * first. When this member also notices the failure, it answers the request.
+ * first. When this member also notices the failure, it responds to the request.
  */
 export function holdPreVote(
   raft: Raft,
   message: RequestVote | RequestPreVote,
 ): void {
   if (message.type !== "requestPreVote" || raft.role !== "follower") return;
-  if (raft.profile.fastFailover) raft.suspicion.held = message;
+  if (raft.profile.fastFailover) raft.failureDetector.held = message;
 }
 
 /**
- * Called after this member has answered a pre-vote request. Campaigns
+ * Called after this member has responded to a pre-vote request. Campaigns
  * immediately if this member's log is more up to date than the candidate's and
  * this member directly follows the candidate in the order of `rankOf`.
  */
 export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
-  const { suspicion, lease, log } = raft;
-  if (suspicion.of === null || suspicion.waitTicks === 0) return;
+  const { failureDetector, lease, log } = raft;
+  if (failureDetector.suspect === null || failureDetector.waitTicks === 0) {
+    return;
+  }
   if (raft.role !== "follower" || lease.ignoreCandidateTicks > 0) return;
   const asked = { term: message.lastLogTerm, index: message.lastLogIndex };
   if (log.isUpToDate(asked)) return;
   if (rankOf(raft, raft.id) !== rankOf(raft, message.from) + 1) return;
-  suspicion.waitTicks = 0;
+  failureDetector.waitTicks = 0;
   maybeCampaign(raft, "preVote");
 }
 
@@ -89,7 +91,8 @@ export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
  * prevent this, the member with the less up-to-date log gives up its campaign.
  * If the logs are equal, the member with the greater id gives up.
  *
- * @returns False if this member must not answer the request. In this case, this
+ * @returns False if this member must not respond to the request. In this case,
+ * this
  *   member continues its campaign. The sender gives up its own campaign when it
  *   receives the request of this member.
  */
@@ -110,13 +113,13 @@ export function settleTie(raft: Raft, message: RequestPreVote): boolean {
 }
 
 /**
- * If this member's lease promise has ended, answers the last pre-vote request
+ * If this member's lease grant has ended, responds to the last pre-vote request
  * that it ignored.
  */
-function answerHeld(raft: Raft): void {
-  const { held } = raft.suspicion;
+function respondToHeld(raft: Raft): void {
+  const { held } = raft.failureDetector;
   if (held === null || raft.lease.ignoreCandidateTicks > 0) return;
-  raft.suspicion.held = null;
+  raft.failureDetector.held = null;
   if (held.term <= raft.term) return;
   handleVoteRequest(raft, held);
   maybeTakeTurn(raft, held);
@@ -130,7 +133,7 @@ function answerHeld(raft: Raft): void {
 function rankOf(raft: Raft, id: MemberId): number {
   const { conf } = raft.tracker;
   const heirs = allVoters(conf).filter((voter) =>
-    voter !== raft.suspicion.of && !conf.witnesses.includes(voter)
+    voter !== raft.failureDetector.suspect && !conf.witnesses.includes(voter)
   );
   const place = heirs.indexOf(id);
   return place < 0 ? heirs.length : (place + raft.term) % heirs.length;

@@ -100,8 +100,8 @@ export class Inflights {
     this.#bytes = 0;
   }
 
-  /** Passes the private fields to a visitor. */
-  visit(visitor: StateVisitor): void {
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
     this.#indexes = visitor("indexes", this.#indexes);
     this.#sizes = visitor("sizes", this.#sizes);
     this.#start = visitor("start", this.#start);
@@ -173,7 +173,7 @@ export class BatchSize {
     this.bytes = Math.min(2 * this.bytes, this.#most);
   }
 
-  /** Called when an append has failed or the follower does not answer. */
+  /** Called when an append has failed or the follower does not respond. */
   shrink(): void {
     this.#cutAt = 0;
     this.bytes = Math.max(Math.floor(this.bytes / 2), this.#least);
@@ -184,8 +184,8 @@ export class BatchSize {
     this.#cutAt = 0;
   }
 
-  /** Passes the private fields to a visitor. */
-  visit(visitor: StateVisitor): void {
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
     this.#cutAt = visitor("cutAt", this.#cutAt);
   }
 }
@@ -199,7 +199,7 @@ const MIN_BYTES_PER_TICK = 16 << 10;
 
 /**
  * Estimates whether large appends are still on their way to a follower. Small
- * messages can overtake them, so the answer to a later message does not prove
+ * messages can overtake them, so the response to a later message does not prove
  * that they are lost. If the leader sent the entries again too early, the
  * copies could fill the connection. Has no effect if `adaptiveFlow` is off.
  *
@@ -279,8 +279,8 @@ export class Delivery {
     this.bytes = Math.max(0, this.bytes - this.#bytesPerTick);
   }
 
-  /** Passes the private fields to a visitor. */
-  visit(visitor: StateVisitor): void {
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
     this.#lastIndex = visitor("lastIndex", this.#lastIndex);
     this.#bytesPerTick = visitor("bytesPerTick", this.#bytesPerTick);
   }

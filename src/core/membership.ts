@@ -60,8 +60,8 @@ export function proposeChange(
 
 /**
  * Proposes a membership change that another member forwarded. The sender cannot
- * see whether new voters have caught up. The leader answers `changePending`
- * until they have, and the sender tries again later (H81).
+ * see whether new voters have caught up. The leader responds with
+ * `changePending` until they have, and the sender tries again later (H81).
  */
 export function proposeForwardedChange(
   raft: Raft,
@@ -77,7 +77,7 @@ export function proposeForwardedChange(
   if (!mayCheck || late.length === 0) return proposeChange(raft, proposed);
   // A member of another group never catches up.
   const isForeign = late.some(({ node }) =>
-    progress.get(node)?.pace.isForeign === true
+    progress.get(node)?.catchUp.isForeign === true
   );
   if (isForeign) return "invalidChange";
   // Check for other problems first. If the change is invalid, the sender must
@@ -116,7 +116,7 @@ function isReady(raft: Raft, id: MemberId): boolean {
 function isLive(raft: Raft, id: MemberId): boolean {
   const progress = raft.tracker.progress.get(id);
   return progress !== undefined && !progress.lostLog &&
-    progress.pace.silentTicks < raft.config.electionTicks;
+    progress.catchUp.silentTicks < raft.config.electionTicks;
 }
 
 /** See `RawNode.isCaughtUp`. */
@@ -125,7 +125,7 @@ export function isCaughtUp(raft: Raft, id: MemberId): boolean {
   if (id === raft.id) return true;
   const progress = raft.tracker.progress.get(id);
   return isLive(raft, id) && progress?.state === "replicate" &&
-    progress.pace.isCaughtUp;
+    progress.catchUp.isCaughtUp;
 }
 
 /** See `RawNode.isAlone`. */
@@ -222,7 +222,7 @@ export function restoreSnapshot(raft: Raft, snapshot: SnapshotMeta): void {
   raft.confIndex = snapshot.index;
   raft.receivedSnapshot = snapshot.index;
   raft.firstSentAt = null;
-  raft.departure.lastRemoved = snapshot.conf.removed;
+  raft.removal.lastRemoved = snapshot.conf.removed;
   raft.tracker.switchTo(snapshot.conf, raft.log.lastIndex);
 }
 
@@ -230,7 +230,7 @@ function switchTo(raft: Raft, conf: ConfState): void {
   const { tracker } = raft;
   const before = tracker.conf;
   tracker.switchTo(conf, raft.log.lastIndex);
-  raft.departure.lastRemoved = conf.removed.filter((id) =>
+  raft.removal.lastRemoved = conf.removed.filter((id) =>
     !before.removed.includes(id)
   );
   if (raft.role !== "leader") {

@@ -25,8 +25,8 @@ export interface MessageHeader {
   /**
    * Term of the sender, with these exceptions:
    *
-   * - A pre-vote request has the term in which its sender would campaign. An
-   *   answer that grants the pre-vote has the same term.
+   * - A pre-vote request has the term in which its sender would campaign. A
+   *   response that grants the pre-vote has the same term.
    * - `propose`, `proposeResponse`, `readIndex` and most `removed` messages
    *   belong to no term. Their `term` is 0.
    * - `readIndexResponse` has the term in which the read was confirmed. The
@@ -50,7 +50,7 @@ export interface RequestVote extends MessageHeader {
   readonly transfer: boolean;
 }
 
-/** Answers a {@linkcode RequestVote}. */
+/** Responds to a {@linkcode RequestVote}. */
 export interface RequestVoteResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "requestVoteResponse";
@@ -77,7 +77,7 @@ export interface RequestPreVote extends MessageHeader {
   readonly lastLogTerm: Term;
 }
 
-/** Answers a {@linkcode RequestPreVote}. */
+/** Responds to a {@linkcode RequestPreVote}. */
 export interface RequestPreVoteResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "requestPreVoteResponse";
@@ -103,11 +103,11 @@ export interface AppendEntries extends MessageHeader {
   /** Contiguous entries from `prevLogIndex + 1` on; never modified. */
   readonly entries: readonly Entry[];
   /**
-   * The founding configuration of the group, to which the membership changes in
-   * the log are applied. Present if the append starts at the first entry and
+   * The bootstrap configuration of the group, to which the membership changes
+   * in the log are applied. Present if the append starts at the first entry and
    * the receiver may not know this configuration.
    */
-  readonly founding?: ConfState | undefined;
+  readonly bootstrapConf?: ConfState | undefined;
   /**
    * Present if the receiver has acknowledged `prevLogIndex` in this term, but
    * seems to have lost it. If it rejects this append, it has lost its log.
@@ -115,7 +115,7 @@ export interface AppendEntries extends MessageHeader {
   readonly recheck?: true | undefined;
 }
 
-/** Answers an {@linkcode AppendEntries} or {@linkcode InstallSnapshot}. */
+/** Responds to an {@linkcode AppendEntries} or {@linkcode InstallSnapshot}. */
 export interface AppendEntriesResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "appendEntriesResponse";
@@ -144,9 +144,9 @@ export interface Heartbeat extends MessageHeader {
   /** `min(matchIndex, commitIndex)`, so never more than the follower has. */
   readonly commitIndex: LogIndex;
   /**
-   * The read round that the answer confirms (thesis §6.4); 0 for none. Each
-   * round number is used only once in a term, so a late answer cannot confirm a
-   * newer read.
+   * The read round that the response confirms (thesis §6.4); 0 for none. Each
+   * round number is used only once in a term, so a late response cannot confirm
+   * a newer read.
    */
   readonly round: number;
   /**
@@ -162,14 +162,14 @@ export interface Heartbeat extends MessageHeader {
    */
   readonly leaderCommit?: LogIndex | undefined;
   /**
-   * A stamp from the receiver's answer to an earlier heartbeat; absent or 0 if
-   * there is none yet. All writes that were acknowledged before the receiver
-   * created the stamp have an index of at most `leaderCommit`.
+   * The `timestamp` of the receiver's response to an earlier heartbeat; absent
+   * or 0 if there is none yet. All writes that were acknowledged before the
+   * receiver created it have an index of at most `leaderCommit`.
    */
-  readonly stamp?: number | undefined;
+  readonly echoedTimestamp?: number | undefined;
 }
 
-/** Answers a {@linkcode Heartbeat}. */
+/** Responds to a {@linkcode Heartbeat}. */
 export interface HeartbeatResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "heartbeatResponse";
@@ -178,19 +178,19 @@ export interface HeartbeatResponse extends MessageHeader {
   /** `sentAt` of the heartbeat. */
   readonly sentAt: number;
   /**
-   * The sender promises to ignore candidates for this many milliseconds after
-   * it received the heartbeat, measured by its own clock. 0 if it promises
-   * nothing.
+   * The lease that the sender grants: it ignores candidates for this many
+   * milliseconds after it received the heartbeat, measured by its own clock. 0
+   * if it grants no lease.
    */
   readonly leaseMs: number;
   /** Priority of the sender as leader. 0 by default, or if it cannot lead now. */
   readonly priority: number;
   /**
-   * Time of the answer, in a form that only the sender interprets. The leader
-   * returns it in {@linkcode Heartbeat.stamp}. Absent or 0 if the sender wants
-   * no stamp back.
+   * Time of the response, in a form that only the sender interprets. The leader
+   * returns it in {@linkcode Heartbeat.echoedTimestamp}. Absent or 0 if the sender wants
+   * no timestamp back.
    */
-  readonly stamp?: number | undefined;
+  readonly timestamp?: number | undefined;
 }
 
 /** Replaces the receiver's log and state by a snapshot (thesis §5.3). */
@@ -220,8 +220,8 @@ export interface Propose extends MessageHeader {
   /** The kind of message. */
   readonly type: "propose";
   /**
-   * A number that the answer repeats. Unique among the requests of a sender. 0
-   * if the sender wants no answer.
+   * A number that the response repeats. Unique among the requests of a sender.
+   * 0 if the sender wants no response.
    */
   readonly requestId: number;
   /**
@@ -249,7 +249,9 @@ export type DropReason =
   | "unknownMember"
   | "forwardingDisabled";
 
-/** Answers a {@linkcode Propose} once the leader has accepted or refused it. */
+/**
+ * Responds to a {@linkcode Propose} once the leader has accepted or refused it.
+ */
 export interface ProposeResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "proposeResponse";
@@ -274,7 +276,7 @@ export interface ReadIndex extends MessageHeader {
   readonly context: number;
 }
 
-/** Answers a {@linkcode ReadIndex}. */
+/** Responds to a {@linkcode ReadIndex}. */
 export interface ReadIndexResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "readIndexResponse";

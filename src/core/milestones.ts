@@ -8,8 +8,9 @@ import type { StateVisitor } from "./state_dump.ts";
 
 /**
  * Collects values and returns the newest valid one. Each value becomes valid at
- * its level, which is a time or an index. For example, a leader sends a time
- * stamp back to a follower only after a quorum has answered a later heartbeat.
+ * its level, which is a time or an index. For example, a leader sends a
+ * timestamp back to a follower only after a quorum has responded to a later
+ * heartbeat.
  *
  * At most two values are pending: the oldest and the newest. A new value
  * replaces only the newest one. If it replaced both, frequent new values could
@@ -45,8 +46,8 @@ export class Milestones {
     }
   }
 
-  /** Passes the private fields to a visitor. */
-  visit(visitor: StateVisitor): void {
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
     this.#waitingLevel = visitor("waitingLevel", this.#waitingLevel);
     this.#waitingValue = visitor("waitingValue", this.#waitingValue);
     this.#newestLevel = visitor("newestLevel", this.#newestLevel);

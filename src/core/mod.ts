@@ -45,7 +45,7 @@
 export { type CoreConfig, DEFAULT_CONFIG } from "./config.ts";
 export { applyChange, isJoint } from "./conf_change.ts";
 export { InvariantError } from "./invariant.ts";
-export type { Removal } from "./member_state.ts";
+export type { Removal } from "./state/removal.ts";
 export type * from "./message.ts";
 export type { ProgressState } from "./progress.ts";
 export { RawNode, type RawNodeOptions } from "./raw_node.ts";

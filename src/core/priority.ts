@@ -14,7 +14,9 @@ import type { MemberId } from "./types.ts";
 /** Failed transfers lengthen the wait by at most this factor (H120). */
 const MAX_BACK_OFF = 64;
 
-/** Called when a member answers a heartbeat. Records the member's priority. */
+/**
+ * Called when a member responds to a heartbeat. Records the member's priority.
+ */
 export function takePriority(
   raft: Raft,
   progress: Progress,
@@ -74,7 +76,7 @@ function findPreferred(raft: Raft): MemberId | null {
     if (progress === undefined || progress.priority <= highest) continue;
     if (!isTransferable(raft, id)) continue;
     if (progress.matchIndex < raft.preference.lastIndex) continue;
-    if (progress.pace.silentTicks >= raft.config.electionTicks) continue;
+    if (progress.catchUp.silentTicks >= raft.config.electionTicks) continue;
     best = id;
     highest = progress.priority;
   }

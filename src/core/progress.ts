@@ -44,7 +44,7 @@ export class Progress {
    */
   nextIndex: LogIndex;
   /**
-   * - `probe`: one append per heartbeat, until an answer shows where the logs
+   * - `probe`: one append per heartbeat, until a response shows where the logs
    *   match.
    * - `replicate`: appends are sent as soon as there are entries.
    * - `snapshot`: no appends are sent until the snapshot has arrived.
@@ -57,9 +57,9 @@ export class Progress {
   /** Whether the leader heard from the member since the last quorum check. */
   recentActive = false;
   /**
-   * Whether the leader waits for an answer before it sends more. Set when a
-   * probe is in flight or the window is full. Cleared by answers to heartbeats
-   * (H32).
+   * Whether the leader waits for a response before it sends more. Set when a
+   * probe is in flight or the window is full. Cleared by responses to
+   * heartbeats (H32).
    */
   flowPaused = false;
   /** Appends in flight. */
@@ -89,23 +89,23 @@ export class Progress {
   /** Id of the pending `Load` of entries for this member; 0 for none. */
   loadId = 0;
   /**
-   * Time until which the member promised to ignore candidates, on the leader's
-   * clock; `-Infinity` for no promise.
+   * End of the lease that the member granted, on the leader's
+   * clock; `-Infinity` for no lease grant.
    */
-  promisedUntilMs: number = -Infinity;
+  grantedUntilMs: number = -Infinity;
   /**
-   * Sending time of the newest heartbeat that the member has answered, on the
-   * leader's clock; `-Infinity` before the first answer.
+   * Sending time of the newest heartbeat that the member has responded to, on
+   * the leader's clock; `-Infinity` before the first response.
    */
-  answeredAt: number = -Infinity;
+  respondedAt: number = -Infinity;
   /**
-   * The time stamps in the member's answers to heartbeats. The leader sends a
-   * stamp back to the member when a quorum has answered a heartbeat that was
-   * sent after the stamp arrived.
+   * The timestamps in the member's responses to heartbeats. The leader sends a
+   * timestamp back to the member when a quorum has responded to a heartbeat
+   * that was sent after the timestamp arrived.
    */
-  readonly stamps: Milestones = new Milestones();
+  readonly timestamps: Milestones = new Milestones();
   /** Measures whether the member is alive and keeps up. */
-  readonly pace: Pace = new Pace();
+  readonly catchUp: CatchUpTracker = new CatchUpTracker();
   /** Priority that the member reported to this leader; 0 before that. */
   priority = 0;
 
@@ -145,7 +145,7 @@ export class Progress {
 
   /**
    * Checks whether the member has rejected the last entry that it had
-   * acknowledged. After such a denial, the leader waits for the answer to a
+   * acknowledged. After such a denial, the leader waits for the response to a
    * heartbeat before it sends the next probe. Otherwise, probes and rejections
    * could follow each other endlessly.
    *
@@ -215,8 +215,8 @@ export class Progress {
    * Handles a rejection of the append with `prevLogIndex` equal to `rejected`.
    * The follower's log may match at `hint`.
    *
-   * @returns False if the rejection is a late answer to an earlier append. Such
-   * a rejection changes nothing (H26).
+   * @returns False if the rejection is a late response to an earlier append.
+   * Such a rejection changes nothing (H26).
    */
   maybeDecrement(rejected: LogIndex, hint: LogIndex): boolean {
     if (this.state === "replicate") {
@@ -254,8 +254,8 @@ export class Progress {
 
   /**
    * Called when the transport has refused the append with this `prevLogIndex`.
-   * Earlier appends are still on their way. When the member answers, the leader
-   * continues with the refused append.
+   * Earlier appends are still on their way. When the member responds, the
+   * leader continues with the refused append.
    */
   unsent(prevLogIndex: LogIndex): void {
     if (this.state === "snapshot") return;
@@ -294,10 +294,10 @@ export class Progress {
  * leader's ticks, so jumps of a clock have no effect. A new leader starts
  * without data.
  */
-export class Pace {
+export class CatchUpTracker {
   /**
-   * Ticks since the member last answered from its current address; `Infinity`
-   * before its first answer.
+   * Ticks since the member last responded from its current address; `Infinity`
+   * before its first response.
    */
   silentTicks: number = Infinity;
   /**
@@ -312,7 +312,7 @@ export class Pace {
    * during that round.
    */
   isCaughtUp = false;
-  /** True if the member has answered that it belongs to another group. */
+  /** True if the member has responded that it belongs to another group. */
   isForeign = false;
   /**
    * Last index of the log when the current round began; -1 before the first
@@ -322,7 +322,7 @@ export class Pace {
   /** Ticks since the current round began. */
   #roundTicks = 0;
 
-  /** Called when the member has answered a message. */
+  /** Called when the member has responded to a message. */
   heard(): void {
     this.silentTicks = 0;
     this.isForeign = false;
@@ -330,7 +330,7 @@ export class Pace {
 
   /**
    * Called when the address of the member changes. The new address may be
-   * wrong, so the member counts as silent until it answers.
+   * wrong, so the member counts as silent until it responds.
    */
   moved(): void {
     this.silentTicks = Infinity;
@@ -354,8 +354,8 @@ export class Pace {
     this.#tickRound(matchIndex, lastIndex, electionTicks);
   }
 
-  /** Passes the private fields to a visitor. */
-  visit(visitor: StateVisitor): void {
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
     this.#roundEnd = visitor("roundEnd", this.#roundEnd);
     this.#roundTicks = visitor("roundTicks", this.#roundTicks);
   }

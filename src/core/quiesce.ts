@@ -7,8 +7,8 @@
  * asks for pre-votes. This wakes the quiesced members. They refuse the
  * pre-vote, because they still have a leader.
  *
- * A group can quiesce even if some members do not answer, as long as a
- * quorum answers. A silent voter that was down asks for pre-votes when it
+ * A group can quiesce even if some members do not respond, as long as a
+ * quorum responds. A silent voter that was down asks for pre-votes when it
  * returns. But a learner never does this, and a silent member that was only
  * disconnected may be quiesced. These members send nothing, although they may
  * lack entries. So the leader remembers the silent members (see `absent`), and
@@ -57,8 +57,8 @@ export function maybeQuiesce(raft: Raft): boolean {
 }
 
 /**
- * Returns true if the leader has nothing to do. A quorum must answer. Every
- * member that answers must have all entries of the log. No read, membership
+ * Returns true if the leader has nothing to do. A quorum must respond. Every
+ * member that responds must have all entries of the log. No read, membership
  * change or transfer may be pending.
  *
  * The leader must have applied all entries. If its state machine fails, the
@@ -75,7 +75,7 @@ export function isSettled(raft: Raft): boolean {
   // This leader is about to transfer leadership to another member.
   if (raft.preference.target !== null || isHandingOver(raft)) return false;
   if (readOnly.count > 0 || log.appliedIndex < log.lastIndex) return false;
-  // A staging member that answers will soon become a voter.
+  // A staging member that responds will soon become a voter.
   const isStaging = conf.staging.some((id) => !isSilent(raft, id));
   if (isJoint(conf) || isStaging) return false;
   for (const [id, progress] of tracker.progress) {
@@ -87,9 +87,9 @@ export function isSettled(raft: Raft): boolean {
   return jointVote(conf.voters, conf.votersOutgoing, answers) === "won";
 }
 
-/** Returns true if another member has not answered for an election timeout. */
+/** Returns true if another member has not responded for an election timeout. */
 function isSilent({ config, id: self, tracker }: Raft, id: MemberId): boolean {
-  const silentTicks = tracker.progress.get(id)?.pace.silentTicks ?? Infinity;
+  const silentTicks = tracker.progress.get(id)?.catchUp.silentTicks ?? Infinity;
   return id !== self && silentTicks >= config.electionTicks;
 }
 
@@ -126,7 +126,7 @@ export function wake(raft: Raft, cause: MemberId | null): void {
   if (!quiescence.isQuiesced) return;
   quiescence.end();
   // If the group stays idle, it quiesces again after two election timeouts. By
-  // then, the leader knows which members answer. The leader does not wait for
+  // then, the leader knows which members respond. The leader does not wait for
   // the full `quiesceTicks`, because it wakes often while a member is absent.
   const { electionTicks, quiesceTicks } = raft.config;
   quiescence.idleTicks = Math.max(0, quiesceTicks - 2 * electionTicks);
@@ -134,7 +134,7 @@ export function wake(raft: Raft, cause: MemberId | null): void {
     raft.electionElapsed = 0;
     raft.heartbeatElapsed = 0;
     for (const [id, progress] of raft.tracker.progress) {
-      // A member that answered before the group quiesced may be down by now.
+      // A member that responded before the group quiesced may be down by now.
       progress.recentActive = id === raft.id;
     }
     broadcastHeartbeat(raft, 0);
@@ -154,7 +154,7 @@ export function wakeWithout(raft: Raft, peer: MemberId): void {
 }
 
 /**
- * Returns true if a message wakes this quiesced member. Late answers and
+ * Returns true if a message wakes this quiesced member. Late responses and
  * `quiesce` start no new work, so they do not wake it. However, every message
  * from a member in `absent` wakes this member, because the message shows that
  * the absent member has returned. A heartbeat response with `sentAt` 0 is a
@@ -181,7 +181,7 @@ type Pinger = Pick<Raft, "id" | "send" | "term"> & {
 
 /**
  * Wakes another member, usually the leader. The message has the type of a
- * heartbeat response, but answers no heartbeat.
+ * heartbeat response, but responds to no heartbeat.
  */
 export function ping(raft: Pinger, to: MemberId): void {
   raft.send({

@@ -1,7 +1,8 @@
 /**
  * The state of one member, and the changes of its role. The functions in the
  * other files of this folder operate on it. Callers outside of the core use
- * `RawNode`.
+ * `RawNode`. Those files import this one, so the state of their features is in
+ * `state/`, in files of the same names.
  *
  * Numbers such as H02 refer to known errors of Raft implementations, which
  * `docs/hazards.md` lists. Sections such as §6.4 refer to Ongaro's thesis about
@@ -12,16 +13,13 @@
 import type { StateVisitor } from "./state_dump.ts";
 import { type CoreConfig, profileOf, resolveConfig } from "./config.ts";
 import { assertInvariant } from "./invariant.ts";
-import {
-  Departure,
-  DiskWatch,
-  Lease,
-  Omission,
-  Preference,
-  Quiescence,
-  ReadOnly,
-  Suspicion,
-} from "./member_state.ts";
+import { RemovalState } from "./state/removal.ts";
+import { DiskWatch } from "./disk_watch.ts";
+import { LeaderLease, ReadOnly } from "./state/reads.ts";
+import { WitnessFilter } from "./witness_filter.ts";
+import { Preference } from "./state/priority.ts";
+import { Quiescence } from "./state/quiesce.ts";
+import { FailureDetector } from "./state/failover.ts";
 import type { Message, ProposeResponse } from "./message.ts";
 import { RaftLog } from "./raft_log.ts";
 import type { Load, ReadState, RestoredState } from "./ready.ts";
@@ -106,8 +104,8 @@ export class Raft {
    * down and never decreasing; 0 without a clock.
    */
   now = 0;
-  /** The stamp for answers to heartbeats; see `RawNode.step`. */
-  stamp = 0;
+  /** The timestamp for responses to heartbeats; see `RawNode.step`. */
+  timestamp = 0;
   /**
    * Index of the entry that created the current configuration. Never decreases.
    */
@@ -128,12 +126,12 @@ export class Raft {
   electionTimeout = 0;
 
   /**
-   * This member's promise to a leader to ignore other candidates. On a leader,
+   * The lease that this member has granted to a leader. On a leader,
    * also the limits of its own lease.
    */
-  readonly lease: Lease;
+  readonly lease: LeaderLease;
   /** The report that the leader's process has ended, if there is one. */
-  readonly suspicion: Suspicion = new Suspicion();
+  readonly failureDetector: FailureDetector = new FailureDetector();
   /** The search for a voter of higher priority. */
   readonly preference: Preference = new Preference();
   /** Detects a disk that does not complete its writes. */
@@ -145,14 +143,14 @@ export class Raft {
   /** Whether this member is quiesced, and how long it has been idle. */
   readonly quiescence: Quiescence = new Quiescence();
   /** What this member knows about removals. */
-  readonly departure: Departure = new Departure();
+  readonly removal: RemovalState = new RemovalState();
   /** Removes the payloads from entries for witnesses. */
-  readonly omission: Omission = new Omission();
+  readonly witnessFilter: WitnessFilter = new WitnessFilter();
   /**
    * Whether this member may have lost entries that it has acknowledged (H80).
-   * Set for a founder that starts with an empty log and no term, and for a
-   * member whose log ends before a configuration that it has applied. Such a
-   * member votes only for candidates with an empty log.
+   * Set for an initial member that starts with an empty log and no term, and
+   * for a member whose log ends before a configuration that it has applied.
+   * Such a member votes only for candidates with an empty log.
    *
    * Cleared when the member votes, becomes leader, or has an entry of its
    * leader's term and all entries that this leader has committed.
@@ -177,7 +175,7 @@ export class Raft {
   readStates: ReadState[] = [];
   /** Entries to read from storage. */
   loads: Load[] = [];
-  /** Answers to proposals that this member forwarded. */
+  /** Responses to proposals that this member forwarded. */
   answers: ProposeResponse[] = [];
 
   #lastLoadId = 0;
@@ -210,7 +208,7 @@ export class Raft {
     );
     const { conf } = start;
     this.confIndex = start.index;
-    this.departure.lastRemoved = conf.removed;
+    this.removal.lastRemoved = conf.removed;
     this.tracker = new Tracker(conf, this.config, this.log.lastIndex + 1);
     this.durableCommit = this.log.commitIndex;
     this.term = restored.hardState.term;
@@ -218,12 +216,14 @@ export class Raft {
     const isEmpty = this.config.guardEmptyLog && isVoter(conf, id) &&
       this.term === 0 && this.log.lastIndex === 0;
     this.fresh = isEmpty || (known?.index ?? 0) > this.log.lastIndex;
-    // After a restart, this member does not know whether it has promised a
-    // leader to ignore candidates. So it assumes that it has (H95). A member
-    // without a stored term has promised nothing.
+    // After a restart, this member does not know whether it has granted a
+    // lease. So it assumes that it has (H95). A member
+    // without a stored term has granted none.
     this.disk = new DiskWatch(this.term > 0, this.config.stallTicks);
-    const mayHavePromised = this.config.leaseMs > 0 && this.disk.holdsTerm;
-    this.lease = new Lease(mayHavePromised ? this.config.electionTicks : 0);
+    const mayHaveGranted = this.config.leaseMs > 0 && this.disk.holdsTerm;
+    this.lease = new LeaderLease(
+      mayHaveGranted ? this.config.electionTicks : 0,
+    );
     this.drawElectionTimeout();
   }
 
@@ -257,7 +257,7 @@ export class Raft {
     const { log } = this;
     return this.messages.length > 0 || this.messagesAfterPersist.length > 0 ||
       this.readOnly.isRoundDue || log.hasUnwritten ||
-      log.pendingFounding !== undefined || log.hasCommitted ||
+      log.pendingBootstrapConf !== undefined || log.hasCommitted ||
       log.needsApplyLoad || this.readStates.length > 0 || this.loads.length > 0;
   }
 
@@ -272,12 +272,12 @@ export class Raft {
    * being restored does not campaign: its configuration may be an old one, in
    * which it is the only voter (H80). A member whose state machine is still
    * being restored does not campaign either, because as leader it could not
-   * answer any request.
+   * serve any request.
    */
   get promotable(): boolean {
     const { conf } = this.tracker;
     return isVoter(conf, this.id) && !isWitness(conf, this.id) &&
-      this.departure.removal === null &&
+      this.removal.notice === null &&
       !(this.fresh && this.log.lastIndex > 0) &&
       !this.log.isRestoring;
   }
@@ -294,7 +294,7 @@ export class Raft {
 
   /**
    * Sends a message after all changes up to now are durable (thesis §3.8). This
-   * is for messages that promise something, such as a vote or an
+   * is for messages that commit this member to something, such as a vote or an
    * acknowledgement of entries.
    */
   sendAfterPersist(message: Message): void {
@@ -325,7 +325,7 @@ export class Raft {
     );
     this.role = "preCandidate";
     this.leader = null;
-    this.suspicion.clear();
+    this.failureDetector.clear();
     this.tracker.votes.clear();
   }
 
@@ -402,8 +402,8 @@ export class Raft {
       Math.floor(this.#random() * electionTicks);
   }
 
-  /** Passes the private fields to a visitor. */
-  visit(visitor: StateVisitor): void {
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
     this.#lastLoadId = visitor("lastLoadId", this.#lastLoadId);
   }
 
@@ -423,10 +423,10 @@ export class Raft {
     this.drawElectionTimeout();
     this.transferTarget = null;
     this.lease.isForfeited = false;
-    this.suspicion.clear();
+    this.failureDetector.clear();
     this.preference.reset();
     this.quiescence.end();
-    this.departure.reset();
+    this.removal.reset();
     this.pendingConfIndex = 0;
     this.uncommittedBytes = 0;
     this.uncommittedFrom = 0;

@@ -7,7 +7,8 @@
 import type { StateVisitor } from "./state_dump.ts";
 import { assertInvariant, InvariantError } from "./invariant.ts";
 import type { Load, RestoredState } from "./ready.ts";
-import { type Slice, Tail, TermRuns } from "./log_parts.ts";
+import { type Slice, Tail } from "./log_tail.ts";
+import { TermRuns } from "./term_runs.ts";
 import {
   type ConfChange,
   type ConfState,
@@ -57,16 +58,16 @@ export class RaftLog {
   /** The newest entries. All entries that are not yet durable are in it. */
   readonly tail: Tail;
   /**
-   * The latest snapshot. At index 0, it contains only the founding
+   * The latest snapshot. At index 0, it contains only the bootstrap
    * configuration.
    */
   snapshot: SnapshotMeta;
   /**
-   * The founding configuration of the group; `null` if a snapshot replaced it.
+   * The bootstrap configuration of the group; `null` if a snapshot replaced it.
    */
-  founding: ConfState | null;
-  /** A founding configuration that the next Ready will contain. */
-  pendingFounding: ConfState | undefined = undefined;
+  bootstrapConf: ConfState | null;
+  /** A bootstrap configuration that the next Ready will contain. */
+  pendingBootstrapConf: ConfState | undefined = undefined;
   /** A received snapshot that the next Ready will contain. */
   pendingSnapshot: SnapshotMeta | undefined;
   /** True until the state machine is restored from a received snapshot. */
@@ -91,7 +92,7 @@ export class RaftLog {
   lastConfIndex: LogIndex = 0;
   /**
    * Index of the newest known empty entry that is not the first one of its term;
-   * 0 for none. Leaders append such entries after removals, see `departure.ts`.
+   * 0 for none. Leaders append such entries after removals, see `removal.ts`.
    */
   lastProofIndex: LogIndex = 0;
   /** Known membership changes above `appliedIndex`; ascending. */
@@ -119,7 +120,7 @@ export class RaftLog {
     this.tail = new Tail(tailFirst, restored.tail);
     this.snapshot = restored.snapshot;
     const { conf, index } = restored.snapshot;
-    this.founding = index === 0 && conf.voters.length > 0 ? conf : null;
+    this.bootstrapConf = index === 0 && conf.voters.length > 0 ? conf : null;
     this.stableIndex = lastIndex;
     this.writtenIndex = lastIndex;
     this.appliedIndex = restored.appliedIndex;
@@ -439,21 +440,21 @@ export class RaftLog {
     });
   }
 
-  /** Sets the founding configuration of an empty log. */
-  found(conf: ConfState): void {
+  /** Sets the bootstrap configuration of an empty log. */
+  bootstrap(conf: ConfState): void {
     assertInvariant(
       this.lastIndex === 0,
-      "cannot set a founding configuration: the log has entries",
+      "cannot set a bootstrap configuration: the log has entries",
     );
     this.snapshot = { index: 0, term: 0, conf };
-    this.founding = conf;
-    this.pendingFounding = conf;
+    this.bootstrapConf = conf;
+    this.pendingBootstrapConf = conf;
   }
 
   /** Replaces the log by a received snapshot. */
   restore(snapshot: SnapshotMeta): void {
-    this.founding = null;
-    this.pendingFounding = undefined;
+    this.bootstrapConf = null;
+    this.pendingBootstrapConf = undefined;
     this.runs.reset(snapshot);
     this.tail.reset(snapshot.index + 1);
     this.snapshot = snapshot;
@@ -522,16 +523,16 @@ export class RaftLog {
   }
 
   /** Passes the private fields and all entries in memory to a visitor. */
-  visit(visitor: StateVisitor): void {
+  saveOrRestore(visitor: StateVisitor): void {
     this.#confIndexes = visitor("confIndexes", this.#confIndexes);
     this.#writes = visitor("writes", this.#writes);
     this.#applying = visitor("applying", this.#applying);
     this.#applyingBytes = visitor("applyingBytes", this.#applyingBytes);
     this.#loadId = visitor("loadId", this.#loadId);
     const next = this.applyingIndex + 1;
-    this.#loaded = this.#visitEntries(visitor, next, this.#loaded);
+    this.#loaded = this.#saveOrRestoreEntries(visitor, next, this.#loaded);
     const { entries, firstIndex } = this.tail;
-    const restored = this.#visitEntries(visitor, firstIndex, entries);
+    const restored = this.#saveOrRestoreEntries(visitor, firstIndex, entries);
     if (restored === entries) return;
     this.tail.reset(firstIndex);
     for (const entry of restored) this.tail.push(entry);
@@ -542,7 +543,7 @@ export class RaftLog {
    * their sizes, because the core does not read their content, and omitted
    * commands by `null`.
    */
-  #visitEntries(
+  #saveOrRestoreEntries(
     visitor: StateVisitor,
     first: LogIndex,
     entries: readonly Entry[],

@@ -5,11 +5,11 @@
  * @module
  */
 import { checkRaft } from "./check.ts";
-import { type StateVisitor, visitState } from "./state_dump.ts";
+import { saveOrRestoreFields, type StateVisitor } from "./state_dump.ts";
 import { confirmRemovals } from "./removal.ts";
 import { timeoutCampaign } from "./election.ts";
 import { forgetLeader, suspectLeader } from "./failover.ts";
-import type { Removal } from "./member_state.ts";
+import type { Removal } from "./state/removal.ts";
 import {
   applyConfChange,
   isAlone,
@@ -170,7 +170,7 @@ export class RawNode {
    * does not campaign and may be stopped.
    */
   get removal(): Removal | null {
-    return this.#raft.departure.removal;
+    return this.#raft.removal.notice;
   }
   /**
    * The time before which no other member can become leader (thesis §6.4.1), in
@@ -201,7 +201,7 @@ export class RawNode {
     return this.#raft.quiescence.isQuiesced;
   }
   /**
-   * The members that did not answer when this leader quiesced; empty while
+   * The members that did not respond when this leader quiesced; empty while
    * the leader is awake. Such a member may lack entries. If the absent member
    * is quiesced too, it does not request the missing entries. So call
    * {@linkcode wake} when it is reachable again. Also call {@linkcode wake}
@@ -235,12 +235,12 @@ export class RawNode {
   /**
    * Handles a message of another member.
    *
-   * @param stamp A number that identifies the time of this call; 0 for none.
-   * The answer to a heartbeat contains this stamp, and the leader later returns
-   * the stamp in `Heartbeat.stamp`.
+   * @param timestamp A number that identifies the time of this call; 0 for
+   * none. The response to a heartbeat contains this timestamp, and the leader
+   * later returns the timestamp in `Heartbeat.echoedTimestamp`.
    */
-  step(message: Message, stamp = 0): StepResult {
-    this.#raft.stamp = stamp;
+  step(message: Message, timestamp = 0): StepResult {
+    this.#raft.timestamp = timestamp;
     return step(this.#raft, message);
   }
 
@@ -266,7 +266,7 @@ export class RawNode {
    * Reports that the process of a member is gone, for example because it
    * refuses connections. If the lost member is the leader, this member asks for
    * pre-votes without waiting for its election timeout. However, it first waits
-   * until its promise to ignore candidates has ended. The next message of the
+   * until its lease grant has ended. The next message of the
    * leader revokes a false report. Without check-quorum, the report has no
    * effect.
    */
@@ -287,8 +287,8 @@ export class RawNode {
    * Proposes commands. Either all or none are appended. The arrays must not
    * change afterwards.
    *
-   * @param requestId Identifies the answer if the proposal is forwarded, so it
-   * must be unique; 0 if no answer is needed.
+   * @param requestId Identifies the response if the proposal is forwarded, so
+   * it must be unique; 0 if no response is needed.
    */
   propose(commands: readonly Uint8Array[], requestId = 0): ProposeOutcome {
     wake(this.#raft, null);
@@ -329,7 +329,7 @@ export class RawNode {
    * Requests the index that must be applied before a linearizable read (thesis
    * §6.4).
    *
-   * @param context Identifies the answer. Must be unique for every call,
+   * @param context Identifies the response. Must be unique for every call,
    * including retries.
    * @returns `pending`: a `ReadState` will follow, unless the leader changes
    * first. `dropped`: no leader is known, too many reads are pending, or this
@@ -353,9 +353,9 @@ export class RawNode {
   }
 
   /**
-   * Makes a follower forget its leader, so that it answers candidates again.
-   * Has no effect if leases are on, because the follower may have promised to
-   * ignore candidates.
+   * Makes a follower forget its leader, so that it responds to candidates
+   * again. Has no effect if leases are on, because the follower may have
+   * granted a lease.
    */
   forgetLeader(): void {
     wake(this.#raft, null);
@@ -409,8 +409,8 @@ export class RawNode {
     if (softState !== undefined) this.#softState = softState;
     const snapshot = log.pendingSnapshot;
     log.pendingSnapshot = undefined;
-    const founding = log.pendingFounding;
-    log.pendingFounding = undefined;
+    const bootstrapConf = log.pendingBootstrapConf;
+    log.pendingBootstrapConf = undefined;
     const entries = log.takeUnwritten(number);
     if (log.needsApplyLoad) {
       raft.loads.push(log.takeApplyLoad(raft.newLoadId()));
@@ -419,7 +419,7 @@ export class RawNode {
     // So the other members must not lose the commit of the removal in a crash
     // (H78).
     const mustSync = entries.length > 0 || snapshot !== undefined ||
-      founding !== undefined ||
+      bootstrapConf !== undefined ||
       mustFlushChange(raft, this.#flushes.at(-1)?.commitIndex ?? 0) ||
       raft.messagesAfterPersist.some(({ type }) => type === "removed") ||
       (hardState !== undefined &&
@@ -431,7 +431,7 @@ export class RawNode {
     const ready: Ready = {
       number,
       hardState,
-      founding,
+      bootstrapConf,
       snapshot,
       entries,
       mustSync,
@@ -492,7 +492,7 @@ export class RawNode {
   }
 
   /**
-   * Answers a {@linkcode Load} with entries from storage.
+   * Responds to a {@linkcode Load} with entries from storage.
    *
    * @throws {InvariantError} If the entries do not match the log.
    */
@@ -509,8 +509,8 @@ export class RawNode {
   }
 
   /**
-   * Returns the answers to forwarded proposals that have arrived since the last
-   * call.
+   * Returns the responses to forwarded proposals that have arrived since the
+   * last call.
    */
   takeAnswers(): ProposeAnswer[] {
     return takeAnswers(this.#raft);
@@ -557,18 +557,18 @@ export class RawNode {
   }
 
   /**
-   * Passes the whole state to a visitor, see `checkpoint.ts`.
+   * Passes the whole state to a visitor, see `state_dump.ts`.
    *
    * @ignore
    */
-  visit(visitor: StateVisitor): void {
+  saveOrRestore(visitor: StateVisitor): void {
     this.#number = visitor("number", this.#number);
     this.#persisted = visitor("persisted", this.#persisted);
     this.#hardState = visitor("hardState", this.#hardState);
     this.#softState = visitor("softState", this.#softState);
     this.#flushes = visitor("flushes", this.#flushes);
     this.#own = visitor("own", this.#own);
-    visitState(this.#raft, visitor);
+    saveOrRestoreFields(this.#raft, visitor);
   }
 
   /**

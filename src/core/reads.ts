@@ -1,18 +1,19 @@
 /**
  * Linearizable reads without a log write (thesis §6.4). A leader must know that
- * it still leads. The answers to its heartbeats prove this in two ways:
+ * it still leads. The responses to its heartbeats prove this in two ways:
  *
- * - Rounds: a quorum answers a heartbeat that was sent after the read arrived.
- * - Leases: a quorum of voters has promised to ignore candidates for some time
- *   (§6.4.1). During this time, the leader answers reads without asking the
- *   followers.
+ * - Rounds: a quorum responds to a heartbeat that was sent after the read
+ *   arrived.
+ * - Leases: a quorum of voters has granted a lease and ignores candidates for
+ *   some time (§6.4.1). During this time, the leader serves reads without
+ *   asking the followers.
  *
- * From the same answers, each member also learns how old its state can be.
+ * From the same responses, each member also learns how old its state can be.
  * `docs/protocol.md` explains why these methods are safe.
  *
  * @module
  */
-import type { ReadRequest } from "./member_state.ts";
+import type { ReadRequest } from "./state/reads.ts";
 import type {
   HeartbeatResponse,
   RequestPreVote,
@@ -27,7 +28,7 @@ import type { LogIndex, MemberId } from "./types.ts";
  * Requests a read for this member. A leader handles it itself, a follower asks
  * its leader.
  *
- * @returns False if the read was refused and no answer will follow.
+ * @returns False if the read was refused and no response will follow.
  */
 export function requestRead(raft: Raft, context: number): boolean {
   const { id, leader } = raft;
@@ -57,7 +58,7 @@ export function takeRead(raft: Raft, request: ReadRequest): boolean {
     return true;
   }
   if (isLoneVoter(raft)) {
-    answerRead(raft, request, log.commitIndex);
+    respondToRead(raft, request, log.commitIndex);
     return true;
   }
   // The next Ready sends the heartbeats that confirm this read. Reads that
@@ -81,7 +82,7 @@ export function releaseHeldReads(raft: Raft): void {
   if (raft.readOnly.held.length === 0 || !raft.committedInTerm) return;
   const held = raft.readOnly.takeHeld();
   if (isLoneVoter(raft)) {
-    for (const read of held) answerRead(raft, read, raft.log.commitIndex);
+    for (const read of held) respondToRead(raft, read, raft.log.commitIndex);
     return;
   }
   for (const read of held) raft.readOnly.add(read, raft.log.commitIndex);
@@ -90,14 +91,14 @@ export function releaseHeldReads(raft: Raft): void {
 
 /**
  * Records that the member `from` has confirmed a round of heartbeats. Then
- * answers the reads that a quorum has confirmed.
+ * responds to the reads that a quorum has confirmed.
  */
 export function confirmReads(raft: Raft, from: MemberId, round: number): void {
   raft.readOnly.acknowledge(from, round);
   releaseReads(raft);
 }
 
-/** Answers the reads that a quorum has confirmed. */
+/** Responds to the reads that a quorum has confirmed. */
 function releaseReads(raft: Raft): void {
   const { readOnly, tracker } = raft;
   if (!readOnly.hasPending) return;
@@ -107,11 +108,11 @@ function releaseReads(raft: Raft): void {
     tracker.progress.get(id)?.lostLog === true ? 0 : readOnly.ackedBy(id);
   const confirmed = tracker.quorumIndex(ackedBy);
   for (const read of readOnly.take(confirmed)) {
-    answerRead(raft, read, read.index);
+    respondToRead(raft, read, read.index);
   }
 }
 
-function answerRead(raft: Raft, read: ReadRequest, index: LogIndex): void {
+function respondToRead(raft: Raft, read: ReadRequest, index: LogIndex): void {
   const { from, context } = read;
   if (from === raft.id) raft.readStates.push({ context, index });
   else {
@@ -139,7 +140,7 @@ function isLoneVoter(raft: Raft): boolean {
 /**
  * Sends a heartbeat to every other member.
  *
- * @param round The read round that the answers confirm; 0 for none.
+ * @param round The read round that the responses confirm; 0 for none.
  */
 export function broadcastHeartbeat(raft: Raft, round: number): void {
   const certainAt = ledAt(raft);
@@ -150,7 +151,7 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
     // The field `commitIndex` must not exceed the last index that the member is
     // known to have (H28).
     const commitIndex = Math.min(progress.countedIndex, raft.log.commitIndex);
-    progress.stamps.reach(certainAt);
+    progress.timestamps.reach(certainAt);
     raft.send({
       type: "heartbeat",
       from: raft.id,
@@ -160,65 +161,65 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
       round,
       sentAt: raft.now,
       leaderCommit: raft.log.commitIndex,
-      stamp: progress.stamps.value,
+      echoedTimestamp: progress.timestamps.value,
     });
     progress.sentCommit = commitIndex;
   }
 }
 
 /**
- * Called when a follower answers a heartbeat. The follower promises the leader
- * to ignore other candidates for some time. A member without a term on disk
- * promises nothing, because it would forget the promise in a restart (H95).
- * Without check-quorum, members do not ignore candidates, so there is no
- * promise either (H06).
+ * Called when a follower responds to a heartbeat. The follower grants the
+ * leader a lease, so it ignores other candidates for some time. A member
+ * without a term on disk grants no lease, because it would forget the grant in
+ * a restart (H95). Without check-quorum, members do not ignore candidates, so
+ * there is no lease grant either (H06).
  *
- * @returns The duration of the promise in milliseconds; 0 for no promise.
+ * @returns The duration of the grant in milliseconds; 0 for no lease grant.
  */
-export function promiseLease(raft: Raft, leader: MemberId): number {
+export function grantLease(raft: Raft, leader: MemberId): number {
   const { checkQuorum, electionTicks, leaseMs } = raft.config;
   if (!checkQuorum || leaseMs === 0 || !raft.disk.holdsTerm) return 0;
   raft.lease.ignoreCandidateTicks = electionTicks;
-  raft.lease.promisedTo = leader;
+  raft.lease.grantedTo = leader;
   return leaseMs;
 }
 
 /**
- * Returns true if this member has promised its leader to ignore this candidate.
- * The promise does not apply to two candidates:
+ * Returns true if this member ignores this candidate because it has granted a
+ * lease. The grant does not apply to two candidates:
  *
  * - the leader itself, because it gives up its lease before it campaigns (H07);
  * - the target of a leadership transfer, because the leader gives up its lease
  *   before the transfer (H114).
  */
-export function isPromised(
+export function isBoundByLease(
   raft: Raft,
   message: RequestVote | RequestPreVote,
 ): boolean {
   if (message.type === "requestVote" && message.transfer) return false;
   return raft.lease.ignoreCandidateTicks > 0 &&
-    raft.lease.promisedTo !== message.from;
+    raft.lease.grantedTo !== message.from;
 }
 
 /**
  * Called when the leader receives a heartbeat response. Stores the follower's
- * lease promise, which counts from the time at which the leader sent the
+ * lease grant, which counts from the time at which the leader sent the
  * heartbeat.
  */
-export function takePromise(
+export function recordLeaseGrant(
   raft: Raft,
   progress: Progress,
   message: HeartbeatResponse,
 ): void {
   if (message.leaseMs === 0) {
-    // The follower may have restarted and forgotten its earlier promises.
-    progress.promisedUntilMs = -Infinity;
+    // The follower may have restarted and forgotten its earlier grants.
+    progress.grantedUntilMs = -Infinity;
     return;
   }
   const sentAt = Math.min(message.sentAt, raft.now);
-  if (sentAt <= raft.lease.floorMs) return;
-  progress.promisedUntilMs = Math.max(
-    progress.promisedUntilMs,
+  if (sentAt <= raft.lease.lowWaterMarkMs) return;
+  progress.grantedUntilMs = Math.max(
+    progress.grantedUntilMs,
     sentAt + Math.min(message.leaseMs, raft.config.leaseMs),
   );
 }
@@ -230,26 +231,26 @@ export function leaseUntil(raft: Raft): number {
   // Before its first commit, this leader may not know the latest commit index
   // (H93).
   if (!raft.committedInTerm) return -Infinity;
-  return quorumTime(raft, ({ promisedUntilMs }) => promisedUntilMs);
+  return quorumTime(raft, ({ grantedUntilMs }) => grantedUntilMs);
 }
 
 /**
- * See `RawNode.ledAt`. A voter that answered a heartbeat was still in this term
- * when the heartbeat was sent. So the answers of a quorum prove that no newer
- * leader had been elected by then.
+ * See `RawNode.ledAt`. A voter that responded to a heartbeat was still in this
+ * term when the heartbeat was sent. So the responses of a quorum prove that no
+ * newer leader had been elected by then.
  */
 export function ledAt(raft: Raft): number {
   // Before its first commit, this leader may not know the latest commit index
   // (H93).
   if (raft.role !== "leader" || !raft.committedInTerm) return -Infinity;
-  return quorumTime(raft, ({ answeredAt }) => answeredAt);
+  return quorumTime(raft, ({ respondedAt }) => respondedAt);
 }
 
 /**
  * Returns the latest time that a quorum has reached. `timeOf` returns the time
  * that a member has reached. The leader itself always counts, because it votes
  * for no other member before it steps down. A member that lost its log never
- * counts, because it may also have forgotten a promise or a vote (H80).
+ * counts, because it may also have forgotten a lease grant or a vote (H80).
  */
 function quorumTime(
   raft: Raft,
@@ -265,29 +266,29 @@ function quorumTime(
 }
 
 /**
- * Called when a member answers a heartbeat. Records the sending time of that
- * heartbeat, and the stamp in the answer.
+ * Called when a member responds to a heartbeat. Records the sending time of
+ * that heartbeat, and the timestamp in the response.
  */
-export function takeAnswer(
+export function recordResponseTime(
   raft: Raft,
   progress: Progress,
-  { sentAt, stamp = 0 }: HeartbeatResponse,
+  { sentAt, timestamp = 0 }: HeartbeatResponse,
 ): void {
   // `sentAt` is 0 if the leader has no clock, or if the message is a ping
-  // instead of an answer to a heartbeat.
+  // instead of a response to a heartbeat.
   if (sentAt === 0) return;
-  const answeredAt = Math.min(sentAt, raft.now);
-  progress.answeredAt = Math.max(progress.answeredAt, answeredAt);
+  const respondedAt = Math.min(sentAt, raft.now);
+  progress.respondedAt = Math.max(progress.respondedAt, respondedAt);
   // A heartbeat contains the time of the last tick, not its exact sending time.
-  // So a heartbeat with the time `now` may have been sent before this stamp
-  // arrived. Wait for the answer to a heartbeat with a later time.
-  if (stamp > 0) progress.stamps.add(raft.now + 1, stamp);
+  // So a heartbeat with the time `now` may have been sent before this timestamp
+  // arrived. Wait for the response to a heartbeat with a later time.
+  if (timestamp > 0) progress.timestamps.add(raft.now + 1, timestamp);
 }
 
 /** See `RawNode.dropLease`. */
 export function dropLease(raft: Raft): void {
-  raft.lease.floorMs = raft.now;
+  raft.lease.lowWaterMarkMs = raft.now;
   for (const progress of raft.tracker.progress.values()) {
-    progress.promisedUntilMs = -Infinity;
+    progress.grantedUntilMs = -Infinity;
   }
 }

@@ -38,7 +38,7 @@ export type ProposeOutcome =
   }
   | {
     /**
-     * The proposal was sent to the leader. The leader's answer may get lost.
+     * The proposal was sent to the leader. The leader's response may get lost.
      */
     readonly type: "forwarded";
     readonly to: MemberId;
@@ -49,7 +49,7 @@ export type ProposeOutcome =
     readonly reason: DropReason;
   };
 
-/** The leader's answer to a forwarded proposal. */
+/** The leader's response to a forwarded proposal. */
 export interface ProposeAnswer {
   /** The request id that was passed to `propose`. */
   readonly requestId: number;
@@ -58,7 +58,7 @@ export interface ProposeAnswer {
 }
 
 /**
- * A request for stored entries that are no longer in memory. Answer with
+ * A request for stored entries that are no longer in memory. Respond with
  * `entriesLoaded` or `loadFailed`. There is at most one pending load per
  * purpose.
  */
@@ -96,10 +96,10 @@ export interface Ready {
   /** Present if the term, the vote or the commit index changed. */
   readonly hardState?: HardState | undefined;
   /**
-   * Present if this member has just received the founding configuration of its
+   * Present if this member has just received the bootstrap configuration of its
    * group. Store it as the snapshot of index 0, in the same write.
    */
-  readonly founding?: ConfState | undefined;
+  readonly bootstrapConf?: ConfState | undefined;
   /**
    * Present if a snapshot replaces the log up to its index. Call `applied` with
    * this index when the state machine is restored. Until then, the member does
@@ -134,7 +134,7 @@ export interface RestoredState {
   /** The newest hard state. */
   readonly hardState: HardState;
   /**
-   * The newest snapshot. A snapshot of index 0 contains only the founding
+   * The newest snapshot. A snapshot of index 0 contains only the bootstrap
    * configuration.
    */
   readonly snapshot: SnapshotMeta;

@@ -30,13 +30,13 @@ export function isHandingOver(raft: Raft): boolean {
 
 /**
  * Handles a message of a removed member: notifies the sender of its removal
- * instead of answering (thesis §4.2.3). A removed leader may still lead, so its
- * appends and heartbeats are handled normally unless their term is old.
+ * instead of responding (thesis §4.2.3). A removed leader may still lead, so
+ * its appends and heartbeats are handled normally unless their term is old.
  *
  * @returns True if the message is handled. If it is a proposal, the caller must
  * still refuse it.
  */
-export function turnAway(raft: Raft, message: Message): boolean {
+export function rejectRemoved(raft: Raft, message: Message): boolean {
   switch (message.type) {
     case "requestVote":
     case "requestPreVote":
@@ -93,11 +93,9 @@ export function proveRemovals(raft: Raft): void {
  * members, so that this leader notifies them.
  */
 export function rememberRemoved(raft: Raft): void {
-  const { departure } = raft;
-  departure.removedToNotify.push(
-    ...departure.lastRemoved.filter((id) =>
-      id !== raft.id && isBarred(raft, id)
-    ),
+  const { removal } = raft;
+  removal.removedToNotify.push(
+    ...removal.lastRemoved.filter((id) => id !== raft.id && isBarred(raft, id)),
   );
   notifyRemoved(raft);
 }
@@ -109,15 +107,15 @@ export function rememberRemoved(raft: Raft): void {
  * committed.
  */
 export function notifyRemoved(raft: Raft): void {
-  const { confIndex, departure, log, profile } = raft;
-  const { lastRemoved, removedToNotify } = departure;
+  const { confIndex, removal, log, profile } = raft;
+  const { lastRemoved, removedToNotify } = removal;
   const lacksProof = profile.validateConfChanges === true &&
     lastRemoved.length > 0 && log.lastProofIndex <= confIndex;
   if (lacksProof) appendProof(raft);
   if (removedToNotify.length === 0) return;
   if (!removedToNotify.every((id) => isProven(raft, id))) return;
   for (const id of removedToNotify) tellRemoved(raft, id);
-  departure.removedToNotify = [];
+  removal.removedToNotify = [];
 }
 
 /**
@@ -138,8 +136,8 @@ function appendProof(raft: Raft): void {
 
 /** See `RawNode.confirmRemovals`. */
 export function confirmRemovals(raft: Raft): boolean {
-  const { confIndex, departure, durableCommit, id } = raft;
-  const removals = departure.lastRemoved.filter((one) => isBarred(raft, one));
+  const { confIndex, removal, durableCommit, id } = raft;
+  const removals = removal.lastRemoved.filter((one) => isBarred(raft, one));
   if (removals.length === 0) return true;
   const isKnown = durableCommit >= confIndex &&
     removals.every((removed) => isProven(raft, removed));
@@ -165,10 +163,10 @@ export function confirmRemovals(raft: Raft): boolean {
  * entry because the previous entry has a lower term.
  */
 function isProven(raft: Raft, removed: MemberId): boolean {
-  const { departure, id, tracker } = raft;
+  const { removal, id, tracker } = raft;
   const { voters } = tracker.conf;
   if (voters.length === 1 && voters[0] === id) return true;
-  return !departure.lastRemoved.includes(removed) || hasProof(raft);
+  return !removal.lastRemoved.includes(removed) || hasProof(raft);
 }
 
 /**
@@ -217,15 +215,15 @@ export function handleRemoved(raft: Raft, message: Removed): void {
   if (reason === "otherMembers") return;
   if (reason === "otherGroup") {
     const sender = progress.get(from);
-    if (sender !== undefined) sender.pace.isForeign = true;
+    if (sender !== undefined) sender.catchUp.isForeign = true;
     return;
   }
-  if (raft.departure.removal !== null) return;
+  if (raft.removal.notice !== null) return;
   const isNews = version > conf.version ||
     (reason === "replacedDisk" && version === conf.version);
   const isListed = conf.removed.includes(raft.id);
   if (!isListed && (!isNews || !isCredible(raft, message))) return;
-  raft.departure.removal = { reason, version };
+  raft.removal.notice = { reason, version };
   if (raft.role !== "follower") raft.becomeFollower(raft.term, null);
 }
 
@@ -254,13 +252,13 @@ function isCredible(
  * a voter confirms the removal, the member continues to vote. Members that do
  * not know of the removal may need its vote (H78, H79).
  */
-export function tickDeparture(raft: Raft): void {
-  const { departure, tracker, config } = raft;
-  if (departure.removal !== null) return;
+export function tickRemoval(raft: Raft): void {
+  const { removal, tracker, config } = raft;
+  if (removal.notice !== null) return;
   if (!isBarred(raft, raft.id) && !cannotLearnOfRemoval(raft)) return;
-  departure.ticks++;
-  if (departure.ticks < config.electionTicks) return;
-  departure.ticks = 0;
+  removal.ticks++;
+  if (removal.ticks < config.electionTicks) return;
+  removal.ticks = 0;
   for (const to of tracker.conf.voters) {
     if (to !== raft.id) requestPreVote(raft, to);
   }

@@ -6,7 +6,7 @@
  */
 import { isValidConf } from "./check_conf.ts";
 import { isHandingOver, notifyRemoved } from "./removal.ts";
-import { withoutPayload } from "./member_state.ts";
+import { withoutPayload } from "./witness_filter.ts";
 import type {
   AppendEntries,
   AppendEntriesResponse,
@@ -85,10 +85,10 @@ export function maybeSendAppend(
   const { log } = raft;
   if (
     log.runs.termAt(progress.nextIndex - 1) === undefined ||
-    lacksFoundingConf(raft, progress)
+    lacksBootstrapConf(raft, progress)
   ) return maybeSendSnapshot(raft, to, progress);
-  // If the window is full, send an empty append. Its answer can free the window
-  // (H32).
+  // If the window is full, send an empty append. Its response can free the
+  // window (H32).
   const full = progress.state === "replicate" && progress.inflights.full;
   const limit = Math.min(raft.tracker.sendLimit(to), changeLimit(raft));
   const slice = full || progress.nextIndex > limit
@@ -115,7 +115,7 @@ function sendAppend(
   const { log } = raft;
   const prevLogIndex = progress.nextIndex - 1;
   const sent = isWitness(raft.tracker.conf, to)
-    ? raft.omission.of(entries)
+    ? raft.witnessFilter.strip(entries)
     : { entries, bytes };
   const message: AppendEntries = {
     type: "appendEntries",
@@ -127,7 +127,7 @@ function sendAppend(
     commitIndex: log.commitIndex,
     entries: sent.entries,
   };
-  if (prevLogIndex === 0) raft.send(withFounding(raft, message));
+  if (prevLogIndex === 0) raft.send(withBootstrapConf(raft, message));
   else if (progress.needsRecheck) raft.send({ ...message, recheck: true });
   else raft.send(message);
   progress.sentEntries(entries.length, sent.bytes);
@@ -147,24 +147,25 @@ function entriesThrough(
 }
 
 /**
- * Returns true if the next append would need the founding configuration, but a
+ * Returns true if the next append would need the bootstrap configuration, but a
  * snapshot has replaced it. In this case, the member needs the snapshot.
  */
-function lacksFoundingConf({ log }: Raft, progress: Progress): boolean {
-  return progress.nextIndex === 1 && log.founding === null &&
+function lacksBootstrapConf({ log }: Raft, progress: Progress): boolean {
+  return progress.nextIndex === 1 && log.bootstrapConf === null &&
     log.snapshot.index > 0;
 }
 
 /**
- * Adds the founding configuration to an append that starts with the first
- * entry. Leaves it out if the configuration has no origin and the receiver is a
- * founder, because a founder already has this configuration.
+ * Adds the bootstrap configuration to an append that starts with the first
+ * entry. Leaves it out if the configuration has no origin and the receiver is
+ * an initial member, because an initial member already has this configuration.
  */
-function withFounding(raft: Raft, message: AppendEntries): AppendEntries {
-  const { founding } = raft.log;
-  const isKnown = founding === null ||
-    founding.origin === 0 && allMembers(founding).includes(message.to);
-  return isKnown ? message : { ...message, founding };
+function withBootstrapConf(raft: Raft, message: AppendEntries): AppendEntries {
+  const { bootstrapConf } = raft.log;
+  const isKnown = bootstrapConf === null ||
+    bootstrapConf.origin === 0 &&
+      allMembers(bootstrapConf).includes(message.to);
+  return isKnown ? message : { ...message, bootstrapConf };
 }
 
 /** Requests entries from storage, because they are no longer in memory. */
@@ -234,7 +235,7 @@ export function handleLoadFailed(raft: Raft, load: Load): void {
 /**
  * Tells a member to install a snapshot, because this leader's log no longer
  * contains the entries that the member needs. Sends nothing to a member that
- * has not answered recently.
+ * has not responded recently.
  */
 function maybeSendSnapshot(
   raft: Raft,
@@ -277,7 +278,7 @@ export function reportSnapshot(raft: Raft, peer: MemberId, ok: boolean): void {
   if (raft.role !== "leader" || progress?.state !== "snapshot") return;
   if (!ok) progress.pendingSnapshotIndex = 0;
   progress.becomeProbe();
-  // Send nothing more until the member answers an append or a heartbeat.
+  // Send nothing more until the member responds to an append or a heartbeat.
   progress.flowPaused = true;
 }
 
@@ -314,7 +315,7 @@ export function afterCommit(raft: Raft): void {
   broadcastAppend(raft);
 }
 
-/** Handles the answer to an append or a snapshot. */
+/** Handles the response to an append or a snapshot. */
 export function handleAppendResponse(
   raft: Raft,
   progress: Progress,
@@ -388,10 +389,10 @@ function handleAcknowledgement(
 
 /**
  * Called if a member that has lost its log acknowledges entries. The member may
- * have sent this answer before the loss, so the answer does not count (H27).
- * However, an operator may have restored the lost directory. So the leader
- * sends the entries after `index`. The member counts again when it acknowledges
- * an entry that is newer than the loss.
+ * have sent this response before the loss, so the response does not count
+ * (H27). However, an operator may have restored the lost directory. So the
+ * leader sends the entries after `index`. The member counts again when it
+ * acknowledges an entry that is newer than the loss.
  */
 function sendMissing(
   raft: Raft,
@@ -416,7 +417,7 @@ function sendWhilePossible(raft: Raft, to: MemberId): void {
   while (maybeSendAppend(raft, to, "withEntries"));
 }
 
-/** Handles the answer to a heartbeat. */
+/** Handles the response to a heartbeat. */
 export function handleHeartbeatResponse(
   raft: Raft,
   progress: Progress,
@@ -483,7 +484,9 @@ export function handleAppendEntries(raft: Raft, message: AppendEntries): void {
     acknowledge(raft, message.from, log.commitIndex);
     return;
   }
-  if (message.founding !== undefined) learnFounding(raft, message.founding);
+  if (message.bootstrapConf !== undefined) {
+    learnBootstrapConf(raft, message.bootstrapConf);
+  }
   const stored = entriesToStore(raft.tracker.conf, raft.id, entries);
   if (stored === undefined) return;
   const matched = log.maybeAppend(
@@ -536,24 +539,24 @@ function entriesToStore(
 }
 
 /**
- * Adopts the founding configuration if the log is empty and this member has no
+ * Adopts the bootstrap configuration if the log is empty and this member has no
  * configuration or a wrong one. A joining member starts without a
  * configuration.
  */
-function learnFounding(raft: Raft, conf: ConfState): void {
+function learnBootstrapConf(raft: Raft, conf: ConfState): void {
   const { log, tracker } = raft;
   if (log.lastIndex > 0) return;
   const isOwn = conf.origin === tracker.conf.origin;
   if (isOwn && allMembers(tracker.conf).length > 0) return;
   if (!isValidConf(conf)) return;
-  // This member may have moved since the group was founded. Its host needs the
-  // new address for the next start. The addresses of the other members must be
-  // the same on all members, because no log entry would correct a wrong one.
+  // This member may have moved since the group was bootstrapped. Its host needs
+  // the new address for the next start. The addresses of the other members must
+  // be the same on all members, because no log entry would correct a wrong one.
   const own = tracker.conf.addresses.find(({ id }) => id === raft.id);
   const addresses = conf.addresses.map((member) =>
     member.id === raft.id ? own ?? member : member
   );
-  log.found({ ...conf, addresses });
+  log.bootstrap({ ...conf, addresses });
   tracker.switchTo(log.snapshot.conf, 0);
 }
 

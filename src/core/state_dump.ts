@@ -3,9 +3,9 @@
  * `host/engine/recorder.ts`).
  *
  * Public fields are found automatically. A class with private fields has a
- * method `visit`, which passes them to the visitor. If you add a private field
- * that changes after the constructor, add it to `visit`. Fields that only cache
- * a result are left out.
+ * method `saveOrRestore`, which passes them to the visitor. If you add a
+ * private field that changes after the constructor, add it to `saveOrRestore`.
+ * Fields that only cache a result are left out.
  *
  * @module
  */
@@ -19,8 +19,8 @@
 export type StateVisitor = <T>(name: string, value: T) => T;
 
 /** Passes all fields of `part` and of its nested parts to the visitor. */
-export function visitState(
-  part: object & { visit?(visitor: StateVisitor): void },
+export function saveOrRestoreFields(
+  part: object & { saveOrRestore?(visitor: StateVisitor): void },
   visitor: StateVisitor,
 ): void {
   for (const [name, value] of Object.entries<unknown>(part)) {
@@ -29,13 +29,13 @@ export function visitState(
       name === "config" || name === "profile" || typeof value === "function" ||
       value instanceof Map
     ) continue;
-    if (isPart(value)) visitState(value, visitor);
+    if (isPart(value)) saveOrRestoreFields(value, visitor);
     else {
       const next = visitor(name, value);
       if (next !== value) Reflect.set(part, name, next);
     }
   }
-  part.visit?.(visitor);
+  part.saveOrRestore?.(visitor);
 }
 
 /** Returns true for an instance of a class, and false for plain data. */

@@ -76,7 +76,7 @@ export interface CoreStatus {
   readonly pendingReads: number;
   /**
    * End of this leader's lease, in milliseconds of the clock passed to `tick`;
-   * `-Infinity` without a lease. Before this time, the leader may answer reads
+   * `-Infinity` without a lease. Before this time, the leader may serve reads
    * without a round of heartbeats.
    */
   readonly leaseUntil: number;
@@ -150,8 +150,8 @@ function progressOf(raft: Raft): ProgressStatus[] {
       learner: progress.learner,
       lostLog: progress.lostLog,
       lagging: progress.matchIndex < raft.log.lastIndex &&
-        !progress.pace.isForeign &&
-        progress.pace.lagTicks >= 2 * raft.config.electionTicks,
+        !progress.catchUp.isForeign &&
+        progress.catchUp.lagTicks >= 2 * raft.config.electionTicks,
       priority: progress.priority,
     });
   }

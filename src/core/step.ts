@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { handleRemoved, proveRemovals, turnAway } from "./removal.ts";
+import { handleRemoved, proveRemovals, rejectRemoved } from "./removal.ts";
 import {
   handleVoteRequest,
   handleVoteResponse,
@@ -33,10 +33,10 @@ import { handleQuiesce, isWaking, wake } from "./quiesce.ts";
 import type { Raft } from "./raft.ts";
 import {
   confirmReads,
-  isPromised,
-  promiseLease,
-  takeAnswer,
-  takePromise,
+  grantLease,
+  isBoundByLease,
+  recordLeaseGrant,
+  recordResponseTime,
   takeRead,
 } from "./reads.ts";
 import type { ProposeAnswer, ProposeOutcome } from "./ready.ts";
@@ -76,7 +76,7 @@ const MAX_TERM_LEAD = 2 ** 32;
 /** Handles one message. */
 export function step(raft: Raft, message: Message): StepResult {
   if (message.to !== raft.id) return "unknownPeer";
-  if (turnAway(raft, message)) {
+  if (rejectRemoved(raft, message)) {
     if (message.type === "propose") answerProposal(raft, message, "notMember");
     return "accepted";
   }
@@ -113,7 +113,7 @@ function stepTerm(raft: Raft, message: TermMessage): StepResult {
   if (message.type === "installSnapshot" && !isValidSnapshot(message)) {
     return "accepted";
   }
-  if (isAnswer(message) && !raft.tracker.progress.has(message.from)) {
+  if (isResponse(message) && !raft.tracker.progress.has(message.from)) {
     return "unknownPeer";
   }
   if (
@@ -121,7 +121,7 @@ function stepTerm(raft: Raft, message: TermMessage): StepResult {
     message.type === "requestPreVoteResponse"
   ) learnCommit(raft, message);
   if (message.term < raft.term) {
-    answerOldTerm(raft, message);
+    respondToOldTerm(raft, message);
     return "accepted";
   }
   if (message.type === "requestVote" || message.type === "requestPreVote") {
@@ -144,7 +144,7 @@ function stepRole(raft: Raft, message: Message): StepResult {
   }
 }
 
-/** Answers or ignores a vote request of the current term or a newer one. */
+/** Responds to or ignores a vote request of the current term or a newer one. */
 function stepVoteRequest(
   raft: Raft,
   message: RequestVote | RequestPreVote,
@@ -159,7 +159,7 @@ function stepVoteRequest(
   const isReplaced = message.lastLogTerm > raft.term;
   if (
     !isReplaced &&
-    (isPromised(raft, message) || isNew && isSticky(raft, message))
+    (isBoundByLease(raft, message) || isNew && isSticky(raft, message))
   ) {
     holdPreVote(raft, message);
     return;
@@ -214,30 +214,33 @@ function acceptNewTerm(
 function isSticky(raft: Raft, message: RequestVote | RequestPreVote): boolean {
   const { checkQuorum, electionTicks } = raft.config;
   const { fastFailover } = raft.profile;
-  const { leader, suspicion } = raft;
+  const { leader, failureDetector } = raft;
   if (message.type === "requestVote" && message.transfer) return false;
   if (!checkQuorum || leader === null) return false;
-  if (fastFailover && (leader === message.from || leader === suspicion.of)) {
+  if (
+    fastFailover &&
+    (leader === message.from || leader === failureDetector.suspect)
+  ) {
     return false;
   }
   return raft.electionElapsed < electionTicks;
 }
 
 /** Handles a message with a term below this member's. */
-function answerOldTerm(raft: Raft, message: TermMessage): void {
+function respondToOldTerm(raft: Raft, message: TermMessage): void {
   const { config, id, leader, profile, term } = raft;
   switch (message.type) {
     case "requestVote":
     case "appendEntries":
     case "heartbeat":
-      // Tell the sender the new term. Without this answer, an old leader that
+      // Tell the sender the new term. Without this response, an old leader that
       // ignores vote requests would never learn the new term, and this member
       // could not rejoin the group (H04, H05). A candidate with an old term
       // would catch up by only one term per election timeout.
       //
-      // If this member uses neither check-quorum nor pre-vote, it answers only
+      // If this member uses neither check-quorum nor pre-vote, it responds only
       // while it has no leader. Other members may use these settings and need
-      // the answer (H06).
+      // the response (H06).
       if (message.type === "requestVote" && !profile.mixedSettings) {
         return;
       }
@@ -269,7 +272,7 @@ function answerOldTerm(raft: Raft, message: TermMessage): void {
   }
 }
 
-function isAnswer(message: TermMessage): boolean {
+function isResponse(message: TermMessage): boolean {
   switch (message.type) {
     case "appendEntriesResponse":
     case "heartbeatResponse":
@@ -297,14 +300,14 @@ function stepLeader(raft: Raft, message: Message): StepResult {
       return "accepted";
     case "appendEntriesResponse":
       if (progress === undefined) return "unknownPeer";
-      progress.pace.heard();
+      progress.catchUp.heard();
       handleAppendResponse(raft, progress, message);
       return "accepted";
     case "heartbeatResponse":
       if (progress === undefined) return "unknownPeer";
-      progress.pace.heard();
-      takePromise(raft, progress, message);
-      takeAnswer(raft, progress, message);
+      progress.catchUp.heard();
+      recordLeaseGrant(raft, progress, message);
+      recordResponseTime(raft, progress, message);
       takePriority(raft, progress, message);
       handleHeartbeatResponse(raft, progress, message);
       if (message.round > 0) confirmReads(raft, message.from, message.round);
@@ -404,7 +407,7 @@ export function isOfSecondLeader(
 function hearLeader(raft: Raft, leader: MemberId): void {
   raft.electionElapsed = 0;
   raft.leader = leader;
-  raft.suspicion.clear();
+  raft.failureDetector.clear();
 }
 
 function handleHeartbeat(raft: Raft, message: Heartbeat): void {
@@ -424,11 +427,11 @@ function handleHeartbeat(raft: Raft, message: Heartbeat): void {
     term: raft.term,
     round: message.round,
     sentAt: message.sentAt,
-    leaseMs: promiseLease(raft, message.from),
+    leaseMs: grantLease(raft, message.from),
     // If this member cannot lead, report priority 0. Otherwise, the leader
     // would try to transfer its leadership to this member, and fail.
     priority: raft.promotable ? raft.config.priority : 0,
-    stamp: raft.stamp,
+    timestamp: raft.timestamp,
   });
 }
 
@@ -505,7 +508,7 @@ function takeForwarded(raft: Raft, message: Propose): StepResult {
 
 /**
  * Handles a proposal that another member forwarded to this one. If the sender
- * wants an answer, tells it that this member is not the leader. Otherwise,
+ * wants a response, tells it that this member is not the leader. Otherwise,
  * forwards the proposal to the leader.
  */
 function forward(raft: Raft, message: Propose): StepResult {
@@ -519,7 +522,7 @@ function forward(raft: Raft, message: Propose): StepResult {
 
 /**
  * Sends the result of a forwarded proposal to the sender, if the sender wants
- * an answer.
+ * a response.
  */
 function answerProposal(
   raft: Raft,

@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { notifyRemoved, tickDeparture } from "./removal.ts";
+import { notifyRemoved, tickRemoval } from "./removal.ts";
 import { repeatPreVotes, timeoutCampaign } from "./election.ts";
-import { tickSuspicion } from "./failover.ts";
+import { tickFailureDetector } from "./failover.ts";
 import { maybeLeaveJoint, maybePromote } from "./membership.ts";
 import { tickPreferred, tickPriority } from "./priority.ts";
 import { maybeQuiesce, ping } from "./quiesce.ts";
@@ -36,8 +36,8 @@ export function tick(raft: Raft, now: number, isMachineStalled: boolean): void {
 }
 
 function tickElection(raft: Raft): void {
-  tickDeparture(raft);
-  tickSuspicion(raft);
+  tickRemoval(raft);
+  tickFailureDetector(raft);
   tickPreferred(raft);
   if (raft.pendingTransferTicks > 0) raft.pendingTransferTicks--;
   raft.electionElapsed++;
@@ -48,7 +48,7 @@ function tickElection(raft: Raft): void {
     if (timeoutCampaign(raft)) return;
     // The leader is silent, but this member must not campaign now.
     raft.leader = null;
-    raft.suspicion.clear();
+    raft.failureDetector.clear();
   } else if (raft.config.quiesceTicks > 0 && raft.leader !== null) {
     // This member cannot campaign. Its leader may be quiesced and count this
     // member as absent, so wake the leader. Do not reset `electionElapsed`,
@@ -113,9 +113,9 @@ function tickMembers(raft: Raft): void {
   for (const id of tracker.members) {
     const progress = tracker.progress.get(id);
     if (id === raft.id || progress === undefined) continue;
-    const { delivery, matchIndex, pace } = progress;
+    const { delivery, matchIndex, catchUp } = progress;
     delivery.tick();
-    pace.tick(matchIndex, log.lastIndex, config.electionTicks);
+    catchUp.tick(matchIndex, log.lastIndex, config.electionTicks);
   }
   // Witnesses get an entry only after all data voters that keep up have it. If
   // a data voter has fallen behind, witnesses may get more entries now.

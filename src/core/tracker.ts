@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { type StateVisitor, visitState } from "./state_dump.ts";
+import { saveOrRestoreFields, type StateVisitor } from "./state_dump.ts";
 import type { CoreConfig } from "./config.ts";
 import { Progress } from "./progress.ts";
 import type { ConfState, LogIndex, MemberId } from "./types.ts";
@@ -48,7 +48,7 @@ export class Tracker {
   members: readonly MemberId[];
   /** One record per member, including this one. */
   readonly progress: Map<MemberId, Progress> = new Map();
-  /** The first answer of each member in the current election. */
+  /** The first response of each member in the current election. */
   readonly votes: Map<MemberId, boolean> = new Map();
   readonly #config: CoreConfig;
   readonly #matchOf = (id: MemberId): LogIndex | undefined =>
@@ -87,7 +87,7 @@ export class Tracker {
     for (const id of [...this.progress.keys()]) {
       if (!staying.has(id)) this.progress.delete(id);
     }
-    for (const id of moved) this.progress.get(id)?.pace.moved();
+    for (const id of moved) this.progress.get(id)?.catchUp.moved();
     for (const id of this.members) {
       const known = this.progress.get(id);
       if (known !== undefined) {
@@ -95,7 +95,7 @@ export class Tracker {
         continue;
       }
       // A new member counts as active. Otherwise, check-quorum could make the
-      // leader step down before the member can answer.
+      // leader step down before the member can respond.
       const added = this.#newProgress(id, 0, Math.max(lastIndex, 1));
       added.recentActive = true;
       this.progress.set(id, added);
@@ -150,7 +150,7 @@ export class Tracker {
     return index === Infinity ? 0 : index;
   }
 
-  /** Records a vote. Only the first answer of a member counts (H13). */
+  /** Records a vote. Only the first response of a member counts (H13). */
   recordVote(id: MemberId, granted: boolean): void {
     if (!this.votes.has(id)) this.votes.set(id, granted);
   }
@@ -183,7 +183,7 @@ export class Tracker {
   }
 
   /** Passes the private fields and the fields of all members to a visitor. */
-  visit(visitor: StateVisitor): void {
+  saveOrRestore(visitor: StateVisitor): void {
     this.#self = visitor("self", this.#self);
     const votes = visitor("votes", [...this.votes]);
     for (const [id, granted] of votes) this.votes.set(id, granted);
@@ -192,7 +192,7 @@ export class Tracker {
       // Also restore the order of the members.
       this.progress.delete(id);
       this.progress.set(id, progress);
-      visitState(progress, visitor);
+      saveOrRestoreFields(progress, visitor);
     }
   }
 
@@ -229,7 +229,7 @@ function witnessLimit(
   for (const [id, record] of progress) {
     if (id === self || record.learner || isWitness(conf, id)) continue;
     const isWaitedFor = record.state === "replicate" && !record.lostLog &&
-      record.pace.lagTicks < maxLagTicks;
+      record.catchUp.lagTicks < maxLagTicks;
     if (isWaitedFor) limit = Math.min(limit, record.countedIndex);
   }
   return limit;
@@ -270,13 +270,13 @@ function ascending(ids: readonly MemberId[]): MemberId[] {
   return [...new Set(ids)].sort((a, b) => a - b);
 }
 
-/** Result of a vote, based on the answers so far. */
+/** Result of a vote, based on the responses so far. */
 export type VoteResult = "won" | "pending" | "lost";
 
 /** Returns the index that a voter has acknowledged; `undefined` if unknown. */
 type AckedIndex = (id: MemberId) => LogIndex | undefined;
 
-/** Returns a voter's answer; `undefined` if it has not answered. */
+/** Returns a voter's response; `undefined` if it has not responded. */
 type VoteOf = (id: MemberId) => boolean | undefined;
 
 /**

@@ -43,8 +43,9 @@ export function requestTransfer(raft: Raft, target: MemberId): boolean {
 
 /**
  * Handles a request of another member for a transfer. This leader accepts no
- * proposals during a transfer. So it refuses a target that has not answered for
- * an election timeout, unless the request comes from the target itself (H113).
+ * proposals during a transfer. So it refuses a target that has not responded
+ * for an election timeout, unless the request comes from the target itself
+ * (H113).
  */
 export function takeTransferRequest(
   raft: Raft,
@@ -52,11 +53,11 @@ export function takeTransferRequest(
 ): void {
   const progress = raft.tracker.progress.get(target);
   if (progress === undefined) return;
-  const { matchIndex, pace: { lagTicks, silentTicks } } = progress;
-  // `silentTicks` is `Infinity` until the target first answers this leader.
+  const { matchIndex, catchUp: { lagTicks, silentTicks } } = progress;
+  // `silentTicks` is `Infinity` until the target first responds to this leader.
   // Until then, use `lagTicks`: the time for which the target has lacked
   // entries. A target that lacks no entries has a new address, and has not
-  // answered from there yet.
+  // responded from there yet.
   const isNew = silentTicks === Infinity && matchIndex < raft.log.lastIndex;
   const waitTicks = isNew ? lagTicks : silentTicks;
   const isOther = target !== from && target !== raft.id;
@@ -119,7 +120,7 @@ export function resumeTransfer(raft: Raft): void {
  * members learn of the change. It does not count itself in quorums (H78).
  */
 export function beginHandOver(raft: Raft): void {
-  raft.departure.ticks = 0;
+  raft.removal.ticks = 0;
   appoint(raft);
 }
 
@@ -130,12 +131,12 @@ export function beginHandOver(raft: Raft): void {
 export function tickHandOver(raft: Raft): void {
   if (!isHandingOver(raft)) return;
   const { electionTicks, heartbeatTicks } = raft.config;
-  raft.departure.ticks++;
-  if (raft.departure.ticks >= MAX_HAND_OVER_TIMEOUTS * electionTicks) {
+  raft.removal.ticks++;
+  if (raft.removal.ticks >= MAX_HAND_OVER_TIMEOUTS * electionTicks) {
     raft.becomeFollower(raft.term, null);
     return;
   }
-  if (raft.departure.ticks % heartbeatTicks === 0) appoint(raft);
+  if (raft.removal.ticks % heartbeatTicks === 0) appoint(raft);
 }
 
 /**
@@ -170,7 +171,7 @@ function findSuccessor(raft: Raft): MemberId | null {
   for (const id of members) {
     const record = progress.get(id);
     if (record === undefined || !isTransferable(raft, id)) continue;
-    if (record.pace.silentTicks >= raft.config.electionTicks) continue;
+    if (record.catchUp.silentTicks >= raft.config.electionTicks) continue;
     if (record.state !== "replicate" || record.matchIndex <= most) continue;
     best = id;
     most = record.matchIndex;

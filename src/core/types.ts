@@ -160,8 +160,8 @@ export interface MemberAddress {
  */
 export interface ConfState {
   /**
-   * Number of changes since the group was founded. Members with equal versions
-   * have equal configurations.
+   * Number of changes since the group was bootstrapped. Members with equal
+   * versions have equal configurations.
    */
   readonly version: number;
   /** The voters. In a joint configuration, the voters of the new half. */
@@ -189,8 +189,8 @@ export interface ConfState {
   readonly incarnations: readonly MemberIncarnation[];
   /**
    * Distinguishes this group from other groups with the same id that were
-   * founded separately. A number from 1 to 2^32 - 1 that never changes, or 0 if
-   * unknown.
+   * bootstrapped separately. A number from 1 to 2^32 - 1 that never changes, or
+   * 0 if unknown.
    */
   readonly origin: number;
   /**
@@ -251,7 +251,7 @@ export interface TermRun {
 /** A configuration and the index at which it was applied. */
 export interface AppliedConf {
   /**
-   * Index of the entry that created the configuration; 0 for the founding
+   * Index of the entry that created the configuration; 0 for the bootstrap
    * configuration.
    */
   readonly index: LogIndex;

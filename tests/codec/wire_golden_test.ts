@@ -84,13 +84,13 @@ describe("Wire format", () => {
     });
   }
 
-  it("encodes a founding configuration as the golden bytes, and decodes them", () => {
+  it("encodes a bootstrap configuration as the golden bytes, and decodes them", () => {
     const message = {
       ...SAMPLES.appendEntries,
       prevLogIndex: 0,
       prevLogTerm: 0,
       entries: [],
-      founding: CONF,
+      bootstrapConf: CONF,
     };
     const golden =
       "0000003d119900018d050101020300f6000006808c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661afffffffff4";

@@ -239,7 +239,7 @@ export class Cluster {
 
   /**
    * Delivers the messages in flight for which `only` returns true, but not the
-   * answers to them.
+   * responses to them.
    */
   deliver(only: (message: Message) => boolean = () => true): Message[] {
     const batch = this.network.filter(only);

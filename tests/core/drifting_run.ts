@@ -149,7 +149,7 @@ export class DriftingRun {
         return;
       case 7:
         // Restart about half of the followers at the same time. If they forgot
-        // their lease promises, another follower could become leader too early.
+        // their lease grants, another follower could become leader too early.
         for (const voter of this.ids) {
           if (voter !== node.leader && this.#next(2) === 0) {
             this.cluster.member(voter).restart();

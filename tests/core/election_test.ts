@@ -233,7 +233,7 @@ describe("elections", () => {
     assertEquals(cluster.node(1).role, "follower");
   });
 
-  it("a candidate steps down as soon as an answer has a higher term (H18)", () => {
+  it("a candidate steps down as soon as a response has a higher term (H18)", () => {
     const cluster = new Cluster(5, { config: { preVote: false } });
     cluster.node(1).campaign();
     cluster.process(1);
@@ -254,7 +254,7 @@ describe("elections", () => {
     assertEquals(cluster.node(1).term, 2);
   });
 
-  it("a candidate with an old term learns the newer term from the first answer (§3.3)", () => {
+  it("a candidate with an old term learns the newer term from the first response (§3.3)", () => {
     const cluster = new Cluster(2, {
       terms: { 1: 3, 2: 9 },
       config: { preVote: false },

@@ -92,7 +92,7 @@ describe("fast failover", () => {
     assertEquals(leaders(cluster), [1, second]);
   });
 
-  it("lets the next member campaign after two heartbeat intervals if the first member in the campaign order does not answer", () => {
+  it("lets the next member campaign after two heartbeat intervals if the first member in the campaign order does not respond", () => {
     const { cluster, time, heirs } = orphans(5);
     const [first, second] = [at(heirs, 0), at(heirs, 1)];
     cluster.drop = (m) => isOfDead(m) || m.from === first || m.to === first;
@@ -148,7 +148,7 @@ describe("fast failover", () => {
     assertEquals(cluster.node(3).leader, 1);
   });
 
-  it("waits until all lease promises have ended (H95)", () => {
+  it("waits until all lease grants have ended (H95)", () => {
     const { cluster, time, heirs } = orphans(3, { config: { leaseMs: 360 } });
     const lease = cluster.node(1).leaseUntil;
     assert(lease > time.now, "there is no lease");
@@ -157,14 +157,14 @@ describe("fast failover", () => {
     time.pass(9, heirs);
     assert(
       lease < time.now,
-      "the lease is still valid after the promises have ended",
+      "the lease is still valid after the grants have ended",
     );
     assertEquals(leaders(cluster), [1]);
     time.pass(1, heirs);
     assertEquals(leaders(cluster), [1, at(heirs, 0)]);
   });
 
-  it("delays a member's answers to pre-votes until the member's own lease promise has ended", () => {
+  it("delays a member's responses to pre-votes until the member's own lease grant has ended", () => {
     const { cluster, time, heirs } = orphans(3, { config: { leaseMs: 360 } });
     const [first, second] = [at(heirs, 0), at(heirs, 1)];
     cluster.node(first).suspectLeader(1);
@@ -193,7 +193,7 @@ describe("fast failover", () => {
     }
   });
 
-  it("elects a leader in the next term if a member campaigns while its disk delays its answer to another candidate (H16)", () => {
+  it("elects a leader in the next term if a member campaigns while its disk delays its response to another candidate (H16)", () => {
     const { cluster } = orphans(3);
     cluster.node(3).forgetLeader();
     cluster.member(3).slowDisk = true;

@@ -109,10 +109,10 @@ describe("a message of a faulty member", () => {
     assertEquals(node.removal, notice);
   });
 
-  it("cannot give a new member an invalid founding configuration", () => {
+  it("cannot give a new member an invalid bootstrap configuration", () => {
     for (const invalid of INVALID_CONFS) {
       const cluster = new Cluster(2, { conf: { voters: [] } });
-      const founding = { ...EMPTY_CONF, ...invalid };
+      const bootstrapConf = { ...EMPTY_CONF, ...invalid };
       const node = cluster.node(2);
       node.step({
         type: "appendEntries",
@@ -123,7 +123,7 @@ describe("a message of a faulty member", () => {
         prevLogTerm: 0,
         commitIndex: 0,
         entries: [],
-        founding,
+        bootstrapConf,
       });
       assertEquals(node.conf.voters, []);
     }

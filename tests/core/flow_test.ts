@@ -263,7 +263,7 @@ describe("flow to a follower", () => {
     assertEquals(progressOf(cluster, 3).matchIndex, 7);
   });
 
-  it("contains a lost probe again as soon as the follower answers (H32)", () => {
+  it("contains a lost probe again as soon as the follower responds (H32)", () => {
     const { cluster, time } = sendingLargeEntry("probe");
     cluster.node(1).reportUnreachable(3);
     cluster.drop = () => false;

@@ -20,7 +20,7 @@ function led(
   return [cluster, new Timeline(cluster)];
 }
 
-function isAnswerOf(...ids: MemberId[]): (message: Message) => boolean {
+function isResponseOf(...ids: MemberId[]): (message: Message) => boolean {
   return (m) => m.type === "heartbeatResponse" && ids.includes(m.from);
 }
 
@@ -36,7 +36,7 @@ function requestVote(from: MemberId, to: MemberId, term: number): Message {
   };
 }
 
-/** Returns the answers of a member to a message. */
+/** Returns the responses of a member to a message. */
 function answers(cluster: Cluster, message: Message): Message[] {
   cluster.network = [];
   cluster.node(message.to).step(message);
@@ -45,17 +45,18 @@ function answers(cluster: Cluster, message: Message): Message[] {
 }
 
 describe("a lease (§6.4.1)", () => {
-  it("is measured from the time at which the leader sent the answered heartbeats (H95)", () => {
+  it("is measured from the time at which the leader sent the responded to heartbeats (H95)", () => {
     const [cluster, time] = led(5);
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
     time.pass(1);
     const sentAt = time.now;
     assertEquals(cluster.node(1).leaseUntil, sentAt + LEASE_MS);
-    // Only member 2 answers. The leader and member 2 are not a quorum.
-    cluster.drop = isAnswerOf(3, 4, 5);
+    // Only member 2 responds. The leader and member 2 are not a quorum.
+    cluster.drop = isResponseOf(3, 4, 5);
     time.pass(1);
     assertEquals(cluster.node(1).leaseUntil, sentAt + LEASE_MS);
-    // If an answer is late, the lease still starts when its heartbeat was sent.
+    // If a response is late, the lease still starts when its heartbeat was
+    // sent.
     cluster.drop = () => false;
     cluster.node(1).tick(time.now + TICK_MS);
     cluster.process(1);
@@ -65,9 +66,9 @@ describe("a lease (§6.4.1)", () => {
     assertEquals(cluster.node(1).leaseUntil, time.now + TICK_MS + LEASE_MS);
   });
 
-  it("uses the smaller leaseMs if the leader and the answering voter have different values", () => {
+  it("uses the smaller leaseMs if the leader and the responding voter have different values", () => {
     const [cluster, time] = led(3, { configs: { 2: { leaseMs: 100 } } });
-    cluster.drop = isAnswerOf(3);
+    cluster.drop = isResponseOf(3);
     time.pass(1);
     assertEquals(cluster.node(1).leaseUntil, time.now + 100);
     const [other, timeOfOther] = led(3, { configs: { 1: { leaseMs: 70 } } });
@@ -88,10 +89,10 @@ describe("a lease (§6.4.1)", () => {
     assertEquals(cluster.node(1).leaseUntil, time.now + LEASE_MS);
   });
 
-  it("does not count the promises of learners (H100)", () => {
+  it("does not count the grants of learners (H100)", () => {
     const conf = { voters: [1, 2, 3], learners: [4, 5] };
     const [cluster, time] = led(5, { conf });
-    cluster.drop = isAnswerOf(2, 3);
+    cluster.drop = isResponseOf(2, 3);
     time.pass(1);
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
   });
@@ -104,19 +105,19 @@ describe("a lease (§6.4.1)", () => {
     });
     cluster.settle();
     assertEquals(cluster.node(1).conf.votersOutgoing, [1, 2, 3, 4, 5]);
-    cluster.drop = isAnswerOf(3, 4, 5);
+    cluster.drop = isResponseOf(3, 4, 5);
     time.pass(1);
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
-    const promisedBy2 = time.now + LEASE_MS;
-    cluster.drop = isAnswerOf(2, 3);
+    const grantedBy2 = time.now + LEASE_MS;
+    cluster.drop = isResponseOf(2, 3);
     time.pass(1);
-    assertEquals(cluster.node(1).leaseUntil, promisedBy2);
-    cluster.drop = isAnswerOf(3, 5);
+    assertEquals(cluster.node(1).leaseUntil, grantedBy2);
+    cluster.drop = isResponseOf(3, 5);
     time.pass(1);
     assertEquals(cluster.node(1).leaseUntil, time.now + LEASE_MS);
   });
 
-  it("needs voters with check-quorum, because other voters do not promise to ignore candidates (H06)", () => {
+  it("needs voters with check-quorum, because other voters grant no lease (H06)", () => {
     const [cluster, time] = led(3, {
       configs: { 2: { checkQuorum: false }, 3: { checkQuorum: false } },
     });
@@ -124,18 +125,18 @@ describe("a lease (§6.4.1)", () => {
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
   });
 
-  it("gets no promise from a voter with an empty disk, because the voter would forget the promise in a restart (H95)", () => {
+  it("gets no lease grant from a voter with an empty disk, because the voter would forget the grant in a restart (H95)", () => {
     const cluster = new Cluster(3, { config: { leaseMs: LEASE_MS } });
     const time = new Timeline(cluster);
-    const promises: number[] = [];
+    const grants: number[] = [];
     cluster.drop = (m) => {
-      if (m.type === "heartbeatResponse") promises.push(m.leaseMs);
+      if (m.type === "heartbeatResponse") grants.push(m.leaseMs);
       return m.type === "appendEntries" && m.to === 2;
     };
     cluster.member(2).slowDisk = true;
     cluster.elect(1);
     time.pass(1);
-    assertEquals(promises, [0, LEASE_MS]);
+    assertEquals(grants, [0, LEASE_MS]);
     // Member 2 has received a snapshot, but has not written it to its disk yet.
     cluster.node(2).step({
       type: "installSnapshot",
@@ -145,10 +146,10 @@ describe("a lease (§6.4.1)", () => {
       snapshot: { index: 1, term: 1, conf: cluster.node(1).conf },
     });
     time.pass(1);
-    assertEquals(promises.slice(2), [0, LEASE_MS]);
+    assertEquals(grants.slice(2), [0, LEASE_MS]);
     cluster.flush(2);
     time.pass(1);
-    assertEquals(promises.slice(4), [LEASE_MS, LEASE_MS]);
+    assertEquals(grants.slice(4), [LEASE_MS, LEASE_MS]);
   });
 
   it("does not exist without a clock, and never ends if the group has only one voter", () => {
@@ -191,7 +192,7 @@ describe("a lease (§6.4.1)", () => {
     cluster.node(1).tick(time.now += TICK_MS);
     cluster.process(1);
     cluster.deliver((m) => m.type === "heartbeat");
-    // The machine was suspended while the answers were in flight.
+    // The machine was suspended while the responses were in flight.
     cluster.node(1).dropLease();
     cluster.settle();
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
@@ -216,7 +217,7 @@ describe("a lease (§6.4.1)", () => {
   });
 });
 
-describe("a lease promise", () => {
+describe("a lease grant", () => {
   it("is kept in a newer term that has no leader yet (H95)", () => {
     const [cluster, time] = led(3);
     time.pass(1);
@@ -238,7 +239,7 @@ describe("a lease promise", () => {
     assertEquals(answer?.type, "requestVoteResponse");
   });
 
-  it("prevents a campaign of the member that made the promise", () => {
+  it("prevents a campaign of the member that granted it", () => {
     const [cluster, time] = led(3);
     time.pass(1);
     cluster.node(2).forgetLeader();
@@ -280,9 +281,9 @@ describe("a lease promise", () => {
     assertEquals(other.node(3).role, "leader");
   });
 
-  it("ends when the voter answers a heartbeat without a new promise", () => {
+  it("ends when the voter responds to a heartbeat without a new grant", () => {
     const [cluster, time] = led(3);
-    cluster.drop = isAnswerOf(3);
+    cluster.drop = isResponseOf(3);
     time.pass(1);
     assertEquals(cluster.node(1).leaseUntil, time.now + LEASE_MS);
     cluster.node(1).step({
@@ -299,15 +300,17 @@ describe("a lease promise", () => {
   });
 });
 
-describe("a leader that receives a stamp in an answer to a heartbeat (H95)", () => {
-  it("sends the stamp back to the follower only after a quorum has answered a later heartbeat", () => {
+describe("a leader that receives a timestamp in a response to a heartbeat (H95)", () => {
+  it("sends the timestamp back to the follower only after a quorum has responded to a later heartbeat", () => {
     const [cluster, time] = led(3);
     time.pass(5);
-    const stamps = new Set<number | undefined>();
+    const timestamps = new Set<number | undefined>();
     const pass = (isCut: boolean) => {
-      stamps.clear();
+      timestamps.clear();
       cluster.drop = (m) => {
-        if (m.type === "heartbeat" && m.to === 2) stamps.add(m.stamp);
+        if (m.type === "heartbeat" && m.to === 2) {
+          timestamps.add(m.echoedTimestamp);
+        }
         return isCut && m.to === 1;
       };
       time.pass(5);
@@ -321,11 +324,11 @@ describe("a leader that receives a stamp in an answer to a heartbeat (H95)", () 
       sentAt: time.now,
       leaseMs: 0,
       priority: 0,
-      stamp: 77,
+      timestamp: 77,
     });
     pass(true);
-    assertEquals(stamps.has(77), false);
+    assertEquals(timestamps.has(77), false);
     pass(false);
-    assertEquals(stamps.has(77), true);
+    assertEquals(timestamps.has(77), true);
   });
 });

@@ -71,7 +71,7 @@ describe("a member whose log ends before its configuration (H80)", () => {
   });
 });
 
-describe("a founder whose disk was replaced by an empty one (H80)", () => {
+describe("an initial member whose disk was replaced by an empty one (H80)", () => {
   it("does not vote for a member that lacks committed entries", () => {
     const { cluster, time } = behind();
     // Member 3 loses its disk and member 1 is down. So no running member has
@@ -428,15 +428,15 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
     assertEquals(cluster.node(1).commitIndex, 4);
   });
 
-  it("is not confused with a healthy follower whose old answers arrive late (H26, H27)", () => {
+  it("is not confused with a healthy follower whose old responses arrive late (H26, H27)", () => {
     const { cluster, time } = behind();
     cluster.drop = () => false;
     time.pass(4);
     cluster.node(1).reportUnreachable(3);
     const header = { from: 3, to: 1, term: 1 };
     for (let i = 0; i < 5; i++) {
-      // These answers are old. When member 3 sent them, it did not have all
-      // entries yet: it rejected an append and answered a heartbeat.
+      // These responds are old. When member 3 sent them, it did not have all
+      // entries yet: it rejected an append and responded to a heartbeat.
       cluster.node(1).step({
         type: "appendEntriesResponse",
         ...header,

@@ -200,8 +200,8 @@ describe("a removed member (§4.2.3)", () => {
   });
 
   it("is not notified if the empty entry was appended before the removal was committed (H79)", () => {
-    // A leader answers a pre-vote request with an empty entry only if a member
-    // was removed earlier.
+    // A leader responds to a pre-vote request with an empty entry only if a
+    // member was removed earlier.
     const cluster = new Cluster(6, { conf: { removed: [7] } });
     const time = new Timeline(cluster);
     cluster.elect(1);
@@ -365,7 +365,7 @@ describe("a removed member (§4.2.3)", () => {
     cluster.elect(1);
     time.pass(2);
     cutOff(cluster, 1);
-    // Member 1 is frozen, so it does not notice that no member answers.
+    // Member 1 is frozen, so it does not notice that no member responds.
     time.pass(60, [2, 3, 4]);
     const [leader = 0] = leaders(cluster).filter((id) => id !== 1);
     cluster.node(leader).proposeConfChange({

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { ConfChangeStep, MemberId } from "../../src/core/mod.ts";
-import { Pace } from "../../src/core/progress.ts";
+import { CatchUpTracker } from "../../src/core/progress.ts";
 import { bytes, Cluster, type ClusterOptions } from "./cluster.ts";
 import { Timeline } from "./timeline.ts";
 
@@ -133,37 +133,37 @@ describe("RawNode.isCaughtUp()", () => {
   });
 });
 
-describe("Pace", () => {
+describe("CatchUpTracker", () => {
   it("reports a member as caught up after a round shorter than an election timeout", () => {
-    const pace = new Pace();
-    pace.tick(0, 1_000, 10);
-    for (let i = 0; i < 20; i++) pace.tick(50 * i, 1_000 + i, 10);
+    const catchUp = new CatchUpTracker();
+    catchUp.tick(0, 1_000, 10);
+    for (let i = 0; i < 20; i++) catchUp.tick(50 * i, 1_000 + i, 10);
     // The first round ended at index 1000 after 21 ticks, which is too long.
-    pace.tick(1_000, 1_050, 10);
-    assert(!pace.isCaughtUp);
+    catchUp.tick(1_000, 1_050, 10);
+    assert(!catchUp.isCaughtUp);
     // The second round ends at index 1050 and is short.
-    pace.tick(1_040, 1_060, 10);
-    assert(!pace.isCaughtUp);
-    pace.tick(1_050, 1_070, 10);
-    assert(pace.isCaughtUp);
+    catchUp.tick(1_040, 1_060, 10);
+    assert(!catchUp.isCaughtUp);
+    catchUp.tick(1_050, 1_070, 10);
+    assert(catchUp.isCaughtUp);
     // The next round takes too long, so the member no longer counts as caught
     // up.
-    for (let i = 0; i < 10; i++) pace.tick(1_050, 1_070, 10);
-    assert(!pace.isCaughtUp);
+    for (let i = 0; i < 10; i++) catchUp.tick(1_050, 1_070, 10);
+    assert(!catchUp.isCaughtUp);
   });
 
   it("counts silence and lag separately", () => {
-    const pace = new Pace();
-    assertEquals(pace.silentTicks, Infinity);
-    pace.heard();
-    for (let i = 0; i < 3; i++) pace.tick(5, 9, 10);
-    assertEquals([pace.silentTicks, pace.lagTicks], [3, 3]);
+    const catchUp = new CatchUpTracker();
+    assertEquals(catchUp.silentTicks, Infinity);
+    catchUp.heard();
+    for (let i = 0; i < 3; i++) catchUp.tick(5, 9, 10);
+    assertEquals([catchUp.silentTicks, catchUp.lagTicks], [3, 3]);
     // The member gets entries, but the round has not ended.
-    pace.tick(6, 12, 10);
-    assertEquals(pace.lagTicks, 4);
-    pace.tick(9, 12, 10);
-    assertEquals(pace.lagTicks, 1);
-    pace.tick(12, 12, 10);
-    assertEquals(pace.lagTicks, 0);
+    catchUp.tick(6, 12, 10);
+    assertEquals(catchUp.lagTicks, 4);
+    catchUp.tick(9, 12, 10);
+    assertEquals(catchUp.lagTicks, 1);
+    catchUp.tick(12, 12, 10);
+    assertEquals(catchUp.lagTicks, 0);
   });
 });

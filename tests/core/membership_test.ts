@@ -112,7 +112,7 @@ describe("a membership change", () => {
     );
   });
 
-  it("can be proposed on a follower, which returns the leader's answer", () => {
+  it("can be proposed on a follower, which returns the leader's response", () => {
     const { cluster } = led(3);
     const add = change([{ type: "addLearner", node: 4 }]);
     const outcome = cluster.node(3).proposeConfChange(add, { expect: 0 }, 7);
@@ -131,13 +131,13 @@ describe("a membership change", () => {
     }]);
   });
 
-  it("is refused if it needs voters that do not answer, unless it is forced", () => {
+  it("is refused if it needs voters that do not respond, unless it is forced", () => {
     const { cluster, time } = led(3);
     cluster.drop = (message) => message.from === 3 || message.to === 3;
     time.pass(12);
     const remove: ConfChangeStep[] = [{ type: "remove", node: 2 }];
     assertEquals(reasonOf(propose(cluster, 1, remove)), "quorumAtRisk");
-    // Removing member 3, which does not answer, is allowed.
+    // Removing member 3, which does not respond, is allowed.
     assertEquals(
       reasonOf(propose(cluster, 1, [{ type: "remove", node: 3 }])),
       "appended",
@@ -321,8 +321,8 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
       cluster.deliver(({ type }) => type !== "timeoutNow");
     }
     assert(isApplied());
-    // The leader receives only answers to heartbeats, so it does not know which
-    // entries arrived.
+    // The leader receives only responds to heartbeats, so it does not know
+    // which entries arrived.
     cluster.drop = ({ from, type }) =>
       type === "timeoutNow" || from !== 1 && type !== "heartbeatResponse";
     cluster.network = [];

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Entry, MemberId, Message } from "../../src/core/mod.ts";
-import { withoutPayload } from "../../src/core/member_state.ts";
+import { withoutPayload } from "../../src/core/witness_filter.ts";
 import {
   bytes,
   Cluster,
@@ -114,7 +114,7 @@ describe("a witness (§11.7.2)", () => {
     assertEquals(cluster.node(WITNESS).term, 1);
   });
 
-  it("gets no answer to a read, even if it does not know that it is a witness", () => {
+  it("gets no response to a read, even if it does not know that it is a witness", () => {
     const { cluster } = led();
     cluster.node(1).step({
       type: "readIndex",
@@ -159,7 +159,7 @@ describe("a commit in a group with witnesses", () => {
   it("does not wait for a data voter that has lagged for an election timeout", () => {
     for (const checkQuorum of [true, false]) {
       const { cluster, time } = led({ config: { checkQuorum } });
-      // Member 2 answers heartbeats but accepts no entries.
+      // Member 2 responds to heartbeats but accepts no entries.
       cluster.drop = ({ from, type }) =>
         from === 2 && type === "appendEntriesResponse";
       write(cluster, "a");
@@ -186,15 +186,15 @@ describe("a commit in a group with witnesses", () => {
     for (let i = 0; i < 100; i++) write(cluster, "a");
     time.pass(12);
     // Member 2 returns, but acknowledges only one entry per tick.
-    let hasAnswered = false;
+    let hasResponded = false;
     cluster.drop = ({ from, type }) => {
       if (from !== 2 || type !== "appendEntriesResponse") return false;
-      const isLost = hasAnswered;
-      hasAnswered = true;
+      const isLost = hasResponded;
+      hasResponded = true;
       return isLost;
     };
     for (let i = 0; i < 30; i++) {
-      hasAnswered = false;
+      hasResponded = false;
       time.pass(1);
       write(cluster, "b");
       const { commitIndex, lastIndex } = cluster.node(1);

@@ -96,7 +96,7 @@ describe("a preferred leader", () => {
     assert(waited >= 40, `it took over after ${waited} ticks`);
   });
 
-  it("takes over only after it has answered for priorityTicks without a break", () => {
+  it("takes over only after it has responded for priorityTicks without a break", () => {
     for (const adaptiveFlow of [true, false]) {
       const [cluster, time] = led(3, {
         ...PREFERS_3,

@@ -214,7 +214,7 @@ describe("a quiesced group (H107)", () => {
     }
   });
 
-  it("immediately answers a write and a read on any member", () => {
+  it("immediately responds to a write and a read on any member", () => {
     for (const id of [1, 2]) {
       const [cluster] = quiescedGroup();
       cluster.node(id).readIndex(9);
@@ -322,7 +322,7 @@ describe("a quiesced group (H107)", () => {
     assertEquals(cluster.node(2).quiesced, true);
   });
 
-  it("wakes after a ping, but not after a late answer to a heartbeat", () => {
+  it("wakes after a ping, but not after a late response to a heartbeat", () => {
     const [cluster, time] = quiescedGroup();
     const answer: Message = {
       type: "heartbeatResponse",
@@ -381,7 +381,7 @@ describe("a quiesced group (H107)", () => {
   });
 });
 
-describe("a group with a member that does not answer (H107)", () => {
+describe("a group with a member that does not respond (H107)", () => {
   const PATIENCE = 10 + QUIESCE_TICKS + 1;
 
   /**
@@ -407,7 +407,7 @@ describe("a group with a member that does not answer (H107)", () => {
     assertEquals(sent, []);
   });
 
-  it("quiesces even if a joining member never answers", () => {
+  it("quiesces even if a joining member never responds", () => {
     const [cluster, time] = idle();
     cluster.node(1).proposeConfChange({
       transition: "simple",
@@ -431,7 +431,7 @@ describe("a group with a member that does not answer (H107)", () => {
     }
   });
 
-  it("stays awake while another member answers but lacks entries", () => {
+  it("stays awake while another member responds but lacks entries", () => {
     const [cluster, time] = idle(5);
     cluster.drop = (m) =>
       m.from === 5 || m.to === 5 || m.type === "appendEntries" && m.to === 4;
@@ -470,7 +470,7 @@ describe("a group with a member that does not answer (H107)", () => {
     assertEquals(cluster.node(1).absent, []);
   });
 
-  it("wakes after any message of the member, even a late answer", () => {
+  it("wakes after any message of the member, even a late response", () => {
     const [cluster, time] = without3();
     cluster.node(1).step({
       type: "heartbeatResponse",

@@ -31,7 +31,7 @@ describe("read index (§6.4)", () => {
     assertEquals(cluster.member(1).readStates, [{ context: 1, index: 1 }]);
   });
 
-  it("is not answered by a leader that has lost its quorum (H94)", () => {
+  it("is not responded by a leader that has lost its quorum (H94)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     cluster.drop = (m) => m.from === 1 || m.to === 1;
@@ -71,7 +71,7 @@ describe("read index (§6.4)", () => {
     }
   });
 
-  it("is not confirmed by a late answer to an earlier round (H96)", () => {
+  it("is not confirmed by a late response to an earlier round (H96)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     cluster.node(1).readIndex(1);

@@ -46,7 +46,7 @@ describe("differences from the etcd library, found by random tests", () => {
     }
   });
 
-  it("a member does not answer old leaders if mixedSettings, preVote and checkQuorum are off (H06)", () => {
+  it("a member does not respond to old leaders if mixedSettings, preVote and checkQuorum are off (H06)", () => {
     for (const mixedSettings of [true, false]) {
       const cluster = new Cluster(3, {
         config: {
@@ -65,7 +65,7 @@ describe("differences from the etcd library, found by random tests", () => {
     }
   });
 
-  it("the answer to a read has the term in which the read was confirmed (§6.4)", () => {
+  it("the response to a read has the term in which the read was confirmed (§6.4)", () => {
     const cluster = new Cluster(3);
     cluster.elect(2);
     const terms: number[] = [];

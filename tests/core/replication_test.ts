@@ -187,7 +187,7 @@ describe("replication", () => {
     assertEquals(follower.node.stableIndex, 3);
   });
 
-  it("pauses when the window is full, and continues after an answer to a heartbeat (H32)", () => {
+  it("pauses when the window is full, and continues after a response to a heartbeat (H32)", () => {
     const cluster = new Cluster(3, { config: { maxInflightCount: 2 } });
     cluster.elect(1);
     cluster.drop = (message) => message.to === 2;

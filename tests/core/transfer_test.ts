@@ -152,7 +152,7 @@ describe("leadership transfer (§3.10)", () => {
     assertEquals(leaders(cluster), [3]);
   });
 
-  it("is refused if a follower requests it for a target that does not answer at its new address (H113)", () => {
+  it("is refused if a follower requests it for a target that does not respond at its new address (H113)", () => {
     const [cluster, time] = led();
     const move = (address: string) =>
       cluster.node(1).proposeConfChange({
@@ -177,7 +177,7 @@ describe("leadership transfer (§3.10)", () => {
     assertEquals(cluster.node(1).propose([bytes("b")]).type, "appended");
   });
 
-  it("can be requested on a follower before the target has answered a new leader", () => {
+  it("can be requested on a follower before the target has responded to a new leader", () => {
     const cluster = new Cluster(3);
     const time = new Timeline(cluster);
     cluster.drop = (m) => m.from === 3;

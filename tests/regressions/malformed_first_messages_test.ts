@@ -42,7 +42,7 @@ function member(
 }
 
 /** Sends a new member the initial configuration of its group. */
-function tellFounding(newcomer: RawNode, founding: ConfState): void {
+function tellBootstrapConf(newcomer: RawNode, bootstrapConf: ConfState): void {
   newcomer.step({
     type: "appendEntries",
     from: 1,
@@ -52,23 +52,23 @@ function tellFounding(newcomer: RawNode, founding: ConfState): void {
     prevLogTerm: 0,
     commitIndex: 0,
     entries: [],
-    founding,
+    bootstrapConf,
   });
 }
 
 describe("a new member", () => {
   it("ignores an empty initial configuration", () => {
     const newcomer = member(4);
-    tellFounding(newcomer, EMPTY_CONF);
-    tellFounding(newcomer, EMPTY_CONF);
-    assertEquals(newcomer.ready().founding, undefined);
-    tellFounding(newcomer, VOTERS);
-    assertEquals(newcomer.ready().founding, VOTERS);
+    tellBootstrapConf(newcomer, EMPTY_CONF);
+    tellBootstrapConf(newcomer, EMPTY_CONF);
+    assertEquals(newcomer.ready().bootstrapConf, undefined);
+    tellBootstrapConf(newcomer, VOTERS);
+    assertEquals(newcomer.ready().bootstrapConf, VOTERS);
   });
 
   it("does not store the initial configuration after a snapshot has replaced it", () => {
     const newcomer = member(4);
-    tellFounding(newcomer, VOTERS);
+    tellBootstrapConf(newcomer, VOTERS);
     const conf = { ...VOTERS, version: 1, learners: [4] };
     const snapshot = { index: 7, term: 1, conf };
     newcomer.step({
@@ -79,7 +79,7 @@ describe("a new member", () => {
       snapshot,
     });
     const ready = newcomer.ready();
-    assertEquals(ready.founding, undefined);
+    assertEquals(ready.bootstrapConf, undefined);
     assertEquals(ready.snapshot, snapshot);
   });
 });

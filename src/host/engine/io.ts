@@ -288,7 +288,7 @@ export class Durability implements WriteOwner {
    * Returns the data that creates the group in the storage, if this member has
    * just received the founding configuration.
    */
-  #founded({ founding: conf }: Ready): GroupWrite["create"] {
+  #founded({ bootstrapConf: conf }: Ready): GroupWrite["create"] {
     if (conf === undefined) return undefined;
     const snapshot = { index: 0, term: 0, conf };
     return { node: this.#options.core.id, snapshot };

@@ -149,7 +149,7 @@ export type Field = readonly [name: string, value: unknown];
 /** Returns all fields of a core. */
 export function stateOf(core: RawNode): readonly Field[] {
   const fields: Field[] = [];
-  core.visit((name, value) => {
+  core.saveOrRestore((name, value) => {
     fields.push([name, value]);
     return value;
   });

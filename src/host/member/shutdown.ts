@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { Removal } from "../../core/member_state.ts";
+import type { Removal } from "../../core/state/removal.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import {
   isRaftError,

@@ -221,15 +221,18 @@ export class Freshness {
     // Keep the highest index, because messages may arrive out of order. So a
     // wrong index from a faulty leader remains until the leader changes.
     this.#latest.commitIndex = Math.max(this.#latest.commitIndex, committed);
-    if (message.type !== "heartbeat" || message.stamp === undefined) return;
+    if (message.type !== "heartbeat" || message.echoedTimestamp === undefined) {
+      return;
+    }
     // Forget the indexes of earlier leaders, because they could be too high. The
     // leader has returned a stamp, so it knows all entries that earlier leaders
     // have committed.
-    if (message.stamp > 0) {
+    if (message.echoedTimestamp > 0) {
       this.#earlierCommit = 0;
       this.#follow(message);
     }
-    const stampedAt = this.#startedAt + message.stamp - this.#firstStamp;
+    const stampedAt = this.#startedAt + message.echoedTimestamp -
+      this.#firstStamp;
     // If the stamp is from an earlier run, `stampedAt` is in the future or long
     // before the start of this run. `#prove` ignores times before the start.
     if (stampedAt <= now) this.#prove(stampedAt, committed, appliedIndex);

@@ -296,7 +296,7 @@ export class SimMember implements MemberView {
   #readyTaken(node: RawNode, taken: Ready): Ready {
     const ready = this.#hooked(node, taken);
     const { checks, marks, oracle } = this.team;
-    if (ready.founding !== undefined) marks.hit("foundingLearned");
+    if (ready.bootstrapConf !== undefined) marks.hit("foundingLearned");
     for (const { purpose } of ready.loads) {
       marks.hit(purpose === "apply" ? "loadForApply" : "loadForFollower");
     }

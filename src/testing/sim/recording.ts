@@ -183,7 +183,7 @@ function restore(
       },
     });
     let at = 0;
-    core.visit(<T>(name: string) => {
+    core.saveOrRestore(<T>(name: string) => {
       const [recorded, value] = fields[at++] ?? [];
       if (recorded !== name) throw otherRelease(`field ${recorded ?? name}`);
       return withBytes(value) as T;

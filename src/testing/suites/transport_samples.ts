@@ -97,7 +97,7 @@ export const SAMPLES: {
     round: 9,
     sentAt: 1_000,
     leaderCommit: 2 ** 32 + 1,
-    stamp: 2 ** 31 + 1,
+    echoedTimestamp: 2 ** 31 + 1,
   },
   heartbeatResponse: {
     type: "heartbeatResponse",
@@ -106,7 +106,7 @@ export const SAMPLES: {
     sentAt: 1_000,
     leaseMs: 360,
     priority: 3,
-    stamp: 2 ** 31 + 60,
+    timestamp: 2 ** 31 + 60,
   },
   installSnapshot: {
     type: "installSnapshot",

@@ -28,8 +28,16 @@ describe("the check that a follower has caught up", () => {
   it("keeps a new leader's highest commit index when an older heartbeat arrives late", () => {
     const freshness = started();
     const stamp = freshness.stamp(1_100);
-    freshness.heard(heartbeat({ leaderCommit: 34, stamp: 0 }), 33, 1_200);
-    freshness.heard(heartbeat({ leaderCommit: 33, stamp }), 33, 1_210);
+    freshness.heard(
+      heartbeat({ leaderCommit: 34, echoedTimestamp: 0 }),
+      33,
+      1_200,
+    );
+    freshness.heard(
+      heartbeat({ leaderCommit: 33, echoedTimestamp: stamp }),
+      33,
+      1_210,
+    );
     assertEquals(freshness.caughtUp(33), false);
     assertEquals(freshness.caughtUp(34), true);
   });
@@ -41,15 +49,27 @@ describe("the reported age of stale reads", () => {
     const stamp = freshness.stamp(1_200);
     assertEquals(freshness.staleMs(1_200), null);
     // The heartbeat waited in a socket buffer while this process was suspended.
-    freshness.heard(heartbeat({ leaderCommit: 5, stamp }), 5, 9_000);
+    freshness.heard(
+      heartbeat({ leaderCommit: 5, echoedTimestamp: stamp }),
+      5,
+      9_000,
+    );
     assertEquals(freshness.staleMs(9_010), 7_810);
   });
 
   it("decreases only after newly committed entries are applied", () => {
     const freshness = started();
     const [first, second] = [freshness.stamp(1_100), freshness.stamp(2_000)];
-    freshness.heard(heartbeat({ leaderCommit: 5, stamp: first }), 5, 1_110);
-    freshness.heard(heartbeat({ leaderCommit: 9, stamp: second }), 5, 2_010);
+    freshness.heard(
+      heartbeat({ leaderCommit: 5, echoedTimestamp: first }),
+      5,
+      1_110,
+    );
+    freshness.heard(
+      heartbeat({ leaderCommit: 9, echoedTimestamp: second }),
+      5,
+      2_010,
+    );
     assertEquals(freshness.staleMs(2_100), 1_000);
     assertEquals(freshness.caughtUp(8), false);
     freshness.applied(9);
@@ -60,7 +80,11 @@ describe("the reported age of stale reads", () => {
     const freshness = started();
     for (let now = 1_100; now <= 3_000; now += 100) {
       const stamp = freshness.stamp(now - 100);
-      freshness.heard(heartbeat({ leaderCommit: now, stamp }), now - 100, now);
+      freshness.heard(
+        heartbeat({ leaderCommit: now, echoedTimestamp: stamp }),
+        now - 100,
+        now,
+      );
     }
     assertEquals(freshness.staleMs(3_000), 200);
   });
@@ -68,8 +92,16 @@ describe("the reported age of stale reads", () => {
   it("does not increase when heartbeats arrive out of order", () => {
     const freshness = started();
     const [first, second] = [freshness.stamp(1_100), freshness.stamp(1_200)];
-    freshness.heard(heartbeat({ leaderCommit: 5, stamp: second }), 5, 1_300);
-    freshness.heard(heartbeat({ leaderCommit: 4, stamp: first }), 5, 1_310);
+    freshness.heard(
+      heartbeat({ leaderCommit: 5, echoedTimestamp: second }),
+      5,
+      1_300,
+    );
+    freshness.heard(
+      heartbeat({ leaderCommit: 4, echoedTimestamp: first }),
+      5,
+      1_310,
+    );
     assertEquals(freshness.staleMs(1_310), 110);
   });
 
@@ -77,15 +109,19 @@ describe("the reported age of stale reads", () => {
     const freshness = started();
     const wrong = { leaderCommit: Number.MAX_SAFE_INTEGER };
     const [first, second] = [freshness.stamp(1_100), freshness.stamp(1_200)];
-    freshness.heard(heartbeat({ ...wrong, stamp: first }), 5, 1_110);
+    freshness.heard(heartbeat({ ...wrong, echoedTimestamp: first }), 5, 1_110);
     // A new leader returns no stamp before it knows the latest commit index.
     freshness.heard(
-      heartbeat({ term: 2, leaderCommit: 4, stamp: 0 }),
+      heartbeat({ term: 2, leaderCommit: 4, echoedTimestamp: 0 }),
       5,
       1_150,
     );
     assertEquals(freshness.caughtUp(5), false);
-    const next = heartbeat({ term: 2, leaderCommit: 5, stamp: second });
+    const next = heartbeat({
+      term: 2,
+      leaderCommit: 5,
+      echoedTimestamp: second,
+    });
     freshness.heard(next, 5, 1_210);
     assertEquals(freshness.caughtUp(5), true);
     assertEquals(freshness.staleMs(1_210), 10);
@@ -94,7 +130,11 @@ describe("the reported age of stale reads", () => {
   it("is unknown unless a heartbeat contains a stamp from the member's current run (H96)", () => {
     const freshness = started();
     for (const stamp of [undefined, 0, FIRST_STAMP - 1, FIRST_STAMP + 600]) {
-      freshness.heard(heartbeat({ leaderCommit: 5, stamp }), 5, 1_500);
+      freshness.heard(
+        heartbeat({ leaderCommit: 5, echoedTimestamp: stamp }),
+        5,
+        1_500,
+      );
       assertEquals(freshness.staleMs(1_500), null);
     }
   });
@@ -102,12 +142,24 @@ describe("the reported age of stale reads", () => {
   it("is unknown after a clock jump, until the leader returns a stamp that was created after the jump (H117)", () => {
     const freshness = started();
     const [before, after] = [freshness.stamp(1_200), freshness.stamp(1_310)];
-    freshness.heard(heartbeat({ leaderCommit: 5, stamp: before }), 5, 1_250);
+    freshness.heard(
+      heartbeat({ leaderCommit: 5, echoedTimestamp: before }),
+      5,
+      1_250,
+    );
     freshness.clockJumped(1_300);
     assertEquals(freshness.staleMs(1_300), null);
-    freshness.heard(heartbeat({ leaderCommit: 5, stamp: before }), 5, 1_305);
+    freshness.heard(
+      heartbeat({ leaderCommit: 5, echoedTimestamp: before }),
+      5,
+      1_305,
+    );
     assertEquals(freshness.staleMs(1_305), null);
-    freshness.heard(heartbeat({ leaderCommit: 5, stamp: after }), 5, 1_350);
+    freshness.heard(
+      heartbeat({ leaderCommit: 5, echoedTimestamp: after }),
+      5,
+      1_350,
+    );
     assertEquals(freshness.staleMs(1_350), 40);
   });
 });

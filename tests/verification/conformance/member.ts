@@ -98,7 +98,7 @@ export class Member {
   life = 0;
 
   /** The configuration before the first entry. */
-  readonly #founding: ConfState;
+  readonly #bootstrapConf: ConfState;
   readonly #translator: Translator;
   readonly #random: SimRandom;
   /** The next election timeout in ticks; `undefined` for a random one. */
@@ -111,7 +111,7 @@ export class Member {
     this.config = start.config;
     this.#translator = translator;
     this.#random = new SimRandom(id);
-    this.#founding = confFromKit(start.conf);
+    this.#bootstrapConf = confFromKit(start.conf);
     const { index = 0, term = 0, data = "" } = start.snapshot ?? {};
     const stored = start.hardState ?? { ...INITIAL_HARD_STATE, vote: 0 };
     const vote = stored.vote === 0 ? null : stored.vote;
@@ -126,7 +126,7 @@ export class Member {
     const applied = Math.max(start.applied ?? 0, index);
     this.machine = {
       last: { index: applied, term: this.disk.termAt(applied) },
-      conf: this.#founding,
+      conf: this.#bootstrapConf,
       data: data + entries.slice(0, applied - index).map(dataOf).join(""),
     };
     this.node = this.#startCore();
@@ -209,7 +209,7 @@ export class Member {
       restored: {
         hardState,
         snapshot: offset.index === 0
-          ? { ...offset, conf: this.#founding }
+          ? { ...offset, conf: this.#bootstrapConf }
           : this.snapshot(),
         conf: { index: last.index, conf },
         firstIndex: offset.index + 1,

@@ -16,7 +16,7 @@ import { DEFAULT_CONFIG } from "../../../src/core/config.ts";
 import { Progress } from "../../../src/core/progress.ts";
 import { Raft } from "../../../src/core/raft.ts";
 import { RaftLog } from "../../../src/core/raft_log.ts";
-import { TermRuns } from "../../../src/core/log_parts.ts";
+import { TermRuns } from "../../../src/core/term_runs.ts";
 import { type Difference, firstListedDifference } from "./difference.ts";
 
 const n = z.int().min(0);

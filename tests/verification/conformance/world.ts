@@ -159,12 +159,12 @@ export class World {
 }
 
 /**
- * Removes the founding configuration from an append. The kit does not have it,
+ * Removes the bootstrap configuration from an append. The kit does not have it,
  * because all its nodes start with the same configuration.
  */
 function withoutExtras(message: Message): Message {
-  return message.type === "appendEntries" && message.founding !== undefined
-    ? { ...message, founding: undefined }
+  return message.type === "appendEntries" && message.bootstrapConf !== undefined
+    ? { ...message, bootstrapConf: undefined }
     : message;
 }
 

@@ -12,14 +12,15 @@ import type { Member, Write } from "./member.ts";
 import { stable } from "./stable.ts";
 
 /**
- * Fields of the core that are not part of a member's key. `id` and `config`
- * never change. `log` and `tracker` are encoded separately. The tick counters
- * have no effect, because a search has fewer ticks than an election timeout.
+ * Fields of the core that are not part of a member's key. `id`, `config` and
+ * `profile` never change. `log` and `tracker` are encoded separately. The tick
+ * counters have no effect, because a search has fewer ticks than an election timeout.
  * The last five fields belong to features that are off in a search.
  */
 const LEFT_OUT: ReadonlySet<string> = new Set([
   "id",
   "config",
+  "profile",
   "log",
   "tracker",
   "electionElapsed",
@@ -33,7 +34,7 @@ const LEFT_OUT: ReadonlySet<string> = new Set([
   "hasHandedOver",
   "quiescence",
   "preference",
-  "omission",
+  "witnessFilter",
 ]);
 
 /** Fields of `Progress` that are not part of a member's key. */
@@ -46,9 +47,9 @@ const LEFT_OUT_OF_PROGRESS: ReadonlySet<string> = new Set([
   "batch",
   "delivery",
   "recentActive",
-  "pace",
+  "catchUp",
   // A search has no clock.
-  "stamps",
+  "timestamps",
 ]);
 
 /**

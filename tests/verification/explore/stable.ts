@@ -3,11 +3,17 @@
  *
  * @module
  */
-import { Departure, Lease, Suspicion } from "../../../src/core/member_state.ts";
+import { RemovalState } from "../../../src/core/state/removal.ts";
+import { LeaderLease } from "../../../src/core/state/reads.ts";
+import { FailureDetector } from "../../../src/core/state/failover.ts";
 import type { Message } from "../../../src/core/mod.ts";
 
 /** The classes that `stable` supports. They have no private fields. */
-const OPEN: ReadonlySet<unknown> = new Set([Departure, Lease, Suspicion]);
+const OPEN: ReadonlySet<unknown> = new Set([
+  RemovalState,
+  LeaderLease,
+  FailureDetector,
+]);
 
 /** Returns a key for a message. Equal messages have equal keys. */
 export function messageKey(message: Message): string {

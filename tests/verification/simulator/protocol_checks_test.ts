@@ -9,7 +9,7 @@ import {
   type Entry,
   type MemberId,
 } from "../../../src/core/types.ts";
-import { Omission } from "../../../src/core/member_state.ts";
+import { WitnessFilter } from "../../../src/core/witness_filter.ts";
 import { Peers } from "../../../src/host/member/peers.ts";
 import { ConfChecks } from "../../../src/testing/sim/conf_checks.ts";
 import { CommittedLog } from "../../../src/testing/sim/logs.ts";
@@ -164,7 +164,7 @@ describe("Simulator with a broken protocol", () => {
     const of = (entries: readonly unknown[]) => ({ entries, bytes: 0 });
     const overrides = busyWith("addWitness");
     await withPatch(
-      Omission.prototype,
+      WitnessFilter.prototype,
       "of",
       { value: of },
       () => assertFinds("witnessPayload", { overrides }),

@@ -298,8 +298,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     tests: ["tests/core/membership_removal_test.ts"],
     patches: [{
       file: "src/core/removal.ts",
-      find:
-        `return !departure.lastRemoved.includes(removed) || hasProof(raft);`,
+      find: `return !removal.lastRemoved.includes(removed) || hasProof(raft);`,
       replace: `return true;`,
     }],
   },

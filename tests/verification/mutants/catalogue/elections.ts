@@ -155,7 +155,7 @@ const VOTES: readonly Mutant[] = [
   {
     id: "vote-counted-per-answer",
     hazard: "H13",
-    what: "a candidate counts two answers of one member as two votes",
+    what: "a candidate counts two responds of one member as two votes",
     patches: [
       {
         file: TRACKER,
@@ -194,7 +194,7 @@ const VOTES: readonly Mutant[] = [
   {
     id: "learners-elect",
     hazard: "H12",
-    what: "a candidate asks learners for votes and counts their answers",
+    what: "a candidate asks learners for votes and counts their responses",
     patches: [
       {
         file: ELECTION,
@@ -240,7 +240,7 @@ const TERMS: readonly Mutant[] = [
   {
     id: "no-stickiness",
     hazard: "§4.2.3, H09",
-    what: "a member answers candidates although it has a live leader",
+    what: "a member responds to candidates although it has a live leader",
     patches: [{
       file: STEP,
       find: `return raft.electionElapsed < electionTicks;`,
@@ -284,7 +284,7 @@ const TERMS: readonly Mutant[] = [
   {
     id: "old-pre-vote-unanswered",
     hazard: "H04",
-    what: "a member does not answer a pre-vote request of an older term",
+    what: "a member does not respond to a pre-vote request of an older term",
     patches: [{
       file: STEP,
       find: `case "requestPreVote":
@@ -309,7 +309,7 @@ const TERMS: readonly Mutant[] = [
   {
     id: "higher-term-in-answer-ignored",
     hazard: "H18",
-    what: "a member keeps its term when an answer contains a higher term",
+    what: "a member keeps its term when a response contains a higher term",
     patches: [{
       file: STEP,
       find: `default:
@@ -418,7 +418,7 @@ const TERMS: readonly Mutant[] = [
   {
     id: "check-quorum-remembers-for-ever",
     hazard: "H10",
-    what: "one answer makes a member count as active for the whole term",
+    what: "one respond makes a member count as active for the whole term",
     patches: [{
       file: TICK,
       find: `progress.recentActive = false;`,

@@ -11,7 +11,7 @@ const PROGRESS = "src/core/progress.ts";
 const RAFT = "src/core/raft.ts";
 const RAFT_LOG = "src/core/raft_log.ts";
 const REPLICATION = "src/core/replication.ts";
-const TAIL = "src/core/log_parts.ts";
+const TAIL = "src/core/log_tail.ts";
 
 /** All mutants of this file. */
 export const FLOW: readonly Mutant[] = [
@@ -76,7 +76,7 @@ export const FLOW: readonly Mutant[] = [
   {
     id: "full-window-not-reopened",
     hazard: "H32",
-    what: "a heartbeat answer does not resume appends to a paused follower",
+    what: "a heartbeat respond does not resume appends to a paused follower",
     patches: [{
       file: REPLICATION,
       find: `progress.delivery.isPending) return;
@@ -87,7 +87,7 @@ export const FLOW: readonly Mutant[] = [
   {
     id: "heartbeat-answer-resends-nothing",
     hazard: "H32, H34",
-    what: "a heartbeat answer does not make the leader send missing entries",
+    what: "a heartbeat respond does not make the leader send missing entries",
     patches: [{
       file: REPLICATION,
       find:
@@ -98,7 +98,7 @@ export const FLOW: readonly Mutant[] = [
   {
     id: "probe-not-paused",
     hazard: "H36",
-    what: "a leader sends more probes before the first one is answered",
+    what: "a leader sends more probes before the first one is responded",
     patches: [{
       file: PROGRESS,
       find: `if (count > 0) this.flowPaused = true;`,

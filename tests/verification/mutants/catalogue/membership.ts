@@ -7,7 +7,7 @@
 import type { Mutant } from "../mutant.ts";
 
 const CONF_CHANGE = "src/core/conf_change.ts";
-const DEPARTURE = "src/core/removal.ts";
+const REMOVAL = "src/core/removal.ts";
 const MEMBERSHIP = "src/core/membership.ts";
 const RAFT = "src/core/raft.ts";
 const READS = "src/core/reads.ts";
@@ -82,7 +82,7 @@ const CHANGES: readonly Mutant[] = [
       return;`,
       replace: `return;`,
     }, {
-      file: DEPARTURE,
+      file: REMOVAL,
       find: `return raft.role === "leader" &&
     raft.profile`,
       replace: `return raft.role === "candidate" &&
@@ -229,9 +229,9 @@ const MEMBERS: readonly Mutant[] = [
   {
     id: "removed-member-heard",
     hazard: "H09, §4.2.3",
-    what: "a member answers removed members like current members",
+    what: "a member responds removed members like current members",
     patches: [{
-      file: DEPARTURE,
+      file: REMOVAL,
       find:
         `if (!isBarred(raft, message.from) || message.from === raft.id) return false;`,
       replace: `if (message.from > 0) return false;`,
@@ -242,7 +242,7 @@ const MEMBERS: readonly Mutant[] = [
     hazard: "H09, H79",
     what: "removed members are never notified of their removal",
     patches: [{
-      file: DEPARTURE,
+      file: REMOVAL,
       find: `function tellRemoved(raft: Raft, to: MemberId): void {
 `,
       replace: `function tellRemoved(raft: Raft, to: MemberId): void {
@@ -257,7 +257,7 @@ const MEMBERS: readonly Mutant[] = [
     tests: ["tests/core/membership_removal_test.ts"],
     patches: [{
       file: RAFT,
-      find: `this.departure.removal === null &&
+      find: `this.removal.notice === null &&
       `,
       replace: ``,
     }],

@@ -10,7 +10,7 @@ const RAFT = "src/core/raft.ts";
 const RAFT_LOG = "src/core/raft_log.ts";
 const READS = "src/core/reads.ts";
 const REPLICATION = "src/core/replication.ts";
-const TERM_RUNS = "src/core/log_parts.ts";
+const TERM_RUNS = "src/core/term_runs.ts";
 const TRACKER = "src/core/tracker.ts";
 
 /** The commit index. */
@@ -299,7 +299,7 @@ const APPENDS: readonly Mutant[] = [
   {
     id: "probe-success-unnoticed",
     hazard: "H32, H34",
-    what: "a leader keeps probing after an answer confirms the known match",
+    what: "a leader keeps probing after a response confirms the known match",
     patches: [{
       file: REPLICATION,
       find:

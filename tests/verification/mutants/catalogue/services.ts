@@ -6,12 +6,12 @@
 import type { Mutant } from "../mutant.ts";
 
 const MEMBERSHIP = "src/core/membership.ts";
-const MEMBER_STATE = "src/core/member_state.ts";
+const READ_STATE = "src/core/state/reads.ts";
 const PRIORITY = "src/core/priority.ts";
 const READS = "src/core/reads.ts";
 const REPLICATION = "src/core/replication.ts";
 const STEP = "src/core/step.ts";
-const TERM_RUNS = "src/core/log_parts.ts";
+const TERM_RUNS = "src/core/term_runs.ts";
 const TICK = "src/core/tick.ts";
 const TRANSFER = "src/core/transfer.ts";
 
@@ -128,11 +128,11 @@ const READ_MUTANTS: readonly Mutant[] = [
   {
     id: "read-without-quorum",
     hazard: "H94",
-    what: "a leader answers reads without confirming its leadership",
+    what: "a leader serves reads without confirming its leadership",
     patches: [{
       file: READS,
       find: `  readOnly.add(request, log.commitIndex);`,
-      replace: `  answerRead(raft, request, log.commitIndex);`,
+      replace: `  respondToRead(raft, request, log.commitIndex);`,
     }],
   },
   {
@@ -150,10 +150,10 @@ const READ_MUTANTS: readonly Mutant[] = [
   {
     id: "read-joins-open-round",
     hazard: "H96",
-    what: "answers to an earlier heartbeat round confirm a new read",
+    what: "responds to an earlier heartbeat round confirm a new read",
     tests: ["tests/core/read_test.ts"],
     patches: [{
-      file: MEMBER_STATE,
+      file: READ_STATE,
       find:
         `this.#pending.push({ from, context, round: this.#round + 1, index });`,
       replace: `const round = this.#pending.at(-1)?.round ?? this.#round + 1;
@@ -163,7 +163,7 @@ const READ_MUTANTS: readonly Mutant[] = [
   {
     id: "read-confirmed-by-any-answer",
     hazard: "H96",
-    what: "an answer to an old heartbeat confirms the newest round of reads",
+    what: "a response to an old heartbeat confirms the newest round of reads",
     tests: ["tests/core/read_test.ts"],
     patches: [{
       file: STEP,
@@ -222,7 +222,7 @@ const READ_MUTANTS: readonly Mutant[] = [
   {
     id: "held-reads-forgotten",
     hazard: "H98",
-    what: "reads that wait for the first commit of a term are never answered",
+    what: "reads that wait for the first commit of a term are never responded",
     patches: [{
       file: REPLICATION,
       find: `releaseHeldReads(raft);`,
@@ -344,12 +344,12 @@ const PREFERENCE_MUTANTS: readonly Mutant[] = [
     id: "preferred-though-silent",
     hazard: "H113",
     what:
-      "a leader starts a transfer to a preferred member that does not answer",
+      "a leader starts a transfer to a preferred member that does not respond",
     tests: ["tests/core/priority_test.ts"],
     patches: [{
       file: PRIORITY,
       find:
-        `if (progress.pace.silentTicks >= raft.config.electionTicks) continue;`,
+        `if (progress.catchUp.silentTicks >= raft.config.electionTicks) continue;`,
       replace: ``,
     }],
   },

@@ -18,7 +18,7 @@ const LEASES: readonly Mutant[] = [
   {
     id: "lease-from-arrival",
     hazard: "H95",
-    what: "a lease starts when a heartbeat is answered, not when it is sent",
+    what: "a lease starts when a heartbeat is responded, not when it is sent",
     tests: ["tests/core/lease_test.ts"],
     patches: [{
       file: READS,
@@ -27,14 +27,14 @@ const LEASES: readonly Mutant[] = [
     }],
   },
   {
-    id: "stamp-returned-at-once",
+    id: "timestamp-returned-at-once",
     hazard: "H95",
-    what: "a leader returns a stamp before it has confirmed its leadership",
+    what: "a leader returns a timestamp before it has confirmed its leadership",
     tests: ["tests/core/lease_test.ts"],
     patches: [{
       file: READS,
-      find: `progress.stamps.reach(certainAt);`,
-      replace: `progress.stamps.reach(Infinity);`,
+      find: `progress.timestamps.reach(certainAt);`,
+      replace: `progress.timestamps.reach(Infinity);`,
     }],
   },
   {
@@ -74,30 +74,31 @@ const LEASES: readonly Mutant[] = [
     }],
   },
   {
-    id: "lease-promise-forgotten-at-start",
+    id: "lease-grant-forgotten-at-start",
     hazard: "H95",
-    what: "a restarted member forgets its promise to ignore candidates",
+    what: "a restarted member forgets its lease grant",
     tests: ["tests/core/lease_test.ts"],
     patches: [{
       file: RAFT,
-      find: `new Lease(mayHavePromised ? this.config.electionTicks : 0);`,
-      replace: `new Lease(mayHavePromised ? 0 : 0);`,
+      find: `mayHaveGranted ? this.config.electionTicks : 0,`,
+      replace: `mayHaveGranted ? 0 : 0,`,
     }],
   },
   {
-    id: "lease-promise-not-kept",
+    id: "lease-grant-not-kept",
     hazard: "H95",
-    what: "a member breaks its promise to ignore candidates",
+    what: "a member breaks its lease grant",
     patches: [{
       file: STEP,
-      find: `(isPromised(raft, message) || isNew && isSticky(raft, message))`,
-      replace: `isNew && raft.id === 0 && isPromised(raft, message)`,
+      find:
+        `(isBoundByLease(raft, message) || isNew && isSticky(raft, message))`,
+      replace: `isNew && raft.id === 0 && isBoundByLease(raft, message)`,
     }],
   },
   {
-    id: "lease-promise-ends-early",
+    id: "lease-grant-ends-early",
     hazard: "H95",
-    what: "a member keeps its promise to ignore candidates for half the time",
+    what: "a member keeps its lease grant for half the time",
     patches: [
       {
         file: READS,
@@ -114,7 +115,7 @@ const LEASES: readonly Mutant[] = [
   {
     id: "lease-holder-campaigns",
     hazard: "H95",
-    what: "a member campaigns before its promise to the leader has ended",
+    what: "a member campaigns before its lease grant has ended",
     tests: ["tests/core/lease_test.ts"],
     patches: [{
       file: ELECTION,
@@ -126,7 +127,7 @@ const LEASES: readonly Mutant[] = [
   {
     id: "lease-by-learners",
     hazard: "H95, H100",
-    what: "a leader counts the promises of learners for its lease",
+    what: "a leader counts the grants of learners for its lease",
     tests: ["tests/core/lease_test.ts"],
     patches: [{
       file: READS,
@@ -141,7 +142,7 @@ const LEASES: readonly Mutant[] = [
   {
     id: "lease-by-one-voter",
     hazard: "H95",
-    what: "the promise of a single voter gives the leader a lease",
+    what: "the grant of a single voter gives the leader a lease",
     tests: ["tests/core/lease_test.ts"],
     patches: [{
       file: READS,
@@ -171,13 +172,13 @@ const LEASES: readonly Mutant[] = [
     patches: [
       {
         file: READS,
-        find: `raft.lease.floorMs = raft.now;`,
+        find: `raft.lease.lowWaterMarkMs = raft.now;`,
         replace: ``,
       },
       {
         file: READS,
         find: `for (const progress of raft.tracker.progress.values()) {
-    progress.promisedUntilMs = -Infinity;
+    progress.grantedUntilMs = -Infinity;
   }`,
         replace: ``,
       },

@@ -1,0 +1,66 @@
+/**
+ * Detects a disk that does not complete its writes (H20).
+ *
+ * @module
+ */
+import type { StateVisitor } from "./state_dump.ts";
+
+/** Watches whether this member's disk completes its writes. */
+export class DiskWatch {
+  /**
+   * Whether a term is on disk. This is true from the first flushed write on,
+   * because that write always contains a term. After a restart, a member
+   * without a stored term counts as new.
+   */
+  holdsTerm: boolean;
+  /**
+   * `number` of the first Ready that needed a flush. 0 if none has needed one
+   * since this member started.
+   */
+  #first = 0;
+  /** `number` of the newest Ready that needed a flush. */
+  #awaited = 0;
+  /** `number` of the newest Ready that is durable. */
+  #durable = 0;
+  /**
+   * Ticks since the disk last completed a flush, counted only while a flush is
+   * pending.
+   */
+  ticks = 0;
+  readonly #stallTicks: number;
+
+  constructor(holdsTerm: boolean, stallTicks: number) {
+    this.holdsTerm = holdsTerm;
+    this.#stallTicks = stallTicks;
+  }
+
+  /** Whether a flush is pending and none has completed for `stallTicks`. */
+  get isStalled(): boolean {
+    return this.#stallTicks > 0 && this.ticks >= this.#stallTicks;
+  }
+
+  /** Called when a Ready that must be flushed is handed out. */
+  handedOut(number: number): void {
+    if (this.#first === 0) this.#first = number;
+    this.#awaited = number;
+  }
+
+  /** Called when the Ready `number` and all earlier ones are durable. */
+  flushed(number: number): void {
+    this.#durable = number;
+    if (this.#first > 0 && number >= this.#first) this.holdsTerm = true;
+    this.ticks = 0;
+  }
+
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
+    this.#first = visitor("first", this.#first);
+    this.#awaited = visitor("awaited", this.#awaited);
+    this.#durable = visitor("durable", this.#durable);
+  }
+
+  /** Called at every tick. */
+  tick(): void {
+    if (this.#awaited > this.#durable) this.ticks++;
+  }
+}

@@ -1,0 +1,24 @@
+/**
+ * The state that `../failover.ts` keeps in a member.
+ *
+ * @module
+ */
+import type { RequestPreVote } from "../message.ts";
+import type { MemberId } from "../types.ts";
+
+/** Tracks a follower's report that its leader's process has ended. */
+export class FailureDetector {
+  /** The leader whose process is reported as ended; `null` for none. */
+  suspect: MemberId | null = null;
+  /** Ticks until this member asks for pre-votes; 0 once it has asked. */
+  waitTicks = 0;
+  /** The last pre-vote request that was ignored because there was a leader. */
+  held: RequestPreVote | null = null;
+
+  /** Discards the report, for example because the leader sent a message. */
+  clear(): void {
+    this.suspect = null;
+    this.waitTicks = 0;
+    this.held = null;
+  }
+}

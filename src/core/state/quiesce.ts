@@ -1,0 +1,30 @@
+/**
+ * The state that `../quiesce.ts` keeps in a member.
+ *
+ * @module
+ */
+import type { MemberId } from "../types.ts";
+
+/** Whether this member is quiesced, and how long it has been idle. */
+export class Quiescence {
+  /** Whether this member ignores ticks. Candidates never quiesce. */
+  isQuiesced = false;
+  /** Ticks for which this leader has been idle. */
+  idleTicks = 0;
+  /** Last index of this leader's log at the last tick. */
+  lastIndex = 0;
+  /**
+   * Members that did not respond before this leader quiesced. They may lack
+   * entries. Empty while awake, and on followers.
+   */
+  absent: readonly MemberId[] = NOBODY;
+
+  /** Wakes this member if it is quiesced. Restarts the count of idle ticks. */
+  end(): void {
+    this.isQuiesced = false;
+    this.idleTicks = 0;
+    this.absent = NOBODY;
+  }
+}
+
+const NOBODY: readonly MemberId[] = [];

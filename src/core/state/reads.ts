@@ -1,0 +1,168 @@
+/**
+ * The state that `../reads.ts` keeps in a member.
+ *
+ * @module
+ */
+import type { StateVisitor } from "../state_dump.ts";
+import type { LogIndex, MemberId } from "../types.ts";
+
+/** A read and the member that requested it. */
+export interface ReadRequest {
+  /**
+   * The member that gets the response. For the leader's own reads, the leader.
+   */
+  readonly from: MemberId;
+  /** Identifies the read for the requesting member. */
+  readonly context: number;
+}
+
+/** A read together with the commit index at its arrival. */
+interface PendingRead extends ReadRequest {
+  readonly round: number;
+  readonly index: LogIndex;
+}
+
+/**
+ * Reads that wait until a quorum has responded to the leader's heartbeats. The
+ * leader sends heartbeats in numbered rounds. It uses each number only once in
+ * a term, so a late response cannot confirm a newer read (H96). A response to a
+ * round also confirms all earlier rounds. All reads that arrive between two
+ * rounds share the next round.
+ */
+export class ReadOnly {
+  /**
+   * Reads that wait until the leader has committed an entry of its term (H93).
+   */
+  held: ReadRequest[] = [];
+  /**
+   * Reads whose round is in progress or starts next, in the order of their
+   * rounds.
+   */
+  #pending: PendingRead[] = [];
+  /** The highest round that each member has responded to. */
+  readonly #acked: Map<MemberId, number> = new Map();
+  /** Number of the newest round; 0 before the first. */
+  #round = 0;
+  /** Whether reads wait for round `#round + 1`. */
+  #isRoundDue = false;
+  readonly #self: MemberId;
+  /**
+   * Returns the highest round that a member has responded to. The leader itself
+   * counts as having responded to every round.
+   */
+  readonly ackedBy: (id: MemberId) => number = (id) =>
+    id === this.#self ? this.#round : this.#acked.get(id) ?? 0;
+
+  constructor(self: MemberId) {
+    this.#self = self;
+  }
+
+  /** Number of waiting reads, including those in `held`. */
+  get count(): number {
+    return this.held.length + this.#pending.length;
+  }
+
+  /** Whether reads wait for a round that has not started yet. */
+  get isRoundDue(): boolean {
+    return this.#isRoundDue;
+  }
+
+  /** Whether reads wait for a quorum to respond to a round of heartbeats. */
+  get hasPending(): boolean {
+    return this.#pending.length > 0;
+  }
+
+  /** Adds a read to the next round. */
+  add(request: ReadRequest, index: LogIndex): void {
+    const { from, context } = request;
+    this.#pending.push({ from, context, round: this.#round + 1, index });
+    this.#isRoundDue = true;
+  }
+
+  /**
+   * Returns the round number for heartbeats that are sent now, or 0 if no reads
+   * wait for a round. Starts a new round if a read needs one.
+   */
+  nextRound(): number {
+    if (this.#isRoundDue) {
+      this.#isRoundDue = false;
+      this.#round++;
+    }
+    return this.#pending.length > 0 ? this.#round : 0;
+  }
+
+  /** Records that a member has responded to a round. */
+  acknowledge(from: MemberId, round: number): void {
+    // Ignore rounds that were never started.
+    if (round > this.#round) return;
+    if (round > (this.#acked.get(from) ?? 0)) this.#acked.set(from, round);
+  }
+
+  /**
+   * Removes and returns the reads of all rounds up to the round `confirmed`.
+   */
+  take(confirmed: number): PendingRead[] {
+    let done = 0;
+    while ((this.#pending[done]?.round ?? Infinity) <= confirmed) done++;
+    return done === 0 ? [] : this.#pending.splice(0, done);
+  }
+
+  /** Removes and returns the reads in `held`. */
+  takeHeld(): ReadRequest[] {
+    const held = this.held;
+    this.held = [];
+    return held;
+  }
+
+  /** Includes the private fields in a state dump. */
+  saveOrRestore(visitor: StateVisitor): void {
+    this.#pending = visitor("pending", this.#pending);
+    this.#round = visitor("round", this.#round);
+    this.#isRoundDue = visitor("isRoundDue", this.#isRoundDue);
+    const acked = visitor("acked", [...this.#acked]);
+    for (const [id, round] of acked) this.#acked.set(id, round);
+  }
+
+  /** Discards all reads because the term has ended. */
+  reset(): void {
+    this.held = [];
+    this.#pending = [];
+    this.#acked.clear();
+    this.#round = 0;
+    this.#isRoundDue = false;
+  }
+}
+
+/**
+ * A follower grants its leader a lease: it ignores other candidates for some
+ * time. This class stores that grant. On a leader, it stores the limits of the
+ * lease.
+ */
+export class LeaderLease {
+  /**
+   * Ticks for which this member still ignores all candidates except
+   * `grantedTo`. It does not campaign either, unless the leader transfers
+   * leadership to it. A change of role or term does not end the grant.
+   */
+  ignoreCandidateTicks: number;
+  /**
+   * The leader to which this member last granted a lease; `null` if it
+   * has granted none since its start.
+   */
+  grantedTo: MemberId | null = null;
+  /**
+   * Whether this leader has told a member to campaign. The leader then has no
+   * lease for the rest of its term, because every member may vote for that
+   * candidate at any time (H99, H115). `false` if this member does not lead.
+   */
+  isForfeited = false;
+  /**
+   * Heartbeats that were sent at or before this time do not extend the lease,
+   * even if their responses arrive later.
+   */
+  lowWaterMarkMs = 0;
+
+  constructor(ignoreCandidateTicks: number) {
+    this.ignoreCandidateTicks = ignoreCandidateTicks;
+  }
+}
