@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { LogIndex, MemberId } from "../types.ts";
+import type { MemberId } from "../types.ts";
 
 /** A leader's search for a voter of higher priority. */
 export class Preference {
