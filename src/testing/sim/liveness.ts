@@ -7,17 +7,21 @@
 import { resolveConfig } from "../../core/config.ts";
 import type { MemberId } from "../../core/types.ts";
 import { MOST_FACTOR } from "../../host/member/machine_watch.ts";
-import type { Probe } from "./clients.ts";
-import { isWritten, votesIn } from "./conf_model.ts";
-import { type SimGroup, STATE_CHECK_MS } from "./group.ts";
-import type { SimHost } from "./host.ts";
-import { MAX_WAIT_FACTOR } from "./leader_checks.ts";
-import type { SimMember } from "./member.ts";
-import { allLinks, linksOf } from "./network.ts";
-import type { NetworkOptions, SimOptions, TailShape } from "./options.ts";
-import type { SimRandom } from "./prng.ts";
+import type { Probe } from "./workloads/clients.ts";
+import { isWritten, votesIn } from "./checks/conf_model.ts";
+import { type SimGroup, STATE_CHECK_MS } from "./world/group.ts";
+import type { SimHost } from "./world/host.ts";
+import { MAX_WAIT_FACTOR } from "./checks/leader_checks.ts";
+import type { SimMember } from "./world/member.ts";
+import { allLinks, linksOf } from "./platform/network.ts";
+import type {
+  NetworkOptions,
+  SimOptions,
+  TailShape,
+} from "./options/options.ts";
+import type { SimRandom } from "./base/prng.ts";
 import type { Simulation } from "./simulation.ts";
-import { type CheckName, fail } from "./violation.ts";
+import { type CheckName, fail } from "./base/violation.ts";
 
 export const CALM_NETWORK: NetworkOptions = {
   minDelayMs: 1,

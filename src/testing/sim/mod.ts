@@ -15,24 +15,24 @@ export {
   type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "./linearizability.ts";
+} from "./checks/linearizability.ts";
 export {
   addMarks,
   type Mark,
   type MarkCounts,
   MARKS,
   noMarks,
-} from "./marks.ts";
-export { drawOptions } from "./draw_options.ts";
-export type * from "./options.ts";
-export { overridden } from "./overrides.ts";
+} from "./base/marks.ts";
+export { drawOptions } from "./options/draw_options.ts";
+export type * from "./options/options.ts";
+export { overridden } from "./options/overrides.ts";
 export type {
   DiskContent,
   DiskContentParts,
   NewDiskContent,
   PendingOperation,
-} from "./disk_content.ts";
-export { SimRandom } from "./prng.ts";
+} from "./platform/disk_content.ts";
+export { SimRandom } from "./base/prng.ts";
 export { shrink, type ShrinkOptions, type Shrunk } from "./shrink.ts";
 export {
   type SimFailure,
@@ -47,9 +47,9 @@ export type {
   Operation,
   Outcome,
   Workload,
-} from "./workload.ts";
+} from "./base/workload.ts";
 export type { MemberState, SimParts, TraceLine } from "./simulation.ts";
-export type { Happening } from "./virtual_time.ts";
+export type { Happening } from "./base/virtual_time.ts";
 export {
   recordTrace,
   type Replay,
@@ -59,8 +59,8 @@ export {
 } from "./trace.ts";
 export { type ReplayedRecording, replayRecording } from "./recording.ts";
 export type { RecordedMember } from "../../host/engine/recorder.ts";
-export type { CheckName, FailureKind } from "./violation.ts";
-export { Violation } from "./violation.ts";
-export type { SimHooks } from "./member.ts";
+export type { CheckName, FailureKind } from "./base/violation.ts";
+export { Violation } from "./base/violation.ts";
+export type { SimHooks } from "./world/member.ts";
 export type * from "../../core/mod.ts";
 export type * from "../../contracts/state_machine.ts";

@@ -5,8 +5,8 @@
  */
 import { DEFAULT_CONFIG } from "../../core/config.ts";
 import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
-import type { SimOptions, SimOverrides } from "./options.ts";
-import { isGroup, merged, overridden } from "./overrides.ts";
+import type { SimOptions, SimOverrides } from "./options/options.ts";
+import { isGroup, merged, overridden } from "./options/overrides.ts";
 import type { SimFailure, SimResult } from "./simulate.ts";
 
 /** Options of {@linkcode shrink}. */

@@ -12,16 +12,27 @@ import {
   describeFound,
   type OptionTable,
 } from "../../util/option_checks.ts";
-import type { MarkCounts } from "./marks.ts";
-import { drawOptions } from "./draw_options.ts";
-import { type SimOptions, type SimOverrides, STATE_KINDS } from "./options.ts";
-import { overridden } from "./overrides.ts";
-import { SimRandom } from "./prng.ts";
-import type { SimHooks } from "./member.ts";
-import { drawRegisterShares, registerWorkload } from "./register_workload.ts";
+import type { MarkCounts } from "./base/marks.ts";
+import { drawOptions } from "./options/draw_options.ts";
+import {
+  type SimOptions,
+  type SimOverrides,
+  STATE_KINDS,
+} from "./options/options.ts";
+import { overridden } from "./options/overrides.ts";
+import { SimRandom } from "./base/prng.ts";
+import type { SimHooks } from "./world/member.ts";
+import {
+  drawRegisterShares,
+  registerWorkload,
+} from "./workloads/register_workload.ts";
 import { type SimParts, Simulation, type TraceLine } from "./simulation.ts";
-import { type CheckName, type FailureKind, Violation } from "./violation.ts";
-import type { AnyWorkload, Workload } from "./workload.ts";
+import {
+  type CheckName,
+  type FailureKind,
+  Violation,
+} from "./base/violation.ts";
+import type { AnyWorkload, Workload } from "./base/workload.ts";
 
 /**
  * Options of {@linkcode simulate}. `machine` is the state machine under test,

@@ -4,23 +4,27 @@
  * @module
  */
 import type { GroupId, MemberId } from "../../core/types.ts";
-import { EmptyHosts } from "./empty_hosts.ts";
-import { SimGroup } from "./group.ts";
-import { SimHost } from "./host.ts";
+import { EmptyHosts } from "./faults/empty_hosts.ts";
+import { SimGroup } from "./world/group.ts";
+import { SimHost } from "./world/host.ts";
 import { runLiveness } from "./liveness.ts";
-import { MarkCounter } from "./marks.ts";
-import type { SimHooks } from "./member.ts";
-import { Nemesis } from "./nemesis.ts";
-import { SimNetwork } from "./network.ts";
-import { Operators } from "./operators.ts";
-import type { SimOptions } from "./options.ts";
-import { SimRandom } from "./prng.ts";
+import { MarkCounter } from "./base/marks.ts";
+import type { SimHooks } from "./world/member.ts";
+import { Nemesis } from "./faults/nemesis.ts";
+import { SimNetwork } from "./platform/network.ts";
+import { Operators } from "./workloads/operators.ts";
+import type { SimOptions } from "./options/options.ts";
+import { SimRandom } from "./base/prng.ts";
 import type { SimulateOptions } from "./simulate.ts";
-import { hashBytes, TraceHash } from "./trace_hash.ts";
-import { type Happening, VirtualTime } from "./virtual_time.ts";
-import { type HostNetwork, Wiring, type WiringParts } from "./wiring.ts";
-import type { AnyWorkload } from "./workload.ts";
-import type { NewDiskContent } from "./disk_content.ts";
+import { hashBytes, TraceHash } from "./base/trace_hash.ts";
+import { type Happening, VirtualTime } from "./base/virtual_time.ts";
+import {
+  type HostNetwork,
+  Wiring,
+  type WiringParts,
+} from "./platform/wiring.ts";
+import type { AnyWorkload } from "./base/workload.ts";
+import type { NewDiskContent } from "./platform/disk_content.ts";
 
 /**
  * Production parts for runs with `host.realParts`. Missing parts are simulated.

@@ -5,8 +5,8 @@
  * @module
  */
 import { toHex } from "../../util/bytes.ts";
-import type { SimOverrides } from "./options.ts";
-import { isGroup } from "./overrides.ts";
+import type { SimOverrides } from "./options/options.ts";
+import { isGroup } from "./options/overrides.ts";
 import {
   optionsOf,
   type SimResult,

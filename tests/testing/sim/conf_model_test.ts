@@ -13,8 +13,8 @@ import {
   quorumsOverlap,
   rolesAfter,
   rolesKey,
-} from "../../../src/testing/sim/conf_model.ts";
-import { SimRandom } from "../../../src/testing/sim/prng.ts";
+} from "../../../src/testing/sim/checks/conf_model.ts";
+import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
 
 const TRANSITIONS = ["auto", "simple", "implicit", "explicit"] as const;
 const TYPES = [

@@ -6,11 +6,14 @@ import {
   type EntryId,
 } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { type GroupDisk, SimDisk } from "../../../src/testing/sim/disk.ts";
-import { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import {
+  type GroupDisk,
+  SimDisk,
+} from "../../../src/testing/sim/world/disk.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import { type DiskOptions, SimRandom } from "../../../src/testing/sim/mod.ts";
-import type { SimProcess } from "../../../src/testing/sim/process.ts";
-import { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
+import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
+import { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
 import {
   storageCases,

@@ -9,20 +9,23 @@ import {
   EMPTY_CONF,
   type MemberId,
 } from "../../../src/core/types.ts";
-import { isMajority, rolesAfter } from "../../../src/testing/sim/conf_model.ts";
+import {
+  isMajority,
+  rolesAfter,
+} from "../../../src/testing/sim/checks/conf_model.ts";
 import {
   PreferenceChecks,
   WitnessChecks,
-} from "../../../src/testing/sim/leader_checks.ts";
-import { MarkCounter } from "../../../src/testing/sim/marks.ts";
-import { BoundChecks } from "../../../src/testing/sim/member_checks.ts";
+} from "../../../src/testing/sim/checks/leader_checks.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
+import { BoundChecks } from "../../../src/testing/sim/checks/member_checks.ts";
 import { drawOptions } from "../../../src/testing/sim/mod.ts";
-import type { MemberView } from "../../../src/testing/sim/oracle.ts";
-import { SimRandom } from "../../../src/testing/sim/prng.ts";
+import type { MemberView } from "../../../src/testing/sim/checks/oracle.ts";
+import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
 import {
   drawJointPlan,
   tellsOfCommit,
-} from "../../../src/testing/sim/schedules.ts";
+} from "../../../src/testing/sim/faults/schedules.ts";
 import { assertViolation } from "../../verification/simulator/bench.ts";
 
 /** Members 1 and 2 are data voters. Member 3 is a witness. */

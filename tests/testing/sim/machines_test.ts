@@ -21,7 +21,7 @@ import {
   drawRegisterShares,
   RegisterMachine,
   registerWorkload,
-} from "../../../src/testing/sim/register_workload.ts";
+} from "../../../src/testing/sim/workloads/register_workload.ts";
 import {
   Adder,
   type AdderHistory,

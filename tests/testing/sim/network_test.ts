@@ -2,14 +2,14 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Entry, Message } from "../../../src/core/mod.ts";
 import { CALM_NETWORK } from "../../../src/testing/sim/liveness.ts";
-import { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   allLinks,
   drawPartition,
   linksBetween,
   type Packet,
   SimNetwork,
-} from "../../../src/testing/sim/network.ts";
+} from "../../../src/testing/sim/platform/network.ts";
 import {
   type NetworkOptions,
   type PartitionShape,

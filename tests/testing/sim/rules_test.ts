@@ -5,19 +5,19 @@ import { type ConfState, EMPTY_CONF } from "../../../src/core/types.ts";
 import {
   checkTaken,
   PromotionChecks,
-} from "../../../src/testing/sim/conf_checks.ts";
-import { CommittedLog } from "../../../src/testing/sim/logs.ts";
+} from "../../../src/testing/sim/checks/conf_checks.ts";
+import { CommittedLog } from "../../../src/testing/sim/checks/logs.ts";
 import {
   LeaseChecks,
   QuorumContactChecks,
-} from "../../../src/testing/sim/member_checks.ts";
+} from "../../../src/testing/sim/checks/member_checks.ts";
 import {
   checkHeard,
   TransferChecks,
-} from "../../../src/testing/sim/message_checks.ts";
-import { SimRandom } from "../../../src/testing/sim/prng.ts";
+} from "../../../src/testing/sim/checks/message_checks.ts";
+import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
 import { Violation } from "../../../src/testing/sim/mod.ts";
-import { drawStranded } from "../../../src/testing/sim/schedules.ts";
+import { drawStranded } from "../../../src/testing/sim/faults/schedules.ts";
 import { assertViolation } from "../../verification/simulator/bench.ts";
 
 const CONF: ConfState = {

@@ -9,8 +9,8 @@ import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
-import type { EntryEffect } from "../../../src/testing/sim/machine.ts";
-import { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import type { EntryEffect } from "../../../src/testing/sim/world/machine.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   drawOptions,
   type Mark,
@@ -21,11 +21,11 @@ import {
   SimRandom,
   simulate,
 } from "../../../src/testing/sim/mod.ts";
-import type { MemberView } from "../../../src/testing/sim/oracle.ts";
+import type { MemberView } from "../../../src/testing/sim/checks/oracle.ts";
 import {
   SessionChecks,
   SessionModel,
-} from "../../../src/testing/sim/session_checks.ts";
+} from "../../../src/testing/sim/checks/session_checks.ts";
 import {
   type AdderHistory,
   adding,

@@ -5,12 +5,12 @@
 import { describe, it } from "node:test";
 import { assert } from "@std/assert";
 import type { MemberId } from "../../../src/core/types.ts";
-import type { SimProcess } from "../../../src/testing/sim/process.ts";
-import type { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
+import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
+import type { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
 import {
   addressOf,
   type HostNetwork,
-} from "../../../src/testing/sim/wiring.ts";
+} from "../../../src/testing/sim/platform/wiring.ts";
 import {
   type TransportCase,
   transportCases,

@@ -5,7 +5,7 @@ import {
   EventQueue,
   MAX_TIME_MS,
   VirtualTime,
-} from "../../../src/testing/sim/virtual_time.ts";
+} from "../../../src/testing/sim/base/virtual_time.ts";
 import { newTime } from "../../verification/simulator/bench.ts";
 
 describe("VirtualTime", () => {

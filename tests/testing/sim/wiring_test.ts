@@ -2,10 +2,13 @@ import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { EMPTY_CONF, type MemberId } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { linksBetween } from "../../../src/testing/sim/network.ts";
-import type { SimProcess } from "../../../src/testing/sim/process.ts";
-import type { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
-import { addressOf, type Wiring } from "../../../src/testing/sim/wiring.ts";
+import { linksBetween } from "../../../src/testing/sim/platform/network.ts";
+import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
+import type { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
+import {
+  addressOf,
+  type Wiring,
+} from "../../../src/testing/sim/platform/wiring.ts";
 import type {
   Envelope,
   PeerState,

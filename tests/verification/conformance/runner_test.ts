@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { SimRandom } from "../../../src/testing/sim/prng.ts";
+import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
 import { parseArguments } from "./arguments.ts";
 import type { Level } from "./compare.ts";
 import { KitError, type KitFile, readKit } from "./kit_files.ts";

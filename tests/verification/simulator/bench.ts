@@ -11,10 +11,10 @@ import {
   type MemberId,
   type RawNodeOptions,
 } from "../../../src/core/mod.ts";
-import { GroupDisk } from "../../../src/testing/sim/disk.ts";
+import { GroupDisk } from "../../../src/testing/sim/world/disk.ts";
 import { CALM_NETWORK } from "../../../src/testing/sim/liveness.ts";
-import { LogPrefix } from "../../../src/testing/sim/logs.ts";
-import { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import { LogPrefix } from "../../../src/testing/sim/checks/logs.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   addMarks,
   drawOptions,
@@ -27,14 +27,17 @@ import {
   type SimResult,
   Violation,
 } from "../../../src/testing/sim/mod.ts";
-import { SimNetwork } from "../../../src/testing/sim/network.ts";
+import { SimNetwork } from "../../../src/testing/sim/platform/network.ts";
 import {
   type ProcessParts,
   SimClock,
   SimProcess,
-} from "../../../src/testing/sim/process.ts";
-import { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
-import { Wiring, type WiringParts } from "../../../src/testing/sim/wiring.ts";
+} from "../../../src/testing/sim/platform/process.ts";
+import { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
+import {
+  Wiring,
+  type WiringParts,
+} from "../../../src/testing/sim/platform/wiring.ts";
 import { restored } from "../../core/cluster.ts";
 
 /** Creates virtual time without an observer and without a limit. */

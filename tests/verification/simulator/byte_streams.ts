@@ -6,11 +6,14 @@
  */
 import { EventEmitter } from "node:events";
 import type { MemberId } from "../../../src/core/types.ts";
-import type { MarkCounter } from "../../../src/testing/sim/marks.ts";
-import type { Carried, SimNetwork } from "../../../src/testing/sim/network.ts";
-import type { SimRandom } from "../../../src/testing/sim/prng.ts";
-import type { SimProcess } from "../../../src/testing/sim/process.ts";
-import type { VirtualTime } from "../../../src/testing/sim/virtual_time.ts";
+import type { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
+import type {
+  Carried,
+  SimNetwork,
+} from "../../../src/testing/sim/platform/network.ts";
+import type { SimRandom } from "../../../src/testing/sim/base/prng.ts";
+import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
+import type { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
 import {
   FRAME_HEADER_BYTES,
   FRAME_KIND,

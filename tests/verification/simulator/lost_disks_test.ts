@@ -2,16 +2,19 @@ import { describe, it } from "node:test";
 import { assertExists } from "@std/assert";
 import { EMPTY_CONF } from "../../../src/core/mod.ts";
 import type { RequestVoteResponse } from "../../../src/core/message.ts";
-import { CommittedLog, LogMirror } from "../../../src/testing/sim/logs.ts";
+import {
+  CommittedLog,
+  LogMirror,
+} from "../../../src/testing/sim/checks/logs.ts";
 import {
   checkCounted,
   DiskLoss,
   type LossKind,
-} from "../../../src/testing/sim/lost_disks.ts";
-import { MarkCounter } from "../../../src/testing/sim/marks.ts";
-import { MessageChecks } from "../../../src/testing/sim/message_checks.ts";
+} from "../../../src/testing/sim/faults/lost_disks.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
+import { MessageChecks } from "../../../src/testing/sim/checks/message_checks.ts";
 import { simulate } from "../../../src/testing/sim/mod.ts";
-import { Oracle } from "../../../src/testing/sim/oracle.ts";
+import { Oracle } from "../../../src/testing/sim/checks/oracle.ts";
 import { log } from "../../core/cluster.ts";
 import { assertViolation, newView, reachMarks } from "./bench.ts";
 

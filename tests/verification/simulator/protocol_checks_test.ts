@@ -11,9 +11,9 @@ import {
 } from "../../../src/core/types.ts";
 import { WitnessFilter } from "../../../src/core/witness_filter.ts";
 import { Peers } from "../../../src/host/member/peers.ts";
-import { ConfChecks } from "../../../src/testing/sim/conf_checks.ts";
-import { CommittedLog } from "../../../src/testing/sim/logs.ts";
-import { MarkCounter } from "../../../src/testing/sim/marks.ts";
+import { ConfChecks } from "../../../src/testing/sim/checks/conf_checks.ts";
+import { CommittedLog } from "../../../src/testing/sim/checks/logs.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   type CheckName,
   type SimOverrides,
@@ -21,14 +21,17 @@ import {
   type SimulateOptions,
   Violation,
 } from "../../../src/testing/sim/mod.ts";
-import type { ProtocolFaultKind } from "../../../src/testing/sim/options.ts";
-import { type MemberView, Oracle } from "../../../src/testing/sim/oracle.ts";
+import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
+import {
+  type MemberView,
+  Oracle,
+} from "../../../src/testing/sim/checks/oracle.ts";
 import {
   type RegisterList,
   RegisterMachine,
   type RegisterQuery,
   registerWorkload,
-} from "../../../src/testing/sim/register_workload.ts";
+} from "../../../src/testing/sim/workloads/register_workload.ts";
 import { findFailure, newCoreOptions, newView } from "./bench.ts";
 import { startBug } from "./bugs.ts";
 

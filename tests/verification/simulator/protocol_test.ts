@@ -6,7 +6,7 @@ import {
   type SimOverrides,
   simulate,
 } from "../../../src/testing/sim/mod.ts";
-import type { ProtocolFaultKind } from "../../../src/testing/sim/options.ts";
+import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
 import { reachMarks } from "./bench.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */

@@ -10,18 +10,18 @@ import { isRaftError } from "../../../src/contracts/errors.ts";
 import {
   type MarkCounter,
   RELAY_MARK,
-} from "../../../src/testing/sim/marks.ts";
+} from "../../../src/testing/sim/base/marks.ts";
 import type { SimParts } from "../../../src/testing/sim/mod.ts";
 import {
   type Carried,
   mayChangeLog,
-} from "../../../src/testing/sim/network.ts";
-import type { SimOptions } from "../../../src/testing/sim/options.ts";
-import type { SimProcess } from "../../../src/testing/sim/process.ts";
+} from "../../../src/testing/sim/platform/network.ts";
+import type { SimOptions } from "../../../src/testing/sim/options/options.ts";
+import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
 import type {
   HostNetwork,
   WiringParts,
-} from "../../../src/testing/sim/wiring.ts";
+} from "../../../src/testing/sim/platform/wiring.ts";
 import type {
   Envelope,
   PeerState,

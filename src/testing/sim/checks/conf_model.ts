@@ -1,0 +1,313 @@
+/**
+ * A second, independent computation of configurations. The checkers compare it
+ * with the core's. It also decides whether the quorums of two configurations
+ * overlap.
+ *
+ * @module
+ */
+import type {
+  ConfChange,
+  ConfChangeStep,
+  ConfState,
+  EntryId,
+  MemberId,
+} from "../../../core/types.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { CommittedLog, LogMirror } from "./logs.ts";
+import type { ChangeOnItsWay } from "../platform/network.ts";
+import type { MemberView } from "./oracle.ts";
+
+/** The parts of a configuration that the checkers compare: all roles. */
+export type ConfRoles = Omit<
+  ConfState,
+  "addresses" | "incarnations" | "origin"
+>;
+
+interface Part {
+  /** Role in the new half of a joint configuration, or in a simple one. */
+  incoming: "voter" | "learner" | "none";
+  /** Whether the member votes in the old half of a joint configuration. */
+  outgoing: boolean;
+  witness: boolean;
+  staging: boolean;
+}
+
+export function rolesAfter(before: ConfRoles, change: ConfChange): ConfRoles {
+  const parts = partsOf(before);
+  const { transition, steps } = change;
+  const leaves = transition === "auto" && steps.length === 0;
+  const isForced = before.witnesses.length > 0 &&
+    before.voters.some((id) =>
+      !before.witnesses.includes(id) && isDemoted(id, steps)
+    );
+  const enters = !leaves && transition !== "simple" &&
+    (transition !== "auto" || steps.length > 1 || isForced);
+  if (leaves) { for (const part of parts.values()) part.outgoing = false; }
+  if (enters) {
+    for (const part of parts.values()) {
+      part.outgoing = part.incoming === "voter";
+    }
+  }
+  for (const { type, node } of steps) {
+    const part = parts.get(node) ?? newPart();
+    if (type === "addVoter" || type === "addWitness") {
+      parts.set(node, part);
+      part.incoming = "voter";
+      part.witness = type === "addWitness";
+      part.staging = false;
+    } else if (type === "addLearner" || type === "addStaging") {
+      parts.set(node, part);
+      part.incoming = "learner";
+      part.staging = type === "addStaging";
+    } else if (type === "remove") {
+      part.incoming = "none";
+      part.staging = false;
+    }
+  }
+  const autoLeave = enters && transition !== "explicit";
+  return rolesOf(parts, before, autoLeave);
+}
+
+/** Returns a text that is equal for equal roles. */
+export function rolesKey(conf: ConfRoles): string {
+  const known = KEYS.get(conf);
+  if (known !== undefined) return known;
+  const key =
+    `${conf.version}:${conf.voters}/${conf.votersOutgoing}/${conf.learners}/${conf.learnersNext}/${conf.staging}/${conf.witnesses}/${conf.removed}/${
+      conf.autoLeave ? 1 : 0
+    }`;
+  KEYS.set(conf, key);
+  return key;
+}
+
+const KEYS = new WeakMap<ConfRoles, string>();
+
+/**
+ * Returns the configuration after the leader has promoted the staging members
+ * for which `isChosen` is true (thesis §4.2.1).
+ */
+export function rolesPromoted(
+  conf: ConfRoles,
+  isChosen: (id: MemberId) => boolean,
+): ConfRoles {
+  const voters = [...conf.voters, ...conf.staging.filter(isChosen)];
+  return { ...conf, voters };
+}
+
+/**
+ * Returns true if the voters with `has(id)` are a quorum. A joint configuration
+ * needs a majority in both halves.
+ */
+export function isQuorum(
+  conf: ConfRoles,
+  has: (id: MemberId) => boolean,
+): boolean {
+  return isMajority(conf.voters, has) &&
+    (conf.votersOutgoing.length === 0 || isMajority(conf.votersOutgoing, has));
+}
+
+export function isMajority(
+  ids: readonly MemberId[],
+  has: (id: MemberId) => boolean,
+): boolean {
+  let count = 0;
+  for (const id of ids) if (has(id)) count++;
+  return 2 * count > ids.length;
+}
+
+/**
+ * Returns true if every quorum of `left` shares a voter with every quorum of
+ * `right`. Tries all sets of voters.
+ */
+export function quorumsOverlap(left: ConfRoles, right: ConfRoles): boolean {
+  const ids = [
+    ...new Set([
+      ...left.voters,
+      ...left.votersOutgoing,
+      ...right.voters,
+      ...right.votersOutgoing,
+    ]),
+  ];
+  const position = new Map(ids.map((id, i) => [id, i]));
+  for (let set = 0; set < 2 ** ids.length; set++) {
+    const isIn = (id: MemberId) => ((set >> (position.get(id) ?? 0)) & 1) === 1;
+    if (isQuorum(left, isIn) && isQuorum(right, (id) => !isIn(id))) {
+      return false;
+    }
+  }
+  return true;
+}
+
+export function votesIn(conf: ConfRoles, id: MemberId): boolean {
+  return conf.voters.includes(id) || conf.votersOutgoing.includes(id);
+}
+
+/** Ids of all members that receive the log. */
+export function membersOf(conf: ConfRoles): MemberId[] {
+  const { voters, votersOutgoing, learners, learnersNext } = conf;
+  const all = [...voters, ...votersOutgoing, ...learners, ...learnersNext];
+  return [...new Set(all)].sort((left, right) => left - right);
+}
+
+/**
+ * Returns true if the steps leave a member without a vote. The last step that
+ * changes the member's role decides.
+ */
+function isDemoted(
+  id: MemberId,
+  steps: readonly ConfChangeStep[],
+): boolean {
+  const verdicts = steps.filter(({ node, type }) =>
+    node === id && type !== "update" && type !== "bind"
+  );
+  const last = verdicts[verdicts.length - 1]?.type;
+  return last !== undefined && last !== "addVoter" && last !== "addWitness";
+}
+
+function newPart(): Part {
+  return { incoming: "none", outgoing: false, witness: false, staging: false };
+}
+
+function partsOf(conf: ConfRoles): Map<MemberId, Part> {
+  const parts = new Map<MemberId, Part>();
+  const of = (id: MemberId): Part => {
+    const part = parts.get(id) ?? newPart();
+    parts.set(id, part);
+    return part;
+  };
+  for (const id of conf.voters) of(id).incoming = "voter";
+  for (const id of conf.votersOutgoing) of(id).outgoing = true;
+  for (const id of [...conf.learners, ...conf.learnersNext]) {
+    of(id).incoming = "learner";
+  }
+  for (const id of conf.staging) of(id).staging = true;
+  for (const id of conf.witnesses) of(id).witness = true;
+  return parts;
+}
+
+function rolesOf(
+  parts: ReadonlyMap<MemberId, Part>,
+  before: ConfRoles,
+  autoLeave: boolean,
+): ConfRoles {
+  const where = (is: (part: Part) => boolean): MemberId[] =>
+    [...parts].filter(([, part]) => is(part)).map(([id]) => id)
+      .sort((left, right) => left - right);
+  const isNone = ({ incoming, outgoing }: Part) =>
+    incoming === "none" && !outgoing;
+  const back = new Set(where((part) => !isNone(part)));
+  const removed = [...before.removed, ...where(isNone)]
+    .filter((id) => !back.has(id));
+  return {
+    version: before.version + 1,
+    voters: where(({ incoming }) => incoming === "voter"),
+    votersOutgoing: where(({ outgoing }) => outgoing),
+    learners: where(({ incoming, outgoing }) =>
+      incoming === "learner" && !outgoing
+    ),
+    learnersNext: where(({ incoming, outgoing }) =>
+      incoming === "learner" && outgoing
+    ),
+    staging: where(({ staging, outgoing, incoming }) =>
+      staging && incoming === "learner" && !outgoing
+    ),
+    witnesses: where((part) => part.witness && !isNone(part)),
+    removed: [...new Set(removed)].sort((left, right) => left - right),
+    autoLeave,
+  };
+}
+
+/**
+ * Configurations that may be in force now or later:
+ *
+ * - the newest committed one;
+ * - the one before it, while some member may not know the newest one;
+ * - those that would result from uncommitted changes in logs or in packets on
+ *   their way. A later leader may still commit these (§3.6.2).
+ */
+export function confsInPlay(
+  committed: CommittedLog,
+  members: readonly MemberView[],
+  changesOnTheirWay: readonly ChangeOnItsWay[],
+): ConfRoles[] {
+  const { index, conf } = committed.lastConf;
+  const confs = [conf];
+  const knows = (view: MemberView | undefined) =>
+    view !== undefined && view.disk.hardState.commit >= index;
+  const ids = membersOf(conf);
+  const isKnown = ids.every((id) => knows(members.find((m) => m.id === id)));
+  if (index > 0 && !isKnown) confs.push(committed.confAt(index - 1).conf);
+  for (const { disk: { written } } of members) {
+    for (let i = committed.lastIndex + 1; i <= written.lastIndex; i++) {
+      const entry = written.entryAt(i);
+      if (entry?.type !== "confChange") continue;
+      confs.push(rolesAfter(conf, entry.change));
+    }
+  }
+  for (const { index, change } of changesOnTheirWay) {
+    if (index > committed.lastIndex) confs.push(rolesAfter(conf, change));
+  }
+  return confs;
+}
+
+/**
+ * Returns true if the members in `has` can elect one of them as leader. The
+ * winner must be a data voter whose log is at least as new as the log of every
+ * other member in `has`. A quorum with witnesses may know of committed entries
+ * without storing their payloads (thesis §11.7.2).
+ *
+ * Entries on their way to a witness count as if the witness already held them.
+ * If the leader fails, the witness may hold entries that all other voters lack.
+ * It then rejects all of these voters as candidates.
+ */
+export function someoneMayLead(
+  conf: ConfRoles,
+  { group, members, network }: SimGroup,
+  has: (id: MemberId) => boolean,
+): boolean {
+  if (conf.witnesses.length === 0) return true;
+  const voters = members.filter(({ id }) => has(id) && votesIn(conf, id));
+  const isWitness = ({ id }: MemberView) => conf.witnesses.includes(id);
+  const ends = voters.flatMap((voter) =>
+    isWitness(voter)
+      ? [...endsOf(voter), ...network.entriesOnTheirWay(group, voter.id)]
+      : [endOf(voter.disk.durable)]
+  );
+  return voters.some((one) =>
+    !isWitness(one) &&
+    ends.every((end) => !isNewer(end, endOf(one.disk.durable)))
+  );
+}
+
+/**
+ * Returns the last entries of a member's log: the last durable one, the last
+ * written one, and the last one in the core.
+ */
+function endsOf({ core, disk: { durable, written } }: MemberView): EntryId[] {
+  const ends = [endOf(durable), endOf(written)];
+  if (core === undefined) return ends;
+  const { lastIndex: index, lastTerm: term } = core.status();
+  return [...ends, { term, index }];
+}
+
+function endOf({ lastTerm, lastIndex }: LogMirror): EntryId {
+  return { term: lastTerm, index: lastIndex };
+}
+
+function isNewer(end: EntryId, than: EntryId): boolean {
+  return end.term > than.term ||
+    end.term === than.term && end.index > than.index;
+}
+
+/**
+ * Returns true if the process has written its whole log. Checkers cannot see a
+ * configuration change that is not written yet.
+ */
+export function isWritten(
+  { core, disk: { written } }: Pick<MemberView, "core" | "disk">,
+): boolean {
+  if (core === undefined) return true;
+  const { lastIndex, lastTerm } = core.status();
+  return lastIndex <= written.lastIndex &&
+    written.termAt(lastIndex) === lastTerm;
+}

@@ -1,0 +1,423 @@
+/**
+ * Checks that each numbered command (a command with a sequence number) takes
+ * effect exactly once on every member, despite losses, repetitions, snapshots
+ * and restarts (thesis §6.3).
+ *
+ * @module
+ */
+import { encodeCborBriefly } from "../../../codec/cbor.ts";
+import { isSame } from "../../../util/is_same.ts";
+import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
+import { isRaftError } from "../../../contracts/errors.ts";
+import { CommandCodec } from "../../../rsm/command_codec.ts";
+import type { SessionRef } from "../../../rsm/session_ref.ts";
+import { digestOf } from "../../../rsm/digest.ts";
+import { parseLimits, type SessionLimits } from "../../../rsm/limits.ts";
+import { MAX_RESULT_BYTES } from "../../../rsm/outcomes.ts";
+import type { EntryEffect } from "../world/machine.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import type { SimOptions } from "../options/options.ts";
+import type { MemberView } from "./oracle.ts";
+import { fail } from "../base/violation.ts";
+
+interface Effect {
+  readonly index: LogIndex;
+  readonly result: unknown;
+}
+
+/** The expected outcome of a numbered command. */
+interface Expected {
+  readonly ref: SessionRef;
+  readonly verdict: Verdict;
+}
+
+export interface ReplicaView {
+  readonly member: MemberView;
+  /** Index of the snapshot that the member's state was restored from. */
+  readonly restoredThrough: LogIndex;
+}
+
+/** Creates the checks of a run; `undefined` if the run has no sessions. */
+export function sessionChecksOf(
+  { sessions, host }: SimOptions,
+  marks: MarkCounter,
+): SessionChecks | undefined {
+  if (sessions.clientPermille === 0) return undefined;
+  const { maxClients, maxRetiredClients, maxResultsPerClient, maxResults } =
+    sessions;
+  const limits = parseLimits({
+    maxClients,
+    maxRetiredClients,
+    maxResultsPerClient,
+    maxResults,
+  });
+  return new SessionChecks(limits, host.durableMachine, marks);
+}
+
+export class SessionChecks {
+  readonly #marks: MarkCounter;
+  /**
+   * Whether the state machines have their own disks. After a restart, a member
+   * may then be unable to repeat earlier results (H57).
+   */
+  isDurable: boolean;
+  readonly limits: SessionLimits;
+  readonly #codec: CommandCodec<unknown> = new CommandCodec({
+    parse: (input) => input,
+  });
+  /** Uses the default limits until an entry of the log sets new ones. */
+  readonly #model: SessionModel = new SessionModel(parseLimits({}));
+  /** The expected outcome of each numbered command, by index. */
+  readonly #expected: (Expected | undefined)[] = [];
+  /** Indexes of entries that contain a `ControlEntry` instead of a command. */
+  readonly #controlIndexes = new Set<LogIndex>();
+  #appliedIndex: LogIndex = 0;
+  /** The effects of numbered commands, by the name of the command. */
+  readonly #effects = new Map<string, Effect>();
+  /**
+   * Digest of the session table at each index, from the first member that
+   * reported it.
+   */
+  readonly #tables = new Map<LogIndex, number>();
+  #firstNumbered: LogIndex = Infinity;
+
+  constructor(limits: SessionLimits, isDurable: boolean, marks: MarkCounter) {
+    this.limits = limits;
+    this.#marks = marks;
+    this.isDurable = isDurable;
+  }
+
+  applied(view: ReplicaView, entry: Entry, effect: EntryEffect): void {
+    const { index } = entry;
+    const { id } = view.member;
+    const expected = this.#expectedAt(entry);
+    if (effect.type === "held") this.#marks.hit("sessionReplayed");
+    if (this.#controlIndexes.has(index)) return;
+    if (expected === undefined) {
+      const isPlain = effect.type !== "repeated" && effect.type !== "refused";
+      if (isPlain) return;
+      fail(
+        "exactlyOnce",
+        `Member ${id} treated a command without a sequence number at index ${index} as ${effect.type}`,
+      );
+    }
+    const { ref, verdict } = expected;
+    const name = `command ${nameOf(ref)} at index ${index}`;
+    if (effect.type === "applied") {
+      this.#takesEffect(id, ref, { index, result: effect.result });
+    } else if (effect.type === "repeated") {
+      this.#checkAnswer(view, ref, effect.result, name);
+    } else if (effect.type === "refused") {
+      this.#checkRefusal(id, effect.error, verdict, name);
+    }
+    if (this.#allows(verdict, effect)) return;
+    fail(
+      "sessionAgreement",
+      `Member ${id} treated ${name} as ${effect.type}, expected ${verdict.type}`,
+    );
+  }
+
+  /** Checks that all members have the same session table at `index`. */
+  tableAt(member: MemberView, index: LogIndex, checksum: number): void {
+    const first = this.#tables.get(index);
+    if (first === undefined) this.#tables.set(index, checksum);
+    else if (first !== checksum) {
+      fail(
+        "sessionAgreement",
+        `Member ${member.id} has session table ${checksum} at index ${index}, but another member had ${first}`,
+      );
+    }
+  }
+
+  restored(index: LogIndex): void {
+    if (this.#firstNumbered <= index) this.#marks.hit("sessionRestored");
+  }
+
+  /**
+   * Called when a client has received a result for the command at `index`.
+   * Returns the index at which the command took effect. For a repeated command,
+   * this is the index of the first copy.
+   */
+  acknowledged(node: MemberId, index: LogIndex, result: unknown): LogIndex {
+    const ref = this.#expected[index]?.ref;
+    const effect = ref && this.#effects.get(nameOf(ref));
+    if (effect === undefined || !isSame(effect.result, result)) {
+      fail(
+        "exactlyOnce",
+        `Member ${node} acknowledged the command at index ${index}, which ${
+          effect === undefined
+            ? "never took effect"
+            : `had another result at index ${effect.index}`
+        }`,
+      );
+    }
+    return effect.index;
+  }
+
+  /**
+   * Computes the expected outcome of an entry from the log alone; `undefined`
+   * for entries without a sequence number.
+   */
+  #expectedAt(entry: Entry): Expected | undefined {
+    const { index } = entry;
+    if (index <= this.#appliedIndex) return this.#expected[index];
+    if (index !== this.#appliedIndex + 1) {
+      fail(
+        "stateMachineSafety",
+        `A member applies index ${index}, but no member has applied ${
+          this.#appliedIndex + 1
+        }`,
+      );
+    }
+    this.#appliedIndex = index;
+    if (entry.type !== "command") return undefined;
+    const { command, control, session: ref } = this.#codec.decode(entry.data);
+    if (control !== undefined) this.#controlIndexes.add(index);
+    if (control?.type === "limits") {
+      this.#marks.hit("sessionLimitsChanged");
+      this.#model.setLimits(control.limits);
+    }
+    if (control?.type === "result") this.#marks.hit("sessionResultLogged");
+    if (ref === undefined) return undefined;
+    const before = this.#model.retiredCount;
+    const verdict = this.#model.next(ref, index, digestOf(command));
+    if (this.#model.retiredCount > before) this.#marks.hit("sessionRetired");
+    if (verdict.type === "repeat") this.#marks.hit("sessionCopyCommitted");
+    if (verdict.type === "forgotten") this.#marks.hit("sessionForgotten");
+    if (verdict.type === "apply" && verdict.isBack) {
+      this.#marks.hit("sessionReturned");
+    }
+    this.#firstNumbered = Math.min(this.#firstNumbered, index);
+    this.#expected[index] = { ref, verdict };
+    return this.#expected[index];
+  }
+
+  #takesEffect(node: MemberId, ref: SessionRef, effect: Effect): void {
+    const first = this.#effects.get(nameOf(ref));
+    if (first === undefined) this.#effects.set(nameOf(ref), effect);
+    else if (first.index !== effect.index) {
+      fail(
+        "exactlyOnce",
+        `Member ${node} applies command ${
+          nameOf(ref)
+        } at index ${effect.index}, but it already took effect at ${first.index}`,
+      );
+    }
+  }
+
+  #checkAnswer(
+    { member, restoredThrough }: ReplicaView,
+    ref: SessionRef,
+    result: unknown,
+    name: string,
+  ): void {
+    const first = this.#effects.get(nameOf(ref));
+    if (first === undefined || !isSame(first.result, result)) {
+      fail(
+        "exactlyOnce",
+        `Member ${member.id} returned a result for ${name} that differs from the result at index ${first?.index}`,
+      );
+    }
+    if (first.index <= restoredThrough) {
+      this.#marks.hit("sessionAnswerFromSnapshot");
+    }
+  }
+
+  /**
+   * Checks the error of a refused command. An expired command has an unknown
+   * outcome (H104). A command with a reused sequence number was not applied.
+   */
+  #checkRefusal(
+    node: MemberId,
+    error: Error,
+    { type }: Verdict,
+    name: string,
+  ): void {
+    const { code, outcome } = isRaftError(error) ? error : {};
+    const [wantedCode, wantedOutcome] = type === "reused"
+      ? ["sequenceReused", "notAppended"]
+      : ["sessionExpired", "unknown"];
+    if (code === wantedCode && outcome === wantedOutcome) return;
+    fail(
+      "exactlyOnce",
+      `Member ${node} refuses ${name} with ${code} and outcome ${outcome}, expected ${wantedCode} and ${wantedOutcome}`,
+    );
+  }
+
+  #allows(verdict: Verdict, effect: EntryEffect): boolean {
+    switch (verdict.type) {
+      case "apply":
+        return effect.type === "applied" ||
+          effect.type === "held" && this.isDurable;
+      case "repeat":
+        if (effect.type === "repeated") return true;
+        if (effect.type !== "refused") return false;
+        if (!this.isDurable && !this.#isTooLarge(verdict.first)) return false;
+        this.#marks.hit("sessionResultNotKept");
+        return true;
+      case "reused":
+      case "expired":
+      case "forgotten":
+        return effect.type === "refused";
+    }
+  }
+
+  /**
+   * Returns true if the session table may lack the result of the command at
+   * `index`, because this result is too large, alone or together with all newer
+   * ones.
+   */
+  #isTooLarge(index: LogIndex): boolean {
+    let bytes = 0;
+    for (const effect of this.#effects.values()) {
+      if (effect.index < index) continue;
+      const { length } = encodeCborBriefly(effect.result);
+      if (effect.index === index && length > MAX_RESULT_BYTES) return true;
+      bytes += length;
+      if (bytes > this.limits.maxResultBytes) return true;
+    }
+    return false;
+  }
+}
+
+/** The expected outcome of a committed command, on every member. */
+export type Verdict =
+  | { readonly type: "apply"; readonly isBack: boolean }
+  | { readonly type: "repeat"; readonly first: LogIndex }
+  | { readonly type: "reused" | "expired" | "forgotten" };
+
+interface ModelClient {
+  readonly name: string;
+  /** Sequence numbers up to this one are no longer applied. */
+  floor: number;
+  /** Sorted by sequence number; empty for a retired client. */
+  kept: readonly KeptCommand[];
+}
+
+interface KeptCommand {
+  readonly sequence: number;
+  readonly origin: number;
+  /** Two commands are equal if their digests are equal. */
+  readonly digest: number;
+  readonly index: LogIndex;
+}
+
+/** The limits that decide which sessions expire. */
+export type ModelLimits = Omit<
+  SessionLimits,
+  "maxForgottenClients" | "maxResultBytes"
+>;
+
+/** A unique name of a numbered command. */
+export function nameOf({ client, sequence, origin = 0 }: SessionRef): string {
+  const name = `${client}/${sequence}`;
+  return origin === 0 ? name : `${name} of origin ${origin}`;
+}
+
+/** A model of the session table, computed from the log alone (H103). */
+export class SessionModel {
+  #limits: ModelLimits;
+  /** Least recently used first. A client that retires moves to the end. */
+  #clients: ModelClient[] = [];
+  readonly #forgotten = new Set<string>();
+  /**
+   * The highest start index of a forgotten client, or -1 if there is none.
+   * Clients with this or a lower start index count as forgotten. The start
+   * index is part of the client's name, see `beginningOf`.
+   */
+  #lastBeginning = -1;
+  retiredCount = 0;
+
+  constructor(limits: ModelLimits) {
+    this.#limits = limits;
+  }
+
+  setLimits(limits: ModelLimits): void {
+    this.#limits = limits;
+    for (const client of this.#clients) this.#trim(client);
+    this.#retire();
+    this.#forget();
+  }
+
+  /** Processes the next numbered command of the log. */
+  next(ref: SessionRef, index: LogIndex, digest: number): Verdict {
+    const { client: name, sequence, origin = 0 } = ref;
+    const known = this.#clients.find((client) => client.name === name);
+    if (known === undefined && this.#isForgotten(name)) {
+      return { type: "forgotten" };
+    }
+    const client = known ?? { name, floor: -1, kept: [] };
+    if (client.kept.length > 0) this.#use(client);
+    const first = client.kept.find((one) => one.sequence === sequence);
+    if (first !== undefined) {
+      const isSame = first.digest === digest &&
+        (origin === 0 || origin === first.origin);
+      return isSame
+        ? { type: "repeat", first: first.index }
+        : { type: "reused" };
+    }
+    if (sequence <= client.floor) return { type: "expired" };
+    const isBack = known !== undefined && client.kept.length === 0;
+    client.kept = [...client.kept, { sequence, origin, digest, index }]
+      .sort((left, right) => left.sequence - right.sequence);
+    this.#use(client);
+    this.#trim(client);
+    this.#retire();
+    this.#forget();
+    return { type: "apply", isBack };
+  }
+
+  #isForgotten(name: string): boolean {
+    return this.#forgotten.has(name) ||
+      beginningOf(name) <= this.#lastBeginning;
+  }
+
+  #use(client: ModelClient): void {
+    this.#clients = this.#clients.filter((other) => other !== client);
+    this.#clients.push(client);
+  }
+
+  #trim(client: ModelClient): void {
+    while (client.kept.length > this.#limits.maxResultsPerClient) {
+      client.floor = client.kept[0]?.sequence ?? client.floor;
+      client.kept = client.kept.slice(1);
+    }
+  }
+
+  #retire(): void {
+    const { maxClients, maxResults } = this.#limits;
+    for (;;) {
+      const active = this.#clients.filter(({ kept }) => kept.length > 0);
+      const results = active.reduce((sum, { kept }) => sum + kept.length, 0);
+      if (active.length <= maxClients && results <= maxResults) return;
+      const [oldest] = active;
+      if (oldest === undefined) return;
+      oldest.floor = oldest.kept.at(-1)?.sequence ?? oldest.floor;
+      oldest.kept = [];
+      this.#use(oldest);
+      this.retiredCount++;
+    }
+  }
+
+  #forget(): void {
+    const retired = this.#clients.filter(({ kept }) => kept.length === 0);
+    const surplus = retired.length - this.#limits.maxRetiredClients;
+    for (const client of retired.slice(0, Math.max(0, surplus))) {
+      this.#clients = this.#clients.filter((other) => other !== client);
+      this.#forgotten.add(client.name);
+      const beginning = beginningOf(client.name);
+      if (beginning < Infinity) {
+        this.#lastBeginning = Math.max(this.#lastBeginning, beginning);
+      }
+    }
+  }
+}
+
+/**
+ * Returns the start index from a client name of the form `~name~index`, or
+ * `Infinity` for any other name.
+ */
+function beginningOf(name: string): LogIndex {
+  const [before, , index] = name.split("~");
+  return before === "" && index !== undefined ? Number(index) : Infinity;
+}

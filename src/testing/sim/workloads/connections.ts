@@ -1,0 +1,153 @@
+/**
+ * Connections between clients and members.
+ *
+ * @module
+ */
+import type { MemberId } from "../../../core/types.ts";
+import { isRaftError } from "../../../contracts/errors.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimHost } from "../world/host.ts";
+import type { CallKind } from "../base/marks.ts";
+import type { GroupHandle, SimMember } from "../world/member.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+
+export type Reply<T> =
+  | { readonly outcome: "ok"; readonly value: T }
+  | {
+    readonly outcome: "notAppended" | "unknown";
+    readonly error?: unknown;
+    /**
+     * True if the member installed a snapshot that includes the command. It
+     * then knows no result, because snapshots do not contain results.
+     */
+    readonly isCovered?: boolean;
+  };
+
+interface Call {
+  readonly node: MemberId;
+  readonly lose: () => void;
+}
+
+export class Connections {
+  readonly #group: SimGroup;
+  readonly #random: SimRandom;
+  readonly #calls = new Set<Call>();
+
+  constructor(group: SimGroup, random: SimRandom) {
+    this.#group = group;
+    this.#random = random;
+  }
+
+  /** Breaks all connections to a member whose process has ended. */
+  crashed(node: MemberId): void {
+    for (const call of this.#calls) if (call.node === node) call.lose();
+  }
+
+  /**
+   * Calls a member as if over a connection. If its process dies or is paused
+   * for too long, the outcome is unknown to the client.
+   */
+  call<T>(
+    member: SimMember,
+    kind: CallKind,
+    run: (handle: GroupHandle, signal: AbortSignal) => Promise<T>,
+  ): Promise<Reply<T>> {
+    const { handle, host } = member;
+    if (handle === undefined) {
+      return Promise.resolve({ outcome: "notAppended" });
+    }
+    const { marks, options, time } = this.#group;
+    const { abortPermille, timeoutMs } = options.clients;
+    const controller = new AbortController();
+    const startedAt = time.now;
+    return new Promise((resolve) => {
+      const end = (reply: Reply<T>) => {
+        this.#calls.delete(call);
+        resolve(reply);
+      };
+      const call = { node: member.id, lose: () => end({ outcome: "unknown" }) };
+      this.#calls.add(call);
+      if (this.#random.chance(abortPermille)) {
+        const { process } = host;
+        time.later(this.#random.below(timeoutMs), { type: "abort" }, () => {
+          process.enter(() => controller.abort(new Error("Client gave up")));
+        });
+      }
+      const patience = 2 * timeoutMs + 1_000;
+      time.later(patience, { type: "deadline" }, () => {
+        if (this.#calls.has(call)) call.lose();
+      });
+      const settled = run(handle, controller.signal);
+      expectSettled(time, host, { kind, settled, timeoutMs });
+      settled.then(
+        (value) => end({ outcome: "ok", value }),
+        (error: unknown) => {
+          if (isRaftError(error)) {
+            marks.refused(kind, error);
+            const isEarly = time.now - startedAt < timeoutMs / 2;
+            const isCovered = kind === "propose" && error.code === "timeout" &&
+              isEarly;
+            if (isCovered) marks.hit("writeCoveredBySnapshot");
+            const outcome = error.outcome ?? "notAppended";
+            return end({ outcome, error, isCovered });
+          }
+          if (controller.signal.aborted) marks.hit("callAborted");
+          else time.fail(error);
+          end({ outcome: "unknown", error });
+        },
+      );
+    });
+  }
+}
+
+/**
+ * Additional time for each call, because a host notices a deadline only at its
+ * next tick.
+ */
+const SLACK_MS = 1_000;
+/** Factor for the timeout of each call, because clocks may be slow. */
+const SLACK_FACTOR = 1.25;
+
+export interface TimedCall {
+  readonly kind: string;
+  readonly timeoutMs: number;
+  readonly settled: Promise<unknown>;
+  /**
+   * Returns the time since the last fault or pause that could delay the call.
+   * Default: the time since the process last started or resumed.
+   */
+  readonly workedMs?: () => number;
+}
+
+/**
+ * Fails the run if a call does not settle by its deadline. After each pause of
+ * the process, the call gets the full time again. Calls to a process that has
+ * ended are not checked.
+ */
+export function expectSettled(
+  time: VirtualTime,
+  host: SimHost,
+  { kind, settled, timeoutMs, workedMs = () => host.ranMs }: TimedCall,
+): void {
+  const { process } = host;
+  const limitMs = Math.ceil(SLACK_FACTOR * timeoutMs) + SLACK_MS;
+  let isSettled = false;
+  const settle = () => {
+    isSettled = true;
+  };
+  settled.then(settle, settle);
+  const look = (delayMs: number) => {
+    time.later(delayMs, { type: "deadline" }, () => {
+      if (isSettled || process.isOver) return;
+      const worked = workedMs();
+      if (worked < limitMs) return look(limitMs - worked);
+      time.fail(
+        new Error(
+          `Host ${host.id} has not settled a ${kind} after ${limitMs} ms; its timeout was ${timeoutMs} ms`,
+        ),
+      );
+    });
+  };
+  look(limitMs);
+}

@@ -1,0 +1,459 @@
+/**
+ * One group of a run: its members, its clients and its checkers.
+ *
+ * @module
+ */
+import type { InstallSnapshot } from "../../../core/message.ts";
+import type { RawNode } from "../../../core/raw_node.ts";
+import {
+  type ConfChange,
+  type ConfState,
+  EMPTY_CONF,
+  type GroupId,
+  type MemberId,
+} from "../../../core/types.ts";
+import type { Envelope } from "../../../contracts/transport.ts";
+import { isRaftError } from "../../../contracts/errors.ts";
+import {
+  type MembershipChange,
+  stepsOf,
+} from "../../../host/calls/membership_change.ts";
+import type { MembershipOutcome } from "../../../host/calls/memberships.ts";
+import { Autopilots } from "../workloads/autopilots.ts";
+import { SimClients } from "../workloads/clients.ts";
+import { ChangeChecks } from "../checks/conf_checks.ts";
+import {
+  type ConfRoles,
+  confsInPlay,
+  isQuorum,
+  isWritten,
+  membersOf,
+  rolesAfter,
+  rolesPromoted,
+  someoneMayLead,
+} from "../checks/conf_model.ts";
+import type { MemberOptions } from "./host.ts";
+import { WatchedMachine } from "./machine.ts";
+import { MachineChecks } from "../checks/machine_checks.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { type SimHooks, SimMember } from "./member.ts";
+import { MemberChecks } from "../checks/member_checks.ts";
+import { MessageChecks } from "../checks/message_checks.ts";
+import { LEAVE_JOINT, ProtocolNemesis } from "../faults/nemesis_protocol.ts";
+import type { Packet, SimNetwork } from "../platform/network.ts";
+import type { SimOptions } from "../options/options.ts";
+import { Oracle } from "../checks/oracle.ts";
+import { SimRandom } from "../base/prng.ts";
+import {
+  type SessionChecks,
+  sessionChecksOf,
+} from "../checks/session_checks.ts";
+import type { Simulation } from "../simulation.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+import { addressOf } from "../platform/wiring.ts";
+import { WrongStates } from "./wrong_states.ts";
+
+/** Time after which a requested membership change is certainly over. */
+const CHANGE_MS = 20_000;
+
+/** Milliseconds from a write to the next comparison of the states. */
+export const STATE_CHECK_MS = 3_000;
+
+/**
+ * Number of election timeouts for which a leader may continue to lead after it
+ * was removed from the voters.
+ */
+const HAND_OVER_TIMEOUTS = 5;
+
+export class SimGroup {
+  readonly group: GroupId;
+  readonly world: Simulation;
+  readonly options: SimOptions;
+  readonly marks: MarkCounter;
+  readonly hooks: SimHooks;
+  readonly network: SimNetwork;
+  readonly time: VirtualTime;
+  readonly conf: ConfState;
+  readonly oracle: Oracle;
+  readonly machines: MachineChecks;
+  readonly changes: ChangeChecks;
+  /** `undefined` in runs without sessions. */
+  readonly sessions: SessionChecks | undefined;
+  readonly checks: MemberChecks;
+  readonly clients: SimClients;
+  readonly autopilots: Autopilots;
+  readonly states: WrongStates;
+  /** In the order in which the members were added. */
+  readonly members: SimMember[] = [];
+  /**
+   * Number of membership changes that operators requested recently. They may
+   * still be in progress.
+   */
+  changeCount = 0;
+  /** When `dueCommands` of any machine last returned commands. */
+  dueAt: number = -Infinity;
+  /** Injects protocol events directly into the core, without the public API. */
+  readonly nemesis: ProtocolNemesis;
+  readonly #random: SimRandom;
+  readonly #messages: MessageChecks;
+  /** The newest configuration that any member has applied. */
+  #newestConf: ConfState = EMPTY_CONF;
+
+  constructor(group: GroupId, world: Simulation, random: SimRandom) {
+    this.group = group;
+    this.world = world;
+    this.#random = random;
+    const { hooks, marks, options } = world;
+    this.options = options;
+    this.marks = marks;
+    this.hooks = hooks;
+    this.network = world.network;
+    this.time = world.time;
+    const { electionTicks = 10 } = options.core;
+    const { members } = this;
+    this.conf = foundingConf(options.members);
+    this.oracle = new Oracle({
+      members,
+      conf: this.conf,
+      marks,
+      handOverTicks: HAND_OVER_TIMEOUTS * electionTicks,
+      mute: hooks.mute ?? [],
+    });
+    this.machines = new MachineChecks(this.oracle.committed);
+    this.changes = new ChangeChecks(this.oracle.committed);
+    this.sessions = sessionChecksOf(options, marks);
+    this.#messages = new MessageChecks(this.oracle, members, marks);
+    this.checks = new MemberChecks(this);
+    for (const id of this.conf.voters) this.#add(id);
+    this.clients = new SimClients(this, random.fork("clients"));
+    const own = new SimRandom(options.seed).fork(`states ${group}`);
+    this.states = new WrongStates(this, own);
+    this.autopilots = new Autopilots(this);
+    this.nemesis = new ProtocolNemesis(this, random.fork("protocol"));
+  }
+
+  get ids(): MemberId[] {
+    return this.members.map(({ id }) => id);
+  }
+
+  memberOf(id: MemberId): SimMember | undefined {
+    return this.members.find((member) => member.id === id);
+  }
+
+  /**
+   * The running leader of the newest term; `undefined` if the group has none.
+   */
+  leader(): SimMember | undefined {
+    let newest: SimMember | undefined;
+    for (const member of this.members) {
+      if (!member.isRunning || member.core?.role !== "leader") continue;
+      if (member.core.term > (newest?.core?.term ?? 0)) newest = member;
+    }
+    return newest;
+  }
+
+  /**
+   * Whether due commands may have kept the group awake. A group quiesces
+   * `quiesceTicks` after its last entry, which may be a comparison of the states.
+   * The factor 2 allows for slow clocks and disks.
+   */
+  get isKeptAwake(): boolean {
+    const { clock, core: { quiesceTicks = 0 } } = this.options;
+    const awakeMs = STATE_CHECK_MS + quiesceTicks * clock.tickMs;
+    return this.time.now - this.dueAt <= 2 * awakeMs;
+  }
+
+  crash(id: MemberId): void {
+    this.world.crash(this.world.hostOf(id));
+  }
+
+  /** Starts a joining member, unless it already exists. */
+  join(id: MemberId): void {
+    if (this.memberOf(id) !== undefined) return;
+    const member = this.#add(id);
+    this.world.hostOf(id).startMember(member);
+  }
+
+  read(id: MemberId): void {
+    const member = this.memberOf(id);
+    if (member !== undefined) this.clients.probeRead(member);
+  }
+
+  /** Whether the host of a member is dead for good or has damaged data. */
+  #isHurt(id: MemberId): boolean {
+    return this.world.hosts.find((host) => host.id === id)?.isHurt === true;
+  }
+
+  /** Whether a member is dead for good, has damaged data or lost its disk. */
+  hasHurtMember(): boolean {
+    return this.members.some(({ id, loss }) => this.#isHurt(id) || loss.isOpen);
+  }
+
+  addressOf(id: MemberId): string {
+    return this.world.hostOf(id).address;
+  }
+
+  /** Whether a member exists and can still take part in the group. */
+  isLeft(id: MemberId): boolean {
+    const member = this.memberOf(id);
+    return member !== undefined && !this.world.hostOf(id).isDownForGood &&
+      !member.loss.isRejected && !member.loss.isEmptied;
+  }
+
+  /**
+   * Called when a member has stopped for good. Checks that the reported reason
+   * is true.
+   */
+  retire(member: SimMember, reason: "removed" | "replacedDisk"): void {
+    const { conf } = this.oracle.committed.lastConf;
+    const isRight = reason === "removed"
+      ? conf.removed.includes(member.id)
+      : member.loss.hasHappened;
+    if (!isRight) {
+      const told =
+        `Member ${member.id} stopped with the wrong reason "${reason}"`;
+      this.time.fail(new Error(told));
+    }
+    this.marks.hit(
+      reason === "removed" ? "removedStopped" : "replacedDiskRefused",
+    );
+    if (reason === "replacedDisk") member.loss.isRejected = true;
+    member.isRetired = true;
+    // The host refuses to destroy a member whose machine is still busy.
+    member.machine?.spare();
+    member.end();
+    this.clients.connections.crashed(member.id);
+  }
+
+  // Quorums and configurations.
+
+  /** Members that must have the same log at the end of the run. */
+  settledMembers(): readonly SimMember[] {
+    const ids = membersOf(this.oracle.committed.lastConf.conf);
+    return this.members.filter(({ id }) => ids.includes(id) && this.isLeft(id));
+  }
+
+  /**
+   * Returns true if the voters with `has(id)` are a quorum in every
+   * configuration that may be in force.
+   */
+  hasQuorum(has: (id: MemberId) => boolean): boolean {
+    const hasVoice = (id: MemberId) =>
+      has(id) && this.memberOf(id)?.loss.isOpen !== true;
+    return this.#confsInPlay()
+      // The leader may still promote a staging member that has just gone down.
+      .map((conf) => rolesPromoted(conf, (id) => !has(id)))
+      .every((conf) =>
+        isQuorum(conf, hasVoice) && someoneMayLead(conf, this, hasVoice)
+      );
+  }
+
+  /**
+   * Returns true if the group survives the loss of a member's disk, even if
+   * other members are dead for good or have damaged data.
+   *
+   * - The remaining healthy members must be a quorum.
+   * - There must be no witness: entries that a witness acknowledged may have no
+   *   payload elsewhere (thesis §11.7.2).
+   * - No membership change may be in progress: after its commit, the group
+   *   might need the lost member.
+   * - Every running member must have written its whole log, because an
+   *   unwritten entry could be such a change.
+   */
+  mayLose(lost: MemberId): boolean {
+    const has = (id: MemberId) => id !== lost && !this.#isHurt(id);
+    return this.changeCount === 0 &&
+      this.members.some(({ disk, id }) =>
+        has(id) && disk.durable.lastIndex > 0
+      ) &&
+      this.members.every(isWritten) && this.hasQuorum(has) &&
+      this.#confsInPlay().every(({ witnesses }) => witnesses.length === 0);
+  }
+
+  /**
+   * Returns true if a clique (members that all reach each other) can elect a
+   * leader while some links to the other members still work. `has` returns true
+   * for the members of the clique. If the group has witnesses, the clique must
+   * include all data voters. Otherwise a data voter outside of the clique could
+   * send an entry to a witness in it, although no data voter in the clique has
+   * this entry.
+   */
+  mayStayConnected(has: (id: MemberId) => boolean): boolean {
+    return this.#confsInPlay()
+      .every(({ voters, votersOutgoing, witnesses }) =>
+        witnesses.length === 0 ||
+        [...voters, ...votersOutgoing].every((id) =>
+          has(id) || witnesses.includes(id)
+        )
+      );
+  }
+
+  /**
+   * Tracks a membership change. `request` calls the public API, unless the
+   * member is down.
+   */
+  changing<T extends Promise<MembershipOutcome> | undefined>(
+    change: MembershipChange,
+    request: () => T,
+  ): T {
+    const count = this.changes.requested(stepsOf(change));
+    const changing = request();
+    this.changeCount++;
+    this.time.later(CHANGE_MS, { type: "operator" }, () => {
+      this.changeCount--;
+    });
+    changing?.catch((error) => {
+      if (isRaftError(error) && error.outcome === "notAppended") {
+        this.changes.notAppended(count);
+      }
+    });
+    return changing;
+  }
+
+  /** Ids of all members whose vote may count in some configuration. */
+  votersInPlay(): MemberId[] {
+    const confs = this.#confsInPlay();
+    return confs.flatMap((conf) => [...conf.voters, ...conf.votersOutgoing]);
+  }
+
+  /**
+   * Returns true if a change would make the group depend on members that are
+   * dead for good, have damaged data or lost their disk. Staging members count
+   * as voters, because the leader may promote them.
+   */
+  costsQuorum(before: ConfRoles, change: ConfChange): boolean {
+    const isSound = (id: MemberId) =>
+      !this.#isHurt(id) && this.memberOf(id)?.loss.isOpen !== true;
+    const after = rolesPromoted(
+      rolesAfter(before, change),
+      (id) => !isSound(id),
+    );
+    const isDamaged = after.witnesses.length > 0 &&
+      this.members.some(({ id }) => !isSound(id));
+    return isDamaged || !isQuorum(after, isSound) ||
+      !isQuorum({ ...after, votersOutgoing: [] }, isSound);
+  }
+
+  /**
+   * Completes pending membership changes without starting new ones. Returns true
+   * if no change is pending.
+   */
+  settleMembership(): boolean {
+    const { conf } = this.oracle.committed.lastConf;
+    const missing = membersOf(conf).filter((id) =>
+      this.memberOf(id) === undefined
+    );
+    for (const id of missing) this.join(id);
+    const isSettled = !this.followAddresses() && missing.length === 0;
+    if (conf.votersOutgoing.length === 0 || conf.autoLeave) return isSettled;
+    this.leader()?.act((core) => core.proposeConfChange(LEAVE_JOINT));
+    return false;
+  }
+
+  /**
+   * Moves hosts to the addresses in the newest configuration, as operators do
+   * (H88). Returns true if a host had another address.
+   */
+  followAddresses(): boolean {
+    if (this.options.groups > 1) return false;
+    let hasMoved = false;
+    for (const { id, address } of this.#newestConf.addresses) {
+      const host = this.world.hostOf(id);
+      hasMoved ||= host.address !== address;
+      host.moveTo(address);
+    }
+    return hasMoved;
+  }
+
+  // Events in the hosts.
+
+  confUsed({ conf }: RawNode): void {
+    if (conf.version >= this.#newestConf.version) this.#newestConf = conf;
+    this.states.confUsed(conf);
+  }
+
+  /**
+   * Called when a leader asks its host to send a snapshot. The host sends the
+   * data of the snapshot separately.
+   */
+  sendsSnapshot(sender: SimMember, message: InstallSnapshot): void {
+    this.nemesis.sees(message);
+    this.#messages.check(sender, message);
+  }
+
+  sends(from: MemberId, { message }: Envelope): void {
+    const sender = this.memberOf(from);
+    if (sender === undefined) return;
+    this.nemesis.sees(message);
+    if (message.type === "requestPreVoteResponse" && message.reject) {
+      const isLed = (sender.core?.leader ?? null) !== null;
+      this.marks.hit(isLed ? "preVoteRejectedWhileLed" : "preVoteRejected");
+    }
+    try {
+      this.#messages.check(sender, message);
+    } catch (error) {
+      this.time.fail(error);
+    }
+  }
+
+  arrives(packet: Packet): void {
+    const core = this.memberOf(packet.message.to)?.core;
+    if (core !== undefined) this.#messages.arrives(packet, core);
+  }
+
+  /** The options that a user program would start this member with. */
+  optionsOf(member: SimMember): MemberOptions {
+    const { options, workload } = this.world;
+    const own = options.flags[member.id - 1] ?? [];
+    const flags = own[(member.life >> 1) % Math.max(1, own.length)];
+    const { leaseReads, snapshots } = options.protocol;
+    // When a host has moved, operators start its members with the current
+    // addresses of all founders.
+    const founders = this.world.hostOf(member.id).isElsewhere
+      ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
+      : this.conf.addresses;
+    const isFounder = this.conf.voters.includes(member.id);
+    const machine = workload.machine(member.machineDisk, {
+      group: this.group,
+      node: member.id,
+    });
+    member.config = { ...options.core, ...flags };
+    const random = this.#random.fork("machine");
+    member.machine = new WatchedMachine(machine, this, member, random);
+    return {
+      group: this.group,
+      id: member.id,
+      ...(isFounder ? { members: founders } : { join: true }),
+      machine: member.machine,
+      timeoutMs: options.clients.timeoutMs,
+      stateCheckMs: STATE_CHECK_MS,
+      recheck: this.states.recheckOf(member.id),
+      ...options.core,
+      ...flags,
+      leaseReads: leaseReads && flags?.checkQuorum !== false,
+      snapshotEntries: snapshots.everyCount || undefined,
+      snapshotTrailing: snapshots.trailingCount,
+      ...options.limits,
+      sessions: this.sessions?.limits,
+    };
+  }
+
+  #add(id: MemberId): SimMember {
+    const host = this.world.hostOf(id);
+    const member = new SimMember(host, this);
+    this.members.push(member);
+    host.members.set(this.group, member);
+    return member;
+  }
+
+  #confsInPlay(): ConfRoles[] {
+    const changes = this.network.changesOnTheirWay(this.group);
+    return confsInPlay(this.oracle.committed, this.members, changes);
+  }
+}
+
+function foundingConf(count: number): ConfState {
+  const voters = Array.from({ length: count }, (_, at) => at + 1);
+  const addresses = voters.map((id) => ({ id, address: addressOf(id) }));
+  return { ...EMPTY_CONF, voters, addresses };
+}

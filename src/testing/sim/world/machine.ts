@@ -1,0 +1,512 @@
+/**
+ * Wraps the state machine under test and observes its calls and the production
+ * runner.
+ *
+ * @module
+ */
+import type { Entry, LogIndex, MemberId, Term } from "../../../core/types.ts";
+import { copyOf } from "../../../machines/define_machine.ts";
+import { messageOf } from "../../../contracts/errors.ts";
+import type {
+  ApplyOutcome,
+  MachineRunner,
+} from "../../../rsm/machine_runner.ts";
+import {
+  type CommittedCommand,
+  type DueCommands,
+  parserOf,
+  type Schema,
+  type SnapshotSource,
+  type StateMachine,
+} from "../../../contracts/state_machine.ts";
+import type { SimGroup } from "./group.ts";
+import {
+  describeEntry,
+  PARSED,
+  type Reporter,
+  type StateDigest,
+} from "../checks/machine_checks.ts";
+import type { SimMember } from "./member.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { SimProcess } from "../platform/process.ts";
+import { finish32, mix32 } from "../base/trace_hash.ts";
+import type { Flaw } from "./wrong_states.ts";
+
+export type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
+
+/** A query, and the applied index at which the machine answered it. */
+export interface TrackedQuery {
+  readonly query: unknown;
+  readAt: LogIndex;
+}
+
+/** The effect of an entry on a member. */
+export type EntryEffect =
+  /** The machine applied the command. */
+  | { readonly type: "applied"; readonly result: unknown }
+  /** The session table already had the result. */
+  | { readonly type: "repeated"; readonly result: unknown }
+  /** The session table refused the command. */
+  | { readonly type: "refused"; readonly error: Error }
+  /**
+   * The command was not applied again: the machine has its own disk and had
+   * applied the command before a restart.
+   */
+  | { readonly type: "held" }
+  /** The entry holds no command. */
+  | { readonly type: "none" };
+
+export type AnyRunner = Pick<
+  MachineRunner<unknown, unknown, unknown, unknown>,
+  "appliedIndex" | "isReplaying" | "sessionChecksum"
+>;
+
+export class WatchedMachine
+  implements StateMachine<unknown, unknown, TrackedQuery, unknown> {
+  /** The clients and `dueCommands` have already parsed the commands. */
+  readonly command: Schema<unknown> = PARSED;
+  readonly copiesBytes: boolean | undefined;
+  readonly skipRevisions?: (
+    count: number,
+    index: LogIndex,
+  ) => void | Promise<void>;
+  readonly close?: () => void | Promise<void>;
+  readonly checksum?: () => number;
+  readonly items?: () => Iterable<readonly [key: string, value: unknown]>;
+  readonly dueCommands?: (
+    now: number,
+    term: Term,
+    stalledMs: number,
+    features: readonly string[],
+  ) => DueCommands<unknown> | undefined;
+  readonly #machine: AnyMachine;
+  readonly #group: SimGroup;
+  readonly #member: SimMember;
+  readonly #process: SimProcess;
+  readonly #random: SimRandom;
+  /** Whether the machine receives one command at a time. */
+  readonly #isSplit: boolean;
+  /** `undefined` in runs without wrong states. */
+  readonly #flaw: Flaw | undefined;
+  /** Indexes of the commands that the machine has applied since its start. */
+  readonly #ran = new Set<LogIndex>();
+  /** The runner of the production host. `undefined` until `watch`. */
+  #runner: AnyRunner | undefined;
+  /** Index of the snapshot that the state was restored from. */
+  #restoredThrough: LogIndex = 0;
+  /** Identifies this machine in the checks. */
+  #reporter: Reporter;
+  /** The latest batch of entries that the runner has started to apply. */
+  #batch: readonly Entry[] = [];
+  #isOpen = false;
+  /** While set, `apply` does not return. */
+  #hang: { readonly over: Promise<void>; readonly end: () => void } | undefined;
+  #isSpared = false;
+  /** True while a call of `apply` waits for {@linkcode heal}. */
+  isHanging = false;
+
+  constructor(
+    machine: AnyMachine,
+    group: SimGroup,
+    member: SimMember,
+    random: SimRandom,
+  ) {
+    this.#machine = machine;
+    this.copiesBytes = machine.copiesBytes;
+    this.#group = group;
+    this.#member = member;
+    this.#process = member.host.process;
+    this.#random = random;
+    this.#isSplit = random.chance(500);
+    this.#reporter = group.machines.started(member.id);
+    // The host stops differently with and without `close`, so test both ways.
+    if (machine.close !== undefined || machine.appliedIndex !== undefined) {
+      this.close = () => {
+        this.#expectOpen("close");
+        this.#isOpen = false;
+        return this.#work(machine.close?.());
+      };
+    }
+    this.#flaw = group.states.flawOf(
+      member,
+      machine.appliedIndex !== undefined,
+    );
+    if (machine.skipRevisions !== undefined) {
+      this.skipRevisions = (count, index) =>
+        machine.skipRevisions?.(count, index);
+    }
+    if (machine.checksum !== undefined) {
+      this.checksum = () => {
+        group.marks.hit("stateChecked");
+        const right = machine.checksum?.() ?? 0;
+        return this.#flaw?.checksum(right) ?? right;
+      };
+    }
+    if (machine.items !== undefined) this.items = () => machine.items?.() ?? [];
+    if (machine.dueCommands !== undefined) {
+      const parse = parserOf(machine.command);
+      this.dueCommands = (now, term, stalledMs, features) => {
+        const due = machine.dueCommands?.(now, term, stalledMs, features);
+        if (due?.commands === undefined) return due;
+        const commands = due.commands.map(parse);
+        if (commands.length > 0) group.dueAt = group.time.now;
+        for (const command of commands) group.clients.writes.due(command);
+        return { ...due, commands };
+      };
+    }
+  }
+
+  get appliedIndex(): LogIndex | undefined {
+    return this.#machine.appliedIndex;
+  }
+
+  async open(): Promise<void> {
+    const { marks, sessions } = this.#group;
+    await this.#work(this.#machine.open?.());
+    this.#isOpen = true;
+    const { appliedIndex } = this.#machine;
+    if (appliedIndex === undefined) return;
+    if (sessions !== undefined) sessions.isDurable = true;
+    if (appliedIndex > this.#member.disk.hardState.commit) {
+      marks.hit("restartedMachineAhead");
+    }
+  }
+
+  /** No later `apply` returns until {@linkcode heal} is called (H20). */
+  hang(): void {
+    if (this.#isSpared || this.#hang !== undefined) return;
+    let end = () => {};
+    const over = new Promise<void>((resolve) => end = resolve);
+    this.#hang = { over, end };
+  }
+
+  heal(): void {
+    this.#hang?.end();
+    this.#hang = undefined;
+    this.isHanging = false;
+  }
+
+  /** Heals the machine, and keeps it from hanging again. */
+  spare(): void {
+    this.#isSpared = true;
+    this.heal();
+  }
+
+  apply(
+    entries: readonly CommittedCommand<unknown>[],
+  ): unknown[] | Promise<unknown[]> {
+    this.#expectOpen("apply");
+    for (const { index } of entries) this.#ran.add(index);
+    const results = this.#later(
+      this.#isSplit && entries.length > 1
+        ? this.#applySingly(entries)
+        : this.#applyAll(entries),
+    );
+    if (this.#hang === undefined) return results;
+    this.isHanging = true;
+    this.#group.marks.hit("machineHung");
+    return Promise.all([results, this.#process.outside(this.#hang.over)])
+      .then(([known]) => known);
+  }
+
+  query(tracked: TrackedQuery): unknown {
+    this.#expectOpen("query");
+    const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
+      {};
+    tracked.readAt = readAt;
+    const { query } = tracked;
+    const reporter = this.#reporter;
+    const compared = (answer: unknown): unknown => {
+      const { machines } = this.#group;
+      // During a replay, the state of the machine is newer than `readAt`, so
+      // the answer cannot be compared.
+      if (!isReplaying) {
+        this.#look(() => machines.queried(reporter, { query, readAt }, answer));
+      }
+      // The history keeps the answer, and later commands may change the object.
+      return copyOf(answer);
+    };
+    const answer = this.#work(this.#machine.query(query));
+    return this.#later(
+      answer instanceof Promise ? answer.then(compared) : compared(answer),
+    );
+  }
+
+  snapshot(): SnapshotSource {
+    this.#expectOpen("snapshot");
+    const source = this.#machine.snapshot();
+    const withFlaw = this.#flaw?.capture() ?? ((chunks) => chunks);
+    return {
+      chunks: () => withFlaw(this.#made(source.chunks())),
+      release: () => source.release?.(),
+    };
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    this.#expectOpen("restore");
+    const { time } = this.#group;
+    let endWork = time.beginWork();
+    let isOver = false;
+    const own = this.#flaw?.restore(chunks) ?? chunks;
+    /** The machine is not busy while it waits for a chunk. */
+    async function* given(): AsyncIterable<Uint8Array> {
+      const iterator = own[Symbol.asyncIterator]();
+      for (;;) {
+        await endWork();
+        const next = await iterator.next().finally(() => {
+          // The machine may have returned without waiting for this chunk.
+          if (!isOver) endWork = time.beginWork();
+        });
+        if (next.done === true) return;
+        yield next.value;
+      }
+    }
+    try {
+      await this.#machine.restore(given());
+    } finally {
+      isOver = true;
+      await endWork();
+    }
+  }
+
+  /** Observes the runner that the production host created for this machine. */
+  watch<C, R, Q, A>(runner: MachineRunner<C, R, Q, A>): void {
+    this.#runner = runner;
+    const apply = runner.apply.bind(runner);
+    runner.apply = (entries) => {
+      this.#batch = entries;
+      const outcomes = apply(entries);
+      if (Array.isArray(outcomes)) return this.#done(entries, outcomes, runner);
+      return outcomes.then((known) => this.#done(entries, known, runner));
+    };
+    const restore = runner.restore.bind(runner);
+    runner.restore = async (meta, chunks) => {
+      await restore(meta, chunks);
+      this.#batch = [];
+      this.#reporter = {
+        ...this.#reporter,
+        origin: ` after it restored the snapshot at index ${meta.index}`,
+      };
+      this.#look(() => this.#restored(meta.index));
+      this.#compare(this.#machine.appliedIndex ?? meta.index);
+    };
+  }
+
+  #expectOpen(method: string): void {
+    if (this.#isOpen) return;
+    this.#look(() => {
+      throw new Error(
+        `Member ${this.#member.id} calls ${method} of a machine that is not open`,
+      );
+    });
+  }
+
+  /** Delays the next simulated event until the promise has settled. */
+  #work<T>(outcome: T | Promise<T>): T | Promise<T> {
+    if (!(outcome instanceof Promise)) return outcome;
+    return outcome.finally(this.#group.time.beginWork());
+  }
+
+  /** Passes on the snapshot chunks that the machine produces. */
+  async *#made(chunks: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+    const iterator = chunks[Symbol.asyncIterator]();
+    let isDone = false;
+    try {
+      for (;;) {
+        const next = await this.#work(iterator.next());
+        isDone = next.done === true;
+        if (isDone) return;
+        yield next.value;
+      }
+    } finally {
+      if (!isDone) await iterator.return?.();
+    }
+  }
+
+  /**
+   * Delays a result. A rejection is not delayed, so that it is never unhandled.
+   */
+  #later<T>(outcome: T | Promise<T>): T | Promise<T> {
+    const { group, options, time, world } = this.#group;
+    const delayMs = world.isCalm
+      ? 0
+      : this.#random.below(options.host.applyMs + 1);
+    if (delayMs === 0) return outcome;
+    const waited = new Promise<void>((resolve) => {
+      const host = this.#member.id;
+      time.later(delayMs, { type: "applied", host, about: { group } }, resolve);
+    });
+    return Promise.all([outcome, this.#process.outside(waited)])
+      .then(([known]) => known);
+  }
+
+  #applyAll(
+    entries: readonly CommittedCommand<unknown>[],
+  ): unknown[] | Promise<unknown[]> {
+    const results = this.#work(this.#machine.apply(entries));
+    return results instanceof Promise
+      ? results.then((known) => this.#answered(entries, known))
+      : this.#answered(entries, results);
+  }
+
+  /**
+   * Compares the results before the states, because a wrong result tells more
+   * about the mistake than a wrong state.
+   */
+  #answered(
+    entries: readonly CommittedCommand<unknown>[],
+    results: unknown[],
+  ): unknown[] {
+    for (const [at, { index }] of entries.entries()) {
+      const entry = this.#entryAt(index);
+      // `MachineRunner` reports an error if `results` has the wrong length.
+      if (entry === undefined || results?.length !== entries.length) continue;
+      this.#look(() =>
+        this.#group.machines.answered(this.#reporter, entry, results[at])
+      );
+    }
+    this.#compare(entries[entries.length - 1]?.index ?? 0);
+    return results;
+  }
+
+  #entryAt(index: LogIndex): Entry | undefined {
+    return this.#batch.find((entry) => entry.index === index);
+  }
+
+  #applySingly(
+    entries: readonly CommittedCommand<unknown>[],
+  ): unknown[] | Promise<unknown[]> {
+    const results: unknown[] = [];
+    for (const [at, entry] of entries.entries()) {
+      const result = this.#applyAll([entry]);
+      if (Array.isArray(result)) {
+        results.push(...result);
+        continue;
+      }
+      if (!(result instanceof Promise)) return result;
+      const rest = entries.slice(at + 1);
+      return result.then(async (known) => [
+        ...results,
+        ...known,
+        ...(rest.length > 0 ? await this.#applySingly(rest) : []),
+      ]);
+    }
+    return results;
+  }
+
+  /**
+   * Members that have applied the same entries must have the same state (H127).
+   */
+  #compare(index: LogIndex): void {
+    const entry = this.#entryAt(index);
+    const from = this.#reporter;
+    const compare = (digest: StateDigest) =>
+      this.#look(() =>
+        this.#group.machines.stateAt(from, { index, entry }, digest)
+      );
+    const checksum = this.#machine.checksum?.() ?? 0;
+    // A machine from `defineMachine` returns 0 if its state is too large.
+    if (checksum !== 0) {
+      return compare({ type: "checksum", value: checksum });
+    }
+    Promise.resolve(this.#work(digestOf(this.#machine))).then(
+      (value) => compare({ type: "snapshot", value }),
+      (error) =>
+        this.#look(() => {
+          const place = `after entry ${describeEntry(index, entry)}`;
+          const action = `take a snapshot ${place}`;
+          throw machineError(this.#member.id, action, error);
+        }),
+    );
+  }
+
+  #done<R>(
+    entries: readonly Entry[],
+    outcomes: ApplyOutcome<R>[],
+    runner: AnyRunner,
+  ): ApplyOutcome<R>[] {
+    for (const [at, entry] of entries.entries()) {
+      const outcome = outcomes[at];
+      if (outcome === undefined) continue;
+      const effect = this.#effectOf(entry, outcome);
+      this.#look(() => this.#entryDone(entry, effect));
+    }
+    this.#look(() => this.#compareSessions(runner));
+    return outcomes;
+  }
+
+  #entryDone(entry: Entry, effect: EntryEffect): void {
+    const { clients, machines, oracle, sessions } = this.#group;
+    const member = this.#member;
+    const isFirst = machines.entryDone(this.#reporter, entry, effect);
+    // A witness does not know the content of the entries.
+    if (oracle.committed.isWitness(member.id)) return;
+    const restoredThrough = this.#restoredThrough;
+    sessions?.applied({ member, restoredThrough }, entry, effect);
+    if (isFirst) clients.writes.applied(entry.index);
+  }
+
+  #compareSessions(runner: AnyRunner): void {
+    const { oracle, sessions } = this.#group;
+    // A witness has no sessions.
+    const isWitness = oracle.committed.isWitness(this.#member.id);
+    if (runner.isReplaying || isWitness) return;
+    const checksum = runner.sessionChecksum();
+    sessions?.tableAt(this.#member, runner.appliedIndex, checksum);
+  }
+
+  #restored(index: LogIndex): void {
+    const { marks, sessions } = this.#group;
+    this.#restoredThrough = index;
+    marks.hit("snapshotInstalled");
+    const { votersOutgoing = [] } = this.#member.core?.conf ?? {};
+    if (votersOutgoing.length > 0) marks.hit("snapshotInJoint");
+    sessions?.restored(index);
+  }
+
+  /** Runs a check. A violation ends the run. A dead process is not checked. */
+  #look(check: () => void): void {
+    if (this.#process.isOver) return;
+    try {
+      check();
+    } catch (error) {
+      this.#group.time.fail(error);
+    }
+  }
+
+  #effectOf(entry: Entry, outcome: ApplyOutcome<unknown>): EntryEffect {
+    switch (outcome.type) {
+      case "result":
+        return {
+          type: this.#ran.has(entry.index) ? "applied" : "repeated",
+          result: outcome.result,
+        };
+      case "refused":
+        return outcome;
+      case "none":
+        return { type: entry.type === "command" ? "held" : "none" };
+    }
+  }
+}
+
+export function machineError(
+  node: MemberId,
+  action: string,
+  cause: unknown,
+): Error {
+  const message = `The machine of member ${node} cannot ${action}: ${
+    messageOf(cause)
+  }`;
+  return new Error(message, { cause });
+}
+
+/** Digest of the whole state, independent of the chunk borders. */
+async function digestOf(machine: AnyMachine): Promise<number> {
+  const source = machine.snapshot();
+  let digest = 0;
+  for await (const chunk of source.chunks()) {
+    for (const byte of chunk) digest = mix32(digest, byte);
+  }
+  source.release?.();
+  return finish32(digest);
+}

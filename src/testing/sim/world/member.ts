@@ -1,0 +1,370 @@
+/**
+ * A member of a group, as the checkers and the fault injector see it. It wraps
+ * the production code of a member.
+ *
+ * @module
+ */
+import type { CoreConfig } from "../../../core/config.ts";
+import type { Message } from "../../../core/message.ts";
+import { RawNode, type RawNodeOptions } from "../../../core/raw_node.ts";
+import type { Ready, RestoredState } from "../../../core/ready.ts";
+import type { GroupId, LogIndex, MemberId } from "../../../core/types.ts";
+import { isRaftError } from "../../../contracts/errors.ts";
+import type { RaftGroup } from "../../../host/raft_group.ts";
+import { expectSettled } from "../workloads/connections.ts";
+import { GroupDisk } from "./disk.ts";
+import type { SimGroup } from "./group.ts";
+import type { SimHost } from "./host.ts";
+import { checkCounted, DiskLoss, type LossKind } from "../faults/lost_disks.ts";
+import type { TrackedQuery, WatchedMachine } from "./machine.ts";
+import { ReadChecks } from "../checks/member_checks.ts";
+import { checkHeard } from "../checks/message_checks.ts";
+import type { MemberView } from "../checks/oracle.ts";
+import type { CheckName } from "../base/violation.ts";
+import type { MachineDisk } from "../base/workload.ts";
+
+/** The public API of a group, as clients use it. */
+export type GroupHandle = RaftGroup<unknown, unknown, TrackedQuery, unknown>;
+
+/**
+ * Hooks for tests. A test can observe the parts of a member, or break something
+ * on purpose and check that the simulator detects it.
+ */
+export interface SimHooks {
+  /** Creates the core of a member; default: `new RawNode(options)`. */
+  createCore?(options: RawNodeOptions): RawNode;
+  /** Changes the stored state before the member starts with it. */
+  onRestore?(node: MemberId, restored: RestoredState): RestoredState;
+  /** Changes a Ready before the host processes it. */
+  onReady?(node: MemberId, ready: Ready, core: RawNode): Ready;
+  /** Changes a message of a Ready. */
+  onSend?(message: Message, core: RawNode): Message;
+  /**
+   * Checks to disable, to find out whether other checks detect the same bug.
+   */
+  readonly mute?: readonly CheckName[];
+}
+
+/** Methods that change a core. */
+const STEPS = [
+  "campaign",
+  "propose",
+  "proposeConfChange",
+  "transferLeadership",
+  "forgetLeader",
+  "reportUnreachable",
+  "reportUnsent",
+  "persisted",
+  "applied",
+  "entriesLoaded",
+  "loadFailed",
+  "readIndex",
+  "reportSnapshot",
+  "suspectLeader",
+  "wake",
+] as const;
+
+/** If two ticks of a member are further apart than this, ticks were skipped. */
+const TICK_GAP_MS = 300;
+
+/** Ticks between two samples of a leader's view of its followers. */
+const SAMPLE_TICKS = 20;
+
+/** One member of one group. The object is kept when its process restarts. */
+export class SimMember implements MemberView {
+  readonly id: MemberId;
+  readonly group: GroupId;
+  readonly team: SimGroup;
+  readonly host: SimHost;
+  readonly disk: GroupDisk;
+  readonly loss: DiskLoss;
+  /** Data that the state machine stores on its own disk, if it has one. */
+  machineDisk: MachineDisk = new Map();
+  /** The state machine of the latest start. */
+  machine: WatchedMachine | undefined;
+  /** Options that the core was started with. */
+  config: Partial<CoreConfig> = {};
+  /** `undefined` while the process is down. */
+  core: RawNode | undefined;
+  /** The member's public API; `undefined` until the member has started. */
+  handle: GroupHandle | undefined;
+  /**
+   * Whether the member has stopped for good, because it was removed or lost its
+   * disk.
+   */
+  isRetired = false;
+  /** Whether an operator has deleted the member's data. */
+  isDestroyed = false;
+  /** Number of reads that clients have started since the last `readIndex`. */
+  newReadCount = 0;
+  /** When the core last received a message from each member. */
+  readonly #heardAt = new Map<MemberId, number>();
+  readonly #reads: ReadChecks;
+  /** Tells the host to process the next Ready of the core. */
+  #wake: () => void = () => {};
+  #ticks = 0;
+  #tickedAt = 0;
+
+  constructor(host: SimHost, team: SimGroup) {
+    this.id = host.id;
+    this.group = team.group;
+    this.host = host;
+    this.team = team;
+    this.disk = new GroupDisk(team.oracle);
+    this.#reads = new ReadChecks(team.oracle);
+    this.loss = new DiskLoss(this, team.marks);
+    host.disk.show(team.group, this.disk);
+  }
+
+  get life(): number {
+    return this.host.life;
+  }
+
+  get isRunning(): boolean {
+    return this.core !== undefined && this.host.isRunning;
+  }
+
+  /** Whether the member's lease would now allow it to answer a read. */
+  holdsLease(): boolean {
+    const { core, handle, host } = this;
+    if (core === undefined || handle === undefined) return false;
+    if (!host.isRunning || host.process.now() >= core.leaseUntil) return false;
+    // Like a read, `status` compares the monotonic clock with the wall clock.
+    // It drops the lease if one of them has jumped.
+    handle.status();
+    return host.process.now() < core.leaseUntil;
+  }
+
+  /**
+   * Returns for how many milliseconds of its own clock this member has received
+   * nothing from another one.
+   */
+  silentMs(id: MemberId): number {
+    if (id === this.id) return 0;
+    return this.host.process.now() - (this.#heardAt.get(id) ?? -Infinity);
+  }
+
+  takeSnapshot(): void {
+    const { options, time } = this.team;
+    const { timeoutMs } = options.clients;
+    const settled = this.handle?.snapshot();
+    if (settled === undefined) return;
+    expectSettled(time, this.host, { kind: "snapshot", settled, timeoutMs });
+    settled.catch((error) => {
+      if (!isRaftError(error)) time.fail(error);
+    });
+  }
+
+  /** Calls the core directly, which the public API does not allow. */
+  act(use: (core: RawNode) => void): void {
+    if (this.core === undefined || !this.isRunning) return;
+    use(this.core);
+    this.#wake();
+  }
+
+  /** Called when the disk was replaced while the process was down (H80). */
+  lostDisk(kind: LossKind): void {
+    this.loss.happen(kind, this.team.oracle.committed.lastIndex);
+    this.machineDisk = new Map();
+    this.isDestroyed = false;
+    this.team.oracle.voteRegister.forget(this.id);
+  }
+
+  newNode(options: RawNodeOptions, wake: () => void): RawNode {
+    const { checks, hooks, marks, oracle } = this.team;
+    const { id } = options;
+    const restored = hooks.onRestore?.(id, options.restored) ??
+      options.restored;
+    if (restored.lastIndex > 0) {
+      marks.hit("restartedWithLog");
+      if ((restored.tail[0]?.index ?? Infinity) > 1) {
+        marks.hit("restartedFromTail");
+      }
+    }
+    const own = { ...options, restored };
+    const node = hooks.createCore?.(own) ?? new RawNode(own);
+    this.#watch(node);
+    this.core = node;
+    this.#wake = wake;
+    this.#check(() => {
+      oracle.started(this, node);
+      checks.stepped(this, node);
+    });
+    return node;
+  }
+
+  end(): void {
+    this.core = undefined;
+    this.handle = undefined;
+  }
+
+  /** Lets the checkers observe all calls to a core. */
+  #watch(node: RawNode): void {
+    const { checks, marks, members, oracle } = this.team;
+    for (const name of STEPS) {
+      around(node, name, (run, ..._parameters) => {
+        const result = run();
+        this.team.confUsed(node);
+        this.#check(() => checks.stepped(this, node));
+        return result;
+      });
+    }
+    around(node, "tick", (tick) => {
+      const before = node.lastIndex;
+      tick();
+      this.#ticked(node, before);
+    });
+    around(node, "step", (step, message) => {
+      this.#heardAt.set(message.from, this.host.process.now());
+      const before = node.commitIndex;
+      this.#check(() => {
+        // The core ignores a late vote of an earlier campaign.
+        const isCounted = message.type === "requestVoteResponse" &&
+          !message.reject && node.role === "candidate" &&
+          node.term === message.term;
+        if (isCounted) {
+          checkCounted(members, oracle.committed, message);
+        }
+        checks.hears(message);
+      });
+      const result = step();
+      const isNews = message.type === "heartbeat" && node.commitIndex > before;
+      if (isNews) marks.hit("commitByHeartbeat");
+      this.#check(() => {
+        checkHeard(node, message);
+        checks.heard(node, message);
+        checks.stepped(this, node);
+      });
+      return result;
+    });
+    let hasHandedOut = false;
+    around(node, "hasReady", (hasReady) => {
+      const isReady = hasReady();
+      if (!isReady && hasHandedOut) {
+        this.#check(() => oracle.readysDrained(this, node));
+      }
+      hasHandedOut &&= isReady;
+      return isReady;
+    });
+    around(node, "ready", (ready) => {
+      hasHandedOut = true;
+      return this.#readyTaken(node, ready());
+    });
+    this.#markCalls(node);
+  }
+
+  /** Records the coverage marks for the host's calls to the core. */
+  #markCalls(node: RawNode): void {
+    const { marks } = this.team;
+    around(node, "readIndex", (readIndex, context) => {
+      this.#reads.asks(context);
+      if (this.newReadCount === 0) marks.hit("readRetried");
+      this.newReadCount = 0;
+      const result = readIndex();
+      if (result === "dropped") marks.hit("readDropped");
+      return result;
+    });
+    around(node, "reportSnapshot", (report, _, isThere) => {
+      if (!isThere) marks.hit("snapshotReportedFailed");
+      report();
+    });
+    around(node, "suspectLeader", (suspect, id) => {
+      if (node.leader === id) marks.hit("leaderRefused");
+      suspect();
+    });
+    around(node, "wake", (wake) => {
+      if (node.absent.length > 0) marks.hit("quiescedWithoutMember");
+      wake();
+    });
+    around(node, "dropLease", (drop) => {
+      marks.hit("clockJumped");
+      drop();
+    });
+  }
+
+  #ticked(node: RawNode, before: LogIndex): void {
+    const { checks, marks, time: { now } } = this.team;
+    if (now - this.#tickedAt > TICK_GAP_MS) marks.hit("ticksLeftOut");
+    this.#tickedAt = now;
+    if (this.#ticks++ % SAMPLE_TICKS === 0 && node.role === "leader") {
+      const { progress } = node.status();
+      if (progress.some(({ paused }) => paused)) marks.hit("appendWindowFull");
+    }
+    this.#check(() => checks.ticked(this, node, before));
+  }
+
+  #readyTaken(node: RawNode, taken: Ready): Ready {
+    const ready = this.#hooked(node, taken);
+    const { checks, marks, oracle } = this.team;
+    if (ready.bootstrapConf !== undefined) marks.hit("foundingLearned");
+    for (const { purpose } of ready.loads) {
+      marks.hit(purpose === "apply" ? "loadForApply" : "loadForFollower");
+    }
+    const first = ready.entries[0];
+    if (first !== undefined && first.index > node.stableIndex + 1) {
+      marks.hit("readysOverlapped");
+    }
+    this.#check(() => {
+      for (const message of ready.messages) {
+        if (message.type === "installSnapshot") {
+          this.team.sendsSnapshot(this, message);
+        }
+      }
+      checks.readyTaken(this, node, ready);
+      for (const state of ready.readStates) this.#reads.confirmed(node, state);
+      this.disk.handOut(ready);
+      oracle.entriesWritten(this, ready.entries);
+      oracle.observe(this, node);
+    });
+    return ready;
+  }
+
+  #hooked(node: RawNode, ready: Ready): Ready {
+    const { onReady, onSend } = this.team.hooks;
+    const taken = onReady?.(this.id, ready, node) ?? ready;
+    if (onSend === undefined) return taken;
+    const change = (message: Message) => onSend(message, node);
+    return {
+      ...taken,
+      messages: taken.messages.map(change),
+      messagesAfterPersist: taken.messagesAfterPersist.map(change),
+    };
+  }
+
+  /** Runs a check. A violation ends the whole run, not only this member. */
+  #check(look: () => void): void {
+    if (this.host.process.isOver) return;
+    try {
+      look();
+    } catch (error) {
+      this.team.time.fail(error);
+      throw error;
+    }
+  }
+}
+
+type WatchedMethod =
+  | (typeof STEPS)[number]
+  | "dropLease"
+  | "hasReady"
+  | "ready"
+  | "step"
+  | "tick";
+
+/**
+ * Replaces a method of one core by a wrapper. This also works for cores that a
+ * test creates.
+ */
+function around<Name extends WatchedMethod>(
+  node: RawNode,
+  name: Name,
+  call: (
+    run: () => ReturnType<RawNode[Name]>,
+    ...parameters: Parameters<RawNode[Name]>
+  ) => ReturnType<RawNode[Name]>,
+): void {
+  const method = node[name];
+  const watched = (...parameters: Parameters<RawNode[Name]>) =>
+    call(() => Reflect.apply(method, node, parameters), ...parameters);
+  Reflect.set(node, name, watched);
+}
