@@ -29,7 +29,7 @@ import type { Transport } from "../contracts/transport.ts";
 import { addressOf, MEMBER_ADDRESS } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";
 import type { Peers } from "./member/peers.ts";
-import { removalReason } from "./member/shutdown.ts";
+import { removalReason } from "./member/stop_reasons.ts";
 import type { GroupOptions, RaftHostOptions } from "./options.ts";
 
 /** Maximum size of the entries that one call reads from the storage. */

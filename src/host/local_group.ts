@@ -57,7 +57,7 @@ import {
 import { type LeaderWork, whileLeading } from "./calls/while_leading.ts";
 import { RecordedNode } from "./engine/recorder.ts";
 import type { HostEngine } from "./engine/turns.ts";
-import { explain } from "./member/status.ts";
+import { explain } from "./member/explanation.ts";
 import { describeIgnoredMembers } from "./first_start.ts";
 import type { Member } from "./member/member.ts";
 import type {
@@ -157,24 +157,15 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   }
 
   read(query: Q, options: ReadOptions = {}): Promise<A> {
-    const member = this.#member;
-    const { core, reads } = member;
     try {
       this.#assertRunning();
       checkOptions("Cannot read", options, READ_OPTIONS);
       this.#assertKeepsData("read");
-      const wait = this.#wait(options);
-      const { consistency = "linearizable" } = options;
-      const answer = consistency === "linearizable"
-        ? reads.add(query, wait)
-        : consistency === "lease"
-        ? reads.addLeased(query, wait, core.commitIndex)
-        : reads.addStale(query, wait);
-      if (consistency !== "linearizable") member.serve();
-      // A quiesced member does not check deadlines. So wake it while reads are
-      // pending, for example during a slow query.
-      if (reads.pendingCount > 0) member.wake();
-      return answer;
+      return this.#member.reads.add(
+        query,
+        this.#wait(options),
+        options.consistency,
+      );
     } catch (error) {
       return Promise.reject(error);
     }
@@ -212,11 +203,12 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       connections,
       credentialProblem: this.#options.engine.credentialProblem,
       isDiskStalled: member.core.status().stalled,
-      isAlive: (id) => member.isAlive(id),
-      isMachineStalled: member.machineWatch.isStalled,
-      machineWait: member.machineWatch.describe(),
+      isAlive: (id) => member.context.isAlive(id),
+      isMachineStalled: member.context.machineWatch.isStalled,
+      machineWait: member.context.machineWatch.describe(),
       peers: member.peers,
       refusal: refusals.latest(clock.now()),
+      snapshotProgress: member.context.announcer.snapshotProgress,
       snapshots: member.snapshots,
     });
     // The configuration of a member that is not ready may be outdated.
@@ -272,7 +264,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       );
     }
     const wait = this.#wait(options);
-    if (options.consistency !== "stale") await this.#barrier(wait);
+    if (options.consistency !== "stale") await this.#member.reads.barrier(wait);
     this.#assertNotStopped();
     const capture = await member.snapshots.taker.capture(wait);
     const { deployment, engine: { clock } } = this.#options;
@@ -361,7 +353,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     // A witness cannot confirm that its configuration is the newest one.
     const forward = wait.forward && !conf.witnesses.includes(id);
     if (role === "leader" || forward) {
-      await this.#barrier(wait).catch((error) => {
+      await this.#member.reads.barrier(wait).catch((error) => {
         // The caller gets the reason of the signal, which may be a `RaftError`.
         wait.signal?.throwIfAborted();
         throw isRaftError(error) ? unconfirmed(error) : error;
@@ -369,7 +361,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       this.#assertRunning("notAppended");
     } else {
       // A quiesced follower would name a failed leader forever.
-      member.inTurn(() => member.core.wake());
+      member.context.inTurn(() => member.core.wake());
     }
     return await change({
       ...wait,
@@ -383,7 +375,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
 
   forgetLeader(): void {
     const { core } = this.#member;
-    this.#member.inTurn(() => core.forgetLeader());
+    this.#member.context.inTurn(() => core.forgetLeader());
   }
 
   stop(): Promise<void> {
@@ -397,7 +389,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
 
   async #untilReady(): Promise<void> {
     for await (const { type } of this.events()) if (type === "ready") return;
-    throw this.#member.stopError();
+    throw this.#member.context.stopError();
   }
 
   async #untilClosed(): Promise<StopReason> {
@@ -478,7 +470,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       onAppended: options.onAppended,
       measured,
     });
-    this.#member.wake();
+    this.#member.context.wake();
     if (measured !== null) {
       committed.then(() => measured.ended(), (error) => measured.ended(error));
     }
@@ -491,13 +483,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   async #catchUp(options: ProposeOptions): Promise<void> {
     this.#assertRunning("notAppended");
     this.#assertKeepsData("propose", "notAppended");
-    await this.#barrier(this.#wait(options));
-  }
-
-  #barrier(wait: ForwardableWait): Promise<unknown> {
-    const reached = this.#member.reads.barrier(wait);
-    this.#member.wake();
-    return reached;
+    await this.#member.reads.barrier(this.#wait(options));
   }
 
   /**
@@ -524,12 +510,14 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
 
   /** @throws {RaftError} If the member is stopping, stopped or suspect. */
   #assertRunning(outcome?: "notAppended"): void {
-    if (this.#member.phase !== "running") throw this.#member.stopError(outcome);
+    if (this.#member.phase !== "running") {
+      throw this.#member.context.stopError(outcome);
+    }
     this.#member.checks.assertConfirmed(outcome);
   }
 
   /** @throws {RaftError} If the member has stopped. */
   #assertNotStopped(): void {
-    if (this.#member.isStopped) throw this.#member.stopError();
+    if (this.#member.isStopped) throw this.#member.context.stopError();
   }
 }

@@ -28,9 +28,9 @@ import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
 import type { Clock } from "../util/clock.ts";
 import { LeaseGuard } from "../host/engine/lease_guard.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
-import { isLeadership } from "../host/member/events.ts";
-import { stopError } from "../host/member/shutdown.ts";
-import { explainStop } from "../host/member/status.ts";
+import { isLeadership } from "../host/member/announcer.ts";
+import { stopError } from "../host/member/stop_reasons.ts";
+import { explainStop } from "../host/member/explanation.ts";
 import type {
   BackupOptions,
   Committed,

@@ -9,7 +9,7 @@ import {
 import { systemClock } from "../../src/util/clock.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import { noop, Tasks } from "../../src/util/tasks.ts";
-import { WritePipeline } from "../../src/host/engine/io.ts";
+import { WritePipeline } from "../../src/host/engine/write_pipeline.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import { ManualClock } from "./support/manual_clock.ts";
 import { microtasks } from "./support/world.ts";

@@ -12,11 +12,12 @@
 import { it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
-import type { ProposalCore } from "../../src/host/calls/proposal.ts";
 import { Proposals } from "../../src/host/calls/proposals.ts";
+import type { RawNode } from "../../src/core/raw_node.ts";
+import { memberContext } from "../host/support/member_context.ts";
 
 it("a forwarded call is removed when all its callers have timed out", async () => {
-  const core: ProposalCore = {
+  const core: Partial<RawNode> = {
     wake: () => {},
     role: "follower",
     leader: 2,
@@ -26,15 +27,7 @@ it("a forwarded call is removed when all its callers have timed out", async () =
     stableIndex: 0,
     propose: () => ({ type: "forwarded", to: 2 }),
   };
-  const proposals = new Proposals<number>({
-    maxPendingCount: 10,
-    maxPendingBytes: 1_000,
-    maxEntryBytes: 100,
-    maxMessageBytes: Infinity,
-    firstRequestId: 0,
-    core,
-    pipeline: { maxCommands: Infinity, writeCount: 0 },
-  });
+  const proposals = new Proposals<number>(memberContext({ core }));
   const propose = (deadline: number) => {
     const promise = proposals.add(new Uint8Array(1), {
       deadline,

@@ -116,6 +116,18 @@ const hostOrder: readonly (readonly string[])[] = [
   ["member/"],
   ["snapshots/"],
   ["calls/"],
+  // The context of a member and its contents, which all other parts share.
+  [
+    "member/announcer.ts",
+    "member/applier.ts",
+    "member/conflicts.ts",
+    "member/context.ts",
+    "member/locations.ts",
+    "member/machine_watch.ts",
+    "member/peers.ts",
+    "member/received_requests.ts",
+    "member/stop_reasons.ts",
+  ],
   ["options.ts", "settings.ts"],
   ["engine/"],
 ];
@@ -221,7 +233,7 @@ describe("Module graph", () => {
 
   it("has no imports from lower to higher layers in src/host", () => {
     const levelOf = (path: string) =>
-      hostOrder.findIndex((names) =>
+      hostOrder.findLastIndex((names) =>
         names.some((name) => path.startsWith(`src/host/${name}`))
       );
     const files = graph.files.filter((path) => unitOf(path) === "host");

@@ -3,11 +3,9 @@
  *
  * @module
  */
-import type { ProposeAnswer, ProposeOutcome } from "../../core/ready.ts";
-import type { RawNode } from "../../core/raw_node.ts";
+import type { ProposeAnswer } from "../../core/ready.ts";
 import type { DropReason } from "../../core/message.ts";
 import type {
-  ChangeGuard,
   ConfChange,
   ConfChangeEntry,
   ConfState,
@@ -37,6 +35,8 @@ import {
   type StopError,
 } from "./pending_call.ts";
 import { isPassing } from "./proposal.ts";
+import type { MemberContext } from "../member/context.ts";
+import type { Proposals } from "./proposals.ts";
 
 /**
  * Milliseconds to wait for the leader's answer before a forwarded proposal is
@@ -54,37 +54,6 @@ export interface MembershipOutcome {
    * configuration in a snapshot, the index of the snapshot.
    */
   readonly index: LogIndex;
-}
-
-/** The part of the core that membership changes use. */
-export interface MembershipCore extends
-  Pick<
-    RawNode,
-    | "appliedIndex"
-    | "conf"
-    | "confirmRemovals"
-    | "leader"
-    | "removal"
-    | "role"
-    | "term"
-    | "wake"
-  > {
-  proposeConfChange(
-    change: ConfChange,
-    guard: ChangeGuard,
-    requestId: number,
-  ): ProposeOutcome;
-  isCaughtUp(id: MemberId): boolean;
-}
-
-/** Dependencies of {@linkcode Memberships}. */
-export interface MembershipsOptions {
-  readonly core: MembershipCore;
-  /** Shortest election timeout in milliseconds. */
-  readonly electionMs: number;
-  readonly inTurn: (work: () => void) => void;
-  /** Returns a request id that no other proposal of this member has. */
-  readonly newRequestId: () => number;
 }
 
 /** The progress of a change. */
@@ -168,13 +137,18 @@ class Running extends PendingCall<MembershipOutcome> {
  * time. If the member does not lead, it sends its proposals to the leader.
  */
 export class Memberships {
-  readonly #options: MembershipsOptions;
+  readonly #context: MemberContext;
+  readonly #proposals: Pick<Proposals<unknown>, "newRequestId">;
   /** Contains only `#running`. */
   readonly #calls: PendingCalls<Running>;
   #running: Running | null = null;
 
-  constructor(options: MembershipsOptions) {
-    this.#options = options;
+  constructor(
+    context: MemberContext,
+    proposals: Pick<Proposals<unknown>, "newRequestId">,
+  ) {
+    this.#context = context;
+    this.#proposals = proposals;
     this.#calls = new PendingCalls({
       onSettled: () => this.#running = null,
     });
@@ -263,7 +237,7 @@ export class Memberships {
     if (running === null || running.forward) return;
     const isMade = running.stage === "leaving" ||
       running.stage === "confirming";
-    if (this.#options.core.role === "leader" || isMade) return;
+    if (this.#context.core.role === "leader" || isMade) return;
     const { newVoters } = running.plan;
     const more = running.isCatchingUp
       ? `members ${newVoters.join(", ")} remain learners`
@@ -277,7 +251,7 @@ export class Memberships {
     // earlier report may come from an outdated address of a new voter.
     if (this.#running?.isCatchingUp !== true) return;
     if (!this.#running.plan.newVoters.includes(id)) return;
-    const address = addressOf(this.#options.core.conf, id);
+    const address = addressOf(this.#context.core.conf, id);
     const more = `member ${id} at "${address}"; it remains a learner`;
     this.#fail("otherGroup", more);
   }
@@ -291,12 +265,12 @@ export class Memberships {
       const since = this.#running.confirmingSince ??= now;
       // After a forced change, there may be no quorum that could confirm it.
       const isForced = this.#running.plan.options.force === true;
-      const isOver = isForced && now - since >= this.#options.electionMs;
+      const isOver = isForced && now - since >= this.#context.electionMs;
       return isOver ? this.#resolve() : this.#confirm();
     }
     if (proposed === null) return this.#continue(this.#running);
     // A leader accepted the entry in the current term, so do not send it again.
-    if (proposed.term === this.#options.core.term) return;
+    if (proposed.term === this.#context.core.term) return;
     proposed.retryAt ??= now + ANSWER_MS;
     if (now >= proposed.retryAt) this.#send(this.#running, proposed);
   }
@@ -304,7 +278,7 @@ export class Memberships {
   /** Rejects the change in progress because the member stops. */
   stop(stopError: StopError): void {
     // If this member was notified of its removal, a quorum knows of the change.
-    const { removal } = this.#options.core;
+    const { removal } = this.#context.core;
     if (removal?.reason === "removed") this.#resolve();
     this.#calls.stop(({ outcome }) => stopError(outcome));
   }
@@ -330,7 +304,7 @@ export class Memberships {
       const running = new Running(plan, wait, resolve, reject);
       this.#running = running;
       this.#calls.add(running);
-      this.#options.inTurn(() => this.#continue(running));
+      this.#context.inTurn(() => this.#continue(running));
     });
   }
 
@@ -338,7 +312,7 @@ export class Memberships {
   #continue(running: Running): void {
     const isBusy = running.proposed !== null || running.stage === "leaving";
     if (running.isSettled || isBusy) return;
-    const { core } = this.#options;
+    const { core } = this.#context;
     const { conf } = core;
     const { learners, newVoters, options, steps } = running.plan;
     if (running.stage === "waiting") {
@@ -400,7 +374,7 @@ export class Memberships {
    * succeed, rejects the call and returns true.
    */
   #refuses({ forward, plan }: Running): boolean {
-    const { conf, role } = this.#options.core;
+    const { conf, role } = this.#context.core;
     const { added, named, newVoters, options: { expect } } = plan;
     const missing = named.filter((id) => !isMember(conf, id));
     // Adding an existing voter would first turn it into a learner and remove
@@ -422,7 +396,7 @@ export class Memberships {
   }
 
   #propose(running: Running, change: ConfChange, kind: Proposed["kind"]): void {
-    const { version } = this.#options.core.conf;
+    const { version } = this.#context.core.conf;
     const unsent = { requestId: 0, attempts: 0, term: 0, retryAt: null };
     running.proposed = { change, version, kind, ...unsent };
     this.#send(running, running.proposed);
@@ -432,10 +406,10 @@ export class Memberships {
    * Proposes an entry if this member leads. Otherwise sends it to the leader.
    */
   #send(running: Running, proposed: Proposed): void {
-    const { core, newRequestId } = this.#options;
+    const { core } = this.#context;
     const { change, version } = proposed;
     const { force } = running.plan.options;
-    proposed.requestId = newRequestId();
+    proposed.requestId = this.#proposals.newRequestId();
     proposed.attempts++;
     proposed.term = 0;
     proposed.retryAt = null;
@@ -469,7 +443,7 @@ export class Memberships {
    * Otherwise rejects the call.
    */
   #dropped({ change }: Proposed, reason: DropReason): void {
-    const { conf } = this.#options.core;
+    const { conf } = this.#context.core;
     // Only `leaveJoint` can leave this joint configuration, so waiting is
     // useless.
     const isHeld = reason === "changePending" && change.steps.length > 0 &&
@@ -494,18 +468,18 @@ export class Memberships {
   }
 
   #lagging({ plan }: Running): MemberId[] {
-    return plan.newVoters.filter((id) => !this.#options.core.isCaughtUp(id));
+    return plan.newVoters.filter((id) => !this.#context.core.isCaughtUp(id));
   }
 
   /** Describes the new voters that have not caught up yet. */
   #describeLagging(running: Running): string {
-    const { conf } = this.#options.core;
+    const { conf } = this.#context.core;
     return this.#lagging(running)
       .map((id) => `member ${id} at "${addressOf(conf, id)}"`).join(", ");
   }
 
   #expired(running: Running): RaftError {
-    const { leader } = this.#options.core;
+    const { leader } = this.#context.core;
     const { isCatchingUp, outcome, stage } = running;
     if (stage === "confirming") return refusal("unconfirmed", { outcome });
     if (stage === "waiting" && (running.proposed?.term ?? 0) === 0) {
@@ -534,7 +508,7 @@ export class Memberships {
    * (H78).
    */
   #confirm(): void {
-    if (this.#options.core.confirmRemovals()) this.#resolve();
+    if (this.#context.core.confirmRemovals()) this.#resolve();
   }
 
   #resolve(): void {
@@ -546,7 +520,7 @@ export class Memberships {
   #fail(reason: RefusalReason, more?: string): void {
     if (this.#running === null) return;
     const { outcome } = this.#running;
-    const { leader } = this.#options.core;
+    const { leader } = this.#context.core;
     this.#calls.reject(
       this.#running,
       refusal(reason, { outcome, more, leader }),

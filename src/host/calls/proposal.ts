@@ -5,18 +5,13 @@
  * @module
  */
 import type { DropReason } from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
 import type { EntryId, LogIndex, MemberId, Term } from "../../core/types.ts";
 import {
   isRaftError,
   RaftError,
   type RaftErrorCode,
 } from "../../contracts/errors.ts";
-import type {
-  HostMetrics,
-  MeasuredWrite,
-} from "../../contracts/host_metrics.ts";
-import type { WritePipeline } from "../engine/io.ts";
+import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
 import type { Committed, ProposeOptions } from "../options.ts";
 import { type ForwardableWait, PendingCall } from "./pending_call.ts";
 
@@ -258,36 +253,6 @@ export interface ProposalLimits {
   readonly maxEntryBytes: number;
   /** Maximum size of all commands in one message. */
   readonly maxMessageBytes: number;
-}
-
-/** The part of the core that proposals use. */
-export type ProposalCore = Pick<
-  RawNode,
-  | "appliedIndex"
-  | "commitIndex"
-  | "leader"
-  | "propose"
-  | "role"
-  | "stableIndex"
-  | "term"
-  | "wake"
->;
-
-/** Limits and dependencies of the proposals of one member. */
-export interface ProposalsOptions extends ProposalLimits {
-  readonly core: ProposalCore;
-  /**
-   * Start value of the request ids. A request id identifies forwarded proposals, so the
-   * request ids of earlier runs must not be used again.
-   */
-  readonly firstRequestId: number;
-  /** Adds new entries to the storage write with the number `writeCount`. */
-  readonly pipeline: Pick<WritePipeline, "maxCommands" | "writeCount">;
-  /** Describes the failed connections to other members, for an error message. */
-  readonly describeLost?: () => string;
-  /** Describes a long call of the state machine, or returns `null` for none. */
-  readonly describeMachineWait?: () => string | null;
-  readonly metrics?: HostMetrics | undefined;
 }
 
 /** A number of commands and their total size. */

@@ -33,7 +33,7 @@ import {
   overwritten,
   Proposal,
   ProposalBatch,
-  type ProposalsOptions,
+  type ProposalLimits,
   type ProposalWait,
   reportStage,
   resultGone,
@@ -41,10 +41,13 @@ import {
   withOutcome,
   writeCost,
 } from "./proposal.ts";
+import type { MemberContext } from "../member/context.ts";
+import { requestNumberBase } from "../../util/random.ts";
 
 /** All unsettled proposals of one member. */
 export class Proposals<R> {
-  readonly #options: ProposalsOptions;
+  readonly #context: MemberContext;
+  readonly #limits: ProposalLimits;
   readonly #calls: PendingCalls<Proposal<R>>;
   /** Number of commands in calls of {@linkcode hold}. */
   #heldCount = 0;
@@ -85,15 +88,23 @@ export class Proposals<R> {
   /** Term of the last applied entry, or 0 if there is none. */
   #appliedTerm: Term = 0;
 
-  constructor(options: ProposalsOptions) {
-    this.#options = options;
-    const { metrics } = options;
+  constructor(context: MemberContext) {
+    this.#context = context;
+    const { clock, core, engine: { metrics }, settings } = context;
+    const { maxMessageBytes, maxPendingBytes, maxPendingCount } = settings;
+    const { maxEntryBytes } = settings.core;
+    this.#limits = {
+      maxEntryBytes,
+      maxMessageBytes,
+      maxPendingBytes,
+      maxPendingCount,
+    };
     this.#calls = new PendingCalls({
       onSettled: (proposal) => this.#settled(proposal),
       onFailed: metrics && ((error) => metrics.failed("write", error)),
     });
-    this.#lastRequestId = options.firstRequestId;
-    this.#appliedIndex = options.core.appliedIndex;
+    this.#lastRequestId = requestNumberBase(clock);
+    this.#appliedIndex = core.appliedIndex;
   }
 
   /** Number of unsettled promises. */
@@ -184,7 +195,7 @@ export class Proposals<R> {
    */
   flush(): void {
     if (!this.canFlush) return;
-    const limits = this.#options;
+    const limits = this.#limits;
     const queue = this.#queue;
     this.#queue = [];
     let chunk: Proposal<R>[] = [];
@@ -220,7 +231,7 @@ export class Proposals<R> {
    * measured proposals.
    */
   report(): void {
-    const { core } = this.#options;
+    const { core } = this.#context;
     const [unstored, uncommitted] = [this.#unstored, this.#uncommitted];
     this.#unstored = reportStage("stored", unstored, core.stableIndex);
     this.#uncommitted = reportStage("committed", uncommitted, core.commitIndex);
@@ -275,8 +286,7 @@ export class Proposals<R> {
 
   /** Rejects the proposals whose deadline has passed. */
   expire(now: number): void {
-    const { core: { leader }, describeLost, describeMachineWait } =
-      this.#options;
+    const { core: { leader }, engine, group, machineWatch } = this.#context;
     const overdue = this.#forwarded.takeOverdue(now, this.#appliedTerm);
     for (const proposal of overdue) {
       if (proposal.stage !== "forwarded") continue;
@@ -289,8 +299,8 @@ export class Proposals<R> {
         expired(
           proposal,
           leader,
-          describeLost?.() ?? "",
-          describeMachineWait?.() ?? null,
+          engine.connections.describeLost(group),
+          machineWatch.describe(),
         ),
     );
     if (hasExpired) {
@@ -335,12 +345,12 @@ export class Proposals<R> {
     const pending = isUnlimited === true
       ? { count: 0, bytes: 0 }
       : { count: this.#calls.count + this.#heldCount, bytes: this.#bytes };
-    return limitError({ count, bytes }, pending, this.#options);
+    return limitError({ count, bytes }, pending, this.#limits);
   }
 
   /** True if further commands have to wait for the next storage write. */
   get #isWriteFull(): boolean {
-    const { core, pipeline } = this.#options;
+    const { core, engine: { pipeline } } = this.#context;
     return core.role === "leader" && this.#writeBytes >= MAX_WRITE_BYTES &&
       this.#write === pipeline.writeCount;
   }
@@ -350,7 +360,7 @@ export class Proposals<R> {
    * because they append none.
    */
   get #freeCount(): number {
-    const { core, pipeline } = this.#options;
+    const { core, engine: { pipeline } } = this.#context;
     if (core.role !== "leader") return Infinity;
     const load = this.#appended.size + this.#appendedBytes / BYTES_PER_COMMAND;
     return pipeline.maxCommands - load;
@@ -361,7 +371,7 @@ export class Proposals<R> {
    * or rejects it.
    */
   #mayLeave(proposal: Proposal<R>): boolean {
-    const { core } = this.#options;
+    const { core } = this.#context;
     if (proposal.forward || core.role === "leader") return true;
     // A quiesced follower would name a failed leader forever.
     core.wake();
@@ -375,7 +385,7 @@ export class Proposals<R> {
   }
 
   #submit(chunk: readonly Proposal<R>[]): void {
-    const { core, pipeline } = this.#options;
+    const { core, engine: { pipeline } } = this.#context;
     const requestId = this.newRequestId();
     const commands = chunk.map((proposal) => proposal.data);
     const outcome = core.propose(commands, requestId);
@@ -472,7 +482,7 @@ export class Proposals<R> {
       }
       return;
     }
-    const { leader } = this.#options.core;
+    const { leader } = this.#context.core;
     for (const proposal of waiting) {
       this.#refuse(proposal, dropError(reason, leader));
     }

@@ -4,19 +4,18 @@
  *
  * @module
  */
-import type { RawNode } from "../../core/raw_node.ts";
 import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
-import type { HostMetrics } from "../../contracts/host_metrics.ts";
-import type { Clock } from "../../util/clock.ts";
-import type { OwnershipGate } from "../engine/ownership.ts";
 import {
   type ForwardableWait,
   PendingCall,
   PendingCalls,
   type StopError,
 } from "./pending_call.ts";
+import type { MemberContext } from "../member/context.ts";
+import { requestNumberBase } from "../../util/random.ts";
+import type { ReadOptions } from "../options.ts";
 
 /**
  * Largest number of heartbeat rounds that run at the same time. Further reads
@@ -31,40 +30,6 @@ const SERVE_BUDGET_MS = 2;
  * long as a fast query.
  */
 const READS_PER_LOOK = 8;
-
-/** The part of the core that reads use. */
-export type ReadCore = Pick<
-  RawNode,
-  "role" | "leader" | "term" | "readIndex" | "wake"
->;
-
-/** Answers a query. An error affects only this query. */
-export type Answerer<Q, A> = (query: Q) => A | Promise<A>;
-
-/** Limits and dependencies of the reads of one member. */
-export interface ReadsOptions {
-  readonly clock: Pick<Clock, "now">;
-  readonly core: ReadCore;
-  readonly maxPendingCount: number;
-  /**
-   * Number of the first context. A context identifies a request, so the numbers
-   * of earlier runs must not be used again (H96).
-   */
-  readonly firstContext: number;
-  /** Milliseconds to wait for a response before a round is requested again. */
-  readonly retryMs: number;
-  /** Returns true while this leader's lease is valid (thesis §6.4.1). */
-  readonly holdsLease: () => boolean;
-  /** Delays reads until the storage confirms that no other process has it. */
-  readonly ownership: Pick<OwnershipGate, "pass">;
-  /** Requests a turn that calls `flush`. */
-  readonly wake: () => void;
-  /** Describes the failed connections to other members, for an error message. */
-  readonly describeLost?: () => string;
-  /** Describes a long call of the state machine, or returns `null` for none. */
-  readonly describeMachineWait?: () => string | null;
-  readonly metrics?: HostMetrics | undefined;
-}
 
 /** One read. A barrier is a read without a query. */
 class Read<Q, A> extends PendingCall<A> {
@@ -108,7 +73,7 @@ interface Confirmed<Q, A> {
 
 /** All unanswered reads of one member. */
 export class Reads<Q, A> {
-  readonly #options: ReadsOptions;
+  readonly #context: MemberContext<unknown, unknown, Q, A>;
   readonly #calls: PendingCalls<Read<Q, A>>;
   /**
    * Reads that wait for the next round of heartbeats, oldest first. Some may be
@@ -120,6 +85,7 @@ export class Reads<Q, A> {
   /** Rounds that are not confirmed, oldest first; at most `MAX_ROUNDS`. */
   #rounds: Round<Q, A>[] = [];
   #confirmed: Confirmed<Q, A>[] = [];
+  /** The number that identifies the newest request of a round to the core. */
   #lastContext: number;
   /**
    * Term of this member when it last requested a round or noticed a new leader.
@@ -128,13 +94,13 @@ export class Reads<Q, A> {
   /** The leader of `#term`, or `null` if it was unknown. */
   #leader: MemberId | null = null;
 
-  constructor(options: ReadsOptions) {
-    this.#options = options;
-    const { metrics } = options;
+  constructor(context: MemberContext<unknown, unknown, Q, A>) {
+    this.#context = context;
+    const { metrics } = context.engine;
     this.#calls = new PendingCalls({
       onFailed: metrics && ((error) => metrics.failed("read", error)),
     });
-    this.#lastContext = options.firstContext;
+    this.#lastContext = requestNumberBase(context.clock);
   }
 
   /** Number of unsettled promises. */
@@ -149,57 +115,53 @@ export class Reads<Q, A> {
   }
 
   /**
-   * Lowest applied index at which {@linkcode serve} can answer a read.
-   * `Infinity` if no confirmed read is waiting.
+   * True if {@linkcode serve} can answer a read. While the machine works, reads
+   * wait here, so that they can expire.
    */
-  get nextIndex(): LogIndex {
-    let next = Infinity;
-    for (const { index } of this.#confirmed) next = Math.min(next, index);
-    return next;
+  get canServe(): boolean {
+    const { appliedIndex, pending } = this.#context.runner;
+    if (pending !== undefined) return false;
+    for (const { index } of this.#confirmed) {
+      if (index <= appliedIndex) return true;
+    }
+    return false;
   }
 
-  /** Adds a linearizable read, which needs a confirmed index. */
-  add(query: Q, wait: ForwardableWait): Promise<A> {
-    return this.#open({ value: query }, wait, (read) => this.#enqueue(read));
+  /** Adds a read. Answers it immediately if it needs no round of heartbeats. */
+  add(
+    query: Q,
+    wait: ForwardableWait,
+    consistency: ReadOptions["consistency"] = "linearizable",
+  ): Promise<A> {
+    const answer = consistency === "stale"
+      ? this.#open(
+        { value: query },
+        wait,
+        (read) => this.#addConfirmed(read, 0),
+      )
+      : consistency === "lease" && this.#holdsLease()
+      ? this.#open({ value: query }, wait, (read) => this.#addLeased(read))
+      : this.#open({ value: query }, wait, (read) => this.#enqueue(read));
+    if (consistency !== "linearizable") this.serve();
+    // A quiesced member does not check deadlines. So wake it while reads are
+    // pending, for example during a slow query.
+    if (this.#calls.count > 0) this.#context.wake();
+    return answer;
   }
 
   /**
    * Resolves when this member has applied all previously acknowledged writes.
    */
   barrier(wait: ForwardableWait): Promise<unknown> {
-    return this.#open(null, wait, (read) => this.#enqueue(read));
-  }
-
-  /** Adds a read of the current applied state. */
-  addStale(query: Q, wait: ForwardableWait): Promise<A> {
-    return this.#open(
-      { value: query },
-      wait,
-      (read) => this.#addConfirmed(read, 0),
-    );
-  }
-
-  /**
-   * Adds a read that relies on the leader's lease. The lease must be valid
-   * before and after the query. Otherwise, the read waits for a round of
-   * heartbeats, as with {@linkcode add} (H95).
-   */
-  addLeased(
-    query: Q,
-    wait: ForwardableWait,
-    commitIndex: LogIndex,
-  ): Promise<A> {
-    if (!this.#options.holdsLease()) return this.add(query, wait);
-    return this.#open({ value: query }, wait, (read) => {
-      read.isLeased = true;
-      this.#whenOwner(() => this.#addConfirmed(read, commitIndex));
-    });
+    const reached = this.#open(null, wait, (read) => this.#enqueue(read));
+    this.#context.wake();
+    return reached;
   }
 
   /** Requests one round for all queued reads. */
   flush(now: number): void {
     if (!this.canFlush) return;
-    const { core } = this.#options;
+    const { core } = this.#context;
     const reads = this.#queue.filter((read) => this.#mayLeave(read));
     this.#queue = [];
     if (reads.length === 0) return;
@@ -231,7 +193,7 @@ export class Reads<Q, A> {
    * so that the new leader confirms them (H96).
    */
   leaderChanged(): void {
-    const { core } = this.#options;
+    const { core } = this.#context;
     this.#blocked = false;
     if (core.term === this.#term && core.leader === this.#leader) return;
     this.#term = core.term;
@@ -249,7 +211,7 @@ export class Reads<Q, A> {
     this.leaderChanged();
     if (this.#calls.count === 0) return;
     for (const round of this.#rounds) {
-      if (now - round.askedAt < this.#options.retryMs) continue;
+      if (now - round.askedAt < this.#context.electionMs / 2) continue;
       if (round.reads.every((read) => read.isSettled)) this.#drop(round);
       else this.#ask(round, now);
     }
@@ -265,8 +227,9 @@ export class Reads<Q, A> {
    * some of these reads wait for the next call, so that other groups can work in
    * between (H110).
    */
-  serve(appliedIndex: LogIndex, answer: Answerer<Q, A>): void {
-    const { clock } = this.#options;
+  serve(): void {
+    const { clock, runner: { appliedIndex, pending } } = this.#context;
+    if (pending !== undefined) return;
     const endsAt = clock.now() + SERVE_BUDGET_MS;
     const waiting: Confirmed<Q, A>[] = [];
     const confirmed = this.#confirmed;
@@ -279,7 +242,7 @@ export class Reads<Q, A> {
         if (count++ % READS_PER_LOOK === 1) isOver = clock.now() >= endsAt;
         if (isOver) break;
         next++;
-        this.#answer(read, answer);
+        this.#answer(read);
       }
       if (next < reads.length) {
         waiting.push({ index, reads: next > 0 ? reads.slice(next) : reads });
@@ -315,14 +278,25 @@ export class Reads<Q, A> {
   }
 
   /**
+   * Adds a read that relies on the leader's lease. The lease must be valid
+   * before and after the query. Otherwise, the read waits for a round of
+   * heartbeats (H95).
+   */
+  #addLeased(read: Read<Q, A>): void {
+    const { commitIndex } = this.#context.core;
+    read.isLeased = true;
+    this.#whenOwner(() => this.#addConfirmed(read, commitIndex));
+  }
+
+  /**
    * A lease or a group with one voter confirms a read without any message. So
    * the read itself waits until the ownership of the storage is confirmed.
    */
   #whenOwner(work: () => void): void {
     let isLate = false;
-    this.#options.ownership.pass(() => {
+    this.#context.engine.ownership.pass(() => {
       work();
-      if (isLate) this.#options.wake();
+      if (isLate) this.#context.wake();
     });
     isLate = true;
   }
@@ -341,20 +315,20 @@ export class Reads<Q, A> {
   #refusal({ signal }: ForwardableWait): unknown {
     if (signal?.aborted === true) return signal.reason;
     const { count } = this.#calls;
-    const { maxPendingCount } = this.#options;
-    if (count < maxPendingCount) return null;
+    const { maxPendingReads } = this.#context.settings.core;
+    if (count < maxPendingReads) return null;
     return new RaftError(
       "overloaded",
-      `Cannot read: ${count} reads are waiting already, the limit is ${maxPendingCount} (maxPendingReads)`,
+      `Cannot read: ${count} reads are waiting already, the limit is ${maxPendingReads} (maxPendingReads)`,
     );
   }
 
   #mayLeave(read: Read<Q, A>): boolean {
     if (read.isSettled) return false;
-    const { leader, role } = this.#options.core;
+    const { leader, role } = this.#context.core;
     if (read.forward || role === "leader" || leader === null) return true;
     // A quiesced follower would name a failed leader forever.
-    this.#options.core.wake();
+    this.#context.core.wake();
     this.#calls.reject(
       read,
       new RaftError(
@@ -371,7 +345,7 @@ export class Reads<Q, A> {
    * context. If there is no leader, a later tick repeats the request.
    */
   #ask(round: Round<Q, A>, now: number): void {
-    const { core } = this.#options;
+    const { core } = this.#context;
     const context = ++this.#lastContext;
     this.#term = core.term;
     this.#leader = core.leader;
@@ -384,14 +358,14 @@ export class Reads<Q, A> {
     this.#rounds = this.#rounds.filter((other) => other !== round);
   }
 
-  #answer(read: Read<Q, A>, answer: Answerer<Q, A>): void {
+  #answer(read: Read<Q, A>): void {
     if (read.isSettled || this.#hasLostLease(read)) return;
     if (read.query === null) {
       // A barrier has no value.
       return this.#calls.resolve(read, undefined as A);
     }
     try {
-      const result = answer(read.query.value);
+      const result = this.#context.runner.query(read.query.value);
       if (!(result instanceof Promise)) return this.#finish(read, result);
       result.then(
         (value) => this.#finish(read, value),
@@ -413,18 +387,23 @@ export class Reads<Q, A> {
    * waits for a round of heartbeats.
    */
   #hasLostLease(read: Read<Q, A>): boolean {
-    if (!read.isLeased || this.#options.holdsLease()) return false;
+    if (!read.isLeased || this.#holdsLease()) return false;
     read.isLeased = false;
     this.#queue.push(read);
-    this.#options.wake();
+    this.#context.wake();
     return true;
   }
 
+  /** Returns true while this leader's lease is valid (thesis §6.4.1). */
+  #holdsLease(): boolean {
+    const { clock, core, engine } = this.#context;
+    return engine.clocksAgree() && clock.now() < core.leaseUntil;
+  }
+
   #expired(): RaftError {
-    const { core: { leader }, describeLost, describeMachineWait } =
-      this.#options;
+    const { core: { leader }, engine, group, machineWatch } = this.#context;
     // A busy machine answers no read, with or without a leader.
-    const wait = describeMachineWait?.() ?? null;
+    const wait = machineWatch.describe();
     if (leader !== null || wait !== null) {
       return new RaftError(
         "timeout",
@@ -434,7 +413,7 @@ export class Reads<Q, A> {
         { leader },
       );
     }
-    const lost = describeLost?.() ?? "";
+    const lost = engine.connections.describeLost(group);
     return new RaftError(
       "noLeader",
       `Cannot read: no leader was elected before the deadline${lost}`,

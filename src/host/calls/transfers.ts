@@ -3,8 +3,7 @@
  *
  * @module
  */
-import type { RawNode } from "../../core/raw_node.ts";
-import type { GroupId, MemberId } from "../../core/types.ts";
+import type { MemberId } from "../../core/types.ts";
 import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
 import {
   PendingCall,
@@ -12,25 +11,7 @@ import {
   type StopError,
   type Wait,
 } from "./pending_call.ts";
-
-/** Dependencies of {@linkcode Transfers}. */
-export interface TransfersOptions {
-  readonly core: RawNode;
-  readonly group: GroupId;
-  /**
-   * Returns true if a message from member `id` arrived within the last election
-   * timeout.
-   */
-  readonly isAlive: (id: MemberId) => boolean;
-  /** Returns the address of a member's host, if it is known. */
-  readonly addressOf: (id: MemberId) => string | undefined;
-  /** The option `priority` of this member. */
-  readonly priority: number;
-  /** Length of an election timeout in milliseconds. */
-  readonly electionMs: number;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
+import type { MemberContext } from "../member/context.ts";
 
 /** A voter that could become the leader. */
 export interface Successor {
@@ -68,11 +49,11 @@ class Transfer extends PendingCall<void> {
 
 /** All unsettled transfers of one member. */
 export class Transfers {
-  readonly #options: TransfersOptions;
+  readonly #context: MemberContext;
   readonly #calls = new PendingCalls<Transfer>();
 
-  constructor(options: TransfersOptions) {
-    this.#options = options;
+  constructor(context: MemberContext) {
+    this.#context = context;
   }
 
   /** Number of unsettled promises. */
@@ -88,14 +69,16 @@ export class Transfers {
     return new Promise((resolve, reject) => {
       const transfer = new Transfer(to, wait, resolve, reject);
       this.#calls.add(transfer);
-      this.#options.inTurn(() => this.#begin(transfer));
+      this.#context.inTurn(() => this.#begin(transfer));
     });
   }
 
   /** Address of the leader's host, or `null` if no leader is known. */
   get leaderAddress(): string | null {
-    const { addressOf, core } = this.#options;
-    return core.leader === null ? null : addressOf(core.leader) ?? null;
+    const { core } = this.#context;
+    return core.leader === null
+      ? null
+      : this.#context.peers.addressOf(core.leader) ?? null;
   }
 
   /**
@@ -104,12 +87,13 @@ export class Transfers {
    * if any member has a `priority`.
    */
   successors(): Successor[] {
-    const { addressOf, core, priority } = this.#options;
+    const { core } = this.#context;
     if (core.role !== "leader") return [];
     const { progress } = core.status();
+    const { priority } = this.#context.settings.core;
     if (priority > 0 || progress.some((one) => one.priority > 0)) return [];
     return progress.flatMap(({ id }) => {
-      const address = addressOf(id);
+      const address = this.#context.peers.addressOf(id);
       if (id === core.id || !this.#mayLead(id) || address === undefined) {
         return [];
       }
@@ -129,10 +113,11 @@ export class Transfers {
    * @param except A voter that must not be chosen.
    */
   successor(except?: MemberId): MemberId | undefined {
-    const { core, group, isAlive } = this.#options;
+    const { core, group } = this.#context;
     if (core.role !== "leader") return undefined;
     const able = core.status().progress.filter(({ id }) =>
-      id !== core.id && id !== except && isAlive(id) && this.#mayLead(id)
+      id !== core.id && id !== except && this.#context.isAlive(id) &&
+      this.#mayLead(id)
     );
     const longest = Math.max(...able.map(({ matchIndex }) => matchIndex));
     const best = able.filter(({ matchIndex }) => matchIndex === longest);
@@ -141,7 +126,7 @@ export class Transfers {
 
   /** Settles transfers after a change of the role or the leader. */
   leaderChanged(): void {
-    const { leader, role } = this.#options.core;
+    const { leader, role } = this.#context.core;
     if (leader === null) return;
     for (const transfer of this.#calls) {
       const { to } = transfer;
@@ -163,7 +148,7 @@ export class Transfers {
    */
   tick(now: number): void {
     if (this.#calls.count === 0) return;
-    const { core } = this.#options;
+    const { core } = this.#context;
     const hasGivenUp = core.role === "leader" &&
       core.status().transferTarget === null;
     for (const transfer of this.#calls) {
@@ -173,7 +158,7 @@ export class Transfers {
       }
       // The leader gives up after one election timeout. It does not notify the
       // follower that sent the request, so a follower waits twice as long.
-      transfer.giveUpAt ??= now + 2 * this.#options.electionMs;
+      transfer.giveUpAt ??= now + 2 * this.#context.electionMs;
       const isOver = core.role === "leader"
         ? hasGivenUp
         : now >= transfer.giveUpAt;
@@ -195,7 +180,7 @@ export class Transfers {
 
   /** Starts a transfer, or waits until a leader is known. */
   #begin(transfer: Transfer): void {
-    const { core } = this.#options;
+    const { core } = this.#context;
     if (transfer.isSettled || core.leader === null) return;
     const target = transfer.target ?? this.successor();
     if (target === undefined) {
@@ -214,7 +199,7 @@ export class Transfers {
     } else if (!this.#mayLead(target)) {
       const why = `member ${target} is not a voter that can lead`;
       this.#refuse(transfer, "notMember", why);
-    } else if (core.role === "leader" && !this.#options.isAlive(target)) {
+    } else if (core.role === "leader" && !this.#context.isAlive(target)) {
       // During a transfer, the group accepts no writes. So do not start it while
       // the target may be down: `tick` starts it when the target answers. A
       // quiesced leader sends no heartbeats, so wake it.
@@ -231,19 +216,19 @@ export class Transfers {
    * not answered for another election timeout.
    */
   #beginLater(transfer: Transfer, now: number): void {
-    transfer.giveUpAt ??= now + this.#options.electionMs;
+    transfer.giveUpAt ??= now + this.#context.electionMs;
     if (now < transfer.giveUpAt) return this.#begin(transfer);
     const why = `member ${transfer.target} does not answer`;
     this.#refuse(transfer, "unreachable", why);
   }
 
   #refuse(transfer: Transfer, code: RaftErrorCode, why: string): void {
-    const { leader } = this.#options.core;
+    const { leader } = this.#context.core;
     this.#calls.reject(transfer, refused(code, why, leader));
   }
 
   #mayLead(id: MemberId): boolean {
-    const { voters, witnesses } = this.#options.core.conf;
+    const { voters, witnesses } = this.#context.core.conf;
     return voters.includes(id) && !witnesses.includes(id);
   }
 }

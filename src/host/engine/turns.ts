@@ -22,7 +22,7 @@ import type {
   Transport,
   TransportHandler,
 } from "../../contracts/transport.ts";
-import { BulkLane } from "./bulk.ts";
+import { BulkLane } from "./bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
 import { LeaseGuard } from "./lease_guard.ts";
 import { Ticker } from "../../util/timers.ts";
@@ -33,7 +33,7 @@ import {
   type Sender,
 } from "./connections.ts";
 import { EventStream } from "./event_stream.ts";
-import { MAX_SETTLED_PER_TURN, WritePipeline } from "./io.ts";
+import { WritePipeline } from "./write_pipeline.ts";
 import { Tasks } from "../../util/tasks.ts";
 import { OwnershipGate } from "./ownership.ts";
 import { Refusals } from "./refusals.ts";
@@ -45,6 +45,13 @@ import { Refusals } from "./refusals.ts";
  * its long turns.
  */
 const APPLY_BUDGET_MS = 5;
+/**
+ * Number of settled calls after which a turn stops applying entries. After the
+ * turn, the program handles the results, for example by writing responses to
+ * sockets. Handling the results can take much longer than applying the entries.
+ * With this limit, the host can process new requests in between.
+ */
+export const MAX_SETTLED_PER_TURN = 64;
 /** Milliseconds between two checks for absent members of quiesced groups. */
 const LOOKOUT_MS = 5_000;
 /**
@@ -59,7 +66,7 @@ const MAX_COMPLAINTS = 4_096;
 
 type StorageFinding = HostEvent & { readonly type: "repaired" | "damaged" };
 
-/** The interface between a host's turns and a member. */
+/** What the turns of a host need of a `Member`. */
 export interface Participant {
   readonly group: GroupId;
   readonly id: MemberId;

@@ -5,21 +5,13 @@
  */
 import type { AppendEntries, Message } from "../../core/message.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
-import type { Clock } from "../../util/clock.ts";
+import type { MemberContext } from "./context.ts";
 
 /**
  * Milliseconds for which an append without entries is held back. This delays
  * the commit index on followers by only a small part of a tick.
  */
 const HOLD_MS = 1;
-
-/** Dependencies of {@linkcode CommitNotices}. */
-export interface CommitNoticesOptions {
-  readonly clock: Clock;
-  readonly send: (message: AppendEntries) => void;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
 
 /**
  * Holds back appends without entries. They only tell followers the commit
@@ -28,7 +20,7 @@ export interface CommitNoticesOptions {
  * client.
  */
 export class CommitNotices {
-  readonly #options: CommitNoticesOptions;
+  readonly #context: MemberContext;
   /** The newest held message for each follower. */
   readonly #held = new Map<MemberId, AppendEntries>();
   /**
@@ -42,8 +34,8 @@ export class CommitNotices {
   /** The timer that sends the held messages, or `null` if it is not running. */
   #timer: number | null = null;
 
-  constructor(options: CommitNoticesOptions) {
-    this.#options = options;
+  constructor(context: MemberContext) {
+    this.#context = context;
   }
 
   /**
@@ -68,7 +60,7 @@ export class CommitNotices {
       return false;
     }
     if (entries.length > 0) return false;
-    if (this.#held.size === 0) this.#heldSinceMs = this.#options.clock.now();
+    if (this.#held.size === 0) this.#heldSinceMs = this.#context.clock.now();
     this.#held.set(to, message);
     this.#timer ??= this.#startTimer(HOLD_MS);
     return true;
@@ -77,12 +69,12 @@ export class CommitNotices {
   /** Discards all held messages. */
   stop(): void {
     this.#held.clear();
-    if (this.#timer !== null) this.#options.clock.clearTimer(this.#timer);
+    if (this.#timer !== null) this.#context.clock.clearTimer(this.#timer);
     this.#timer = null;
   }
 
   #startTimer(delayMs: number): number {
-    return this.#options.clock.setTimer(() => this.#release(), delayMs);
+    return this.#context.clock.setTimer(() => this.#release(), delayMs);
   }
 
   #release(): void {
@@ -90,13 +82,13 @@ export class CommitNotices {
     if (this.#held.size === 0) return;
     // An earlier message may have started the timer. Wait for the rest of the
     // time, because the next append may still come.
-    const leftMs = this.#heldSinceMs + HOLD_MS - this.#options.clock.now();
+    const leftMs = this.#heldSinceMs + HOLD_MS - this.#context.clock.now();
     if (leftMs > 0) {
       this.#timer = this.#startTimer(leftMs);
       return;
     }
-    this.#options.inTurn(() => {
-      for (const message of this.#held.values()) this.#options.send(message);
+    this.#context.inTurn(() => {
+      for (const message of this.#held.values()) this.#context.send(message);
       this.#held.clear();
     });
   }

@@ -13,12 +13,12 @@ import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import type {
   BlocksEntry,
   CompareEntry,
-  ControlEntry,
   ItemsEntry,
 } from "../../rsm/control_entries.ts";
 import { hashValue } from "../../rsm/digest.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
-import type { Clock } from "../../util/clock.ts";
+import type { MemberContext } from "./context.ts";
+import type { OwnCalls } from "../calls/calls.ts";
 
 /**
  * Number of items in a block. The last block of a state has fewer items, and may
@@ -43,27 +43,19 @@ interface Capture {
   readonly items: Iterable<Item>;
 }
 
-/** Dependencies of {@linkcode DifferenceSearch}. */
-export interface DifferenceSearchOptions {
-  readonly clock: Clock;
-  /** The id of this member. */
-  readonly id: MemberId;
-  readonly propose: (control: ControlEntry) => void;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
-
 /** The searches in which one member takes part. */
 export class DifferenceSearch {
-  readonly #options: DifferenceSearchOptions;
+  readonly #context: MemberContext;
+  readonly #calls: OwnCalls;
   /** By the index of the `compare` entry. */
   readonly #captures = new Map<LogIndex, Capture>();
   readonly #timers = new Set<number>();
   /** Set if the state of this member is wrong. */
   #onEnd: ((difference: string) => void) | undefined;
 
-  constructor(options: DifferenceSearchOptions) {
-    this.#options = options;
+  constructor(context: MemberContext, calls: OwnCalls) {
+    this.#context = context;
+    this.#calls = calls;
   }
 
   /**
@@ -74,8 +66,8 @@ export class DifferenceSearch {
   start(other: MemberId, onEnd: (difference: string) => void): void {
     this.#onEnd = onEnd;
     this.#later(() => onEnd(""));
-    const { id, propose } = this.#options;
-    propose({ type: "compare", member: id, other });
+    const { id } = this.#context;
+    this.#calls.proposeControlEntry({ type: "compare", member: id, other });
   }
 
   /**
@@ -91,7 +83,7 @@ export class DifferenceSearch {
     }
     const capture = this.#captures.get(control.index);
     if (capture === undefined) return;
-    const isOwn = capture.control.member === this.#options.id;
+    const isOwn = capture.control.member === this.#context.id;
     if (control.type === "blocks" && !isOwn) this.#sendItems(control);
     if (control.type === "items" && isOwn) {
       this.#compare(control, capture.control.other);
@@ -100,7 +92,7 @@ export class DifferenceSearch {
 
   /** Ends all searches. */
   stop(): void {
-    for (const timer of this.#timers) this.#options.clock.clearTimer(timer);
+    for (const timer of this.#timers) this.#context.clock.clearTimer(timer);
     this.#timers.clear();
     this.#captures.clear();
   }
@@ -110,7 +102,7 @@ export class DifferenceSearch {
     index: LogIndex,
     machine: ComparableMachine,
   ): void {
-    const { id, propose } = this.#options;
+    const { id } = this.#context;
     const isOwn = control.member === id;
     if (isOwn ? this.#onEnd === undefined : control.other !== id) return;
     const items = unlessItFails(() => machine.items?.());
@@ -121,7 +113,9 @@ export class DifferenceSearch {
     const checksums: number[] = [];
     this.#eachBlock(index, (block) => {
       checksums.push(hashValue(block));
-      if (isLast(block)) propose({ type: "blocks", index, checksums });
+      if (isLast(block)) {
+        this.#calls.proposeControlEntry({ type: "blocks", index, checksums });
+      }
     });
   }
 
@@ -133,7 +127,12 @@ export class DifferenceSearch {
     this.#eachBlock(index, (block, from) => {
       const isEqual = hashValue(block) === checksums[from / BLOCK_ITEMS];
       if (isEqual && !isLast(block)) return;
-      this.#options.propose({ type: "items", index, from, items: block });
+      this.#calls.proposeControlEntry({
+        type: "items",
+        index,
+        from,
+        items: block,
+      });
       return "done";
     });
   }
@@ -168,17 +167,17 @@ export class DifferenceSearch {
       if (block === undefined) return;
       if (visit(block, from) === "done" || isLast(block)) return;
       from += block.length;
-      this.#options.inTurn(step);
+      this.#context.inTurn(step);
     };
-    this.#options.inTurn(step);
+    this.#context.inTurn(step);
   }
 
   /** Runs `work` at the end of the search. */
   #later(work: () => void): void {
-    const { clock, inTurn } = this.#options;
+    const { clock } = this.#context;
     const timer = clock.setTimer(() => {
       this.#timers.delete(timer);
-      inTurn(work);
+      this.#context.inTurn(work);
     }, SEARCH_MS);
     this.#timers.add(timer);
   }

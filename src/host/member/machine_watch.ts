@@ -4,8 +4,9 @@
  * @module
  */
 import type { LogIndex } from "../../core/types.ts";
-import type { Applier } from "../engine/io.ts";
+import type { Applier } from "./applier.ts";
 import type { GroupSettings } from "../options.ts";
+import type { MachineRunner } from "../../rsm/machine_runner.ts";
 
 /**
  * One call of `apply` may take this many times `stallTicks`. It gets more time
@@ -21,23 +22,20 @@ const DECAY = 0.9;
 /** `explain()` names a call that has been running for this many milliseconds. */
 const NOTABLE_MS = 1_000;
 
-/** Dependencies of {@linkcode MachineWatch}. */
-export interface MachineWatchOptions {
-  readonly runner: {
-    readonly appliedIndex: LogIndex;
-    readonly pending: Promise<void> | undefined;
-  };
-  readonly engine: { readonly tickMs: number };
-  readonly settings: GroupSettings;
-}
+type Runner = Pick<
+  MachineRunner<unknown, unknown, unknown, unknown>,
+  "appliedIndex" | "pending"
+>;
 
 /**
  * Measures the asynchronous calls of `apply` and `restore`. It counts ticks
  * instead of milliseconds, so that a pause of the process does not count.
  */
 export class MachineWatch {
-  readonly #options: MachineWatchOptions;
+  readonly #runner: Runner;
   readonly #applier: Pick<Applier<never>, "runningCount">;
+  readonly #settings: GroupSettings;
+  readonly #tickMs: number;
   /** The machine's applied index at the last tick. */
   #appliedIndex: LogIndex = -1;
   /** Whole ticks for which the current call has been running. */
@@ -50,16 +48,20 @@ export class MachineWatch {
   #entryTicks = 0;
 
   constructor(
-    { engine, runner, settings }: MachineWatchOptions,
+    runner: Runner,
     applier: Pick<Applier<never>, "runningCount">,
+    settings: GroupSettings,
+    tickMs: number,
   ) {
-    this.#options = { engine, runner, settings };
+    this.#runner = runner;
     this.#applier = applier;
+    this.#settings = settings;
+    this.#tickMs = tickMs;
   }
 
   /** True while the watch needs ticks, even if the group is quiesced. */
   get isWatching(): boolean {
-    return this.#ticks > 0 || this.#options.runner.pending !== undefined;
+    return this.#ticks > 0 || this.#runner.pending !== undefined;
   }
 
   /**
@@ -67,7 +69,7 @@ export class MachineWatch {
    * may take any time, and the member does not campaign meanwhile anyway.
    */
   get isStalled(): boolean {
-    const { stallTicks } = this.#options.settings.core;
+    const { stallTicks } = this.#settings.core;
     if (stallTicks === 0 || this.#count === 0) return false;
     const usual = Math.max(this.#callTicks, this.#entryTicks * this.#count);
     const limit = Math.max(LEAST_FACTOR * stallTicks, MARGIN * usual);
@@ -76,7 +78,7 @@ export class MachineWatch {
 
   /** Called at every tick. */
   tick(): void {
-    const { appliedIndex, pending } = this.#options.runner;
+    const { appliedIndex, pending } = this.#runner;
     if (appliedIndex !== this.#appliedIndex) this.#progressed(appliedIndex);
     else if (pending !== undefined) {
       this.#ticks++;
@@ -86,9 +88,9 @@ export class MachineWatch {
 
   /** Describes a call that takes long. Returns `null` if there is none. */
   describe(): string | null {
-    const { engine: { tickMs }, runner, settings: { id } } = this.#options;
-    const ms = this.#ticks * tickMs;
-    if (runner.pending === undefined) return null;
+    const { id } = this.#settings;
+    const ms = this.#ticks * this.#tickMs;
+    if (this.#runner.pending === undefined) return null;
     if (ms < NOTABLE_MS && !this.isStalled) return null;
     const method = this.#count === 0 ? "restore" : "apply";
     const wait =

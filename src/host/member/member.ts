@@ -13,7 +13,6 @@ import type {
   MemberId,
   SnapshotMeta,
 } from "../../core/types.ts";
-import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type {
   GroupEvent,
@@ -26,40 +25,34 @@ import type {
   PeerState,
   SnapshotTransfer,
 } from "../../contracts/transport.ts";
-import { Memberships } from "../calls/memberships.ts";
-import { Proposals } from "../calls/proposals.ts";
-import { Reads } from "../calls/reads.ts";
-import { Transfers } from "../calls/transfers.ts";
+import type { Memberships } from "../calls/memberships.ts";
+import type { Proposals } from "../calls/proposals.ts";
+import type { Reads } from "../calls/reads.ts";
+import type { Transfers } from "../calls/transfers.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import type { Sender } from "../engine/connections.ts";
-import { Applier, Durability, Loads } from "../engine/io.ts";
-import { Tasks } from "../../util/tasks.ts";
+import { Durability } from "./durability.ts";
+import { startLoad } from "./loads.ts";
+import { noop } from "../../util/tasks.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
 import type { GroupSettings } from "../options.ts";
-import {
-  type Restored,
-  type SnapshotKind,
-  Snapshots,
-} from "../snapshots/snapshots.ts";
+import { type Restored, Snapshots } from "../snapshots/snapshots.ts";
 import { CommitNotices } from "./commit_notices.ts";
-import { DiskBinder } from "./disk_binder.ts";
-import { Announcer } from "./events.ts";
 import type { MemberLocations } from "./locations.ts";
-import { MachineWatch } from "./machine_watch.ts";
 import { Peers } from "./peers.ts";
-import {
-  foreignGroupReason,
-  OrderlyStop,
-  removalReason,
-  stopError,
-  stopReasonOf,
-  windUp,
-} from "./shutdown.ts";
+import { OrderlyStop, windUp } from "./shutdown.ts";
+import { removalReason, stopReasonOf } from "./stop_reasons.ts";
 import { StateChecks } from "./state_checks.ts";
-import { describeMember, Freshness } from "./status.ts";
+import { describeMember } from "./status.ts";
+import { Freshness } from "./freshness.ts";
 import type { ReceivedRequests } from "./received_requests.ts";
 import { Timeouts } from "./timeouts.ts";
 import type { VerdictRecord } from "./verdict.ts";
+import { MemberContext } from "./context.ts";
+import { Calls } from "../calls/calls.ts";
+import { MessageGate } from "./message_gate.ts";
+import { registerMembers } from "./registration.ts";
+import { FeatureActivation } from "./feature_activation.ts";
 
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
 const MAX_READYS_PER_TURN = 8;
@@ -78,10 +71,11 @@ export interface MemberOptions<C, R, Q, A> {
 }
 
 /**
- * A member. Its core changes only within a turn of the host. Code that runs
- * between two turns calls {@linkcode Member.inTurn} to access the core.
+ * A member. In the turns of its host, it calls its parts in the right order. The
+ * parts share one {@linkcode MemberContext}.
  */
 export class Member<C, R, Q, A> implements Participant {
+  readonly context: MemberContext<C, R, Q, A>;
   readonly group: GroupId;
   readonly id: MemberId;
   readonly core: RawNode;
@@ -92,8 +86,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly transfers: Transfers;
   readonly memberships: Memberships;
   readonly snapshots: Snapshots;
-  readonly checks: StateChecks<R>;
-  readonly machineWatch: MachineWatch;
+  readonly checks: StateChecks;
   /**
    * Resolves when the member has stopped, its background work is done, all
    * its writes are durable and its machine is closed. A call of the machine that
@@ -102,108 +95,57 @@ export class Member<C, R, Q, A> implements Participant {
   readonly ended: Promise<void>;
   marked = false;
   applying = false;
-  readonly #engine: HostEngine;
-  readonly #freshness: Freshness;
-  readonly #announcer: Announcer;
-  readonly #applier: Applier<R>;
-  readonly #timeouts: Timeouts<C, R>;
-  readonly #notices: CommitNotices;
+  readonly #calls: Calls<R, Q, A>;
+  readonly #gate: MessageGate;
   readonly #durability: Durability;
-  readonly #binder: DiskBinder;
-  readonly #loads: Loads;
-  /** When each member last sent a message from a wrong data directory. */
-  readonly #replacedAt = new Map<MemberId, number>();
-  /** Shortest election timeout in milliseconds. */
-  readonly #electionMs: number;
-  /** Background work of this member. */
-  readonly #tasks: Tasks = new Tasks((error) =>
-    this.inTurn(() => this.fail(error))
-  );
-  /** Functions to run in the host's next turn. */
-  #work: (() => void)[] = [];
+  readonly #notices: CommitNotices;
+  readonly #freshness: Freshness;
+  readonly #features: FeatureActivation;
+  readonly #timeouts: Timeouts;
   /** Set by the first call of `stop`. After that, new calls are rejected. */
   #stopping: Promise<void> | null = null;
   #orderlyStop: OrderlyStop | null = null;
   /** The work after the stop. Rejects if the machine cannot be closed. */
   #windingUp: Promise<void> | undefined;
   /** Resolves `ended`. */
-  #end: () => void = () => {};
+  #end: () => void = noop;
 
   constructor(options: MemberOptions<C, R, Q, A>) {
-    const { core, engine, runner, settings } = options;
-    const { group, id: node, timeoutMs } = settings;
-    const { clock, pipeline, storage } = engine;
-    this.group = group;
-    this.id = node;
+    const { core, engine: { clock }, memberLocations, runner } = options;
+    const peers = new Peers(core, memberLocations, options.receivedRequests);
+    const context = new MemberContext(this, { ...options, peers });
+    this.context = context;
+    this.group = context.group;
+    this.id = context.id;
     this.core = core;
     this.runner = runner;
-    this.#engine = engine;
+    this.peers = peers;
     this.ended = new Promise((resolve) => this.#end = resolve);
-    this.#electionMs = settings.core.electionTicks * engine.tickMs;
-    const { memberLocations, receivedRequests } = options;
-    const peers = this.peers = new Peers(
-      core,
-      memberLocations,
-      receivedRequests,
-    );
     const firstStamp = requestNumberBase(clock) + 1;
     this.#freshness = new Freshness({ now: clock.now(), firstStamp });
-    this.#announcer = new Announcer(core);
-    this.proposals = this.#newProposals(settings);
-    this.reads = this.#newReads(settings);
-    const common = { clock, core, group, node, peers, pipeline, timeoutMs };
-    // All parts share one object, because a host can have thousands of groups.
-    const shared = {
-      ...common,
-      // After a repair, the log can end before the stored configuration.
-      confIndex: Math.min(memberLocations.index, core.lastIndex),
-      electionMs: this.#electionMs,
-      settings,
-      verdict: options.verdict,
-      priority: settings.core.priority,
-      proposals: this.proposals,
-      runner,
-      storage,
-      tasks: this.#tasks,
-      addressOf: (id: MemberId) => peers.addressOf(id),
-      engine,
-      inTurn: (work: () => void) => this.inTurn(work),
-      isAlive: (id: MemberId) => this.isAlive(id),
-      newRequestId: () => this.proposals.newRequestId(),
-      onApplied: this.#applied.bind(this),
-      onFailure: (error: unknown) => this.fail(error),
-      onForeignGroup: (from: MemberId, sender: Sender) =>
-        this.#finish(foreignGroupReason(group, from, sender)),
-      onWrong: () => this.#rejectCalls(),
-      send: (message: Message) => this.#send(message),
-      wake: () => this.wake(),
-    };
-    this.#durability = new Durability(shared);
-    this.#notices = new CommitNotices(shared);
-    this.#applier = new Applier(shared);
-    this.machineWatch = new MachineWatch(options, this.#applier);
-    this.#loads = new Loads(shared);
-    this.transfers = new Transfers(shared);
-    this.memberships = new Memberships(shared);
-    this.#binder = new DiskBinder(shared);
-    this.#timeouts = new Timeouts(shared);
-    this.checks = runner.checks = new StateChecks(shared);
-    this.snapshots = new Snapshots({
-      ...shared,
-      applier: this.#applier,
-      lane: engine.bulk,
-      settings: settings.snapshots,
-      restored: options.restored,
-      successor: (except) => this.transfers.successor(except),
-      onSnapshot: (meta, kind) => this.#snapshotStored(meta, kind),
-      onProgress: (progress) => this.#announcer.events.emit(progress),
-      onProblem: (index, error) => this.#announcer.snapshotFailed(index, error),
-    });
+    const calls = this.#calls = new Calls(context);
+    this.proposals = calls.proposals;
+    this.reads = calls.reads;
+    this.transfers = calls.transfers;
+    this.memberships = calls.memberships;
+    this.#gate = new MessageGate(context);
+    // After a repair, the log can end before the stored configuration.
+    const confIndex = Math.min(memberLocations.index, core.lastIndex);
+    this.#durability = new Durability(context, confIndex);
+    this.#notices = new CommitNotices(context);
+    this.#features = new FeatureActivation(context, calls.proposals);
+    this.#timeouts = new Timeouts(context, calls.proposals);
+    this.checks = runner.checks = new StateChecks(
+      context,
+      calls,
+      options.verdict,
+    );
+    this.snapshots = new Snapshots(context, options.restored, calls.transfers);
   }
 
   /** True after the member has stopped. */
   get isStopped(): boolean {
-    return this.#announcer.stopped !== null;
+    return this.context.isStopped;
   }
 
   get isBusy(): boolean {
@@ -222,15 +164,13 @@ export class Member<C, R, Q, A> implements Participant {
 
   /** Number of unsettled promises of callers. */
   get pendingCount(): number {
-    return this.proposals.pendingCount + this.reads.pendingCount +
-      this.transfers.pendingCount + this.snapshots.taker.pendingCount +
-      this.memberships.pendingCount;
+    return this.#calls.pendingCount + this.snapshots.taker.pendingCount;
   }
 
   get isQuiesced(): boolean {
     if (this.isStopped) return true;
     return this.core.quiesced && this.pendingCount === 0 &&
-      this.#stopping === null && !this.machineWatch.isWatching;
+      this.#stopping === null && !this.context.machineWatch.isWatching;
   }
 
   get absent(): readonly MemberId[] {
@@ -239,70 +179,31 @@ export class Member<C, R, Q, A> implements Participant {
 
   get hasApplies(): boolean {
     if (this.isStopped) return false;
-    return this.#applier.hasWork || this.#canServe;
-  }
-
-  /** While the machine works, reads wait here, so that they can expire. */
-  get #canServe(): boolean {
-    return !this.isBusy && this.reads.nextIndex <= this.runner.appliedIndex;
+    return this.context.applier.hasWork || this.reads.canServe;
   }
 
   // Used by `LocalGroup`.
-
-  /** Runs `work` in the next turn, unless the member stops first. */
-  inTurn(work: () => void): void {
-    if (this.isStopped) return;
-    this.#work.push(work);
-    this.wake();
-  }
-
-  /** Requests a turn. */
-  wake(): void {
-    this.#engine.wake(this);
-  }
-
-  /** Answers reads whose read index is applied. */
-  serve(): void {
-    if (this.isBusy) return;
-    this.reads.serve(
-      this.runner.appliedIndex,
-      (query) => this.runner.query(query),
-    );
-  }
-
-  /** Returns the error for calls after `stop` or after a failure. */
-  stopError(outcome?: ProposalOutcome): RaftError {
-    return stopError(this, this.#announcer.stopped, outcome);
-  }
 
   /** Returns the current status of the member. */
   status(): GroupStatus {
     // The clock may have stood still while the host was suspended. Check this
     // first. Otherwise, the state would seem more recent than it is.
-    this.#engine.clocksAgree();
-    const now = this.#engine.clock.now();
+    this.context.engine.clocksAgree();
+    const now = this.context.clock.now();
     const { appliedIndex } = this.runner;
     this.#freshness.applied(appliedIndex);
     this.#freshness.led(this.core, appliedIndex, now);
-    return describeMember({
-      electionMs: this.#electionMs,
-      engine: this.#engine,
+    return describeMember(this.context, {
+      checks: this.checks,
       freshness: this.#freshness,
-      member: this,
-      now,
-      replacedAt: this.#replacedAt,
-      stopped: this.#announcer.stopped,
-    });
-  }
-
-  /** Returns true if this member has recently heard from another one. */
-  isAlive(id: MemberId): boolean {
-    return this.peers.isAlive(id, this.#engine.clock.now(), this.#electionMs);
+      gate: this.#gate,
+      snapshots: this.snapshots,
+    }, now);
   }
 
   /** Returns an iterable of all events from now on. */
   events(signal: AbortSignal | undefined): AsyncIterable<GroupEvent> {
-    return this.#announcer.events.iterable(signal);
+    return this.context.announcer.events.iterable(signal);
   }
 
   /**
@@ -333,8 +234,7 @@ export class Member<C, R, Q, A> implements Participant {
   ): IgnoredReason | null {
     const { core } = this;
     const { message } = envelope;
-    const ignored = this.#binder.admit(sender, envelope, now);
-    if (ignored === "replacedDisk") this.#replacedAt.set(message.from, now);
+    const ignored = this.#gate.admit(sender, envelope, now);
     if (ignored !== null) return ignored;
     if (message.type === "removed" && message.reason === "otherGroup") {
       this.memberships.strange(message.from);
@@ -343,7 +243,7 @@ export class Member<C, R, Q, A> implements Participant {
     if (message.type === "installSnapshot") return "unsupported";
     core.step(message, this.#freshness.stamp(now));
     if (message.type === "appendEntriesResponse" && message.reject) {
-      this.#binder.denied(message.from);
+      this.#gate.appendRejected(message.from);
     }
     this.#notices.stepped(message, core.lastIndex);
     if (message.from === core.leader && message.term === core.term) {
@@ -354,30 +254,29 @@ export class Member<C, R, Q, A> implements Participant {
 
   receiveSnapshot(sender: Sender, transfer: SnapshotTransfer): Promise<void> {
     const received = this.snapshots.receive(transfer, (message) => {
-      const now = this.#engine.clock.now();
+      const now = this.context.clock.now();
       const { origin } = message.snapshot.conf;
       const envelope = { group: this.group, origin, message };
       const ignored = this.peers.admit(sender, envelope, now);
       if (ignored !== null) {
-        this.#engine.ignored(sender, this.group, message.from, ignored);
+        this.context.engine.ignored(sender, this.group, message.from, ignored);
       }
       return ignored;
     });
     // The transport handles a failure, so ignore it here.
-    this.#tasks.start(received, () => {});
+    this.context.tasks.start(received, noop);
     return received;
   }
 
   tick(now: number): void {
-    this.machineWatch.tick();
-    this.core.tick(now, this.machineWatch.isStalled);
+    this.context.machineWatch.tick();
+    this.core.tick(now, this.context.machineWatch.isStalled);
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
-    this.proposals.unblock();
-    this.proposals.expire(now);
-    this.reads.tick(now);
-    this.transfers.tick(now);
-    this.memberships.tick(now);
-    this.#binder.tick();
+    this.#calls.tick(now);
+    if (this.core.role === "leader" && this.core.committedInTerm) {
+      this.#features.tick();
+      registerMembers(this.context);
+    }
     this.#durability.tick();
     this.#timeouts.tick(now);
     this.snapshots.tick(now);
@@ -385,16 +284,14 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   checkAbsentMembers(): void {
-    this.inTurn(() => this.core.wake());
+    this.context.inTurn(() => this.core.wake());
   }
 
   collect(now: number): void {
     if (this.isStopped) return;
     const { core, proposals, reads } = this;
     this.#durability.release();
-    const work = this.#work;
-    if (work.length > 0) this.#work = [];
-    for (const doIt of work) if (!this.isStopped) doIt();
+    this.context.runWork();
     if (this.isStopped) return;
     this.#noticeChanges();
     for (const answer of core.takeAnswers()) this.#answered(answer);
@@ -406,25 +303,27 @@ export class Member<C, R, Q, A> implements Participant {
       this.#carryOut(core.ready());
     }
     this.#noticeChanges();
-    if (!this.#announcer.isReady && this.status().ready) {
-      this.#announcer.caughtUp();
+    if (!this.context.announcer.isReady && this.status().ready) {
+      this.context.announcer.caughtUp();
     }
     this.#orderlyStop?.check(now);
     if (core.removal !== null) {
       return this.#finish(removalReason(this.group, core.removal));
     }
-    if (core.hasReady() || proposals.canFlush || reads.canFlush) this.wake();
+    if (core.hasReady() || proposals.canFlush || reads.canFlush) {
+      this.context.wake();
+    }
   }
 
   applySlice(now: number): void {
     if (this.isStopped) return;
     // The machine answers no queries while an asynchronous apply is running.
-    if (this.#canServe) this.serve();
-    this.#applier.step(this.proposals.pendingCount > 0);
-    if (this.#canServe) this.serve();
+    if (this.reads.canServe) this.reads.serve();
+    if (this.context.applier.hasWork) this.#applyNext();
+    if (this.reads.canServe) this.reads.serve();
     this.#orderlyStop?.check(now);
     const mayContinue = this.core.hasReady() || this.proposals.canFlush;
-    if (mayContinue || !this.#announcer.isReady) this.wake();
+    if (mayContinue || !this.context.announcer.isReady) this.context.wake();
   }
 
   undelivered(message: Message): void {
@@ -441,24 +340,24 @@ export class Member<C, R, Q, A> implements Participant {
     if (id === undefined || this.isStopped) return;
     const reason = state.type === "connected" ? null : state.reason;
     const event = { type: "peer", id, state: state.type, reason } as const;
-    this.#announcer.events.emit(event);
+    this.context.announcer.events.emit(event);
     if (state.type === "connected") {
       if (this.core.absent.includes(id)) this.checkAbsentMembers();
       return;
     }
     this.peers.unreachable(id);
-    this.inTurn(() => {
+    this.context.inTurn(() => {
       this.core.reportUnreachable(id);
       const hasEnded = state.type === "unreachable" && state.refused;
       if (hasEnded) this.core.suspectLeader(id);
-      this.proposals.peerLost(id, this.#engine.clock.now(), hasEnded);
+      this.proposals.peerLost(id, this.context.clock.now(), hasEnded);
     });
   }
 
   clockJumped(): void {
     // Do not wait for the next turn: reads could use the lease until then.
     this.core.dropLease();
-    this.#freshness.clockJumped(this.#engine.clock.now());
+    this.#freshness.clockJumped(this.context.clock.now());
   }
 
   fail(error: unknown): void {
@@ -475,58 +374,80 @@ export class Member<C, R, Q, A> implements Participant {
 
   #carryOut(ready: Ready): void {
     for (const message of ready.messages) {
-      if (!this.#notices.hold(message)) this.#send(message);
+      if (message.type === "installSnapshot") this.snapshots.send(message);
+      else if (!this.#notices.hold(message)) this.context.send(message);
     }
     if (ready.snapshot === undefined) this.#durability.take(ready);
     else this.#install(ready, ready.snapshot);
     this.snapshots.written(ready.entries);
-    this.#applier.push(ready.committedEntries);
+    this.context.applier.push(ready.committedEntries);
     for (const state of ready.readStates) this.reads.confirm(state);
-    for (const load of ready.loads) this.#loads.start(load);
+    for (const load of ready.loads) startLoad(this.context, load);
   }
 
   /** Installs a snapshot in place of the log, then restores the machine. */
   #install(ready: Ready, meta: SnapshotMeta): void {
     this.peers.update(meta.conf, meta.index);
     const idle = this.snapshots.install(meta);
-    this.#durability.take(ready, () => this.snapshots.restore(meta, idle));
+    this.#durability.take(
+      ready,
+      () => this.context.tasks.start(this.#restore(meta, idle)),
+    );
   }
 
-  #snapshotStored(meta: SnapshotMeta, kind: SnapshotKind): void {
+  async #restore(meta: SnapshotMeta, idle: Promise<void>): Promise<void> {
+    const bytes = await this.snapshots.restore(meta, idle);
+    this.context.inTurn(() => this.#restored(meta, bytes));
+  }
+
+  #restored(meta: SnapshotMeta, bytes: number): void {
     const { conf, index, term } = meta;
-    if (kind === "installed") {
-      this.core.applied(index);
-      this.proposals.installed({ term, index });
-      this.memberships.installed(meta);
-      this.#announcer.restored(conf, index);
-      this.checks.restored();
-      this.inTurn(() => this.#timeouts.check());
-    }
-    this.#announcer.events.emit({ type: "snapshot", index, term, kind });
-  }
-
-  #send(message: Message): void {
-    if (message.type === "installSnapshot") {
-      this.snapshots.send(message);
-      return;
-    }
-    const origin = this.peers.originFor(message);
-    for (const address of this.peers.addressesFor(message)) {
-      this.#engine.outbox.add(address, { group: this.group, origin, message });
-    }
+    this.snapshots.installed(meta, bytes);
+    this.core.applied(index);
+    this.proposals.installed({ term, index });
+    this.memberships.installed(meta);
+    this.context.announcer.restored(conf, index);
+    this.checks.restored();
+    this.context.inTurn(() => this.#timeouts.check());
+    this.context.announcer.snapshotStored(meta, "installed");
   }
 
   /** Announces a new role or leader, and settles affected calls. */
   #noticeChanges(): void {
-    if (!this.#announcer.look()) return;
-    this.#engine.connections.prepare(this.peers.addresses);
-    this.proposals.unblock();
-    this.reads.leaderChanged();
-    this.transfers.leaderChanged();
-    this.memberships.leaderChanged();
+    if (!this.context.announcer.look()) return;
+    this.context.engine.connections.prepare(this.peers.addresses);
+    this.#calls.leaderChanged();
     this.snapshots.leaderChanged();
     this.checks.look();
     this.#timeouts.check();
+  }
+
+  #applyNext(): void {
+    const { applier } = this.context;
+    const entries = applier.nextSlice(this.proposals.pendingCount > 0);
+    const outcomes = applier.apply(entries);
+    if (outcomes instanceof Promise) this.#awaitApply(entries, outcomes);
+    else this.#applied(entries, outcomes);
+  }
+
+  /**
+   * This is not one of the member's tasks, because the machine may hang and a
+   * stop waits for all tasks. After a failure, the state of the machine is
+   * unknown, so the member stops (H125).
+   */
+  #awaitApply(
+    entries: readonly Entry[],
+    pending: Promise<readonly ApplyOutcome<R>[]>,
+  ): void {
+    const { context } = this;
+    pending.then(
+      (outcomes) =>
+        context.inTurn(() => {
+          context.applier.finished();
+          this.#applied(entries, outcomes);
+        }),
+      (error) => context.inTurn(() => this.fail(error)),
+    );
   }
 
   #applied(
@@ -545,15 +466,15 @@ export class Member<C, R, Q, A> implements Participant {
       if (entry.type !== "confChange") continue;
       const conf = this.core.applyConfChange(entry.change, entry.index);
       this.peers.update(conf, entry.index);
-      this.#engine.connections.prepare(this.peers.addresses);
+      this.context.engine.connections.prepare(this.peers.addresses);
       this.#durability.storeConf({ index: entry.index, conf });
-      this.#announcer.membership(conf, entry.index);
+      this.context.announcer.membership(conf, entry.index);
       this.memberships.applied(entry, conf);
     }
     this.core.applied(last.index);
     this.proposals.applied(entries, outcomes);
     this.snapshots.taker.applied(entries);
-    this.#announcer.applied(last);
+    this.context.announcer.applied(last);
     this.#timeouts.check();
     this.checks.look();
   }
@@ -562,79 +483,31 @@ export class Member<C, R, Q, A> implements Participant {
 
   async #stopOrderly(): Promise<void> {
     if (!this.isStopped) {
-      this.#announcer.events.emit({ type: "stopping" });
-      const { proposals, transfers } = this;
-      const parts = { clock: this.#engine.clock, proposals, transfers };
-      const electionMs = this.#electionMs;
-      this.#orderlyStop = new OrderlyStop({ ...parts, electionMs });
+      this.context.announcer.events.emit({ type: "stopping" });
+      this.#orderlyStop = new OrderlyStop(this.context, this.#calls);
       await this.#orderlyStop.prepare();
     }
     if (!this.isStopped) {
       this.#durability.flush();
-      this.#engine.pipeline.flush();
+      this.context.engine.pipeline.flush();
       this.#finish({ code: "stopped", message: "The member was stopped" });
     }
-    await this.#engine.pipeline.barrier();
+    await this.context.engine.pipeline.barrier();
     await this.machineClosed();
   }
 
-  #rejectCalls(): void {
-    const error = (outcome?: ProposalOutcome) => this.stopError(outcome);
-    this.proposals.stop(error);
-    this.reads.stop(error);
-    this.transfers.stop(error);
-    this.memberships.stop(error);
-  }
-
   #finish(reason: StopReason): void {
-    this.#announcer.stop(reason);
+    this.context.announcer.stop(reason);
     this.#notices.stop();
     this.#timeouts.stop();
     this.checks.stop();
-    this.#rejectCalls();
-    this.snapshots.stop(() => this.stopError());
-    this.#work = [];
+    this.#calls.rejectAll();
+    this.snapshots.stop();
+    this.context.runWork();
     this.#orderlyStop?.end();
-    const { clock, pipeline, tasks } = this.#engine;
-    const own = { runner: this.runner, tasks: this.#tasks };
-    this.#windingUp = windUp({ clock, pipeline, ...own });
+    this.#windingUp = windUp(this.context);
     // `stop` reports a failure.
-    tasks.start(this.#windingUp.then(this.#end), this.#end);
-    this.#engine.stopped(this, reason);
-  }
-
-  // Used by the constructor.
-
-  #newProposals(settings: GroupSettings): Proposals<R> {
-    const { connections, metrics, pipeline } = this.#engine;
-    const { core, ...limits } = settings;
-    return new Proposals<R>({
-      ...limits,
-      describeLost: () => connections.describeLost(this.group),
-      describeMachineWait: () => this.machineWatch.describe(),
-      core: this.core,
-      firstRequestId: requestNumberBase(this.#engine.clock),
-      maxEntryBytes: core.maxEntryBytes,
-      metrics,
-      pipeline,
-    });
-  }
-
-  #newReads(settings: GroupSettings): Reads<Q, A> {
-    const { clock, connections, metrics, ownership } = this.#engine;
-    return new Reads<Q, A>({
-      clock,
-      describeLost: () => connections.describeLost(this.group),
-      describeMachineWait: () => this.machineWatch.describe(),
-      core: this.core,
-      firstContext: requestNumberBase(clock),
-      holdsLease: () =>
-        this.#engine.clocksAgree() && clock.now() < this.core.leaseUntil,
-      maxPendingCount: settings.core.maxPendingReads,
-      metrics,
-      ownership,
-      retryMs: this.#electionMs / 2,
-      wake: () => this.wake(),
-    });
+    this.context.engine.tasks.start(this.#windingUp.then(this.#end), this.#end);
+    this.context.engine.stopped(this, reason);
   }
 }

@@ -1,22 +1,14 @@
 /**
- * Prepares and completes the stop of a member. Creates the stop reasons and the
- * errors for later calls.
+ * Prepares and completes the stop of a member.
  *
  * @module
  */
-import type { Removal } from "../../core/state/removal.ts";
-import type { GroupId, MemberId } from "../../core/types.ts";
-import {
-  isRaftError,
-  messageOf,
-  type ProposalOutcome,
-  RaftError,
-} from "../../contracts/errors.ts";
-import type { StopReason } from "../../contracts/status.ts";
+import type { MemberId } from "../../core/types.ts";
+import { RaftError } from "../../contracts/errors.ts";
 import type { Transfers } from "../calls/transfers.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { Tasks } from "../../util/tasks.ts";
-import type { WritePipeline } from "../engine/io.ts";
+import type { MemberContext } from "./context.ts";
+import type { Proposals } from "../calls/proposals.ts";
 
 /**
  * Milliseconds to wait for the running `apply` or `restore` of a machine. Its
@@ -26,13 +18,10 @@ export const MACHINE_LIMIT_MS = 5_000;
 /** Milliseconds to wait for `close` of a machine, which may hang as well. */
 const CLOSE_LIMIT_MS = 10_000;
 
-/** Dependencies of {@linkcode OrderlyStop}. */
-export interface OrderlyStopOptions {
-  readonly clock: Clock;
+/** The calls for which a stop waits, and that it makes. */
+interface StoppingCalls {
+  readonly proposals: Pick<Proposals<unknown>, "pendingCount">;
   readonly transfers: Transfers;
-  readonly proposals: { readonly pendingCount: number };
-  /** Shortest election timeout in milliseconds. */
-  readonly electionMs: number;
 }
 
 /**
@@ -40,14 +29,16 @@ export interface OrderlyStopOptions {
  * leadership.
  */
 export class OrderlyStop {
-  readonly #options: OrderlyStopOptions;
+  readonly #context: MemberContext;
+  readonly #calls: StoppingCalls;
   /** Ends the wait for pending proposals. `null` before this wait begins. */
   #endWait: (() => void) | null = null;
   #deadline = 0;
   #isOver = false;
 
-  constructor(options: OrderlyStopOptions) {
-    this.#options = options;
+  constructor(context: MemberContext, calls: StoppingCalls) {
+    this.#context = context;
+    this.#calls = calls;
   }
 
   /**
@@ -56,7 +47,8 @@ export class OrderlyStop {
    * successor does not take over, tries another one.
    */
   async prepare(): Promise<void> {
-    const { clock, electionMs, proposals, transfers } = this.#options;
+    const { clock, electionMs } = this.#context;
+    const { proposals, transfers } = this.#calls;
     if (!this.#isOver && proposals.pendingCount > 0) {
       this.#deadline = clock.now() + electionMs;
       await new Promise<void>((resolve) => this.#endWait = resolve);
@@ -78,7 +70,7 @@ export class OrderlyStop {
 
   /** Ends the wait if no proposal is pending or the deadline has passed. */
   check(now: number): void {
-    const { pendingCount } = this.#options.proposals;
+    const { pendingCount } = this.#calls.proposals;
     if (pendingCount === 0 || now >= this.#deadline) this.#endWait?.();
   }
 
@@ -96,12 +88,9 @@ export class OrderlyStop {
  *
  * @throws {RaftError} See {@linkcode closeMachine}.
  */
-export async function windUp({ clock, pipeline, runner, tasks }: {
-  readonly clock: Clock;
-  readonly pipeline: WritePipeline;
-  readonly runner: Closable & { readonly pending: Promise<void> | undefined };
-  readonly tasks: Tasks;
-}): Promise<void> {
+export async function windUp(
+  { clock, engine: { pipeline }, runner, tasks }: MemberContext,
+): Promise<void> {
   await tasks.idle();
   pipeline.flush();
   await pipeline.barrier();
@@ -147,66 +136,4 @@ export async function limited(
     const timer = clock.setTimer(resolve, MACHINE_LIMIT_MS);
     work.then(() => clock.clearTimer(timer)).then(resolve);
   });
-}
-
-/** Returns the stop reason for an error that the member cannot recover from. */
-export function stopReasonOf(error: unknown): StopReason {
-  const message = messageOf(error);
-  return isRaftError(error)
-    ? { code: error.code, message, cause: error.cause, index: error.index }
-    : { code: "invariantBroken", message, cause: error };
-}
-
-/** Returns the error for calls to a member that is stopping or has stopped. */
-export function stopError(
-  { group, id }: { readonly group: GroupId; readonly id: MemberId },
-  reason: StopReason | null,
-  outcome: ProposalOutcome | undefined,
-): RaftError {
-  const who = `member ${id} of group ${group}`;
-  if (reason === null) {
-    return new RaftError(
-      "stopped",
-      `Cannot serve the call: ${who} is stopping`,
-      { outcome },
-    );
-  }
-  const { cause, code, index, message } = reason;
-  return new RaftError(
-    code,
-    `Cannot serve the call: ${who} has stopped: ${message}`,
-    { outcome, cause, index },
-  );
-}
-
-/**
- * Returns the stop reason for a member that is alone in its group, although
- * another group with the same id lists this member. The member must not follow
- * the leader of the other group: the two logs may match by chance, and the
- * groups would be mixed (H87). The member must not continue alone either,
- * because its data may be an old copy.
- */
-export function foreignGroupReason(
-  group: GroupId,
-  leader: MemberId,
-  { address }: { readonly address: string },
-): StopReason {
-  return {
-    code: "identityMismatch",
-    message:
-      `Member ${leader} at "${address}" leads a group with the number ${group} that contains this member, but the data here belongs to a separate group. To join the group of member ${leader}, start this member with \`join\` and an empty storage. If the data is an old copy, replace this member`,
-  };
-}
-
-/** Returns the stop reason for a member that the group no longer accepts. */
-export function removalReason(
-  group: GroupId,
-  { reason, version }: Removal,
-): StopReason {
-  return {
-    code: reason,
-    message: reason === "removed"
-      ? `It was removed from group ${group} by version ${version} of the configuration. To use this machine again, start a new member with an empty directory`
-      : `Group ${group} knows this member by another data directory: this one lacks votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
-  };
 }

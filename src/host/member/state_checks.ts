@@ -18,21 +18,15 @@
  *
  * @module
  */
-import type { RawNode } from "../../core/raw_node.ts";
 import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
-import {
-  type ChecksumEntry,
-  type ControlEntry,
-  encodeControlEntry,
-  type StateControlEntry,
+import type {
+  ChecksumEntry,
+  StateControlEntry,
 } from "../../rsm/control_entries.ts";
-import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
-import type { Proposals } from "../calls/proposals.ts";
-import type { Clock } from "../../util/clock.ts";
-import type { Tasks } from "../../util/tasks.ts";
-import { DEFAULT_STATE_CHECK_MS, type GroupSettings } from "../options.ts";
+import { noop } from "../../util/tasks.ts";
+import { DEFAULT_STATE_CHECK_MS } from "../options.ts";
 import { DifferenceSearch } from "./difference_search.ts";
 import { type Report, tally } from "./opinions.ts";
 import {
@@ -40,6 +34,8 @@ import {
   describeConviction,
   type VerdictRecord,
 } from "./verdict.ts";
+import type { MemberContext } from "./context.ts";
+import type { OwnCalls } from "../calls/calls.ts";
 
 /** Largest number of checks that a member remembers. */
 const MAX_CHECKS = 8;
@@ -55,40 +51,11 @@ interface Check {
   readonly reports: Map<MemberId, Report>;
 }
 
-/** Dependencies of {@linkcode StateChecks}. */
-export interface StateChecksOptions<R> {
-  readonly clock: Clock;
-  readonly core: Pick<
-    RawNode,
-    "conf" | "id" | "lastIndex" | "liveLeader" | "role" | "term"
-  >;
-  readonly runner: Pick<
-    MachineRunner<unknown, R, unknown, unknown>,
-    "checkableIndex" | "computedBy" | "hasStateOnDisk"
-  >;
-  readonly proposals: Pick<Proposals<R>, "add">;
-  readonly settings: Pick<
-    GroupSettings,
-    "recheck" | "stateCheckMs" | "timeoutMs"
-  >;
-  /** Shortest election timeout in milliseconds. */
-  readonly electionMs: number;
-  readonly tasks: Pick<Tasks, "start">;
-  readonly verdict: VerdictRecord;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-  /**
-   * Called if the state of this member is wrong. Until `onFailure` is called,
-   * the member must not answer any call.
-   */
-  readonly onWrong: () => void;
-  /** Called when a member with a wrong state must stop. */
-  readonly onFailure: (error: unknown) => void;
-}
-
 /** The state comparisons of one member. */
-export class StateChecks<R> {
-  readonly #options: StateChecksOptions<R>;
+export class StateChecks {
+  readonly #context: MemberContext;
+  readonly #calls: OwnCalls;
+  readonly #verdict: VerdictRecord;
   /** Index of the last entry that the log had when this member started. */
   readonly #replayedIndex: LogIndex;
   /** The checks up to this index led to a verdict that is being revised. */
@@ -112,14 +79,15 @@ export class StateChecks<R> {
   /** False if the machine has no checksum, or had none at the last check. */
   #isComparable: boolean;
   #standing: "trusted" | "rechecking" | "wrong" = "trusted";
-  #isStopped = false;
   /** Created for the first search in which this member takes part. */
   #search: DifferenceSearch | undefined;
 
-  constructor(options: StateChecksOptions<R>) {
-    this.#options = options;
-    const { core, runner, settings: { recheck }, verdict: { stored } } =
-      options;
+  constructor(context: MemberContext, calls: OwnCalls, verdict: VerdictRecord) {
+    this.#context = context;
+    this.#calls = calls;
+    this.#verdict = verdict;
+    const { core, runner, settings: { recheck, stateCheckMs } } = context;
+    const { stored } = verdict;
     this.#replayedIndex = core.lastIndex;
     // A voter may have stopped before it learned of a tie. It then has the check
     // in its log, but no verdict.
@@ -128,7 +96,7 @@ export class StateChecks<R> {
     if (isPending || stored.message !== null) this.#standing = "rechecking";
     this.#isComparable = runner.checkableIndex !== undefined;
     this.#isFromDisk = runner.hasStateOnDisk &&
-      options.settings.stateCheckMs > 0;
+      stateCheckMs > 0;
     this.#adopt();
   }
 
@@ -144,7 +112,7 @@ export class StateChecks<R> {
 
   /** See `stateProblem` of `GroupStatus`. */
   get problem(): string | null {
-    const { core: { id }, runner, settings } = this.#options;
+    const { core: { id }, runner, settings } = this.#context;
     const problems = [];
     const isRechecking = this.#standing === "rechecking";
     if (isRechecking) problems.push(describeRecheck(id, this.#isComparable));
@@ -178,17 +146,17 @@ export class StateChecks<R> {
    */
   assertConfirmed(outcome?: ProposalOutcome): void {
     if (this.#standing !== "rechecking") return;
-    const reason = describeRecheck(this.#options.core.id, this.#isComparable);
+    const reason = describeRecheck(this.#context.core.id, this.#isComparable);
     const code = this.#isComparable ? "rechecking" : "diverged";
     throw new RaftError(code, `Cannot serve the call: ${reason}`, { outcome });
   }
 
   /** Called after entries were applied, and when the leader has changed. */
   look(): void {
-    const { core, runner } = this.#options;
+    const { core, runner } = this.#context;
     if (core.liveLeader === null || runner.checkableIndex === undefined) return;
     if (this.#awaitsConfirmation && this.#timer === undefined) {
-      this.#propose({ type: "check" });
+      this.#calls.proposeControlEntry({ type: "check" });
     }
     this.#schedule();
   }
@@ -208,7 +176,7 @@ export class StateChecks<R> {
         return this.#reported(control, machine);
       default:
         if (this.#isOld(entry)) return;
-        this.#search ??= this.#newSearch();
+        this.#search ??= new DifferenceSearch(this.#context, this.#calls);
         this.#search.reached(control, entry, machine);
     }
   }
@@ -221,31 +189,30 @@ export class StateChecks<R> {
     this.#schedule();
   }
 
-  /** Stops all timers and proposes nothing more. */
+  /** Stops all timers. */
   stop(): void {
-    this.#isStopped = true;
     this.#search?.stop();
     this.#clearTimer();
   }
 
   #clearTimer(): void {
-    if (this.#timer !== undefined) this.#options.clock.clearTimer(this.#timer);
+    if (this.#timer !== undefined) this.#context.clock.clearTimer(this.#timer);
     this.#timer = undefined;
   }
 
   /** Replaces the timer by one that runs `work` in a turn. */
   #later(delayMs: number, work: () => void): void {
-    const { clock, inTurn } = this.#options;
+    const { clock } = this.#context;
     this.#clearTimer();
     this.#timer = clock.setTimer(() => {
       this.#timer = undefined;
-      inTurn(work);
+      this.#context.inTurn(work);
     }, delayMs);
   }
 
   /** Adds this member to those that have computed the current state. */
   #adopt(): void {
-    const { core, runner } = this.#options;
+    const { core, runner } = this.#context;
     runner.computedBy = [...this.#copiedFrom, core.id];
     // Until a check confirms the copy, the group has one opinion less.
     this.#wantsCheck = runner.computedBy.length > 1;
@@ -253,8 +220,10 @@ export class StateChecks<R> {
 
   /** Plans the next check if there is a reason for one. */
   #schedule(): void {
-    const { core, runner, settings } = this.#options;
-    if (this.#timer !== undefined || this.#isStopped || this.isWrong) return;
+    const { core, runner, settings } = this.#context;
+    if (this.#timer !== undefined || this.#context.isStopped || this.isWrong) {
+      return;
+    }
     const delayMs = settings.stateCheckMs ||
       (this.#standing === "rechecking" ? DEFAULT_STATE_CHECK_MS : 0);
     if (delayMs === 0 || runner.checkableIndex === undefined) return;
@@ -265,14 +234,14 @@ export class StateChecks<R> {
       const leads = core.role === "leader";
       if (!this.#needsDecision && !(leads && this.#hasUnchecked)) return;
       this.#wantsCheck = false;
-      this.#propose({ type: "check" });
+      this.#calls.proposeControlEntry({ type: "check" });
       // The proposal may be lost.
       this.#schedule();
     });
   }
 
   get #hasUnchecked(): boolean {
-    return (this.#options.runner.checkableIndex ?? 0) > this.#checkedAt;
+    return (this.#context.runner.checkableIndex ?? 0) > this.#checkedAt;
   }
 
   /** True if this member asks for a check, whether it leads or not. */
@@ -283,7 +252,7 @@ export class StateChecks<R> {
   /** True if this member asks for checks from its start until one confirms it. */
   get #awaitsConfirmation(): boolean {
     if (this.#standing !== "trusted") return this.#standing === "rechecking";
-    const { conf, id } = this.#options.core;
+    const { conf, id } = this.#context.core;
     return this.#isFromDisk && this.#isComparable &&
       !conf.witnesses.includes(id);
   }
@@ -301,7 +270,7 @@ export class StateChecks<R> {
 
   /** Called when this member has applied a `check` entry. */
   #reached(entry: EntryId, checksum: number | undefined): void {
-    const { core } = this.#options;
+    const { core } = this.#context;
     const { index } = entry;
     // A machine in plain JavaScript may return anything.
     this.#isComparable = Number.isInteger(checksum);
@@ -316,7 +285,12 @@ export class StateChecks<R> {
     if (this.#checks.length > MAX_CHECKS) this.#checks.shift();
     if (!isReported) return;
     const report = { member: core.id, copiedFrom: this.#copiedFrom };
-    this.#propose({ type: "checksum", index, checksum: own, ...report });
+    this.#calls.proposeControlEntry({
+      type: "checksum",
+      index,
+      checksum: own,
+      ...report,
+    });
   }
 
   /** Called when this member has applied an entry with a voter's checksum. */
@@ -338,7 +312,7 @@ export class StateChecks<R> {
     if (result.type === "decided" && result.checksum === own) {
       return this.#confirmed(index);
     }
-    const { id } = this.#options.core;
+    const { id } = this.#context.core;
     // A tie says nothing about a member that took no part, such as one that was
     // added later and now replays the log.
     if (result.type === "tied" && !voters.includes(id)) return;
@@ -350,7 +324,7 @@ export class StateChecks<R> {
 
   /** Called when the check at `index` has confirmed this member's state. */
   #confirmed(index: LogIndex): void {
-    const { core, runner } = this.#options;
+    const { core, runner } = this.#context;
     this.#agreedAt = index;
     this.#checkedAt = Math.max(this.#checkedAt, index);
     this.#checks = this.#checks.filter((one) => one.index >= index);
@@ -360,22 +334,22 @@ export class StateChecks<R> {
     if (this.#standing !== "rechecking") return;
     this.#standing = "trusted";
     // Later starts replay the checks before this one, and must disregard them.
-    this.#store(index - 1, null, () => {});
+    this.#store(index - 1, null, noop);
   }
 
   /** Refuses all calls, and stops the member when the verdict is durable. */
   #convict(conviction: Conviction, machine: ComparableMachine): void {
-    const { electionMs, onFailure, onWrong } = this.#options;
+    const { electionMs } = this.#context;
     const { index, own, reports, result } = conviction;
     this.#standing = "wrong";
-    onWrong();
+    this.#calls.rejectAll();
     let isStopping = false;
     const stop = (difference: string) => {
       if (isStopping) return;
       isStopping = true;
       const message = describeConviction(conviction, difference);
       const error = new RaftError("diverged", message, { index });
-      const fail = () => onFailure(error);
+      const fail = () => this.#context.fail(error);
       // After a tie, the group loses its quorum. Before that, all voters must
       // learn that the last report is committed, or they would keep serving.
       const end = result.type === "tied"
@@ -390,20 +364,17 @@ export class StateChecks<R> {
     );
     if (machine.items === undefined || other === undefined) return stop("");
     // The process may end during the search.
-    this.#store(index, describeConviction(conviction, ""), () => {});
-    this.#search ??= this.#newSearch();
+    this.#store(index, describeConviction(conviction, ""), noop);
+    this.#search ??= new DifferenceSearch(this.#context, this.#calls);
     this.#search.start(other.member, stop);
   }
 
   /** Stores a verdict, and calls `then` in a turn when it is durable. */
   #store(index: LogIndex, message: string | null, then: () => void): void {
     // The storage may be closed already. The next start replays the check.
-    if (this.#isStopped) return;
-    const { inTurn, onFailure, tasks, verdict } = this.#options;
-    tasks.start(
-      verdict.save({ index, message }).then(() => inTurn(then)),
-      (error) => inTurn(() => onFailure(error)),
-    );
+    if (this.#context.isStopped) return;
+    const saved = this.#verdict.save({ index, message });
+    this.#context.tasks.start(saved.then(() => this.#context.inTurn(then)));
   }
 
   /**
@@ -411,38 +382,19 @@ export class StateChecks<R> {
    * the entry is from an earlier term.
    */
   #isOld({ index, term }: EntryId): boolean {
-    return index <= this.#replayedIndex || term !== this.#options.core.term;
+    return index <= this.#replayedIndex || term !== this.#context.core.term;
   }
 
   /** The other members that have computed unconfirmed parts of this state. */
   get #copiedFrom(): readonly MemberId[] {
-    const { core, runner } = this.#options;
+    const { core, runner } = this.#context;
     return runner.computedBy.filter((id) => id !== core.id);
   }
 
   /** The voters that are not witnesses. Witnesses have no state. */
   get #voters(): readonly MemberId[] {
-    const { voters, witnesses } = this.#options.core.conf;
+    const { voters, witnesses } = this.#context.core.conf;
     return voters.filter((id) => !witnesses.includes(id));
-  }
-
-  #newSearch(): DifferenceSearch {
-    const { clock, core: { id }, inTurn } = this.#options;
-    const propose = (control: ControlEntry) => this.#propose(control);
-    return new DifferenceSearch({ clock, id, inTurn, propose });
-  }
-
-  #propose(control: ControlEntry): void {
-    // A member can stop in the middle of a turn. The remaining steps of the
-    // turn still run.
-    if (this.#isStopped) return;
-    const { clock, inTurn, proposals, settings } = this.#options;
-    const deadline = clock.now() + settings.timeoutMs;
-    const wait = { deadline, forward: true, signal: undefined };
-    // If a control entry is lost, the next check still works.
-    proposals.add(encodeControlEntry(control), wait).catch(() => {});
-    // The host passes the proposal to the core in its next turn. Request one.
-    inTurn(() => {});
   }
 }
 

@@ -1,86 +1,47 @@
 /**
- * Builds the status of a member, measures how old its state may be, and explains
- * in words why a group does not serve.
+ * Builds the status of a member.
  *
  * @module
  */
-import type { Message } from "../../core/message.ts";
-import { Milestones } from "../../core/milestones.ts";
-import type { RawNode } from "../../core/raw_node.ts";
 import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
-import type { GroupId, LogIndex, MemberId, Term } from "../../core/types.ts";
-import type {
-  Explanation,
-  GroupStatus,
-  MemberStatus,
-  StopReason,
-} from "../../contracts/status.ts";
-import type { Connections } from "../engine/connections.ts";
-import type { Refusal } from "../engine/refusals.ts";
-import type { HostEngine } from "../engine/turns.ts";
+import type { MemberId } from "../../core/types.ts";
+import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
-import { type Conflict, describeConflict } from "./conflicts.ts";
-import type { Peers } from "./peers.ts";
+import type { MemberContext } from "./context.ts";
+import type { StateChecks } from "./state_checks.ts";
+import type { MessageGate } from "./message_gate.ts";
+import type { Freshness } from "./freshness.ts";
 
-/** The parts of a member that its status describes. */
-interface DescribedMember {
-  readonly group: GroupId;
-  readonly core: Pick<
-    RawNode,
-    "liveLeader" | "status" | "termAt"
-  >;
-  readonly checks: {
-    readonly isSuspect: boolean;
-    readonly problem: string | null;
-  };
-  readonly peers: Peers;
-  readonly runner: {
-    /**
-     * Lower than the applied index of the core while a snapshot is being
-     * restored.
-     */
-    readonly appliedIndex: LogIndex;
-    readonly features: readonly string[];
-  };
-  readonly snapshots: Pick<
-    Snapshots,
-    "bytes" | "index" | "logBytes" | "problem"
-  >;
-}
-
-/** Everything from which the status of a member is built. */
+/** What the status of a member describes besides its context. */
 export interface StatusSources {
-  /** Shortest election timeout. */
-  readonly electionMs: number;
-  readonly engine: Pick<HostEngine, "clientAddressAt">;
+  readonly checks: StateChecks;
   readonly freshness: Freshness;
-  readonly member: DescribedMember;
-  readonly now: number;
-  /**
-   * For each member that returned with another data directory, the time of its
-   * last message from there. The group ignores these messages.
-   */
-  readonly replacedAt: ReadonlyMap<MemberId, number>;
-  readonly stopped: StopReason | null;
+  readonly gate: MessageGate;
+  readonly snapshots: Snapshots;
 }
 
 /** Builds a status object that never changes. */
-export function describeMember(sources: StatusSources): GroupStatus {
-  const { electionMs, freshness, member, now, stopped } = sources;
-  const { runner: { appliedIndex, features }, snapshots } = member;
-  const core = member.core.status();
-  const leader = member.core.liveLeader;
+export function describeMember(
+  context: MemberContext,
+  { checks, freshness, gate, snapshots }: StatusSources,
+  now: number,
+): GroupStatus {
+  const { announcer: { snapshotProblem, stopped }, electionMs } = context;
+  // While a snapshot is being restored, the core has a higher applied index.
+  const { appliedIndex, features } = context.runner;
+  const core = context.core.status();
+  const leader = context.core.liveLeader;
   const staleMs = freshness.staleMs(now);
   // Under load, a healthy member is always a few entries behind.
   const isRecent = (staleMs ?? Infinity) < electionMs;
   const ready = core.role === "leader"
     // Once a leader has applied an entry of its own term, it has also applied
     // everything that earlier leaders had committed.
-    ? member.core.termAt(appliedIndex) === core.term &&
+    ? context.core.termAt(appliedIndex) === core.term &&
       (isRecent || appliedIndex >= core.commitIndex)
     : leader !== null && (isRecent || freshness.caughtUp(appliedIndex));
   return {
-    group: member.group,
+    group: context.group,
     id: core.id,
     role: core.role,
     term: core.term,
@@ -88,8 +49,8 @@ export function describeMember(sources: StatusSources): GroupStatus {
     firstIndex: core.firstIndex,
     snapshotIndex: snapshots.index,
     snapshotBytes: snapshots.bytes,
-    snapshotProblem: snapshots.problem,
-    stateProblem: member.checks.problem,
+    snapshotProblem,
+    stateProblem: checks.problem,
     lastIndex: core.lastIndex,
     stableIndex: core.stableIndex,
     commitIndex: core.commitIndex,
@@ -98,17 +59,19 @@ export function describeMember(sources: StatusSources): GroupStatus {
     conf: core.conf,
     transferTarget: core.transferTarget,
     quiesced: core.quiesced,
-    members: describeMembers(core, sources),
+    members: describeMembers(context, core, gate, now),
     staleMs,
-    ready: ready && stopped === null && !member.checks.isSuspect,
+    ready: ready && stopped === null && !checks.isSuspect,
     features,
     stopped,
   };
 }
 
 function describeMembers(
+  { engine, peers }: MemberContext,
   core: CoreStatus,
-  { engine, member: { peers }, now, replacedAt }: StatusSources,
+  gate: MessageGate,
+  now: number,
 ): MemberStatus[] {
   const progress = new Map<MemberId, ProgressStatus>(
     core.progress.map((one) => [one.id, one]),
@@ -116,7 +79,7 @@ function describeMembers(
   return core.conf.addresses.map(({ id, address }) => {
     const known = progress.get(id);
     const lastContactMs = id === core.id ? 0 : peers.lastContactMs(id, now);
-    const replacedMs = now - (replacedAt.get(id) ?? -Infinity);
+    const replacedMs = now - gate.replacedAt(id);
     return {
       id,
       address,
@@ -140,499 +103,4 @@ function roleIn(core: CoreStatus, id: MemberId): MemberStatus["role"] {
   return conf.voters.includes(id) || conf.votersOutgoing.includes(id)
     ? "voter"
     : "learner";
-}
-
-/** Options of {@linkcode Freshness}. */
-export interface FreshnessOptions {
-  /** Current reading of the clock. */
-  readonly now: number;
-  /**
-   * The first stamp of this run. A stamp is a time that this member puts on its
-   * heartbeat responses. The stamps of different runs are far apart (H96).
-   */
-  readonly firstStamp: number;
-}
-
-/**
- * Measures how old this member's state may be. For this, it keeps a time T:
- * this member has applied all writes that were acknowledged before T. The
- * reported age may be too high, but never too low.
- *
- * The arrival time of a message proves nothing about its age, because the
- * message may have waited in a socket buffer while a process was suspended.
- * Therefore a follower puts a stamp with its own time on its heartbeat
- * responses. After a stamp has arrived, the leader waits until a quorum has
- * confirmed its leadership. Then the leader returns the stamp to the follower.
- *
- * The leader itself uses the time at which it sent the latest heartbeats that a
- * quorum has answered.
- */
-export class Freshness {
-  readonly #firstStamp: number;
-  readonly #startedAt: number;
-  /** The latest leader and the highest commit index that it has sent. */
-  #latest: { from: MemberId; term: Term; commitIndex: LogIndex } | null = null;
-  /**
-   * Highest commit index that earlier leaders have sent. It becomes 0 when the
-   * latest leader returns a stamp.
-   */
-  #earlierCommit: LogIndex = 0;
-  /**
-   * Possible next values of the time T (see {@linkcode Freshness}). Each value
-   * has a log index and becomes valid when the log is applied up to this index.
-   */
-  #proofs = new Milestones();
-  /**
-   * The sender and the term of the last heartbeat with a stamp. `null` if this
-   * member has led since then.
-   */
-  #leader: Pick<Message, "from" | "term"> | null = null;
-  /** Time of the start or of the last clock jump. Earlier times are ignored. */
-  #floor: number;
-  /** The time T (see {@linkcode Freshness}), or `null` if it is unknown. */
-  #currentAt: number | null = null;
-
-  constructor({ now, firstStamp }: FreshnessOptions) {
-    this.#startedAt = now;
-    this.#floor = now;
-    this.#firstStamp = firstStamp;
-  }
-
-  /** Returns the stamp for a heartbeat response that is sent at `now`. */
-  stamp(now: number): number {
-    return this.#firstStamp + Math.max(0, Math.floor(now - this.#startedAt));
-  }
-
-  /** Handles a message of the leader that the core has accepted. */
-  heard(message: Message, appliedIndex: LogIndex, now: number): void {
-    if (message.type !== "appendEntries" && message.type !== "heartbeat") {
-      return;
-    }
-    // The `commitIndex` of a heartbeat never exceeds this member's log.
-    // `leaderCommit` is the commit index of the leader.
-    const committed = message.type === "heartbeat"
-      ? message.leaderCommit ?? message.commitIndex
-      : message.commitIndex;
-    const { from, term } = message;
-    if (this.#latest?.from !== from || this.#latest.term !== term) {
-      this.#earlierCommit = this.#knownCommit;
-      this.#latest = { from, term, commitIndex: 0 };
-    }
-    // Keep the highest index, because messages may arrive out of order. So a
-    // wrong index from a faulty leader remains until the leader changes.
-    this.#latest.commitIndex = Math.max(this.#latest.commitIndex, committed);
-    if (message.type !== "heartbeat" || message.echoedTimestamp === undefined) {
-      return;
-    }
-    // Forget the indexes of earlier leaders, because they could be too high. The
-    // leader has returned a stamp, so it knows all entries that earlier leaders
-    // have committed.
-    if (message.echoedTimestamp > 0) {
-      this.#earlierCommit = 0;
-      this.#follow(message);
-    }
-    const stampedAt = this.#startedAt + message.echoedTimestamp -
-      this.#firstStamp;
-    // If the stamp is from an earlier run, `stampedAt` is in the future or long
-    // before the start of this run. `#prove` ignores times before the start.
-    if (stampedAt <= now) this.#prove(stampedAt, committed, appliedIndex);
-  }
-
-  /**
-   * Called on every tick. Updates the latest time at which this member was
-   * certainly the leader.
-   */
-  led(
-    core: Pick<RawNode, "ledAt" | "commitIndex">,
-    appliedIndex: LogIndex,
-    now: number,
-  ): void {
-    const { ledAt } = core;
-    if (ledAt === -Infinity) return;
-    this.#follow(null);
-    this.#prove(Math.min(ledAt, now), core.commitIndex, appliedIndex);
-  }
-
-  /** Records that the machine has applied all entries up to this index. */
-  applied(appliedIndex: LogIndex): void {
-    this.#proofs.reach(appliedIndex);
-    const { value } = this.#proofs;
-    // Keep the latest time, because heartbeats may arrive out of order.
-    if (value > (this.#currentAt ?? this.#floor)) this.#currentAt = value;
-  }
-
-  /**
-   * Discards all recorded times. The clock may have stood still while the host
-   * was suspended. The recorded times would then seem too recent (H117).
-   */
-  clockJumped(now: number): void {
-    this.#floor = now;
-    this.#proofs = new Milestones();
-    this.#currentAt = null;
-  }
-
-  /** Returns true if all entries known to be committed are applied. */
-  caughtUp(appliedIndex: LogIndex): boolean {
-    return this.#latest !== null && appliedIndex >= this.#knownCommit;
-  }
-
-  /**
-   * Returns how long this member's state may have been out of date, in
-   * milliseconds. Returns `null` if this is unknown.
-   */
-  staleMs(now: number): number | null {
-    return this.#currentAt === null ? null : now - this.#currentAt;
-  }
-
-  get #knownCommit(): LogIndex {
-    return Math.max(this.#earlierCommit, this.#latest?.commitIndex ?? 0);
-  }
-
-  /** Discards pending times if the leader is new. */
-  #follow(leader: Pick<Message, "from" | "term"> | null): void {
-    const known = this.#leader;
-    if (known?.from === leader?.from && known?.term === leader?.term) return;
-    this.#leader = leader;
-    this.#proofs = new Milestones();
-  }
-
-  /**
-   * Records that all writes acknowledged before `at` are in the log at or below
-   * the index `committed`.
-   */
-  #prove(at: number, committed: LogIndex, appliedIndex: LogIndex): void {
-    if (at <= this.#floor) return;
-    // The new value may replace a pending one. So first check whether a pending
-    // value has become valid.
-    this.applied(appliedIndex);
-    this.#proofs.add(committed, at);
-    this.applied(appliedIndex);
-  }
-}
-
-/**
- * If a host is connected but its member has sent nothing for this many
- * milliseconds, the member is probably not running. After a shorter silence,
- * the host may only be busy.
- */
-const SILENT_MS = 3_000;
-
-const ELECTING = "no member is leader: an election is in progress";
-
-/** What a member knows in addition to its status. */
-export interface Observations {
-  readonly connections: Pick<Connections, "isConnected" | "states">;
-  readonly conflicts: readonly Conflict[];
-  /** Why peers would refuse the credentials of this host, or `null`. */
-  readonly credentialProblem: string | null;
-  /** True if the disk hangs. See `stalled` of the core. */
-  readonly isDiskStalled: boolean;
-  /** True if `apply` hangs. The member then does not campaign. */
-  readonly isMachineStalled: boolean;
-  /** Describes a long call of the state machine, or is `null` for none. */
-  readonly machineWait: string | null;
-  /** Returns true if the given member is probably running and reachable. */
-  readonly isAlive: (id: MemberId) => boolean;
-  readonly peers: Pick<Peers, "addressOf" | "isBootstrapping">;
-  /** The latest connection that this host has refused, or `null` for none. */
-  readonly refusal: Refusal | null;
-  readonly snapshots: Pick<Snapshots, "isReceiving" | "progress">;
-}
-
-/** Explains the state of a group. */
-export function explain(
-  status: GroupStatus,
-  observations: Observations,
-): Explanation {
-  const { conf, leader, members, id: self, ready, stopped } = status;
-  if (stopped !== null) return explainStop(self, stopped);
-  const snapshots = describeSnapshots(status, observations);
-  if (conf.voters.length === 0) {
-    const [snapshot] = snapshots;
-    return snapshot === undefined
-      ? explainWaiting(self, observations)
-      : failing(snapshot);
-  }
-  if (leader === null && observations.peers.isBootstrapping) {
-    return explainBootstrap(status, observations);
-  }
-  const leads = leader === self;
-  const silent = members.filter(({ id }) =>
-    id !== self && !observations.isAlive(id)
-  );
-  const { isMachineStalled, machineWait } = observations;
-  const reasons = [isMachineStalled ? machineWait : null, status.stateProblem]
-    .filter((reason) => reason !== null);
-  // A follower hears only from the leader, so it cannot judge the others.
-  const knowsOthers = leads || leader === null;
-  const hasQuorum = !knowsOthers ||
-    hasMajority(conf.voters, silent) &&
-      hasMajority(conf.votersOutgoing, silent);
-  // A follower hears only from the leader. After the loss of the leader, the
-  // other members need time to answer. Do not report a lost quorum before.
-  const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
-  if (leader === null && isMachineStalled) {
-    // This member asks nobody for a vote, so their silence means nothing.
-    reasons.push(
-      `no leader is known, and member ${self} does not campaign while its state machine hangs: check the other members too`,
-    );
-  } else if (!hasQuorum && !isElecting) {
-    reasons.push(`${describeSilent(silent)}: no quorum`);
-  } else if (leader === null) {
-    reasons.push(ELECTING);
-  } else if (leads && silent.length > 0) reasons.push(describeSilent(silent));
-  reasons.push(...describeConnections(status, observations));
-  reasons.push(...describeConflicts(status, observations));
-  reasons.push(...snapshots);
-  reasons.push(...describeTransfer(status));
-  reasons.push(...describeLostLogs(members));
-  const { commitIndex, lastIndex } = status;
-  if (leads && hasQuorum && lastIndex > commitIndex) {
-    reasons.push(
-      `${
-        lastIndex - commitIndex
-      } log entries wait until a quorum has stored them`,
-    );
-  }
-  reasons.push(...describeLagging(status, observations));
-  reasons.push(...describeOwnWork(status, observations));
-  const isWitness = members.some(({ id, role }) =>
-    id === self && role === "witness"
-  );
-  if (isWitness) {
-    reasons.push(`member ${self} is a witness: it votes, but keeps no data`);
-  }
-  if (!ready && reasons.length === 0) {
-    reasons.push(
-      `member ${self} lacks entries that the leader has committed`,
-    );
-  }
-  return { serving: ready && hasQuorum && !isWitness, reasons };
-}
-
-function describeTransfer({ transferTarget }: GroupStatus): string[] {
-  return transferTarget === null
-    ? []
-    : [`writes wait while the leadership moves to member ${transferTarget}`];
-}
-
-function describeLostLogs(members: readonly MemberStatus[]): string[] {
-  return members.filter(({ lostLog }) => lostLog).map(({ id }) =>
-    `member ${id} has lost log entries and does not count for a quorum: replace it`
-  );
-}
-
-/** Describes the members that answer the leader, but do not store its entries. */
-function describeLagging(
-  { lastIndex, members }: GroupStatus,
-  { isAlive }: Observations,
-): string[] {
-  return members
-    .filter(({ id, lagging, lostLog, state }) =>
-      lagging && !lostLog && state !== "snapshot" && isAlive(id)
-    )
-    .map(({ id, matchIndex }) =>
-      `member ${id} answers, but has stored only ${matchIndex} of ${lastIndex} log entries: if it does not catch up, check its disk`
-    );
-}
-
-/** Describes unfinished and failed work of this member. */
-function describeOwnWork(
-  { appliedIndex, commitIndex, id, snapshotProblem }: GroupStatus,
-  observations: Observations,
-): string[] {
-  const { credentialProblem, isDiskStalled, isMachineStalled, machineWait } =
-    observations;
-  const reasons = credentialProblem === null ? [] : [credentialProblem];
-  if (isDiskStalled) {
-    reasons.push(
-      `the disk of member ${id} does not complete a write: check whether it is overloaded or broken`,
-    );
-  }
-  // A machine that hangs is the first of all reasons.
-  if (machineWait !== null && !isMachineStalled) reasons.push(machineWait);
-  if (appliedIndex < commitIndex) {
-    reasons.push(
-      `member ${id} still has to apply ${
-        commitIndex - appliedIndex
-      } committed entries`,
-    );
-  }
-  if (snapshotProblem !== null) {
-    reasons.push(
-      `the last snapshot of member ${id} failed: ${snapshotProblem}`,
-    );
-  }
-  return reasons;
-}
-
-/** Explains why a member that has stopped does not serve. */
-export function explainStop(
-  self: MemberId,
-  { message }: StopReason,
-): Explanation {
-  return failing(`member ${self} has stopped: ${message}`);
-}
-
-function failing(reason: string): Explanation {
-  return { serving: false, reasons: [reason] };
-}
-
-/** Explains why a new member has no configuration yet. */
-function explainWaiting(
-  self: MemberId,
-  { refusal }: Observations,
-): Explanation {
-  const reasons = [
-    `member ${self} waits until the leader of its group contacts it`,
-  ];
-  // The refused host may be the one of the leader.
-  if (refusal !== null) {
-    reasons.push(
-      `its host has refused a connection from ${refusal.remote}: ${refusal.reason}`,
-    );
-  }
-  return { serving: false, reasons };
-}
-
-/** Names the initial members that have not confirmed the bootstrap. */
-function explainBootstrap(
-  status: GroupStatus,
-  observations: Observations,
-): Explanation {
-  const { conflicts, isAlive } = observations;
-  const disagrees = ({ address }: MemberStatus) =>
-    conflicts.some((conflict) => conflict.address === address);
-  const isSilent = ({ id, lastContactMs }: MemberStatus) =>
-    !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
-  const missing = status.members.filter((one) =>
-    disagrees(one) || isSilent(one)
-  );
-  const members = status.members.filter((one) => !disagrees(one));
-  const reasons = [
-    missing.length === 0
-      ? ELECTING
-      : `the group cannot bootstrap without ${
-        nameAll(missing)
-      }: every initial member must confirm that it has no data and the same \`members\``,
-    ...describeConflicts(status, observations),
-    ...describeConnections({ ...status, members }, observations),
-    ...describeOwnWork(status, observations),
-  ];
-  return { serving: false, reasons };
-}
-
-function hasMajority(
-  voters: readonly MemberId[],
-  silent: readonly MemberStatus[],
-): boolean {
-  const isSilent = (id: MemberId) => silent.some((member) => member.id === id);
-  return voters.filter((id) => !isSilent(id)).length * 2 > voters.length ||
-    voters.length === 0;
-}
-
-/**
- * Describes failed connections, and silent members whose hosts are connected.
- * Messages of a member can arrive although the connection to this member fails.
- * A follower describes only its connection to the leader.
- */
-function describeConnections(
-  { conf, group, leader, members, id: self }: GroupStatus,
-  { connections, isAlive, isMachineStalled, peers }: Observations,
-): string[] {
-  const follows = leader !== null && leader !== self;
-  return members.flatMap(({ id, address: configured, lastContactMs }) => {
-    if (id === self || follows && id !== leader) return [];
-    const address = peers.addressOf(id) ?? configured;
-    const state = connections.states.get(address);
-    if (state?.type === "rejected") {
-      return [
-        `the connection to member ${id} at "${address}" is refused (${
-          reasonOf(state)
-        }): both hosts need the same deployment and secret, valid certificates and compatible versions`,
-      ];
-    }
-    if (state?.type === "unreachable") {
-      const name = follows ? `the leader, member ${id}` : `member ${id}`;
-      return [
-        `member ${self} cannot connect to ${name} at "${address}": ${
-          reasonOf(state)
-        }`,
-      ];
-    }
-    if (follows) return [];
-    // Without a leader, only voters get messages that they must answer.
-    const mustAnswer = leader === self ||
-      conf.voters.includes(id) && !isMachineStalled;
-    const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
-    if (!mustAnswer || !isSilent || !connections.isConnected(address)) {
-      return [];
-    }
-    return [
-      `member ${id} does not answer, although its host at "${address}" is connected: check that group ${group} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
-    ];
-  });
-}
-
-/** Returns why a connection failed. */
-function reasonOf({ reason }: { readonly reason: string }): string {
-  return reason.replace("Cannot connect: ", "");
-}
-
-/** Describes each member that is receiving a snapshot. */
-function describeSnapshots(
-  { members, id: self }: GroupStatus,
-  { isAlive, snapshots: { isReceiving, progress } }: Observations,
-): string[] {
-  const others = members.filter(({ id, state }) =>
-    id !== self && state === "snapshot" && isAlive(id)
-  );
-  const { bytes = 0, kind, id: other, total } = progress ?? {};
-  const receivers = others.map(({ id }) => id);
-  if (isReceiving) receivers.push(self);
-  return receivers.map((id) => {
-    const isOfTransfer = id === self
-      ? kind === "receiving"
-      : kind === "sending" && other === id;
-    const percent = isOfTransfer
-      ? Math.floor(100 * bytes / (total ?? NaN))
-      : NaN;
-    // `progress` may still be the last event of an earlier transfer, which
-    // shows 100 %.
-    const done = percent < 100 ? `, ${percent} % so far` : "";
-    return `member ${id} is still receiving a snapshot${done}: until it has all data, it cannot confirm new writes`;
-  });
-}
-
-function describeConflicts(
-  { group, lastIndex }: GroupStatus,
-  { conflicts }: Observations,
-): string[] {
-  const own = { group, hasData: lastIndex > 0 };
-  return conflicts.map((conflict) => describeConflict(conflict, own));
-}
-
-/** Returns, for example, `members 2 and 3`. */
-function nameAll(members: readonly MemberStatus[]): string {
-  const ids = members.map(({ id }) => id);
-  const last = ids.pop();
-  return ids.length === 0
-    ? `member ${last}`
-    : `members ${ids.join(", ")} and ${last}`;
-}
-
-/** Describes how long the given members have been silent. */
-function describeSilent(silent: readonly MemberStatus[]): string {
-  const names = nameAll(silent);
-  const ms = silenceMs(silent);
-  return ms === Infinity
-    ? `no message from ${names} so far`
-    : `no message from ${names} for ${(ms / 1000).toFixed(1)} s`;
-}
-
-/** Returns the milliseconds since the last message of any of these members. */
-function silenceMs(silent: readonly MemberStatus[]): number {
-  return Math.min(
-    ...silent.map(({ lastContactMs }) => lastContactMs ?? Infinity),
-  );
 }

@@ -3,12 +3,10 @@
  *
  * @module
  */
-import type { RawNode } from "../../core/raw_node.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
 import { digestOf } from "../../rsm/digest.ts";
-import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Proposals } from "../calls/proposals.ts";
-import type { Clock } from "../../util/clock.ts";
+import type { MemberContext } from "./context.ts";
 
 /** Largest number of proposed commands whose results are not known. */
 const MAX_COMMANDS = 10_000;
@@ -27,30 +25,6 @@ const MIN_STALL_MS = 1_000;
  */
 const RECOVERY_MS = 5_000;
 
-/** Dependencies of {@linkcode Timeouts}. */
-export interface TimeoutsOptions<C, R> {
-  readonly clock: Clock;
-  readonly core: Pick<
-    RawNode,
-    | "appliedIndex"
-    | "lastIndex"
-    | "leader"
-    | "role"
-    | "term"
-    | "termAt"
-    | "wake"
-  >;
-  readonly runner: Pick<
-    MachineRunner<C, R, unknown, unknown>,
-    "dueCommands" | "encodeDue"
-  >;
-  readonly proposals: Pick<Proposals<R>, "add">;
-  /** How long a proposal may take, in milliseconds. */
-  readonly timeoutMs: number;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
-
 /** The period in which this member leads in one term. */
 interface Leadership {
   readonly term: Term;
@@ -63,8 +37,9 @@ interface Leadership {
 }
 
 /** Calls `dueCommands` of the state machine; see `StateMachine`. */
-export class Timeouts<C, R> {
-  readonly #options: TimeoutsOptions<C, R>;
+export class Timeouts {
+  readonly #context: MemberContext;
+  readonly #proposals: Pick<Proposals<unknown>, "add">;
   #timer: number | undefined;
   /** The time at which `#timer` fires. */
   #timerAt = Infinity;
@@ -80,8 +55,12 @@ export class Timeouts<C, R> {
   /** Sum of the earlier values of `#stallMs`. */
   #earlierStallsMs = 0;
 
-  constructor(options: TimeoutsOptions<C, R>) {
-    this.#options = options;
+  constructor(
+    context: MemberContext,
+    proposals: Pick<Proposals<unknown>, "add">,
+  ) {
+    this.#context = context;
+    this.#proposals = proposals;
   }
 
   /**
@@ -89,7 +68,7 @@ export class Timeouts<C, R> {
    * turn, after commands were applied or the leader has changed.
    */
   check(): void {
-    const { clock, core, runner } = this.#options;
+    const { clock, core, runner } = this.#context;
     this.#updateLeadership();
     // During an election, do not tell the machine the new term yet. The machine
     // would restart its timeouts immediately, and they would continue to run
@@ -128,7 +107,7 @@ export class Timeouts<C, R> {
    * and no timeout would ever end, although clients can still write.
    */
   tick(now: number): void {
-    const { appliedIndex, lastIndex } = this.#options.core;
+    const { appliedIndex, lastIndex } = this.#context.core;
     const isStalled = appliedIndex < lastIndex &&
       appliedIndex === this.#appliedIndex;
     this.#appliedIndex = appliedIndex;
@@ -149,7 +128,7 @@ export class Timeouts<C, R> {
 
   /** Stops the timer. */
   stop(): void {
-    if (this.#timer !== undefined) this.#options.clock.clearTimer(this.#timer);
+    if (this.#timer !== undefined) this.#context.clock.clearTimer(this.#timer);
     this.#timer = undefined;
     this.#timerAt = Infinity;
   }
@@ -160,7 +139,7 @@ export class Timeouts<C, R> {
    * machine has restarted its timeouts.
    */
   #updateLeadership(): void {
-    const { core: { role, term } } = this.#options;
+    const { core: { role, term } } = this.#context;
     if (role === "leader" && this.#leadership?.term === term) return;
     this.#leadership?.end.abort();
     this.#leadership = role === "leader"
@@ -174,8 +153,12 @@ export class Timeouts<C, R> {
   }
 
   /** Proposes the commands that are not proposed yet. */
-  #propose(commands: readonly C[], leadership: Leadership, now: number): void {
-    const { inTurn, proposals, runner, timeoutMs } = this.#options;
+  #propose(
+    commands: readonly unknown[],
+    leadership: Leadership,
+    now: number,
+  ): void {
+    const { runner, settings: { timeoutMs } } = this.#context;
     const { end: { signal }, proposed } = leadership;
     const wait = {
       deadline: now + timeoutMs,
@@ -195,33 +178,33 @@ export class Timeouts<C, R> {
         proposed.delete(digest);
         // The machine may have returned more commands than the limit allows.
         // Now propose the others.
-        if (proposed.size === 0) inTurn(() => this.check());
+        if (proposed.size === 0) this.#context.inTurn(() => this.check());
       };
-      proposals.add(runner.encodeDue(command), wait).then(
+      this.#proposals.add(runner.encodeDue(command), wait).then(
         settled,
         () => {
           // Retry later. The machine returns the command again until it is
           // applied.
-          leadership.pausedUntil = this.#options.clock.now() + RETRY_MS;
+          leadership.pausedUntil = this.#context.clock.now() + RETRY_MS;
           settled();
         },
       );
     }
     // The host passes the proposals to the core in its next turn. Request one.
-    if (proposed.size > before) inTurn(() => {});
+    if (proposed.size > before) this.#context.wake();
   }
 
   #setTimer(at: number, now: number): void {
     if (at === this.#timerAt) return;
     this.stop();
     if (at === Infinity) return;
-    const { clock, inTurn } = this.#options;
+    const { clock } = this.#context;
     this.#timerAt = at;
     // Round up: the machine's time may have a fraction that the clock drops.
     this.#timer = clock.setTimer(() => {
       this.#timer = undefined;
       this.#timerAt = Infinity;
-      inTurn(() => this.check());
+      this.#context.inTurn(() => this.check());
     }, Math.ceil(at - now));
   }
 }

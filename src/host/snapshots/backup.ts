@@ -10,7 +10,7 @@ import {
 } from "../../codec/backup_format.ts";
 import { setChunks } from "../../codec/backup_set.ts";
 import type { Clock } from "../../util/clock.ts";
-import { paced } from "../engine/bulk.ts";
+import { paced } from "./chunk_streams.ts";
 import type { Capture } from "./taker.ts";
 
 /**

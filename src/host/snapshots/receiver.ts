@@ -7,45 +7,14 @@
 import { unlessAborted } from "../../util/aborts.ts";
 import { isValidSnapshot } from "../../core/membership.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
 import { isOfSecondLeader } from "../../core/step.ts";
-import type { GroupId, LogIndex, SnapshotMeta } from "../../core/types.ts";
+import type { SnapshotMeta } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { Storage } from "../../contracts/storage.ts";
 import type { SnapshotTransfer } from "../../contracts/transport.ts";
-import type { Clock } from "../../util/clock.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
-import { measured, type MeasureOptions, paced } from "../engine/bulk.ts";
+import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
-
-/** Dependencies of {@linkcode SnapshotReceiver}. */
-export interface SnapshotReceiverOptions
-  extends Pick<MeasureOptions, "onProgress"> {
-  readonly group: GroupId;
-  readonly core: Pick<
-    RawNode,
-    | "appliedIndex"
-    | "commitIndex"
-    | "leader"
-    | "liveLeader"
-    | "step"
-    | "term"
-    | "termAt"
-  >;
-  readonly storage: Pick<Storage, "snapshotWriter">;
-  readonly clock: Clock;
-  /**
-   * Takes this member's own snapshots. Pauses while a snapshot is being
-   * received, because both need the storage's snapshot writer.
-   */
-  readonly taker: Pick<SnapshotTaker, "hold" | "resume">;
-  /** Called if a snapshot could not be stored. The member continues. */
-  readonly onProblem: (index: LogIndex, error: RaftError) => void;
-  /** Called if the storage failed permanently. */
-  readonly onFailure: (error: unknown) => void;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
+import type { MemberContext } from "../member/context.ts";
 
 /** Returns the reason to ignore a message, or `null` to accept it. */
 export type Admission = (message: InstallSnapshot) => IgnoredReason | null;
@@ -73,7 +42,12 @@ interface Incoming {
 
 /** Receives the snapshots that leaders send to one member, one at a time. */
 export class SnapshotReceiver {
-  readonly #options: SnapshotReceiverOptions;
+  readonly #context: MemberContext;
+  /**
+   * Takes this member's own snapshots. Pauses while a snapshot is being
+   * received, because both need the storage's snapshot writer.
+   */
+  readonly #taker: Pick<SnapshotTaker, "hold" | "resume">;
   /** All unfinished transfers, including those that will be refused. */
   readonly #arriving = new Set<Incoming>();
   /** The transfer that uses the storage's writer (H73). */
@@ -82,8 +56,12 @@ export class SnapshotReceiver {
   #next: Incoming | null = null;
   #stopped: RaftError | null = null;
 
-  constructor(options: SnapshotReceiverOptions) {
-    this.#options = options;
+  constructor(
+    context: MemberContext,
+    taker: Pick<SnapshotTaker, "hold" | "resume">,
+  ) {
+    this.#context = context;
+    this.#taker = taker;
   }
 
   /** True while a snapshot is being received or restored. */
@@ -109,10 +87,10 @@ export class SnapshotReceiver {
       await this.#store(incoming);
       await this.#install(incoming);
     } catch (error) {
-      if (isRaftError(error, "storageFailed")) this.#options.onFailure(error);
+      if (isRaftError(error, "storageFailed")) this.#context.fail(error);
       if (isRaftError(error, "snapshotFailed")) {
-        this.#options.inTurn(() =>
-          this.#options.onProblem(transfer.meta.index, error)
+        this.#context.inTurn(() =>
+          this.#context.announcer.snapshotFailed(transfer.meta.index, error)
         );
       }
       throw error;
@@ -179,15 +157,15 @@ export class SnapshotReceiver {
     this.#current = this.#next;
     this.#next = null;
     incoming.end();
-    this.#options.taker.resume();
+    this.#taker.resume();
   }
 
   async #store(incoming: Incoming): Promise<void> {
-    const { clock, group, storage, taker } = this.#options;
+    const { clock, engine: { storage }, group } = this.#context;
     const { controller: { signal }, message, transfer } = incoming;
     const { token } = transfer;
     incoming.state = "storing";
-    await unlessAborted(taker.hold(), signal);
+    await unlessAborted(this.#taker.hold(), signal);
     const writer = await storage.snapshotWriter(group, message.snapshot, {
       token,
     });
@@ -199,7 +177,7 @@ export class SnapshotReceiver {
       const source = measured(
         paced(chunks, { clock, signal }),
         { ...start, bytes },
-        this.#options,
+        this.#context,
       );
       for await (const chunk of source) await writer.write(chunk);
       await this.#check(incoming);
@@ -221,7 +199,7 @@ export class SnapshotReceiver {
    * (H75).
    */
   async #install(incoming: Incoming): Promise<void> {
-    const { core } = this.#options;
+    const { core } = this.#context;
     const isTaken = await this.#inTurn(incoming, () => {
       const before = core.appliedIndex;
       core.step(incoming.message);
@@ -245,7 +223,7 @@ export class SnapshotReceiver {
       incoming.isUseful = this.#isNeeded(message);
       // The core does not install this snapshot. But it tells the leader which
       // entries this member already has (H63).
-      this.#options.core.step(message);
+      this.#context.core.step(message);
       return found;
     });
     if (objection !== null) throw objection;
@@ -257,13 +235,13 @@ export class SnapshotReceiver {
    * briefly, and then sends the same snapshot again (H66).
    */
   #isNeeded({ snapshot }: InstallSnapshot): boolean {
-    const { core } = this.#options;
+    const { core } = this.#context;
     return snapshot.index > core.commitIndex &&
       core.termAt(snapshot.index) !== snapshot.term;
   }
 
   #objection(incoming: Incoming): RaftError | null {
-    const { core } = this.#options;
+    const { core } = this.#context;
     const { snapshot, term } = incoming.message;
     if (term < core.term) {
       return refused(incoming, `its term ${term} is lower than ${core.term}`);
@@ -290,7 +268,7 @@ export class SnapshotReceiver {
   #inTurn<T>(incoming: Incoming, work: () => T): Promise<T> {
     const { signal } = incoming.controller;
     const answer = new Promise<T>((resolve) => {
-      this.#options.inTurn(() => {
+      this.#context.inTurn(() => {
         if (!signal.aborted) resolve(work());
       });
     });

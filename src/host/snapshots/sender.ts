@@ -6,26 +6,18 @@
  * @module
  */
 import type { InstallSnapshot } from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
-import type { ProgressStatus } from "../../core/status.ts";
 import type {
-  ConfState,
-  GroupId,
   LogIndex,
   MemberId,
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
 import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
-import type { SnapshotReader, Storage } from "../../contracts/storage.ts";
-import {
-  type BulkLane,
-  measured,
-  type MeasureOptions,
-  paced,
-} from "../engine/bulk.ts";
-import type { Clock } from "../../util/clock.ts";
-import type { Tasks } from "../../util/tasks.ts";
+import type { SnapshotReader } from "../../contracts/storage.ts";
+import { measured, paced } from "./chunk_streams.ts";
+import type { MemberContext } from "../member/context.ts";
+import type { SnapshotTaker } from "./taker.ts";
+import type { Transfers } from "../calls/transfers.ts";
 
 /**
  * When the leader sends a snapshot, it keeps the log entries after this
@@ -40,43 +32,6 @@ const MAX_AGE = 4;
  */
 const FIRST_DELAY = 1;
 const MAX_DELAY = 16;
-
-/** The part of the core that the sender uses. */
-export interface SnapshotSenderCore
-  extends
-    Pick<RawNode, "role" | "term" | "reportSnapshot" | "transferLeadership"> {
-  /** The configuration. The sender only needs the witnesses in it. */
-  readonly conf: Pick<ConfState, "witnesses">;
-  /** The replication progress of each member. */
-  status(): {
-    readonly commitIndex: LogIndex;
-    readonly lastIndex: LogIndex;
-    readonly progress: readonly Pick<
-      ProgressStatus,
-      "id" | "state" | "matchIndex"
-    >[];
-  };
-}
-
-/** Dependencies of {@linkcode SnapshotSender}. */
-export interface SnapshotSenderOptions
-  extends Pick<MeasureOptions, "onProgress"> {
-  readonly group: GroupId;
-  readonly core: SnapshotSenderCore;
-  readonly storage: Pick<Storage, "snapshotReader">;
-  readonly lane: BulkLane;
-  readonly clock: Clock;
-  readonly tasks: Tasks;
-  readonly electionMs: number;
-  /** Returns the address of a member. */
-  readonly addressOf: (id: MemberId) => string | undefined;
-  /** Returns the voter, other than `except`, that is best prepared to lead. */
-  readonly successor: (except: MemberId) => MemberId | undefined;
-  /** Called within a turn if a stored snapshot cannot be read. */
-  readonly onUnreadable: (meta: SnapshotMeta, error: RaftError) => void;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
 
 /** The transfer of one snapshot to one member. */
 interface Outgoing {
@@ -122,7 +77,9 @@ interface Failures {
 
 /** The snapshot transfers of one leader, at most one per member. */
 export class SnapshotSender {
-  readonly #options: SnapshotSenderOptions;
+  readonly #context: MemberContext;
+  readonly #taker: Pick<SnapshotTaker, "retake">;
+  readonly #leadership: Pick<Transfers, "successor">;
   readonly #transfers = new Map<MemberId, Outgoing>();
   readonly #failures = new Map<MemberId, Failures>();
   /**
@@ -134,8 +91,14 @@ export class SnapshotSender {
   /** The term in which the transfers began. */
   #term: Term = 0;
 
-  constructor(options: SnapshotSenderOptions) {
-    this.#options = options;
+  constructor(
+    context: MemberContext,
+    taker: Pick<SnapshotTaker, "retake">,
+    leadership: Pick<Transfers, "successor">,
+  ) {
+    this.#context = context;
+    this.#taker = taker;
+    this.#leadership = leadership;
   }
 
   /** Number of transfers that are waiting or running. */
@@ -203,7 +166,7 @@ export class SnapshotSender {
   tick(through: LogIndex): void {
     this.leaderChanged();
     if (this.#transfers.size + this.#begun.size === 0) return;
-    const { progress } = this.#options.core.status();
+    const { progress } = this.#context.core.status();
     for (const [peer, { reader }] of this.#begun) {
       const known = progress.find(({ id }) => id === peer);
       const hasIt = known === undefined ||
@@ -227,7 +190,7 @@ export class SnapshotSender {
 
   /** Cancels all transfers unless this member still leads in the same term. */
   leaderChanged(): void {
-    const { role, term } = this.#options.core;
+    const { role, term } = this.#context.core;
     if (role === "leader" && term === this.#term) return;
     this.#term = term;
     this.stop("the leadership ended");
@@ -241,22 +204,25 @@ export class SnapshotSender {
   }
 
   #maybeStart(transfer: Outgoing): void {
-    const { clock, inTurn, tasks } = this.#options;
+    const { clock, tasks } = this.#context;
     if (transfer.state !== "waiting") return;
     if (clock.now() < transfer.notBefore) return;
     transfer.state = "sending";
     const run = async () => {
       await this.#run(transfer);
-      inTurn(() => this.#taken(transfer));
+      this.#context.inTurn(() => this.#taken(transfer));
     };
-    tasks.start(run(), () => inTurn(() => this.#failed(transfer)));
+    tasks.start(
+      run(),
+      () => this.#context.inTurn(() => this.#failed(transfer)),
+    );
   }
 
   async #run(transfer: Outgoing): Promise<void> {
-    const { addressOf, core, group, lane } = this.#options;
+    const { core, engine: { bulk: lane }, group } = this.#context;
     const { controller, message } = transfer;
     const { from, snapshot, term, to } = message;
-    const address = addressOf(to);
+    const address = this.#context.peers.addressOf(to);
     if (address === undefined) {
       throw new RaftError(
         "unsupported",
@@ -276,7 +242,7 @@ export class SnapshotSender {
         measured(
           this.#read(transfer, reader, bytes),
           { kind: "sending", index, id: to, bytes, total },
-          this.#options,
+          this.#context,
         ),
     };
     const data = { group, from, to, term, meta, ...content };
@@ -288,7 +254,7 @@ export class SnapshotSender {
    * is none, returns the newest snapshot.
    */
   async #begin(transfer: Outgoing): Promise<SnapshotReader> {
-    const { group, storage } = this.#options;
+    const { engine: { storage }, group } = this.#context;
     const { snapshot, to } = transfer.message;
     const begun = this.#begun.get(to);
     if (begun !== undefined) return begun.reader;
@@ -317,7 +283,7 @@ export class SnapshotSender {
     reader: SnapshotReader,
     fromOffset: number,
   ): AsyncGenerator<Uint8Array, void, undefined> {
-    const { clock } = this.#options;
+    const { clock } = this.#context;
     this.#reached(transfer.message.to, fromOffset);
     const { signal } = transfer.controller;
     try {
@@ -350,11 +316,11 @@ export class SnapshotSender {
     transfer.state = "sent";
     this.#failures.delete(to);
     this.#forget(to);
-    this.#options.core.reportSnapshot(to, true);
+    this.#context.core.reportSnapshot(to, true);
   }
 
   #failed(transfer: Outgoing): void {
-    const { clock, core, electionMs } = this.#options;
+    const { clock, core, electionMs } = this.#context;
     const { to } = transfer.message;
     if (this.#transfers.get(to) !== transfer) return;
     this.#transfers.delete(to);
@@ -382,20 +348,22 @@ export class SnapshotSender {
    * another snapshot: the peer loses the part that it has already received.
    */
   #handOver(peer: MemberId): void {
-    const { core, successor } = this.#options;
-    const heir = successor(peer);
+    const { core } = this.#context;
+    const heir = this.#leadership.successor(peer);
     if (heir !== undefined) core.transferLeadership(heir);
   }
 
   /**
-   * Called if a snapshot cannot be read. The next transfer to the member uses
-   * the newest snapshot.
+   * Called if a snapshot cannot be read. This member then takes a new one (H60),
+   * and the next transfer uses the newest snapshot.
    */
   #unreadable({ snapshot, to }: InstallSnapshot, error: RaftError): void {
     const meta = this.#begun.get(to)?.reader.meta ?? snapshot;
     this.#forget(to);
     // `compacted` means that a newer snapshot already exists.
-    if (error.code !== "compacted") this.#options.onUnreadable(meta, error);
+    if (error.code === "compacted") return;
+    this.#context.announcer.snapshotFailed(meta.index, error);
+    this.#taker.retake();
   }
 
   #isSending(peer: MemberId): boolean {

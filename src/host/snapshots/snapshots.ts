@@ -6,52 +6,22 @@
  */
 import { unlessAborted } from "../../util/aborts.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
 import type {
   Entry,
   GroupId,
   LogIndex,
-  MemberId,
   SnapshotMeta,
 } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { MachineRunner } from "../../rsm/machine_runner.ts";
-import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import type { SnapshotTransfer } from "../../contracts/transport.ts";
-import type { StopError } from "../calls/pending_call.ts";
-import type { Applier } from "../engine/io.ts";
-import type { Tasks } from "../../util/tasks.ts";
-import {
-  type BulkLane,
-  measured,
-  type MeasureOptions,
-  paced,
-  type PaceOptions,
-  type SnapshotProgress,
-} from "../engine/bulk.ts";
-import type { Clock } from "../../util/clock.ts";
-import type { SnapshotSettings } from "../options.ts";
+import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
 import { type Admission, SnapshotReceiver } from "./receiver.ts";
-import { SnapshotSender, type SnapshotSenderOptions } from "./sender.ts";
-import {
-  type Capture,
-  SnapshotTaker,
-  type SnapshotTakerOptions,
-} from "./taker.ts";
-
-/** The part of the machine's runner that captures and restores state. */
-type SnapshotRunner = Pick<
-  MachineRunner<unknown, unknown, unknown, unknown>,
-  | "appliedIndex"
-  | "checks"
-  | "isReplaying"
-  | "lacksCommands"
-  | "restore"
-  | "skipTo"
-  | "snapshot"
->;
+import { SnapshotSender } from "./sender.ts";
+import { SnapshotTaker } from "./taker.ts";
+import type { MemberContext } from "../member/context.ts";
+import type { Transfers } from "../calls/transfers.ts";
 
 /** What the storage contained when the member started. */
 export interface Restored {
@@ -62,51 +32,10 @@ export interface Restored {
   readonly logSize: LogSize;
 }
 
-/** Dependencies of {@linkcode Snapshots}. */
-export interface SnapshotsOptions
-  extends
-    Pick<MeasureOptions, "onProgress">,
-    Pick<SnapshotSenderOptions, "successor"> {
-  readonly group: GroupId;
-  readonly node: MemberId;
-  readonly core: RawNode;
-  readonly runner: SnapshotRunner;
-  readonly applier: Pick<Applier<never>, "hold" | "isBusy" | "release">;
-  readonly clock: Clock;
-  readonly lane: BulkLane;
-  readonly storage: Storage;
-  readonly tasks: Tasks;
-  readonly settings: SnapshotSettings;
-  readonly electionMs: number;
-  readonly restored: Restored;
-  readonly addressOf: (id: MemberId) => string | undefined;
-  /**
-   * Called when a snapshot is durable. A received snapshot is already restored
-   * at that time (H75).
-   */
-  readonly onSnapshot: (meta: SnapshotMeta, kind: SnapshotKind) => void;
-  /** Called if a snapshot could not be taken or read. The member continues. */
-  readonly onProblem: (index: LogIndex, error: RaftError) => void;
-  /** Called if the storage or the machine failed permanently. */
-  readonly onFailure: (error: unknown) => void;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
-
-/** `taken`: made by this member. `installed`: received from a leader. */
-export type SnapshotKind = "taken" | "installed";
-
-/** A witness stores no state, so the data of its snapshots is empty. */
-const NO_STATE: SnapshotSource = {
-  async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {},
-};
-
 /** The snapshots of one member. */
 export class Snapshots {
-  readonly #options:
-    & SnapshotsOptions
-    & SnapshotTakerOptions
-    & SnapshotSenderOptions;
+  readonly #context: MemberContext;
+  readonly #leadership: Pick<Transfers, "successor">;
   /** Takes snapshots of this member's machine. */
   readonly taker: SnapshotTaker;
   /** Created for the first snapshot that this member sends. */
@@ -120,9 +49,6 @@ export class Snapshots {
   #newest: SnapshotMeta;
   /** Size of the data of `#newest` in bytes. */
   #newestBytes: number;
-  /** Why the last snapshot failed, or `null` if it succeeded. */
-  #problem: string | null = null;
-  #progress: SnapshotProgress | null = null;
   readonly #logSize: LogSize;
   /** The log may be compacted up to this index if no transfer needs it. */
   #compactable: LogIndex;
@@ -136,30 +62,23 @@ export class Snapshots {
   /** Aborts a running restore when the member stops. */
   readonly #stopping: AbortController = new AbortController();
 
-  constructor(options: SnapshotsOptions) {
-    const { logSize, snapshot, snapshotBytes } = options.restored;
+  constructor(
+    context: MemberContext,
+    { logSize, snapshot, snapshotBytes }: Restored,
+    leadership: Pick<Transfers, "successor">,
+  ) {
+    this.#context = context;
+    this.#leadership = leadership;
     this.#newest = snapshot;
     this.#newestBytes = snapshotBytes;
     this.#logSize = logSize;
-    this.#options = {
-      ...options,
-      index: snapshot.index,
-      snapshotBytes,
-      capture: () => this.#capture(),
-      onTaken: (meta, bytes) => this.#taken(meta, bytes),
-      onUnreadable: (meta, error) => this.#unreadable(meta, error),
-      onProgress: (progress) => {
-        this.#progress = progress;
-        options.onProgress(progress);
-      },
-      onProblem: (index, error) => {
-        this.#problem = error.message;
-        options.onProblem(index, error);
-      },
-    };
     // After a start, the sizes of the old entries are not known.
-    this.#compactable = snapshot.index - options.settings.trailing;
-    this.taker = new SnapshotTaker(this.#options);
+    this.#compactable = snapshot.index - context.settings.snapshots.trailing;
+    this.taker = new SnapshotTaker(
+      context,
+      { index: snapshot.index, bytes: snapshotBytes },
+      (meta, bytes) => this.#taken(meta, bytes),
+    );
   }
 
   /** Index of the newest durable snapshot, or 0 if there is none. */
@@ -170,16 +89,6 @@ export class Snapshots {
   /** Size of the newest durable snapshot in bytes. */
   get bytes(): number {
     return this.#newestBytes;
-  }
-
-  /** Why the last snapshot failed, or `null` if it succeeded. */
-  get problem(): string | null {
-    return this.#problem;
-  }
-
-  /** The latest progress event, or `null` if there was none. */
-  get progress(): SnapshotProgress | null {
-    return this.#progress;
   }
 
   /** True while this member receives a snapshot. */
@@ -199,7 +108,11 @@ export class Snapshots {
 
   /** Sends a snapshot to a member at the core's request. */
   send(message: InstallSnapshot): void {
-    this.#sender ??= new SnapshotSender(this.#options);
+    this.#sender ??= new SnapshotSender(
+      this.#context,
+      this.taker,
+      this.#leadership,
+    );
     this.#sender.send(message);
   }
 
@@ -212,10 +125,7 @@ export class Snapshots {
   receive(transfer: SnapshotTransfer, admit: Admission): Promise<void> {
     const { signal } = this.#stopping;
     if (signal.aborted) return Promise.reject(signal.reason);
-    this.#receiver ??= new SnapshotReceiver({
-      ...this.#options,
-      taker: this.taker,
-    });
+    this.#receiver ??= new SnapshotReceiver(this.#context, this.taker);
     return this.#receiver.receive(transfer, admit);
   }
 
@@ -226,28 +136,31 @@ export class Snapshots {
   install({ index }: SnapshotMeta): Promise<void> {
     this.#isInstalling = true;
     this.#logSize.reset(index);
-    return this.#options.applier.hold();
+    return this.#context.applier.hold();
   }
 
   /**
    * Restores the machine. Called when the replacement of the log is durable.
+   *
+   * @param idle The result of {@linkcode install}.
+   * @returns The size of the snapshot's data, for {@linkcode installed}.
    */
-  restore(meta: SnapshotMeta, idle: Promise<void>): void {
-    const { clock, group, inTurn, onFailure, onProgress, runner } =
-      this.#options;
-    const { storage, tasks } = this.#options;
+  async restore({ index }: SnapshotMeta, idle: Promise<void>): Promise<number> {
+    const { announcer, clock, engine, group, runner } = this.#context;
     const { signal } = this.#stopping;
-    const work = async () => {
-      await unlessAborted(idle, signal);
-      const stored = { group, index: meta.index };
-      const pace = { clock, signal, onProgress };
-      const bytes = await restoreStored(runner, storage, stored, pace);
-      inTurn(() => this.#installed(meta, bytes));
-    };
-    tasks.start(
-      work(),
-      (error) => inTurn(() => onFailure(error)),
-    );
+    await unlessAborted(idle, signal);
+    const pace = { announcer, clock, signal };
+    return await restoreStored(runner, engine.storage, { group, index }, pace);
+  }
+
+  /** Called within a turn when the machine has restored a received snapshot. */
+  installed(meta: SnapshotMeta, bytes: number): void {
+    this.#isInstalling = false;
+    this.#stored(meta, bytes);
+    this.#compacted = Math.max(this.#compacted, meta.index);
+    this.taker.installed(meta.index, bytes);
+    this.#context.applier.release();
+    this.#receiver?.installed();
   }
 
   /** Called on every tick. */
@@ -264,7 +177,8 @@ export class Snapshots {
   }
 
   /** Rejects all calls and cancels all transfers because the member stops. */
-  stop(stopError: StopError): void {
+  stop(): void {
+    const stopError = () => this.#context.stopError();
     const error = stopError();
     this.#stopping.abort(error);
     this.taker.stop(stopError);
@@ -272,51 +186,17 @@ export class Snapshots {
     this.#receiver?.stop(error);
   }
 
-  /**
-   * Captures the state with its index, term and configuration, all of the same
-   * instant (H68).
-   */
-  #capture(): Capture | null {
-    const { applier, core, runner } = this.#options;
-    const index = core.appliedIndex;
-    const term = core.termAt(index);
-    // Take no snapshot while the machine and the core have applied different
-    // entries, for example while a received snapshot is being restored.
-    const isSettled = runner.appliedIndex === index && !applier.isBusy &&
-      !runner.isReplaying;
-    if (!isSettled || term === undefined) return null;
-    // Keep the log, from which a corrected machine can compute the state again.
-    if (runner.checks?.isSuspect === true) return null;
-    const { conf } = core;
-    const isWitness = runner.lacksCommands ||
-      conf.witnesses.includes(this.#options.node);
-    return {
-      meta: { index, term, conf },
-      source: isWitness ? NO_STATE : runner.snapshot(),
-    };
-  }
-
   #taken(meta: SnapshotMeta, bytes: number): void {
     this.#stored(meta, bytes);
     this.#sender?.took();
-    this.#options.core.compact(meta, 0);
+    this.#context.core.compact(meta, 0);
     this.#compact();
-    this.#options.onSnapshot(meta, "taken");
-  }
-
-  /**
-   * Takes a new snapshot, because the stored one is unreadable and cannot be
-   * sent (H60).
-   */
-  #unreadable(meta: SnapshotMeta, error: RaftError): void {
-    this.#options.onProblem(meta.index, error);
-    this.taker.retake();
+    this.#context.announcer.snapshotStored(meta, "taken");
   }
 
   #stored(meta: SnapshotMeta, bytes: number): void {
     this.#newest = meta;
     this.#newestBytes = bytes;
-    this.#problem = null;
     this.#compactable = this.#findCompactable();
   }
 
@@ -327,7 +207,7 @@ export class Snapshots {
    * entries.
    */
   #findCompactable(): LogIndex {
-    const { bytes, trailing } = this.#options.settings;
+    const { bytes, trailing } = this.#context.settings.snapshots;
     const { index } = this.#newest;
     const maxBytes = Math.max(bytes, this.#newestBytes);
     return Math.max(
@@ -342,7 +222,7 @@ export class Snapshots {
    * entries after it, because the receiver needs them next (H66).
    */
   #compact(): void {
-    const { core, group, onFailure, storage, tasks } = this.#options;
+    const { core, engine: { storage }, group, tasks } = this.#context;
     const through = Math.min(
       this.#compactable,
       this.#sender?.pinnedIndex ?? Infinity,
@@ -355,19 +235,9 @@ export class Snapshots {
     tasks.start(
       storage.compact(group, through),
       (error) => {
-        if (!isRaftError(error, "unsupported")) onFailure(error);
+        if (!isRaftError(error, "unsupported")) this.#context.fail(error);
       },
     );
-  }
-
-  #installed(meta: SnapshotMeta, bytes: number): void {
-    this.#isInstalling = false;
-    this.#stored(meta, bytes);
-    this.#compacted = Math.max(this.#compacted, meta.index);
-    this.taker.installed(meta.index, bytes);
-    this.#options.applier.release();
-    this.#options.onSnapshot(meta, "installed");
-    this.#receiver?.installed();
   }
 }
 
@@ -378,7 +248,7 @@ export class Snapshots {
  * `stored` describes.
  */
 export async function restoreGroup(
-  runner: SnapshotRunner,
+  runner: MemberContext["runner"],
   storage: Pick<Storage, "read" | "snapshotReader">,
   stored: StoredGroup,
 ): Promise<Restored> {
@@ -404,10 +274,10 @@ export async function restoreGroup(
  * @throws {RaftError} `corrupt` if the stored snapshot has another index.
  */
 async function restoreStored(
-  runner: SnapshotRunner,
+  runner: MemberContext["runner"],
   storage: Pick<Storage, "snapshotReader">,
   { group, index }: { readonly group: GroupId; readonly index: LogIndex },
-  pace?: PaceOptions & MeasureOptions,
+  pace?: PaceOptions & Pick<MemberContext, "announcer">,
 ): Promise<number> {
   const reader = await storage.snapshotReader(group);
   try {

@@ -7,28 +7,19 @@
 import {
   type Entry,
   entryBytes,
-  type GroupId,
   type LogIndex,
   type SnapshotMeta,
 } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { SnapshotSource } from "../../contracts/state_machine.ts";
-import type { Storage } from "../../contracts/storage.ts";
-import type { SnapshotSettings } from "../options.ts";
-import type { Clock } from "../../util/clock.ts";
-import type { Tasks } from "../../util/tasks.ts";
-import {
-  type BulkLane,
-  measured,
-  type MeasureOptions,
-  paced,
-} from "../engine/bulk.ts";
+import { measured, paced } from "./chunk_streams.ts";
 import {
   PendingCall,
   PendingCalls,
   type StopError,
   type Wait,
 } from "../calls/pending_call.ts";
+import type { MemberContext } from "../member/context.ts";
 
 /**
  * Delay after the first failed snapshot, in election timeouts. Each further
@@ -55,37 +46,10 @@ export interface Capture {
   readonly source: SnapshotSource;
 }
 
-/**
- * Dependencies of {@linkcode SnapshotTaker}. The taker may call `onProgress` at
- * any time. It calls `capture` and the other `on…` functions only during a turn
- * of the host.
- */
-export interface SnapshotTakerOptions
-  extends Pick<MeasureOptions, "onProgress"> {
-  readonly group: GroupId;
-  readonly runner: { readonly appliedIndex: LogIndex };
-  readonly storage: Pick<Storage, "snapshotWriter">;
-  readonly clock: Clock;
-  readonly lane: Pick<BulkLane, "slots">;
-  readonly tasks: Tasks;
-  /** Entries and bytes to apply before the next snapshot. */
-  readonly settings: Pick<SnapshotSettings, "entries" | "bytes">;
-  /** Index of the last snapshot, or 0 if there is none. */
-  readonly index: LogIndex;
-  /** Size of the last snapshot in bytes. */
-  readonly snapshotBytes: number;
-  /** Captures the current state, or returns `null` if the machine is busy. */
-  readonly capture: () => Capture | null;
-  readonly electionMs: number;
-  /** Called when a snapshot with `bytes` bytes of data is durable. */
-  readonly onTaken: (meta: SnapshotMeta, bytes: number) => void;
-  /** Called if a snapshot could not be taken. The taker tries again later. */
-  readonly onProblem: (index: LogIndex, error: RaftError) => void;
-  /** Called if the storage failed permanently. */
-  readonly onFailure: (error: unknown) => void;
-  /** Runs `work` in the host's next turn. */
-  readonly inTurn: (work: () => void) => void;
-}
+/** A witness stores no state, so the data of its snapshots is empty. */
+const NO_STATE: SnapshotSource = {
+  async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {},
+};
 
 /** A call that waits for a durable snapshot. */
 class Request extends PendingCall<LogIndex> {
@@ -115,7 +79,8 @@ interface Run {
 
 /** Takes the snapshots of one member, one at a time. */
 export class SnapshotTaker {
-  readonly #options: SnapshotTakerOptions;
+  readonly #context: MemberContext;
+  readonly #onTaken: (meta: SnapshotMeta, bytes: number) => void;
   /** Index of the newest durable snapshot. */
   #index: LogIndex;
   /** Number of entries applied since the last capture. */
@@ -146,17 +111,27 @@ export class SnapshotTaker {
   readonly #captures = new PendingCalls<PendingCall<Capture>>();
   /** Calls {@linkcode look} in the next turn. */
   readonly #wake = (): void =>
-    this.#options.inTurn(() => {
+    this.#context.inTurn(() => {
       this.look();
       // The snapshot may have become unnecessary while this group waited.
       const isDone = this.#run === null && !this.#isDue;
-      if (isDone) this.#options.lane.slots.end(this.#wake);
+      if (isDone) this.#context.engine.bulk.slots.end(this.#wake);
     });
 
-  constructor(options: SnapshotTakerOptions) {
-    this.#options = options;
-    this.#index = options.index;
-    this.#lastBytes = options.snapshotBytes;
+  /**
+   * @param stored The index and the size of the last snapshot; 0 for none.
+   * @param onTaken Called within a turn when a snapshot is durable, so that
+   * `Snapshots` can compact the log.
+   */
+  constructor(
+    context: MemberContext,
+    stored: { readonly index: LogIndex; readonly bytes: number },
+    onTaken: (meta: SnapshotMeta, bytes: number) => void,
+  ) {
+    this.#context = context;
+    this.#onTaken = onTaken;
+    this.#index = stored.index;
+    this.#lastBytes = stored.bytes;
   }
 
   /** Number of calls that wait for a snapshot or for a captured state. */
@@ -184,7 +159,7 @@ export class SnapshotTaker {
   #serveCaptures(): void {
     for (const call of this.#captures) {
       try {
-        const capture = this.#options.capture();
+        const capture = this.#capture();
         if (capture === null) return;
         this.#captures.resolve(call, capture);
       } catch (error) {
@@ -200,9 +175,9 @@ export class SnapshotTaker {
   #maybeBegin(): void {
     if (this.#run !== null || this.#isHeld) return;
     if (this.#unsupported !== null || !this.#isDue) return;
-    const { slots } = this.#options.lane;
+    const { slots } = this.#context.engine.bulk;
     if (this.#retryTimer !== null || !slots.mayBegin(this.#wake)) return;
-    const capture = this.#capture();
+    const capture = this.#tryCapture();
     if (capture === null) return;
     slots.begin(this.#wake);
     let end = () => {};
@@ -216,14 +191,14 @@ export class SnapshotTaker {
       bytes: this.#bytes,
       ended,
       end,
-      movedAt: this.#options.clock.now(),
+      movedAt: this.#context.clock.now(),
       timer: 0,
     };
     this.#run = run;
     this.#watch(run);
     this.#entries = 0;
     this.#bytes = 0;
-    this.#options.tasks.start(
+    this.#context.tasks.start(
       this.#finish(run),
       (error) => this.#fail(run, error),
     );
@@ -231,7 +206,7 @@ export class SnapshotTaker {
 
   /** Waits for a durable snapshot that contains everything applied so far. */
   request(wait: Wait): Promise<LogIndex> {
-    const from = this.#options.runner.appliedIndex;
+    const from = this.#context.runner.appliedIndex;
     if (wait.signal?.aborted === true) {
       return Promise.reject(wait.signal.reason);
     }
@@ -260,7 +235,7 @@ export class SnapshotTaker {
    * unreadable.
    */
   retake(): void {
-    this.#retakeFrom = this.#options.runner.appliedIndex;
+    this.#retakeFrom = this.#context.runner.appliedIndex;
     this.#wake();
   }
 
@@ -310,9 +285,9 @@ export class SnapshotTaker {
   stop(stopError: StopError): void {
     const error = stopError();
     this.#clearRetry();
-    this.#options.lane.slots.end(this.#wake);
+    this.#context.engine.bulk.slots.end(this.#wake);
     if (this.#run !== null) {
-      this.#options.clock.clearTimer(this.#run.timer);
+      this.#context.clock.clearTimer(this.#run.timer);
       this.#run.controller.abort(error);
     }
     this.#requests.stop(() => error);
@@ -321,20 +296,44 @@ export class SnapshotTaker {
 
   get #isDue(): boolean {
     if (this.#retakeFrom !== null || this.#requests.count > 0) return true;
-    const { bytes, entries } = this.#options.settings;
+    const { bytes, entries } = this.#context.settings.snapshots;
     if (this.#lastBytes > LARGE_BYTES && this.#bytes < this.#lastBytes) {
       return false;
     }
     return this.#entries >= entries || this.#bytes >= bytes;
   }
 
-  /** Captures the state. If this fails, the taker tries again later. */
+  /**
+   * Captures the state with its index, term and configuration, all of the same
+   * instant (H68). Returns `null` if the machine is busy.
+   */
   #capture(): Capture | null {
+    const { applier, core, runner } = this.#context;
+    const index = core.appliedIndex;
+    const term = core.termAt(index);
+    // Take no snapshot while the machine and the core have applied different
+    // entries, for example while a received snapshot is being restored.
+    const isSettled = runner.appliedIndex === index && !applier.isBusy &&
+      !runner.isReplaying;
+    if (!isSettled || term === undefined) return null;
+    // Keep the log, from which a corrected machine can compute the state again.
+    if (runner.checks?.isSuspect === true) return null;
+    const { conf } = core;
+    const isWitness = runner.lacksCommands ||
+      conf.witnesses.includes(core.id);
+    return {
+      meta: { index, term, conf },
+      source: isWitness ? NO_STATE : runner.snapshot(),
+    };
+  }
+
+  /** Captures the state. If this fails, the taker tries again later. */
+  #tryCapture(): Capture | null {
     try {
-      return this.#options.capture();
+      return this.#capture();
     } catch (error) {
       if (!isRaftError(error, "machineFailed")) throw error;
-      this.#putOff(this.#options.runner.appliedIndex, error);
+      this.#putOff(this.#context.runner.appliedIndex, error);
       return null;
     }
   }
@@ -344,7 +343,7 @@ export class SnapshotTaker {
    * group has no ticks.
    */
   #watch(run: Run): void {
-    const { clock, inTurn, lane, onProblem } = this.#options;
+    const { clock, engine: { bulk: lane } } = this.#context;
     const now = clock.now();
     if (now - run.movedAt >= MAX_IDLE_MS) {
       // Other groups no longer wait for this snapshot.
@@ -352,7 +351,9 @@ export class SnapshotTaker {
       // Report the problem again after the same time.
       run.movedAt = now;
       const { index } = run.capture.meta;
-      inTurn(() => onProblem(index, stalled(index)));
+      this.#context.inTurn(() =>
+        this.#context.announcer.snapshotFailed(index, stalled(index))
+      );
     }
     const leftMs = run.movedAt + MAX_IDLE_MS - now;
     run.timer = clock.setTimer(() => this.#watch(run), leftMs);
@@ -362,10 +363,10 @@ export class SnapshotTaker {
   async #finish(run: Run): Promise<void> {
     try {
       const bytes = await this.#store(run);
-      this.#options.inTurn(() => this.#stored(run, bytes));
+      this.#context.inTurn(() => this.#stored(run, bytes));
     } finally {
-      this.#options.clock.clearTimer(run.timer);
-      this.#options.lane.slots.end(this.#wake);
+      this.#context.clock.clearTimer(run.timer);
+      this.#context.engine.bulk.slots.end(this.#wake);
       run.end();
     }
   }
@@ -373,7 +374,7 @@ export class SnapshotTaker {
   /** Returns the size of the stored data in bytes. */
   async #store(run: Run): Promise<number> {
     const { capture, controller } = run;
-    const { clock, group, storage } = this.#options;
+    const { clock, engine: { storage }, group } = this.#context;
     const { meta, source } = capture;
     try {
       const writer = await storage.snapshotWriter(group, meta);
@@ -384,7 +385,7 @@ export class SnapshotTaker {
         const chunks = measured(
           paced(source.chunks(), pace),
           { ...start, bytes: 0, total: null },
-          this.#options,
+          this.#context,
         );
         let bytes = 0;
         for await (const chunk of chunks) {
@@ -404,12 +405,13 @@ export class SnapshotTaker {
 
   /** Releases the captured state. If this fails, only reports the error. */
   #release({ meta, source }: Capture): void {
-    const { inTurn, onProblem } = this.#options;
     try {
       source.release?.();
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      inTurn(() => onProblem(meta.index, error));
+      this.#context.inTurn(() =>
+        this.#context.announcer.snapshotFailed(meta.index, error)
+      );
     }
   }
 
@@ -419,13 +421,13 @@ export class SnapshotTaker {
     if (index >= (this.#retakeFrom ?? 0)) this.#retakeFrom = null;
     this.#failures = 0;
     this.#lastBytes = bytes;
-    this.#options.onTaken(capture.meta, bytes);
+    this.#onTaken(capture.meta, bytes);
     this.#reached(index);
     this.look();
   }
 
   #fail(run: Run, error: unknown): void {
-    this.#options.inTurn(() => {
+    this.#context.inTurn(() => {
       this.#run = null;
       this.#entries += run.entries;
       this.#bytes += run.bytes;
@@ -438,7 +440,7 @@ export class SnapshotTaker {
         isRaftError(error, "machineFailed")
       ) {
         this.#putOff(run.capture.meta.index, error);
-      } else this.#options.onFailure(error);
+      } else this.#context.fail(error);
     });
   }
 
@@ -447,23 +449,23 @@ export class SnapshotTaker {
    * callers can decide to retry (H56).
    */
   #putOff(index: LogIndex, error: RaftError): void {
-    const { clock, electionMs, inTurn, onProblem } = this.#options;
+    const { clock, electionMs } = this.#context;
     const delay = Math.min(FIRST_DELAY * 2 ** this.#failures, MAX_DELAY);
     this.#failures++;
     this.#retryTimer = clock.setTimer(() => {
       this.#retryTimer = null;
-      inTurn(() => this.look());
+      this.#context.inTurn(() => this.look());
     }, delay * electionMs);
     // Only a stored snapshot ends the reported problem. So take one even if the
     // group does not change.
     this.#retakeFrom ??= index;
     this.#requests.stop(() => error);
-    onProblem(index, error);
+    this.#context.announcer.snapshotFailed(index, error);
   }
 
   #clearRetry(): void {
     if (this.#retryTimer === null) return;
-    this.#options.clock.clearTimer(this.#retryTimer);
+    this.#context.clock.clearTimer(this.#retryTimer);
     this.#retryTimer = null;
   }
 

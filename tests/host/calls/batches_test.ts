@@ -9,7 +9,6 @@ import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
 import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Committed } from "../../../src/host/options.ts";
-import type { ProposalCore } from "../../../src/host/calls/proposal.ts";
 import { Proposals } from "../../../src/host/calls/proposals.ts";
 import type { ApplyOutcome } from "../../../src/rsm/machine_runner.ts";
 import { isolate, lose, tell } from "../support/outcomes.ts";
@@ -20,9 +19,11 @@ import {
   withGroup,
   withWorld,
 } from "../support/world.ts";
+import type { RawNode } from "../../../src/core/raw_node.ts";
+import { memberContext } from "../support/member_context.ts";
 
 /** A leader that records the sizes of the batches it gets. */
-class FakeLeader implements ProposalCore {
+class FakeLeader implements Partial<RawNode> {
   role: Role = "leader";
   leader: MemberId | null = 1;
   term = 1;
@@ -31,9 +32,11 @@ class FakeLeader implements ProposalCore {
   readonly stableIndex = 0;
   readonly calls: number[] = [];
   outcome: ProposeOutcome | null = null;
+  lastRequestId = 0;
   #lastIndex = 0;
 
-  propose(commands: readonly Uint8Array[]): ProposeOutcome {
+  propose(commands: readonly Uint8Array[], requestId = 0): ProposeOutcome {
+    this.lastRequestId = requestId;
     this.calls.push(commands.length);
     if (this.outcome !== null) return this.outcome;
     const index = this.#lastIndex + 1;
@@ -58,7 +61,7 @@ function registry(
   maxPendingCount = 5_000,
   maxCommands = Infinity,
 ): Proposals<string> {
-  return new Proposals<string>({
+  return new Proposals(memberContext({
     core,
     pipeline: {
       maxCommands,
@@ -66,12 +69,9 @@ function registry(
         return currentWrite();
       },
     },
-    maxPendingCount,
-    maxPendingBytes: 1 << 30,
-    maxEntryBytes: 4 << 20,
-    maxMessageBytes: Infinity,
-    firstRequestId: 100,
-  });
+    settings: { maxPendingCount, maxPendingBytes: 1 << 30 },
+    coreSettings: { maxEntryBytes: 4 << 20 },
+  }));
 }
 
 function countUp(): () => number {
@@ -257,7 +257,10 @@ describe("Proposals.addAll()", () => {
     }
     const index = before + 1;
     follower.takeAnswers = () => [
-      { requestId: 101, outcome: { type: "appended", term: 1, index } },
+      {
+        requestId: follower.lastRequestId,
+        outcome: { type: "appended", term: 1, index },
+      },
     ];
     for (const answer of follower.takeAnswers()) {
       proposals.answered(answer);

@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert } from "@std/assert";
 import type { MemberId, Message } from "../../../src/core/mod.ts";
 import type { RawNode } from "../../../src/core/raw_node.ts";
-import { Freshness } from "../../../src/host/member/status.ts";
+import { Freshness } from "../../../src/host/member/freshness.ts";
 import { DriftingRun } from "../../core/drifting_run.ts";
 import { TICK_MS } from "../../core/timeline.ts";
 

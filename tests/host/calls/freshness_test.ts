@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Heartbeat } from "../../../src/core/message.ts";
-import { Freshness } from "../../../src/host/member/status.ts";
+import { Freshness } from "../../../src/host/member/freshness.ts";
 import { TICK_MS, withGroup } from "../support/world.ts";
 
 const STARTED_AT = 1_000;

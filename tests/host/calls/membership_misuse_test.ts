@@ -12,10 +12,7 @@ import {
   EMPTY_CONF,
 } from "../../../src/core/types.ts";
 import type { MembershipChange } from "../../../src/host/calls/membership_change.ts";
-import {
-  type MembershipCore,
-  Memberships,
-} from "../../../src/host/calls/memberships.ts";
+import { Memberships } from "../../../src/host/calls/memberships.ts";
 import { Journal } from "../support/machines.ts";
 import {
   addressOf,
@@ -28,6 +25,8 @@ import {
   write,
 } from "../support/world.ts";
 import { loseAnswersToChange, tell } from "../support/outcomes.ts";
+import type { RawNode } from "../../../src/core/raw_node.ts";
+import { memberContext } from "../support/member_context.ts";
 
 const JOINING = { join: true, members: [] } as const;
 
@@ -252,7 +251,7 @@ describe("Memberships.applied()", () => {
       addresses: [1, 2, 3].map(memberAt),
     };
     const proposed: ConfChange[] = [];
-    const core: MembershipCore = {
+    const core: Partial<RawNode> = {
       appliedIndex: 0,
       ...{ role: "leader", leader: 1, term: 2, conf },
       proposeConfChange: (change) => {
@@ -264,10 +263,7 @@ describe("Memberships.applied()", () => {
       removal: null,
       wake: () => {},
     };
-    const memberships = new Memberships({
-      core,
-      electionMs: 500,
-      inTurn: (work) => work(),
+    const memberships = new Memberships(memberContext({ core }), {
       newRequestId: () => proposed.length + 1,
     });
     const wait = { deadline: 1_000, forward: true, signal: undefined };

@@ -4,18 +4,17 @@ import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
 import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Committed } from "../../../src/host/options.ts";
-import type {
-  ProposalCore,
-  ProposalWait,
-} from "../../../src/host/calls/proposal.ts";
+import type { ProposalWait } from "../../../src/host/calls/proposal.ts";
 import { Proposals } from "../../../src/host/calls/proposals.ts";
 import type { ApplyOutcome } from "../../../src/rsm/machine_runner.ts";
 import { type Fate, microtasks, watch } from "../support/world.ts";
+import type { RawNode } from "../../../src/core/raw_node.ts";
+import { memberContext } from "../support/member_context.ts";
 
 const BYTES = new Uint8Array(10);
 
 /** A core with outcomes that the test chooses. */
-class FakeCore implements ProposalCore {
+class FakeCore implements Partial<RawNode> {
   role: Role = "leader";
   leader: MemberId | null = 1;
   term = 1;
@@ -58,12 +57,7 @@ class FakeCore implements ProposalCore {
 
 function registry(core: FakeCore): Proposals<string> {
   let write = 0;
-  return new Proposals<string>({
-    maxPendingCount: 10_000,
-    maxPendingBytes: 1 << 30,
-    maxEntryBytes: 1 << 20,
-    maxMessageBytes: Infinity,
-    firstRequestId: 100,
+  return new Proposals(memberContext({
     core,
     pipeline: {
       maxCommands: Infinity,
@@ -71,7 +65,9 @@ function registry(core: FakeCore): Proposals<string> {
         return ++write;
       },
     },
-  });
+    settings: { maxPendingCount: 10_000, maxPendingBytes: 1 << 30 },
+    coreSettings: { maxEntryBytes: 1 << 20 },
+  }));
 }
 
 function add(

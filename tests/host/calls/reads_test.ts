@@ -3,9 +3,9 @@ import { assertEquals, assertInstanceOf } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { Reads } from "../../../src/host/calls/reads.ts";
 import { Journal } from "../support/machines.ts";
-import { ManualClock } from "../support/manual_clock.ts";
 import { isolate, leaderAndFollower, lose, tell } from "../support/outcomes.ts";
 import { watch, withGroup, withWorld } from "../support/world.ts";
+import { memberContext } from "../support/member_context.ts";
 
 describe("read()", () => {
   it("rejects with noLeader if the group has no leader before the deadline (H98)", () =>
@@ -100,22 +100,21 @@ describe("Reads.serve()", () => {
       asked.push(context);
       return "pending" as const;
     };
-    const reads = new Reads<null, string>({
-      ownership: { pass: (work) => work() },
-      clock: new ManualClock(),
-      core: { role: "leader", leader: 1, term: 1, readIndex, wake() {} },
-      maxPendingCount: 10,
-      firstContext: 0,
-      retryMs: 1_000,
-      holdsLease: () => false,
-      wake: () => {},
-    });
+    const runner = {
+      appliedIndex: 4,
+      query: () => [`at ${runner.appliedIndex}`],
+    };
+    const reads = new Reads(memberContext({
+      core: { role: "leader", leader: 1, term: 1, readIndex },
+      runner,
+    }));
     const wait = { deadline: 1_000, signal: undefined, forward: true };
     const read = reads.add(null, wait);
     reads.flush(0);
     for (const context of asked) reads.confirm({ context, index: 5 });
-    reads.serve(4, () => "early");
-    reads.serve(5, () => "right");
-    assertEquals(await read, "right");
+    reads.serve();
+    runner.appliedIndex = 5;
+    reads.serve();
+    assertEquals(await read, ["at 5"]);
   });
 });

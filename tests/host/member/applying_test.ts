@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Entry } from "../../../src/core/types.ts";
-import { Applier } from "../../../src/host/engine/io.ts";
+import { Applier } from "../../../src/host/member/applier.ts";
 import {
   HostEngine,
   type Participant,
@@ -30,6 +30,11 @@ function entries(count: number): Entry[] {
   }));
 }
 
+/** Applies one slice, if there is any. */
+function step(applier: Applier<null>): void {
+  if (applier.hasWork) applier.apply(applier.nextSlice(false));
+}
+
 describe("Applier", () => {
   /** @param costOf Returns how long a slice of this length takes, in ms. */
   function applier(costOf: (length: number) => number) {
@@ -39,33 +44,27 @@ describe("Applier", () => {
     /** The lengths of the slices. */
     const slices: number[] = [];
     const made = new Applier<null>({
-      runner: {
-        apply: (slice) => {
-          applied.push(...slice.map(({ index }) => index));
-          slices.push(slice.length);
-          clock.skip(costOf(slice.length));
-          return slice.map(() => ({ type: "none" }));
-        },
+      apply: (slice) => {
+        applied.push(...slice.map(({ index }) => index));
+        slices.push(slice.length);
+        clock.skip(costOf(slice.length));
+        return slice.map(() => ({ type: "none" }));
       },
-      clock,
-      onApplied: () => {},
-      onFailure: () => {},
-      inTurn: (work) => work(),
-    });
+    }, clock);
     return { applier: made, applied, slices };
   }
 
   it("halves the number of entries per slice for a slow machine, down to one (H110)", () => {
     const { applier: slow, slices } = applier((length) => 100 * length);
     slow.push(entries(200));
-    while (slow.hasWork) slow.step(false);
+    while (slow.hasWork) step(slow);
     assertEquals(slices.slice(0, 8), [64, 32, 16, 8, 4, 2, 1, 1]);
   });
 
   it("doubles the number of entries per slice for a fast machine, up to a limit", () => {
     const { applier: quick, slices } = applier(() => 0);
     quick.push(entries(5_000));
-    while (quick.hasWork) quick.step(false);
+    while (quick.hasWork) step(quick);
     const full = Array.from({ length: 18 }, () => 256);
     assertEquals(slices, [64, 128, ...full, 200]);
   });
@@ -73,10 +72,10 @@ describe("Applier", () => {
   it("begins with a small slice after a pause, because the new commands may have large results", () => {
     const { applier: quick, slices } = applier(() => 0);
     quick.push(entries(1_000));
-    while (quick.hasWork) quick.step(false);
+    while (quick.hasWork) step(quick);
     slices.length = 0;
     quick.push(entries(400));
-    while (quick.hasWork) quick.step(false);
+    while (quick.hasWork) step(quick);
     assertEquals(slices, [64, 128, 208]);
   });
 
@@ -87,9 +86,9 @@ describe("Applier", () => {
     for (let size = 0; from < all.length; size = (size + 1) % 97) {
       made.push(all.slice(from, from + size));
       from += size;
-      made.step(false);
+      step(made);
     }
-    while (made.hasWork) made.step(false);
+    while (made.hasWork) step(made);
     assertEquals(applied, all.map(({ index }) => index));
   });
 });

@@ -3,6 +3,7 @@ import { describe, it } from "node:test";
 import type { AppendEntries, Message } from "../../../src/core/message.ts";
 import { CommitNotices } from "../../../src/host/member/commit_notices.ts";
 import { ManualClock } from "../support/manual_clock.ts";
+import { memberContext } from "../support/member_context.ts";
 
 function append(
   to: number,
@@ -28,11 +29,10 @@ function append(
 function setUp() {
   const clock = new ManualClock();
   const sent: Message[] = [];
-  const notices = new CommitNotices({
+  const notices = new CommitNotices(memberContext({
     clock,
     send: (message) => sent.push(message),
-    inTurn: (work) => work(),
-  });
+  }));
   return { clock, notices, sent };
 }
 

@@ -1,13 +1,13 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import * as z from "zod";
-import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { defineMachine } from "../../../src/machines/define_machine.ts";
 import { StateChecks } from "../../../src/host/member/state_checks.ts";
 import { Journal } from "../support/machines.ts";
-import { ManualClock } from "../support/manual_clock.ts";
 import { leaderAndFollower } from "../support/outcomes.ts";
 import { type TestGroup, withWorld, type World } from "../support/world.ts";
+import { Calls } from "../../../src/host/calls/calls.ts";
+import { memberContext } from "../support/member_context.ts";
 
 const INTERVAL_MS = 1_000;
 
@@ -189,42 +189,18 @@ describe("members whose machines come from defineMachine()", () => {
 
 describe("StateChecks", () => {
   it("propose nothing if the machine applies a check after the member has stopped", () => {
-    let count = 0;
-    const checks = new StateChecks({
-      clock: new ManualClock(),
-      core: {
-        id: 1,
-        role: "leader",
-        lastIndex: 1,
-        liveLeader: 1,
-        term: 1,
-        conf: { ...EMPTY_CONF, voters: [1] },
-      },
-      runner: { checkableIndex: 1, computedBy: [], hasStateOnDisk: false },
-      proposals: {
-        add() {
-          count++;
-          return new Promise<never>(() => {});
-        },
-      },
-      settings: {
-        recheck: 0,
-        stateCheckMs: INTERVAL_MS,
-        timeoutMs: INTERVAL_MS,
-      },
-      electionMs: INTERVAL_MS,
-      tasks: { start: () => {} },
-      verdict: {
-        stored: { index: 0, message: null },
-        save: () => Promise.resolve(),
-      },
-      inTurn: (work) => work(),
-      onWrong: () => {},
-      onFailure: () => {},
+    const context = memberContext({
+      core: { role: "leader", liveLeader: 1, term: 1 },
+      runner: { checkableIndex: 1 },
+    });
+    const calls = new Calls(context);
+    const checks = new StateChecks(context, calls, {
+      stored: { index: 0, message: null },
+      save: () => Promise.resolve(),
     });
     checks.reached({ type: "check" }, { index: 5, term: 1 }, new Checked(0));
-    checks.stop();
+    context.fail(new Error("The member broke"));
     checks.reached({ type: "check" }, { index: 6, term: 1 }, new Checked(0));
-    assertEquals(count, 1);
+    assertEquals(calls.pendingCount, 1);
   });
 });

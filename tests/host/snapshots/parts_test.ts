@@ -13,14 +13,17 @@ import {
   type Term,
 } from "../../../src/core/types.ts";
 import { AppliedHistory } from "../../../src/host/calls/forwarding.ts";
-import { BulkLane, paced } from "../../../src/host/engine/bulk.ts";
+import { BulkLane } from "../../../src/host/engine/bulk_lane.ts";
+import { paced } from "../../../src/host/snapshots/chunk_streams.ts";
 import { SnapshotReceiver } from "../../../src/host/snapshots/receiver.ts";
 import { SnapshotSender } from "../../../src/host/snapshots/sender.ts";
-import { noop, Tasks } from "../../../src/util/tasks.ts";
+import { noop } from "../../../src/util/tasks.ts";
 import type { SnapshotReader } from "../../../src/contracts/storage.ts";
 import type { SnapshotTransfer } from "../../../src/contracts/transport.ts";
 import { ManualClock } from "../support/manual_clock.ts";
 import { microtasks, watch } from "../support/world.ts";
+import type { RawNode } from "../../../src/core/raw_node.ts";
+import { memberContext } from "../support/member_context.ts";
 
 const NEVER = new AbortController().signal;
 
@@ -67,6 +70,20 @@ function transferTo(to: MemberId): SnapshotTransfer {
 
 type Peer = Pick<ProgressStatus, "id" | "state" | "matchIndex">;
 
+/** The parts of a peer's progress that the sender does not read. */
+const NEW_PEER = {
+  nextIndex: 0,
+  pendingSnapshotIndex: 0,
+  inflightCount: 0,
+  batchBytes: 0,
+  recentActive: false,
+  paused: false,
+  learner: false,
+  lostLog: false,
+  lagging: false,
+  priority: 0,
+};
+
 /** A leader's snapshot sender with fake dependencies. */
 class Bench {
   readonly clock = new ManualClock();
@@ -77,36 +94,21 @@ class Bench {
   readonly core: {
     role: Role;
     term: Term;
-    conf: { witnesses: MemberId[] };
     progress: Peer[];
     commitIndex: LogIndex;
-    status: () => {
-      progress: Peer[];
-      commitIndex: LogIndex;
-      lastIndex: LogIndex;
-    };
-    reportSnapshot: (peer: MemberId, ok: boolean) => void;
-    transferLeadership: (to: MemberId) => "pending";
   } = {
     role: "leader",
     term: 1,
-    conf: { witnesses: [] },
     progress: [
       { id: 2, state: "snapshot", matchIndex: 0 },
       { id: 3, state: "snapshot", matchIndex: 0 },
     ],
     commitIndex: 20,
-    status: () => {
-      const { commitIndex, progress } = this.core;
-      return { progress, commitIndex, lastIndex: 20 };
-    },
-    reportSnapshot: (peer, ok) => this.reports.push([peer, ok]),
-    transferLeadership: (to) => {
-      this.successors.push(to);
-      return "pending";
-    },
   };
-  readonly unreadable: (readonly [SnapshotMeta, string])[] = [];
+  /** The index and the error code of each snapshot that could not be read. */
+  readonly unreadable: (readonly [LogIndex, string])[] = [];
+  /** How often the sender has asked for a new snapshot. */
+  retakeCount = 0;
   /** Index of the snapshot in the storage. */
   stored = 10;
   /** Without transfers, the log would be compacted up to this index. */
@@ -118,9 +120,27 @@ class Bench {
   readonly sender: SnapshotSender;
 
   constructor() {
-    this.sender = new SnapshotSender({
-      group: 1,
-      core: this.core,
+    const status = memberContext().core.status();
+    const context = memberContext({
+      core: Object.assign(
+        this.core,
+        {
+          status: () => ({
+            ...status,
+            commitIndex: this.core.commitIndex,
+            lastIndex: 20,
+            progress: this.core.progress.map((peer) => ({
+              ...NEW_PEER,
+              ...peer,
+            })),
+          }),
+          reportSnapshot: (peer, ok) => this.reports.push([peer, ok]),
+          transferLeadership: (to) => {
+            this.successors.push(to);
+            return "pending";
+          },
+        } satisfies Partial<RawNode>,
+      ),
       storage: {
         snapshotReader: () =>
           this.open?.() ?? Promise.resolve({
@@ -129,16 +149,17 @@ class Bench {
             chunks: () => noChunks(),
           }),
       },
-      lane: new BulkLane(this.line, this.clock),
+      bulk: new BulkLane(this.line, this.clock),
       clock: this.clock,
-      tasks: new Tasks(noop),
       electionMs: 100,
-      addressOf: (id) => `host-${id}`,
-      successor: () => 3,
-      onUnreadable: (meta, { code }) => this.unreadable.push([meta, code]),
-      onProgress: () => {},
-      inTurn: (work) => work(),
+      peers: { addressOf: (id) => `host-${id}` },
+      announcer: {
+        snapshotFailed: (index, { code }) =>
+          this.unreadable.push([index, code]),
+      },
     });
+    const taker = { retake: () => this.retakeCount++ };
+    this.sender = new SnapshotSender(context, taker, { successor: () => 3 });
   }
 
   async send(to: MemberId, index = 10): Promise<void> {
@@ -303,7 +324,8 @@ describe("a stored snapshot", () => {
       await bench.send(2);
       for (let round = 0; round < 5; round++) await microtasks();
       assertEquals(bench.reports, [[2, false]]);
-      assertEquals(bench.unreadable, [[metaAt(10), code]]);
+      assertEquals(bench.unreadable, [[10, code]]);
+      assertEquals(bench.retakeCount, 1);
     });
   }
 
@@ -548,8 +570,7 @@ describe("SnapshotReceiver", () => {
       termAt: () => undefined,
       step: () => "accepted" as const,
     };
-    const receiver = new SnapshotReceiver({
-      group: 1,
+    const context = memberContext({
       core,
       storage: {
         snapshotWriter: (_group, _meta, options) => {
@@ -563,13 +584,9 @@ describe("SnapshotReceiver", () => {
           });
         },
       },
-      clock: new ManualClock(),
-      taker: { hold: () => Promise.resolve(), resume: () => {} },
-      onProblem: () => {},
-      onProgress: () => {},
-      onFailure: () => {},
-      inTurn: (work) => work(),
     });
+    const taker = { hold: () => Promise.resolve(), resume: noop };
+    const receiver = new SnapshotReceiver(context, taker);
     async function* chunks(): AsyncGenerator<Uint8Array> {
       yield new Uint8Array(10);
       await new Promise(() => {});

@@ -1,9 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import {
-  measured,
-  type SnapshotProgress,
-} from "../../../src/host/engine/bulk.ts";
+import { measured } from "../../../src/host/snapshots/chunk_streams.ts";
+import type { SnapshotProgress } from "../../../src/host/member/announcer.ts";
 import { behind, caughtUp, transfers } from "../support/behind.ts";
 import { ManualClock } from "../support/manual_clock.ts";
 import {
@@ -15,6 +13,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
+import { memberContext } from "../support/member_context.ts";
 
 /** Progress events of one kind, and the times at which they were emitted. */
 interface Log {
@@ -144,10 +143,16 @@ describe("measured()", () => {
   it("reports an unknown total as null until the last event", async () => {
     const clock = new ManualClock();
     const told: (readonly [number, number | null])[] = [];
-    const chunks = measured(slow(clock, () => {}), { ...start, total: null }, {
-      clock,
-      onProgress: ({ bytes, total }) => told.push([bytes, total]),
-    });
+    const chunks = measured(
+      slow(clock, () => {}),
+      { ...start, total: null },
+      memberContext({
+        clock,
+        announcer: {
+          snapshotProgressed: ({ bytes, total }) => told.push([bytes, total]),
+        },
+      }),
+    );
     let count = 0;
     for await (const chunk of chunks) count += chunk.length;
     assertEquals(count, 50);
@@ -160,10 +165,14 @@ describe("measured()", () => {
     const fail = () => {
       throw new Error("The connection broke");
     };
-    const chunks = measured(slow(clock, fail), { ...start, total: 90 }, {
-      clock,
-      onProgress: ({ bytes }) => told.push(bytes),
-    });
+    const chunks = measured(
+      slow(clock, fail),
+      { ...start, total: 90 },
+      memberContext({
+        clock,
+        announcer: { snapshotProgressed: ({ bytes }) => told.push(bytes) },
+      }),
+    );
     await assertRejects(async () => {
       for await (const chunk of chunks) assertEquals(chunk.length, 10);
     }, "The connection broke");

@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import { SnapshotSlots } from "../../../src/host/engine/bulk.ts";
+import { SnapshotSlots } from "../../../src/host/engine/snapshot_slots.ts";
 import { groupSettings } from "../../../src/host/settings.ts";
 import type { SnapshotSource } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";

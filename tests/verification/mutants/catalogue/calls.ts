@@ -7,7 +7,6 @@
 import type { Mutant } from "../mutant.ts";
 
 const CHANGES = "src/host/calls/memberships.ts";
-const MEMBER = "src/host/member/member.ts";
 const PROPOSAL = "src/host/calls/proposal.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";
 const READS = "src/host/calls/reads.ts";
@@ -148,9 +147,9 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a restarted member reuses the request ids of its earlier proposals",
     tests: ["tests/host/lives_test.ts"],
     patches: [{
-      file: MEMBER,
-      find: `firstRequestId: requestNumberBase(this.#engine.clock),`,
-      replace: `firstRequestId: 0,`,
+      file: "src/host/calls/proposals.ts",
+      find: `this.#lastRequestId = requestNumberBase(clock);`,
+      replace: `this.#lastRequestId = 0 * requestNumberBase(clock);`,
     }],
   },
 ];
@@ -227,9 +226,9 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     what: "a restarted member reuses the context numbers of its earlier reads",
     tests: ["tests/host/lives_test.ts"],
     patches: [{
-      file: MEMBER,
-      find: `firstContext: requestNumberBase(clock),`,
-      replace: `firstContext: 0,`,
+      file: "src/host/calls/reads.ts",
+      find: `this.#lastContext = requestNumberBase(context.clock);`,
+      replace: `this.#lastContext = 0 * requestNumberBase(context.clock);`,
     }],
   },
   {

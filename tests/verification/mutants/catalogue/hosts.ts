@@ -7,7 +7,8 @@
 import type { Mutant } from "../mutant.ts";
 
 const FIRST_START = "src/host/first_start.ts";
-const IO = "src/host/engine/io.ts";
+const APPLIER = "src/host/member/applier.ts";
+const PIPELINE = "src/host/engine/write_pipeline.ts";
 const MEMBER = "src/host/member/member.ts";
 const PEERS = "src/host/member/peers.ts";
 const RECEIVER = "src/host/snapshots/receiver.ts";
@@ -25,7 +26,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "messages wait only for the previous write, not for their own",
     tests: ["tests/host/faults_test.ts"],
     patches: [{
-      file: IO,
+      file: "src/host/member/durability.ts",
       find: `if (written && number > this.#durableNumber) break;`,
       replace: `if (written && number > this.#durableNumber + 1) break;`,
     }],
@@ -40,7 +41,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/host/engine/write_batching_test.ts",
     ],
     patches: [{
-      file: IO,
+      file: PIPELINE,
       find: `owners[next]?.written(numbers[next] ?? 0);`,
       replace: `owners[next]?.written(numbers.at(-1) ?? next);`,
     }],
@@ -54,7 +55,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/host/engine/write_batching_test.ts",
     ],
     patches: [{
-      file: IO,
+      file: PIPELINE,
       find: `if (options.sync) batch.sync = true;`,
       replace: `batch.sync = options.sync;`,
     }],
@@ -68,7 +69,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/host/engine/write_batching_test.ts",
     ],
     patches: [{
-      file: IO,
+      file: PIPELINE,
       find: `this.#inFlight = null;
     for (const pass of barriers`,
       replace: `this.#inFlight = null;
@@ -82,7 +83,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "a host continues to write after its storage has failed",
     tests: ["tests/host/parts_test.ts", "tests/host/faults_test.ts"],
     patches: [{
-      file: IO,
+      file: PIPELINE,
       find: `    this.#failed = true;
 `,
       replace: ``,
@@ -103,10 +104,10 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "unreadable-log-ignored",
     hazard: "H42",
     what: "a member ignores a failed read of entries that it must apply",
-    tests: ["tests/host/changes_test.ts", "tests/host/engine/loads_test.ts"],
+    tests: ["tests/host/changes_test.ts", "tests/host/member/loads_test.ts"],
     patches: [{
-      file: IO,
-      find: `else if (load.through > core.appliedIndex) onFailure(error);`,
+      file: "src/host/member/loads.ts",
+      find: `else if (load.through > core.appliedIndex) context.fail(error);`,
       replace: ``,
     }],
   },
@@ -229,7 +230,7 @@ const APPLY_MUTANTS: readonly Mutant[] = [
       "entries after a snapshot are applied before the snapshot is restored",
     tests: ["tests/host/snapshots/installing_test.ts"],
     patches: [{
-      file: IO,
+      file: APPLIER,
       find: `this.#isHeld = true;
     this.#batches = [];`,
       replace: `this.#batches = [];`,
@@ -241,7 +242,7 @@ const APPLY_MUTANTS: readonly Mutant[] = [
     what: "a machine gets new entries before it has applied the previous ones",
     tests: ["tests/host/cluster_test.ts"],
     patches: [{
-      file: IO,
+      file: APPLIER,
       find:
         `return this.#running === null && !this.#isHeld && this.#batches.length > 0;`,
       replace: `return !this.#isHeld && this.#batches.length > 0;`,
@@ -253,7 +254,7 @@ const APPLY_MUTANTS: readonly Mutant[] = [
     what: "a member skips the first entries of a batch",
     tests: ["tests/host/member/applying_test.ts"],
     patches: [{
-      file: IO,
+      file: APPLIER,
       find: `this.#batches.shift();
       this.#taken = 0;`,
       replace: `this.#batches.shift();`,
@@ -358,8 +359,8 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: TAKER,
       find: `const bytes = await this.#store(run);
-      this.#options.inTurn(() => this.#stored(run, bytes));`,
-      replace: `this.#options.inTurn(() => this.#stored(run, 0));
+      this.#context.inTurn(() => this.#stored(run, bytes));`,
+      replace: `this.#context.inTurn(() => this.#stored(run, 0));
       await this.#store(run);`,
     }],
   },
@@ -369,7 +370,7 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a snapshot is captured while another one is still being restored",
     tests: ["tests/host/snapshots/backup_test.ts"],
     patches: [{
-      file: SNAPSHOTS,
+      file: TAKER,
       find:
         `const isSettled = runner.appliedIndex === index && !applier.isBusy &&`,
       replace: `const isSettled = !applier.isBusy &&`,

@@ -295,7 +295,7 @@ const QUIESCING: readonly Mutant[] = [
     tests: ["tests/host/member/hanging_machines_test.ts"],
     patches: [{
       file: "src/host/member/member.ts",
-      find: `this.core.tick(now, this.machineWatch.isStalled);`,
+      find: `this.core.tick(now, this.context.machineWatch.isStalled);`,
       replace: `this.core.tick(now);`,
     }],
   },

@@ -10,13 +10,23 @@ import type {
   LogIndex,
   MemberId,
   Role,
+  SnapshotMeta,
   Term,
 } from "../../core/types.ts";
 import type { RaftError } from "../../contracts/errors.ts";
 import type { GroupEvent, StopReason } from "../../contracts/status.ts";
 import { EventStream } from "../engine/event_stream.ts";
 
-/** Announces every change of a member's role, leader and membership once. */
+/** The event that reports the progress of a snapshot. */
+export type SnapshotProgress = Extract<
+  GroupEvent,
+  { readonly type: "snapshotProgress" }
+>;
+
+/**
+ * Announces every change of a member's role, leader, membership and snapshots
+ * once, and remembers what it has announced.
+ */
 export class Announcer {
   readonly events: EventStream<GroupEvent>;
   readonly #core: RawNode;
@@ -30,6 +40,8 @@ export class Announcer {
   #leadingTerm: Term = 0;
   #isReady = false;
   #stopped: StopReason | null = null;
+  #snapshotProblem: string | null = null;
+  #snapshotProgress: SnapshotProgress | null = null;
 
   constructor(core: RawNode) {
     this.#core = core;
@@ -104,10 +116,39 @@ export class Announcer {
     this.membership(conf, index);
   }
 
-  /** Announces that a snapshot could not be taken or stored. */
+  /** Why the last snapshot failed, or `null` if it succeeded. */
+  get snapshotProblem(): string | null {
+    return this.#snapshotProblem;
+  }
+
+  /** The latest progress event, or `null` if there was none. */
+  get snapshotProgress(): SnapshotProgress | null {
+    return this.#snapshotProgress;
+  }
+
+  /** Unlike the other announcements, this one may happen outside of turns. */
+  snapshotProgressed(progress: SnapshotProgress): void {
+    this.#snapshotProgress = progress;
+    this.events.emit(progress);
+  }
+
+  /**
+   * Announces a durable snapshot that this member has `taken`, or has received
+   * and `installed`. The machine has already restored a received one (H75).
+   */
+  snapshotStored(
+    { index, term }: SnapshotMeta,
+    kind: "taken" | "installed",
+  ): void {
+    this.#snapshotProblem = null;
+    this.events.emit({ type: "snapshot", index, term, kind });
+  }
+
+  /** Announces that a snapshot could not be taken, stored or read. */
   snapshotFailed(index: LogIndex, error: RaftError): void {
     const { cause, code, message: reason } = error;
     const type = "snapshotProblem";
+    this.#snapshotProblem = reason;
     this.events.emit({ type, index, code, reason, cause });
   }
 

@@ -2,8 +2,8 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Load } from "../../../src/core/ready.ts";
 import type { Entry } from "../../../src/core/types.ts";
-import { Loads } from "../../../src/host/engine/io.ts";
-import { noop, Tasks } from "../../../src/util/tasks.ts";
+import { startLoad } from "../../../src/host/member/loads.ts";
+import { memberContext } from "../support/member_context.ts";
 
 /** Loads entries. Returns the resulting calls to the core and the member. */
 async function outcome(
@@ -11,9 +11,7 @@ async function outcome(
   options: { readonly appliedIndex: number; readonly fails: boolean },
 ): Promise<string[]> {
   const told: string[] = [];
-  const tasks = new Tasks(noop);
-  const loads = new Loads({
-    group: 1,
+  const context = memberContext({
     core: {
       appliedIndex: options.appliedIndex,
       entriesLoaded: (_: Load, entries: readonly Entry[]) =>
@@ -32,12 +30,10 @@ async function outcome(
             })),
           ),
     },
-    tasks,
-    onFailure: () => told.push("the member fails"),
-    inTurn: (work) => work(),
+    fail: () => told.push("the member fails"),
   });
-  loads.start(load);
-  await tasks.idle();
+  startLoad(context, load);
+  await context.tasks.idle();
   return told;
 }
 
@@ -50,7 +46,7 @@ const APPLY: Load = {
 };
 const SEND: Load = { ...APPLY, purpose: 2 };
 
-describe("Loads", () => {
+describe("startLoad()", () => {
   it("passes the requested entries to the core", async () => {
     const options = { appliedIndex: 4, fails: false };
     assertEquals(await outcome(APPLY, options), ["loaded 5"]);

@@ -1,0 +1,87 @@
+/**
+ * All calls that one member has accepted and not yet settled.
+ *
+ * @module
+ */
+import type { ProposalOutcome } from "../../contracts/errors.ts";
+import { noop } from "../../util/tasks.ts";
+import type { MemberContext } from "../member/context.ts";
+import { Memberships } from "./memberships.ts";
+import { Proposals } from "./proposals.ts";
+import { Reads } from "./reads.ts";
+import { Transfers } from "./transfers.ts";
+import {
+  type ControlEntry,
+  encodeControlEntry,
+} from "../../rsm/control_entries.ts";
+
+/** What the comparison of states needs of {@linkcode Calls}. */
+export type OwnCalls = Pick<
+  Calls<unknown, unknown, unknown>,
+  "proposeControlEntry" | "rejectAll"
+>;
+
+/** The calls of one member, by their kind. */
+export class Calls<R, Q, A> {
+  readonly proposals: Proposals<R>;
+  readonly reads: Reads<Q, A>;
+  readonly transfers: Transfers;
+  readonly memberships: Memberships;
+  readonly #context: MemberContext;
+
+  constructor(context: MemberContext<unknown, R, Q, A>) {
+    this.#context = context;
+    this.proposals = new Proposals(context);
+    this.reads = new Reads(context);
+    this.transfers = new Transfers(context);
+    this.memberships = new Memberships(context, this.proposals);
+  }
+
+  /** Number of unsettled promises. */
+  get pendingCount(): number {
+    return this.proposals.pendingCount + this.reads.pendingCount +
+      this.transfers.pendingCount + this.memberships.pendingCount;
+  }
+
+  /**
+   * Proposes an entry of the member itself, for which nobody waits. The entry may
+   * be lost.
+   */
+  proposeControlEntry(entry: ControlEntry): void {
+    const { clock, isStopped, settings } = this.#context;
+    // A member can stop in the middle of a turn. The remaining steps of the
+    // turn still run.
+    if (isStopped) return;
+    const deadline = clock.now() + settings.timeoutMs;
+    const wait = { deadline, forward: true, signal: undefined };
+    this.proposals.add(encodeControlEntry(entry), wait).catch(noop);
+    this.#context.wake();
+  }
+
+  /** Continues or settles the calls that depend on who leads. */
+  leaderChanged(): void {
+    this.proposals.unblock();
+    this.reads.leaderChanged();
+    this.transfers.leaderChanged();
+    this.memberships.leaderChanged();
+  }
+
+  /** Repeats unanswered requests, and rejects calls after their deadline. */
+  tick(now: number): void {
+    this.proposals.unblock();
+    this.proposals.expire(now);
+    this.reads.tick(now);
+    this.transfers.tick(now);
+    this.memberships.tick(now);
+  }
+
+  /** Rejects all calls because the member stops. */
+  rejectAll(): void {
+    const error = (outcome?: ProposalOutcome) =>
+      this.#context.stopError(outcome);
+    this.proposals.stop(error);
+    this.reads.stop(error);
+    this.transfers.stop(error);
+    this.memberships.stop(error);
+  }
+}

@@ -1,0 +1,145 @@
+/**
+ * Limits the snapshots that a host sends at the same time.
+ *
+ * @module
+ */
+import { RaftError } from "../../contracts/errors.ts";
+import type { SnapshotTransfer, Transport } from "../../contracts/transport.ts";
+import type { TimerClock } from "../../util/clock.ts";
+import { SnapshotSlots } from "./snapshot_slots.ts";
+
+/**
+ * Largest number of snapshots that all groups together send at the same time.
+ * Each transfer uses as much of the disk and the network as it can get (H74,
+ * H110).
+ */
+const MAX_SENDING = 4;
+/**
+ * Largest number of snapshots sent to one host at the same time. A host with a
+ * hanging disk blocks its transfers until `MAX_IDLE_MS` is over. The limit keeps
+ * room for the other hosts.
+ */
+const MAX_PER_HOST = 2;
+/**
+ * A transfer ends if the receiver takes no data for this many milliseconds. The
+ * transport does not notice this, because a host with a hanging disk still
+ * answers pings.
+ */
+const MAX_IDLE_MS = 60_000;
+
+/** A transfer that waits for its start. */
+interface Waiting {
+  readonly address: string;
+  readonly enter: () => void;
+}
+
+/** Sends a few snapshots at a time. Further ones wait in order. */
+export class BulkLane {
+  /** Limits the snapshots that the groups take of their own machines. */
+  readonly slots: SnapshotSlots;
+  readonly #transport: Pick<Transport, "sendSnapshot">;
+  readonly #clock: TimerClock;
+  /** The address of each running transfer. */
+  readonly #running: string[] = [];
+  /** Transfers that cannot start yet. */
+  #waiting: Waiting[] = [];
+
+  constructor(
+    transport: Pick<Transport, "sendSnapshot">,
+    clock: TimerClock,
+  ) {
+    this.#transport = transport;
+    this.#clock = clock;
+    this.slots = new SnapshotSlots(clock);
+  }
+
+  /**
+   * Sends a snapshot as soon as a transfer may start. Resolves when the
+   * receiver has installed it.
+   *
+   * @param controller Aborts the transfer. The lane aborts it too if the receiver
+   * takes no data for a minute.
+   * @throws The reason of the abort, or the transport's error.
+   */
+  async send(
+    address: string,
+    transfer: SnapshotTransfer,
+    controller: AbortController,
+  ): Promise<void> {
+    const { signal } = controller;
+    await this.#room(address, signal);
+    const clock = this.#clock;
+    let readAt = clock.now();
+    const check = () => {
+      const leftMs = readAt + MAX_IDLE_MS - clock.now();
+      if (leftMs > 0) timer = clock.setTimer(check, leftMs);
+      else controller.abort(idle(address));
+    };
+    let timer = clock.setTimer(check, MAX_IDLE_MS);
+    const chunks = async function* (fromOffset?: number) {
+      for await (const chunk of transfer.chunks(fromOffset)) {
+        readAt = clock.now();
+        yield chunk;
+      }
+    };
+    try {
+      if (signal.aborted) throw signal.reason;
+      const watched = { ...transfer, chunks };
+      await this.#transport.sendSnapshot(address, watched, signal);
+    } finally {
+      clock.clearTimer(timer);
+      this.#free(address);
+    }
+  }
+
+  /**
+   * Waits until a transfer to this address may start. Then counts it as
+   * running.
+   */
+  #room(address: string, signal: AbortSignal): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const leave = () => {
+        this.#waiting = this.#waiting.filter((other) => other !== waiting);
+        reject(signal.reason);
+      };
+      const enter = () => {
+        signal.removeEventListener("abort", leave);
+        resolve();
+      };
+      const waiting = { address, enter };
+      this.#waiting.push(waiting);
+      signal.addEventListener("abort", leave, { once: true });
+      if (signal.aborted) leave();
+      else this.#admit();
+    });
+  }
+
+  #free(address: string): void {
+    this.#running.splice(this.#running.indexOf(address), 1);
+    this.#admit();
+  }
+
+  /** Starts as many of the waiting transfers as the limits allow, in order. */
+  #admit(): void {
+    const countOf = (address: string) =>
+      this.#running.filter((other) => other === address).length;
+    while (this.#running.length < MAX_SENDING) {
+      const next = this.#waiting.find(({ address }) =>
+        countOf(address) < MAX_PER_HOST
+      );
+      if (next === undefined) return;
+      this.#waiting = this.#waiting.filter((other) => other !== next);
+      this.#running.push(next.address);
+      next.enter();
+    }
+  }
+}
+
+function idle(address: string): RaftError {
+  return new RaftError(
+    "unreachable",
+    `Cannot send a snapshot to ${address}: the host took no data for ${
+      MAX_IDLE_MS / 1_000
+    } seconds`,
+  );
+}

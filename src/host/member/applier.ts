@@ -1,0 +1,151 @@
+/**
+ * Passes the committed entries of one member to its state machine.
+ *
+ * @module
+ */
+import type { Entry } from "../../core/types.ts";
+import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
+import type { Clock } from "../../util/clock.ts";
+import { noop } from "../../util/tasks.ts";
+import { MAX_SETTLED_PER_TURN } from "../engine/turns.ts";
+
+/**
+ * How long a member should take to apply one slice of entries, in milliseconds.
+ * After a slower slice, the next slice has half as many entries. After a much
+ * faster slice, the next slice has twice as many.
+ */
+const SLICE_BUDGET_MS = 2;
+/**
+ * Largest number of entries in a slice. The results of a slice are in memory at
+ * the same time, and each one can have several megabytes.
+ */
+const MAX_SLICE_COUNT = 256;
+/**
+ * Largest number of entries in the first slice after a pause. The duration of
+ * earlier slices says little about new commands.
+ */
+const FIRST_SLICE_COUNT = 64;
+
+type Runner<R> = Pick<MachineRunner<unknown, R, unknown, unknown>, "apply">;
+
+/**
+ * The queue of committed entries that the machine has not applied yet. It
+ * applies them in order and in small slices, so that one group does not delay
+ * other groups (H110).
+ */
+export class Applier<R> {
+  readonly #runner: Runner<R>;
+  readonly #clock: Clock;
+  /** Non-empty batches in the order in which the core returned them. */
+  #batches: (readonly Entry[])[] = [];
+  /** How many entries of the first batch the machine has already received. */
+  #taken = 0;
+  /** The running asynchronous apply. No other apply starts before it ends. */
+  #running: Promise<void> | null = null;
+  #runningCount = 0;
+  /** True while a snapshot is replacing the machine's state. */
+  #isHeld = false;
+  #sliceCount = FIRST_SLICE_COUNT;
+
+  constructor(runner: Runner<R>, clock: Clock) {
+    this.#runner = runner;
+    this.#clock = clock;
+  }
+
+  /** True if {@linkcode nextSlice} has entries to return. */
+  get hasWork(): boolean {
+    return this.#running === null && !this.#isHeld && this.#batches.length > 0;
+  }
+
+  /** True while an asynchronous apply is running. */
+  get isBusy(): boolean {
+    return this.#running !== null;
+  }
+
+  /** Number of entries in the running asynchronous apply; 0 if none runs. */
+  get runningCount(): number {
+    return this.isBusy ? this.#runningCount : 0;
+  }
+
+  /**
+   * Drops all queued entries, because a snapshot replaces them, and pauses
+   * until {@linkcode release}. Resolves when no apply is running.
+   */
+  hold(): Promise<void> {
+    this.#isHeld = true;
+    this.#batches = [];
+    this.#taken = 0;
+    return this.#running ?? Promise.resolve();
+  }
+
+  /**
+   * Resumes after the state was replaced. Entries queued since {@linkcode hold}
+   * are applied to the new state.
+   */
+  release(): void {
+    this.#isHeld = false;
+  }
+
+  /** Queues committed entries. They must directly follow the previous ones. */
+  push(entries: readonly Entry[]): void {
+    if (entries.length === 0) return;
+    if (this.#batches.length === 0) {
+      this.#sliceCount = Math.min(this.#sliceCount, FIRST_SLICE_COUNT);
+    }
+    this.#batches.push(entries);
+  }
+
+  /**
+   * Applies a slice. If the machine is asynchronous, the result is a promise, and
+   * there is no further work until the caller has called {@linkcode finished}.
+   */
+  apply(
+    entries: readonly Entry[],
+  ): readonly ApplyOutcome<R>[] | Promise<readonly ApplyOutcome<R>[]> {
+    // Do not measure small slices: reading the clock costs about as much as
+    // applying one entry.
+    const measured = entries.length >= Math.min(this.#sliceCount, 16);
+    const startedAt = measured ? this.#clock.now() : 0;
+    const outcomes = this.#runner.apply(entries);
+    if (outcomes instanceof Promise) {
+      this.#runningCount = entries.length;
+      this.#running = outcomes.then(noop, noop);
+    } else if (measured) this.#adapt(this.#clock.now() - startedAt);
+    return outcomes;
+  }
+
+  /** Called in the turn that handles the outcomes of an asynchronous apply. */
+  finished(): void {
+    this.#running = null;
+  }
+
+  /**
+   * Removes the next entries for {@linkcode apply} from the queue. The slice is
+   * small if callers wait for the results.
+   */
+  nextSlice(hasCallers: boolean): readonly Entry[] {
+    const maxCount = Math.min(
+      this.#sliceCount,
+      hasCallers ? MAX_SETTLED_PER_TURN : Infinity,
+    );
+    const first = this.#batches[0] ?? [];
+    const from = this.#taken;
+    const through = Math.min(first.length, from + maxCount);
+    if (through === first.length) {
+      this.#batches.shift();
+      this.#taken = 0;
+    } else {
+      this.#taken = through;
+    }
+    const whole = from === 0 && through === first.length;
+    return whole ? first : first.slice(from, through);
+  }
+
+  #adapt(elapsedMs: number): void {
+    if (elapsedMs > SLICE_BUDGET_MS) {
+      this.#sliceCount = Math.max(1, this.#sliceCount >> 1);
+    } else if (elapsedMs < SLICE_BUDGET_MS / 4) {
+      this.#sliceCount = Math.min(MAX_SLICE_COUNT, this.#sliceCount * 2);
+    }
+  }
+}

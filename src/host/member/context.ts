@@ -1,0 +1,131 @@
+/**
+ * What all parts of one member share.
+ *
+ * @module
+ */
+import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
+import type { Message } from "../../core/message.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
+import type { MachineRunner } from "../../rsm/machine_runner.ts";
+import type { Clock } from "../../util/clock.ts";
+import { Tasks } from "../../util/tasks.ts";
+import type { HostEngine, Participant } from "../engine/turns.ts";
+import type { GroupSettings } from "../options.ts";
+import { Applier } from "./applier.ts";
+import { Announcer } from "./announcer.ts";
+import { MachineWatch } from "./machine_watch.ts";
+import type { Peers } from "./peers.ts";
+import { stopError } from "./stop_reasons.ts";
+
+/**
+ * The state and the services of one member. Every part of the member, such as
+ * its proposals or its snapshots, gets this object. A part that needs another
+ * part gets it as a further parameter of its constructor. No part knows the
+ * `Member`, which calls the parts in the turns of the host.
+ *
+ * The core changes only within a turn. Code that runs between two turns calls
+ * {@linkcode MemberContext.inTurn} to access it.
+ */
+export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
+  readonly group: GroupId;
+  readonly id: MemberId;
+  readonly settings: GroupSettings;
+  /** Shortest election timeout in milliseconds. */
+  readonly electionMs: number;
+  /** What this member shares with the members of other groups on its host. */
+  readonly engine: HostEngine;
+  readonly clock: Clock;
+  readonly core: RawNode;
+  readonly peers: Peers;
+  readonly runner: MachineRunner<C, R, Q, A>;
+  readonly applier: Applier<R>;
+  readonly machineWatch: MachineWatch;
+  readonly announcer: Announcer;
+  /**
+   * Background work, for which a stopped member waits. Unless a task has its own
+   * error handler, its failure stops the member.
+   */
+  readonly tasks: Tasks = new Tasks((error) =>
+    this.inTurn(() => this.fail(error))
+  );
+  readonly #member: Participant;
+  /** Functions to run in the host's next turn. */
+  #work: (() => void)[] = [];
+
+  constructor(
+    member: Participant,
+    { core, engine, peers, runner, settings }: Pick<
+      MemberContext<C, R, Q, A>,
+      "core" | "engine" | "peers" | "runner" | "settings"
+    >,
+  ) {
+    this.#member = member;
+    this.group = settings.group;
+    this.id = settings.id;
+    this.settings = settings;
+    this.electionMs = settings.core.electionTicks * engine.tickMs;
+    this.engine = engine;
+    this.clock = engine.clock;
+    this.core = core;
+    this.peers = peers;
+    this.runner = runner;
+    this.applier = new Applier(runner, engine.clock);
+    this.machineWatch = new MachineWatch(
+      runner,
+      this.applier,
+      settings,
+      engine.tickMs,
+    );
+    this.announcer = new Announcer(core);
+  }
+
+  get isStopped(): boolean {
+    return this.announcer.stopped !== null;
+  }
+
+  /** Requests a turn. */
+  wake(): void {
+    this.engine.wake(this.#member);
+  }
+
+  /** Runs `work` in the next turn, unless the member stops first. */
+  inTurn(work: () => void): void {
+    if (this.isStopped) return;
+    this.#work.push(work);
+    this.wake();
+  }
+
+  /**
+   * Runs the functions that were passed to {@linkcode inTurn}. After the stop,
+   * only discards them.
+   */
+  runWork(): void {
+    const work = this.#work;
+    if (work.length > 0) this.#work = [];
+    for (const run of work) if (!this.isStopped) run();
+  }
+
+  /** Sends a message at the end of this turn. `Snapshots` sends snapshots. */
+  send(message: Message): void {
+    const origin = this.peers.originFor(message);
+    for (const address of this.peers.addressesFor(message)) {
+      this.engine.outbox.add(address, { group: this.group, origin, message });
+    }
+  }
+
+  /** Returns true if this member has recently heard from another one. */
+  isAlive(id: MemberId): boolean {
+    return this.peers.isAlive(id, this.clock.now(), this.electionMs);
+  }
+
+  /** Stops the member because of an error that it cannot recover from. */
+  fail(error: unknown): void {
+    this.#member.fail(error);
+  }
+
+  /** Returns the error for calls to a member that is stopping or has stopped. */
+  stopError(outcome?: ProposalOutcome): RaftError {
+    return stopError(this, this.announcer.stopped, outcome);
+  }
+}

@@ -1,0 +1,347 @@
+/**
+ * Explains in words why a group does not serve.
+ *
+ * @module
+ */
+import type { MemberId } from "../../core/types.ts";
+import type {
+  Explanation,
+  GroupStatus,
+  MemberStatus,
+  StopReason,
+} from "../../contracts/status.ts";
+import type { Connections } from "../engine/connections.ts";
+import type { Refusal } from "../engine/refusals.ts";
+import type { Snapshots } from "../snapshots/snapshots.ts";
+import { type Conflict, describeConflict } from "./conflicts.ts";
+import type { Peers } from "./peers.ts";
+import type { SnapshotProgress } from "./announcer.ts";
+
+/**
+ * If a host is connected but its member has sent nothing for this many
+ * milliseconds, the member is probably not running. After a shorter silence,
+ * the host may only be busy.
+ */
+const SILENT_MS = 3_000;
+
+const ELECTING = "no member is leader: an election is in progress";
+
+/** What a member knows in addition to its status. */
+export interface Observations {
+  readonly connections: Pick<Connections, "isConnected" | "states">;
+  readonly conflicts: readonly Conflict[];
+  /** Why peers would refuse the credentials of this host, or `null`. */
+  readonly credentialProblem: string | null;
+  /** True if the disk hangs. See `stalled` of the core. */
+  readonly isDiskStalled: boolean;
+  /** True if `apply` hangs. The member then does not campaign. */
+  readonly isMachineStalled: boolean;
+  /** Describes a long call of the state machine, or is `null` for none. */
+  readonly machineWait: string | null;
+  /** Returns true if the given member is probably running and reachable. */
+  readonly isAlive: (id: MemberId) => boolean;
+  readonly peers: Pick<Peers, "addressOf" | "isBootstrapping">;
+  /** The latest connection that this host has refused, or `null` for none. */
+  readonly refusal: Refusal | null;
+  readonly snapshots: Pick<Snapshots, "isReceiving">;
+  readonly snapshotProgress: SnapshotProgress | null;
+}
+
+/** Explains the state of a group. */
+export function explain(
+  status: GroupStatus,
+  observations: Observations,
+): Explanation {
+  const { conf, leader, members, id: self, ready, stopped } = status;
+  if (stopped !== null) return explainStop(self, stopped);
+  const snapshots = describeSnapshots(status, observations);
+  if (conf.voters.length === 0) {
+    const [snapshot] = snapshots;
+    return snapshot === undefined
+      ? explainWaiting(self, observations)
+      : failing(snapshot);
+  }
+  if (leader === null && observations.peers.isBootstrapping) {
+    return explainBootstrap(status, observations);
+  }
+  const leads = leader === self;
+  const silent = members.filter(({ id }) =>
+    id !== self && !observations.isAlive(id)
+  );
+  const { isMachineStalled, machineWait } = observations;
+  const reasons = [isMachineStalled ? machineWait : null, status.stateProblem]
+    .filter((reason) => reason !== null);
+  // A follower hears only from the leader, so it cannot judge the others.
+  const knowsOthers = leads || leader === null;
+  const hasQuorum = !knowsOthers ||
+    hasMajority(conf.voters, silent) &&
+      hasMajority(conf.votersOutgoing, silent);
+  // A follower hears only from the leader. After the loss of the leader, the
+  // other members need time to answer. Do not report a lost quorum before.
+  const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
+  if (leader === null && isMachineStalled) {
+    // This member asks nobody for a vote, so their silence means nothing.
+    reasons.push(
+      `no leader is known, and member ${self} does not campaign while its state machine hangs: check the other members too`,
+    );
+  } else if (!hasQuorum && !isElecting) {
+    reasons.push(`${describeSilent(silent)}: no quorum`);
+  } else if (leader === null) {
+    reasons.push(ELECTING);
+  } else if (leads && silent.length > 0) reasons.push(describeSilent(silent));
+  reasons.push(...describeConnections(status, observations));
+  reasons.push(...describeConflicts(status, observations));
+  reasons.push(...snapshots);
+  reasons.push(...describeTransfer(status));
+  reasons.push(...describeLostLogs(members));
+  const { commitIndex, lastIndex } = status;
+  if (leads && hasQuorum && lastIndex > commitIndex) {
+    reasons.push(
+      `${
+        lastIndex - commitIndex
+      } log entries wait until a quorum has stored them`,
+    );
+  }
+  reasons.push(...describeLagging(status, observations));
+  reasons.push(...describeOwnWork(status, observations));
+  const isWitness = members.some(({ id, role }) =>
+    id === self && role === "witness"
+  );
+  if (isWitness) {
+    reasons.push(`member ${self} is a witness: it votes, but keeps no data`);
+  }
+  if (!ready && reasons.length === 0) {
+    reasons.push(
+      `member ${self} lacks entries that the leader has committed`,
+    );
+  }
+  return { serving: ready && hasQuorum && !isWitness, reasons };
+}
+
+function describeTransfer({ transferTarget }: GroupStatus): string[] {
+  return transferTarget === null
+    ? []
+    : [`writes wait while the leadership moves to member ${transferTarget}`];
+}
+
+function describeLostLogs(members: readonly MemberStatus[]): string[] {
+  return members.filter(({ lostLog }) => lostLog).map(({ id }) =>
+    `member ${id} has lost log entries and does not count for a quorum: replace it`
+  );
+}
+
+/** Describes the members that answer the leader, but do not store its entries. */
+function describeLagging(
+  { lastIndex, members }: GroupStatus,
+  { isAlive }: Observations,
+): string[] {
+  return members
+    .filter(({ id, lagging, lostLog, state }) =>
+      lagging && !lostLog && state !== "snapshot" && isAlive(id)
+    )
+    .map(({ id, matchIndex }) =>
+      `member ${id} answers, but has stored only ${matchIndex} of ${lastIndex} log entries: if it does not catch up, check its disk`
+    );
+}
+
+/** Describes unfinished and failed work of this member. */
+function describeOwnWork(
+  { appliedIndex, commitIndex, id, snapshotProblem }: GroupStatus,
+  observations: Observations,
+): string[] {
+  const { credentialProblem, isDiskStalled, isMachineStalled, machineWait } =
+    observations;
+  const reasons = credentialProblem === null ? [] : [credentialProblem];
+  if (isDiskStalled) {
+    reasons.push(
+      `the disk of member ${id} does not complete a write: check whether it is overloaded or broken`,
+    );
+  }
+  // A machine that hangs is the first of all reasons.
+  if (machineWait !== null && !isMachineStalled) reasons.push(machineWait);
+  if (appliedIndex < commitIndex) {
+    reasons.push(
+      `member ${id} still has to apply ${
+        commitIndex - appliedIndex
+      } committed entries`,
+    );
+  }
+  if (snapshotProblem !== null) {
+    reasons.push(
+      `the last snapshot of member ${id} failed: ${snapshotProblem}`,
+    );
+  }
+  return reasons;
+}
+
+/** Explains why a member that has stopped does not serve. */
+export function explainStop(
+  self: MemberId,
+  { message }: StopReason,
+): Explanation {
+  return failing(`member ${self} has stopped: ${message}`);
+}
+
+function failing(reason: string): Explanation {
+  return { serving: false, reasons: [reason] };
+}
+
+/** Explains why a new member has no configuration yet. */
+function explainWaiting(
+  self: MemberId,
+  { refusal }: Observations,
+): Explanation {
+  const reasons = [
+    `member ${self} waits until the leader of its group contacts it`,
+  ];
+  // The refused host may be the one of the leader.
+  if (refusal !== null) {
+    reasons.push(
+      `its host has refused a connection from ${refusal.remote}: ${refusal.reason}`,
+    );
+  }
+  return { serving: false, reasons };
+}
+
+/** Names the initial members that have not confirmed the bootstrap. */
+function explainBootstrap(
+  status: GroupStatus,
+  observations: Observations,
+): Explanation {
+  const { conflicts, isAlive } = observations;
+  const disagrees = ({ address }: MemberStatus) =>
+    conflicts.some((conflict) => conflict.address === address);
+  const isSilent = ({ id, lastContactMs }: MemberStatus) =>
+    !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
+  const missing = status.members.filter((one) =>
+    disagrees(one) || isSilent(one)
+  );
+  const members = status.members.filter((one) => !disagrees(one));
+  const reasons = [
+    missing.length === 0
+      ? ELECTING
+      : `the group cannot bootstrap without ${
+        nameAll(missing)
+      }: every initial member must confirm that it has no data and the same \`members\``,
+    ...describeConflicts(status, observations),
+    ...describeConnections({ ...status, members }, observations),
+    ...describeOwnWork(status, observations),
+  ];
+  return { serving: false, reasons };
+}
+
+function hasMajority(
+  voters: readonly MemberId[],
+  silent: readonly MemberStatus[],
+): boolean {
+  const isSilent = (id: MemberId) => silent.some((member) => member.id === id);
+  return voters.filter((id) => !isSilent(id)).length * 2 > voters.length ||
+    voters.length === 0;
+}
+
+/**
+ * Describes failed connections, and silent members whose hosts are connected.
+ * Messages of a member can arrive although the connection to this member fails.
+ * A follower describes only its connection to the leader.
+ */
+function describeConnections(
+  { conf, group, leader, members, id: self }: GroupStatus,
+  { connections, isAlive, isMachineStalled, peers }: Observations,
+): string[] {
+  const follows = leader !== null && leader !== self;
+  return members.flatMap(({ id, address: configured, lastContactMs }) => {
+    if (id === self || follows && id !== leader) return [];
+    const address = peers.addressOf(id) ?? configured;
+    const state = connections.states.get(address);
+    if (state?.type === "rejected") {
+      return [
+        `the connection to member ${id} at "${address}" is refused (${
+          reasonOf(state)
+        }): both hosts need the same deployment and secret, valid certificates and compatible versions`,
+      ];
+    }
+    if (state?.type === "unreachable") {
+      const name = follows ? `the leader, member ${id}` : `member ${id}`;
+      return [
+        `member ${self} cannot connect to ${name} at "${address}": ${
+          reasonOf(state)
+        }`,
+      ];
+    }
+    if (follows) return [];
+    // Without a leader, only voters get messages that they must answer.
+    const mustAnswer = leader === self ||
+      conf.voters.includes(id) && !isMachineStalled;
+    const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
+    if (!mustAnswer || !isSilent || !connections.isConnected(address)) {
+      return [];
+    }
+    return [
+      `member ${id} does not answer, although its host at "${address}" is connected: check that group ${group} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
+    ];
+  });
+}
+
+/** Returns why a connection failed. */
+function reasonOf({ reason }: { readonly reason: string }): string {
+  return reason.replace("Cannot connect: ", "");
+}
+
+/** Describes each member that is receiving a snapshot. */
+function describeSnapshots(
+  { members, id: self }: GroupStatus,
+  { isAlive, snapshotProgress: progress, snapshots: { isReceiving } }:
+    Observations,
+): string[] {
+  const others = members.filter(({ id, state }) =>
+    id !== self && state === "snapshot" && isAlive(id)
+  );
+  const { bytes = 0, kind, id: other, total } = progress ?? {};
+  const receivers = others.map(({ id }) => id);
+  if (isReceiving) receivers.push(self);
+  return receivers.map((id) => {
+    const isOfTransfer = id === self
+      ? kind === "receiving"
+      : kind === "sending" && other === id;
+    const percent = isOfTransfer
+      ? Math.floor(100 * bytes / (total ?? NaN))
+      : NaN;
+    // `progress` may still be the last event of an earlier transfer, which
+    // shows 100 %.
+    const done = percent < 100 ? `, ${percent} % so far` : "";
+    return `member ${id} is still receiving a snapshot${done}: until it has all data, it cannot confirm new writes`;
+  });
+}
+
+function describeConflicts(
+  { group, lastIndex }: GroupStatus,
+  { conflicts }: Observations,
+): string[] {
+  const own = { group, hasData: lastIndex > 0 };
+  return conflicts.map((conflict) => describeConflict(conflict, own));
+}
+
+/** Returns, for example, `members 2 and 3`. */
+function nameAll(members: readonly MemberStatus[]): string {
+  const ids = members.map(({ id }) => id);
+  const last = ids.pop();
+  return ids.length === 0
+    ? `member ${last}`
+    : `members ${ids.join(", ")} and ${last}`;
+}
+
+/** Describes how long the given members have been silent. */
+function describeSilent(silent: readonly MemberStatus[]): string {
+  const names = nameAll(silent);
+  const ms = silenceMs(silent);
+  return ms === Infinity
+    ? `no message from ${names} so far`
+    : `no message from ${names} for ${(ms / 1000).toFixed(1)} s`;
+}
+
+/** Returns the milliseconds since the last message of any of these members. */
+function silenceMs(silent: readonly MemberStatus[]): number {
+  return Math.min(
+    ...silent.map(({ lastContactMs }) => lastContactMs ?? Infinity),
+  );
+}

@@ -1,0 +1,177 @@
+/**
+ * Measures how old the state of a member may be.
+ *
+ * @module
+ */
+import type { Message } from "../../core/message.ts";
+import { Milestones } from "../../core/milestones.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import type { LogIndex, MemberId, Term } from "../../core/types.ts";
+
+/** Options of {@linkcode Freshness}. */
+export interface FreshnessOptions {
+  /** Current reading of the clock. */
+  readonly now: number;
+  /**
+   * The first stamp of this run. A stamp is a time that this member puts on its
+   * heartbeat responses. The stamps of different runs are far apart (H96).
+   */
+  readonly firstStamp: number;
+}
+
+/**
+ * Measures how old this member's state may be. For this, it keeps a time T:
+ * this member has applied all writes that were acknowledged before T. The
+ * reported age may be too high, but never too low.
+ *
+ * The arrival time of a message proves nothing about its age, because the
+ * message may have waited in a socket buffer while a process was suspended.
+ * Therefore a follower puts a stamp with its own time on its heartbeat
+ * responses. After a stamp has arrived, the leader waits until a quorum has
+ * confirmed its leadership. Then the leader returns the stamp to the follower.
+ *
+ * The leader itself uses the time at which it sent the latest heartbeats that a
+ * quorum has answered.
+ */
+export class Freshness {
+  readonly #firstStamp: number;
+  readonly #startedAt: number;
+  /** The latest leader and the highest commit index that it has sent. */
+  #latest: { from: MemberId; term: Term; commitIndex: LogIndex } | null = null;
+  /**
+   * Highest commit index that earlier leaders have sent. It becomes 0 when the
+   * latest leader returns a stamp.
+   */
+  #earlierCommit: LogIndex = 0;
+  /**
+   * Possible next values of the time T (see {@linkcode Freshness}). Each value
+   * has a log index and becomes valid when the log is applied up to this index.
+   */
+  #proofs = new Milestones();
+  /**
+   * The sender and the term of the last heartbeat with a stamp. `null` if this
+   * member has led since then.
+   */
+  #leader: Pick<Message, "from" | "term"> | null = null;
+  /** Time of the start or of the last clock jump. Earlier times are ignored. */
+  #floor: number;
+  /** The time T (see {@linkcode Freshness}), or `null` if it is unknown. */
+  #currentAt: number | null = null;
+
+  constructor({ now, firstStamp }: FreshnessOptions) {
+    this.#startedAt = now;
+    this.#floor = now;
+    this.#firstStamp = firstStamp;
+  }
+
+  /** Returns the stamp for a heartbeat response that is sent at `now`. */
+  stamp(now: number): number {
+    return this.#firstStamp + Math.max(0, Math.floor(now - this.#startedAt));
+  }
+
+  /** Handles a message of the leader that the core has accepted. */
+  heard(message: Message, appliedIndex: LogIndex, now: number): void {
+    if (message.type !== "appendEntries" && message.type !== "heartbeat") {
+      return;
+    }
+    // The `commitIndex` of a heartbeat never exceeds this member's log.
+    // `leaderCommit` is the commit index of the leader.
+    const committed = message.type === "heartbeat"
+      ? message.leaderCommit ?? message.commitIndex
+      : message.commitIndex;
+    const { from, term } = message;
+    if (this.#latest?.from !== from || this.#latest.term !== term) {
+      this.#earlierCommit = this.#knownCommit;
+      this.#latest = { from, term, commitIndex: 0 };
+    }
+    // Keep the highest index, because messages may arrive out of order. So a
+    // wrong index from a faulty leader remains until the leader changes.
+    this.#latest.commitIndex = Math.max(this.#latest.commitIndex, committed);
+    if (message.type !== "heartbeat" || message.echoedTimestamp === undefined) {
+      return;
+    }
+    // Forget the indexes of earlier leaders, because they could be too high. The
+    // leader has returned a stamp, so it knows all entries that earlier leaders
+    // have committed.
+    if (message.echoedTimestamp > 0) {
+      this.#earlierCommit = 0;
+      this.#follow(message);
+    }
+    const stampedAt = this.#startedAt + message.echoedTimestamp -
+      this.#firstStamp;
+    // If the stamp is from an earlier run, `stampedAt` is in the future or long
+    // before the start of this run. `#prove` ignores times before the start.
+    if (stampedAt <= now) this.#prove(stampedAt, committed, appliedIndex);
+  }
+
+  /**
+   * Called on every tick. Updates the latest time at which this member was
+   * certainly the leader.
+   */
+  led(
+    core: Pick<RawNode, "ledAt" | "commitIndex">,
+    appliedIndex: LogIndex,
+    now: number,
+  ): void {
+    const { ledAt } = core;
+    if (ledAt === -Infinity) return;
+    this.#follow(null);
+    this.#prove(Math.min(ledAt, now), core.commitIndex, appliedIndex);
+  }
+
+  /** Records that the machine has applied all entries up to this index. */
+  applied(appliedIndex: LogIndex): void {
+    this.#proofs.reach(appliedIndex);
+    const { value } = this.#proofs;
+    // Keep the latest time, because heartbeats may arrive out of order.
+    if (value > (this.#currentAt ?? this.#floor)) this.#currentAt = value;
+  }
+
+  /**
+   * Discards all recorded times. The clock may have stood still while the host
+   * was suspended. The recorded times would then seem too recent (H117).
+   */
+  clockJumped(now: number): void {
+    this.#floor = now;
+    this.#proofs = new Milestones();
+    this.#currentAt = null;
+  }
+
+  /** Returns true if all entries known to be committed are applied. */
+  caughtUp(appliedIndex: LogIndex): boolean {
+    return this.#latest !== null && appliedIndex >= this.#knownCommit;
+  }
+
+  /**
+   * Returns how long this member's state may have been out of date, in
+   * milliseconds. Returns `null` if this is unknown.
+   */
+  staleMs(now: number): number | null {
+    return this.#currentAt === null ? null : now - this.#currentAt;
+  }
+
+  get #knownCommit(): LogIndex {
+    return Math.max(this.#earlierCommit, this.#latest?.commitIndex ?? 0);
+  }
+
+  /** Discards pending times if the leader is new. */
+  #follow(leader: Pick<Message, "from" | "term"> | null): void {
+    const known = this.#leader;
+    if (known?.from === leader?.from && known?.term === leader?.term) return;
+    this.#leader = leader;
+    this.#proofs = new Milestones();
+  }
+
+  /**
+   * Records that all writes acknowledged before `at` are in the log at or below
+   * the index `committed`.
+   */
+  #prove(at: number, committed: LogIndex, appliedIndex: LogIndex): void {
+    if (at <= this.#floor) return;
+    // The new value may replace a pending one. So first check whether a pending
+    // value has become valid.
+    this.applied(appliedIndex);
+    this.#proofs.add(committed, at);
+    this.applied(appliedIndex);
+  }
+}

@@ -1,0 +1,161 @@
+/**
+ * Decides which messages reach the core of a member. For example, the gate ignores
+ * the votes and acknowledgements of a member that has returned with an empty or old
+ * storage (H58, H80), and tells that member why.
+ *
+ * @module
+ */
+import type { Message, Removed } from "../../core/message.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
+import { isForwardable } from "../../rsm/command_codec.ts";
+import type { IgnoredReason } from "../../contracts/status.ts";
+import type { Envelope } from "../../contracts/transport.ts";
+import type { Sender } from "../engine/connections.ts";
+import { isVoteRequest } from "./conflicts.ts";
+import type { MemberContext } from "./context.ts";
+import { RaftError } from "../../contracts/errors.ts";
+
+/** Checks the messages to one member, and rejects their senders if necessary. */
+export class MessageGate {
+  readonly #context: MemberContext;
+  readonly #replacedAt = new Map<MemberId, number>();
+
+  constructor(context: MemberContext) {
+    this.#context = context;
+  }
+
+  /**
+   * Returns when a member last sent a message from another storage than the
+   * registered one, or `-Infinity` if it never did.
+   */
+  replacedAt(id: MemberId): number {
+    return this.#replacedAt.get(id) ?? -Infinity;
+  }
+
+  /**
+   * Called each time a member has rejected an append. If the member has lost
+   * entries that it had acknowledged, tells the member that the group no longer
+   * accepts it (H80).
+   *
+   * Such a member runs on an old copy of its data directory. The copy has the
+   * same id as the newer directory, so only the missing entries reveal it.
+   */
+  appendRejected(id: MemberId): void {
+    const { progress, term } = this.#context.core.status();
+    if (progress.find((one) => one.id === id)?.lostLog === true) {
+      this.#reject(id, this.#context.peers.addressOf(id), { term });
+    }
+  }
+
+  /**
+   * Checks a message to this member. Returns `null` if this member accepts the
+   * message, or else the reason to ignore it. Then also tells the sender the
+   * reason, if necessary.
+   */
+  admit(
+    sender: Sender,
+    envelope: Envelope,
+    now: number,
+  ): IgnoredReason | null {
+    const { peers } = this.#context;
+    const { message } = envelope;
+    const ignored = peers.admit(sender, envelope, now) ??
+      (this.#isForSecondProcess(message) ? "secondProcess" : null) ??
+      (this.#isAppendable(message) ? null : "unsupported");
+    if (ignored === "replacedDisk") this.#replacedAt.set(message.from, now);
+    if (ignored !== null) this.#ignored(sender, envelope, ignored);
+    return ignored;
+  }
+
+  /**
+   * Returns true if a notice rejects the data directory of another process. That
+   * process has, or had until recently, the id and the address of this member.
+   */
+  #isForSecondProcess(message: Message): boolean {
+    return message.type === "removed" && message.reason === "replacedDisk" &&
+      message.term === 0 &&
+      message.incarnation !== this.#context.engine.incarnation;
+  }
+
+  /** Returns false if this leader must not append the commands of a message. */
+  #isAppendable(message: Message): boolean {
+    return message.type !== "propose" || this.#context.core.role !== "leader" ||
+      message.commands.every((data) => isForwardable(data, message.from));
+  }
+
+  #ignored(
+    sender: Sender,
+    { message, origin }: Envelope,
+    reason: IgnoredReason,
+  ): void {
+    const { from } = message;
+    const notice = message.type === "removed" ? message.reason : undefined;
+    // A member that lost its disk may have created a separate group. It then
+    // reports `otherGroup`. Tell it that this group expects the old disk.
+    if (
+      reason === "replacedDisk" &&
+      (notice === undefined || notice === "otherGroup")
+    ) {
+      const incarnation = sender.incarnation ?? undefined;
+      this.#reject(from, sender.address, { incarnation });
+    }
+    // A member that tries to bootstrap gets no other messages, so it needs a
+    // response to know what is wrong.
+    const isMismatch = reason === "otherGroup" ||
+      isVoteRequest(message) && message.lastLogIndex === 0 &&
+        (reason === "otherMembers" || reason === "wrongReceiver");
+    if (isMismatch && notice === undefined) {
+      const hasData = this.#context.core.lastIndex > 0;
+      const own = hasData ? "otherGroup" : "otherMembers";
+      this.#reject(from, sender.address, { reason: own, origin });
+    }
+    const isMissed = reason === "foreignLeader" ||
+      reason === "otherGroup" && notice === "replacedDisk";
+    if (isMissed && this.#context.core.isAlone === true) {
+      this.#context.fail(otherClusterError(this.#context.group, from, sender));
+    }
+  }
+
+  /**
+   * Tells a member on another host that this group rejects it. Usually that
+   * member returned with another disk or with an old copy of its disk.
+   */
+  #reject(
+    to: MemberId,
+    address: string | undefined,
+    {
+      incarnation,
+      origin = this.#context.peers.origin,
+      reason = "replacedDisk",
+      term = 0,
+    }: Partial<
+      & Pick<Envelope, "origin">
+      & Pick<Removed, "incarnation" | "reason" | "term">
+    >,
+  ): void {
+    if (address === undefined) return;
+    const { core: { conf: { version }, id }, engine, group } = this.#context;
+    const head = { type: "removed", from: id, to, term } as const;
+    const message = { ...head, reason, version, incarnation };
+    engine.outbox.add(address, { group, origin, message });
+    this.#context.wake();
+  }
+}
+
+/**
+ * Returns the error for a member that is alone in its group, although
+ * another group with the same id lists this member. The member must not follow
+ * the leader of the other group: the two logs may match by chance, and the
+ * groups would be mixed (H87). The member must not continue alone either,
+ * because its data may be an old copy.
+ */
+function otherClusterError(
+  group: GroupId,
+  leader: MemberId,
+  { address }: { readonly address: string },
+): RaftError {
+  return new RaftError(
+    "identityMismatch",
+    `Member ${leader} at "${address}" leads a group with the number ${group} that contains this member, but the data here belongs to a separate group. To join the group of member ${leader}, start this member with \`join\` and an empty storage. If the data is an old copy, replace this member`,
+  );
+}

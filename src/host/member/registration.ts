@@ -1,0 +1,80 @@
+/**
+ * Records in the configuration what the leader learns about the members: the ids
+ * of their storages and their new addresses. With the registered storage ids, all
+ * members recognise a member that returns with an empty or old storage (see
+ * `message_gate.ts`).
+ *
+ * @module
+ */
+import type { ConfChangeStep, MemberId } from "../../core/types.ts";
+import type { MemberContext } from "./context.ts";
+
+/**
+ * Proposes to register the missing storage ids, or else the new addresses. Called
+ * at each tick of a leader that has committed an entry in its term.
+ */
+export function registerMembers(context: MemberContext): void {
+  const registrations = storageSteps(context);
+  const steps = registrations.length > 0
+    ? registrations
+    : addressSteps(context);
+  if (steps.length === 0) return;
+  // The core refuses this proposal during another change. The next tick then
+  // tries again. `force` is safe: all these members have sent messages from
+  // their new addresses, so no quorum is at risk, even if every member moved.
+  context.core.proposeConfChange({ transition: "simple", steps }, {
+    force: true,
+  });
+}
+
+/**
+ * Returns steps that register storage ids. Registers the storage of another
+ * member only if that member has acknowledged entries and has not lost any of
+ * them.
+ */
+function storageSteps(
+  { core, engine, peers }: MemberContext,
+): ConfChangeStep[] {
+  const { addresses, incarnations } = core.conf;
+  if (incarnations.length === addresses.length) return [];
+  const stepsFor = (
+    node: MemberId,
+    incarnation: string | null,
+  ): ConfChangeStep[] =>
+    incarnation === null || incarnations.some(({ id }) => id === node)
+      ? []
+      : [{ type: "bind", node, incarnation }];
+  const others = core.status().progress.flatMap(({ id, lostLog, matchIndex }) =>
+    id === core.id || matchIndex === 0 || lostLog
+      ? []
+      : stepsFor(id, peers.incarnationOf(id))
+  );
+  // Register this member only if another member is registered, or will be now.
+  // In a group with one member, nobody would check the storage id.
+  if (others.length === 0 && incarnations.length === 0) return [];
+  return [...stepsFor(core.id, engine.incarnation), ...others];
+}
+
+/**
+ * Returns steps for the new addresses of members that moved (H88). Leaves out
+ * a member if its new address still belongs to another member, which must
+ * move first.
+ */
+function addressSteps({ core, peers }: MemberContext): ConfChangeStep[] {
+  let moved = peers.movedMembers();
+  while (moved.length > 0) {
+    const places = new Map(
+      [...core.conf.addresses, ...moved].map((it) => [it.id, it.address]),
+    );
+    const free = moved.filter(({ id, address }) =>
+      [...places].every(([other, at]) => other === id || at !== address)
+    );
+    if (free.length === moved.length) break;
+    moved = free;
+  }
+  return moved.map(({ id, address }) => ({
+    type: "update",
+    node: id,
+    address,
+  }));
+}

@@ -1,0 +1,57 @@
+/**
+ * Why a member has stopped, and the errors that later calls get.
+ *
+ * @module
+ */
+import type { Removal } from "../../core/state/removal.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
+import {
+  isRaftError,
+  messageOf,
+  type ProposalOutcome,
+  RaftError,
+} from "../../contracts/errors.ts";
+import type { StopReason } from "../../contracts/status.ts";
+
+/** Returns the stop reason for an error that the member cannot recover from. */
+export function stopReasonOf(error: unknown): StopReason {
+  const message = messageOf(error);
+  return isRaftError(error)
+    ? { code: error.code, message, cause: error.cause, index: error.index }
+    : { code: "invariantBroken", message, cause: error };
+}
+
+/** Returns the error for calls to a member that is stopping or has stopped. */
+export function stopError(
+  { group, id }: { readonly group: GroupId; readonly id: MemberId },
+  reason: StopReason | null,
+  outcome: ProposalOutcome | undefined,
+): RaftError {
+  const who = `member ${id} of group ${group}`;
+  if (reason === null) {
+    return new RaftError(
+      "stopped",
+      `Cannot serve the call: ${who} is stopping`,
+      { outcome },
+    );
+  }
+  const { cause, code, index, message } = reason;
+  return new RaftError(
+    code,
+    `Cannot serve the call: ${who} has stopped: ${message}`,
+    { outcome, cause, index },
+  );
+}
+
+/** Returns the stop reason for a member that the group no longer accepts. */
+export function removalReason(
+  group: GroupId,
+  { reason, version }: Removal,
+): StopReason {
+  return {
+    code: reason,
+    message: reason === "removed"
+      ? `It was removed from group ${group} by version ${version} of the configuration. To use this machine again, start a new member with an empty directory`
+      : `Group ${group} knows this member by another data directory: this one lacks votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
+  };
+}

@@ -1,0 +1,122 @@
+/**
+ * Streams the data of snapshots and backups in slices, so that turns can run in
+ * between (H74), and reports the progress.
+ *
+ * @module
+ */
+import { noop } from "../../util/tasks.ts";
+import { unlessAborted } from "../../util/aborts.ts";
+import type { Clock } from "../../util/clock.ts";
+import { sleep } from "../../util/timers.ts";
+import type { MemberContext } from "../member/context.ts";
+import type { SnapshotProgress } from "../member/announcer.ts";
+
+/** Bytes to process before other work gets its turn. */
+const SLICE_BYTES = 128 << 10;
+/**
+ * Bytes added to the size of each chunk, because even a small chunk takes time.
+ */
+const CHUNK_OVERHEAD_BYTES = 1 << 10;
+
+/** Milliseconds to pause between two slices of background work. */
+const REST_MS = 1;
+
+/** How fast to read chunks. */
+export interface PaceOptions {
+  readonly clock: Clock;
+  /**
+   * When this signal aborts, reading stops immediately, even during a pause.
+   */
+  readonly signal: AbortSignal;
+  /**
+   * Bytes to process before other work gets its turn.
+   *
+   * @default {128 KiB}
+   */
+  readonly sliceBytes?: number | undefined;
+  /**
+   * Set this for background work. Reading then pauses between two slices. A
+   * proposal takes several rounds of the event loop on several members. Without
+   * the pauses, each of these rounds would also process a slice, and the
+   * proposal would take much longer.
+   *
+   * @default {false}
+   */
+  readonly inBackground?: boolean | undefined;
+}
+
+/**
+ * Yields the given chunks, but only one slice of them per macrotask.
+ *
+ * @throws The signal's reason.
+ */
+export async function* paced(
+  chunks: AsyncIterable<Uint8Array>,
+  options: PaceOptions,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const { signal, sliceBytes = SLICE_BYTES } = options;
+  const source = chunks[Symbol.asyncIterator]();
+  let isOver = false;
+  let bytes = 0;
+  try {
+    for (;;) {
+      const next = await unlessAborted(source.next(), signal);
+      if (next.done === true) {
+        isOver = true;
+        return;
+      }
+      yield next.value;
+      bytes += next.value.length + CHUNK_OVERHEAD_BYTES;
+      if (bytes < sliceBytes) continue;
+      bytes = 0;
+      await yieldTurn(options);
+    }
+  } finally {
+    // Do not wait for the source: it may hang.
+    if (!isOver) source.return?.().then(noop, noop);
+  }
+}
+
+/**
+ * Lets other work run.
+ *
+ * @throws The signal's reason.
+ */
+async function yieldTurn(
+  { clock, inBackground, signal }: PaceOptions,
+): Promise<void> {
+  if (inBackground !== true) return new Promise((go) => clock.schedule(go));
+  await sleep(REST_MS, { clock, signal });
+  signal.throwIfAborted();
+}
+
+/** Minimum time between two events of one snapshot, in milliseconds. */
+const REPORT_MS = 1_000;
+
+/**
+ * Yields the given chunks and reports the progress. A chunk counts when the
+ * reader asks for the next one. The last event follows the last chunk, and its
+ * `total` equals its `bytes`. If the chunks end with an error, there is no last
+ * event.
+ *
+ * @param start The event that describes the snapshot before the first chunk.
+ */
+export async function* measured(
+  chunks: AsyncIterable<Uint8Array>,
+  start: Omit<SnapshotProgress, "type">,
+  { announcer, clock }: Pick<MemberContext, "announcer" | "clock">,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const type = "snapshotProgress";
+  let { bytes } = start;
+  let reportedAt = clock.now();
+  for await (const chunk of chunks) {
+    const now = clock.now();
+    if (now - reportedAt >= REPORT_MS) {
+      reportedAt = now;
+      announcer.snapshotProgressed({ type, ...start, bytes });
+    }
+    yield chunk;
+    bytes += chunk.length;
+  }
+  announcer.snapshotProgressed({ type, ...start, bytes, total: bytes });
+}
