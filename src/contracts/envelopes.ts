@@ -11,32 +11,34 @@ import type { Envelope } from "./transport.ts";
 /** Bytes added to the payload size of each envelope and of each entry. */
 const OVERHEAD_BYTES = 32;
 
-/** Returns the approximate size of envelopes in bytes, to limit queues. */
-export function envelopesBytes(envelopes: readonly Envelope[]): number {
-  let bytes = 0;
-  for (const { message } of envelopes) {
-    bytes += OVERHEAD_BYTES;
-    if (message.type === "appendEntries") {
-      for (const entry of message.entries) {
-        bytes += OVERHEAD_BYTES;
-        if (entry.type === "command") bytes += entry.data.length;
-      }
-    } else if (message.type === "propose") {
-      for (const command of message.commands) bytes += command.length;
+/** Returns the approximate size of an envelope in bytes, to limit queues. */
+export function envelopeBytes({ message }: Envelope): number {
+  let bytes = OVERHEAD_BYTES;
+  if (message.type === "appendEntries") {
+    for (const entry of message.entries) {
+      bytes += OVERHEAD_BYTES;
+      if (entry.type === "command") bytes += entry.data.length;
     }
+  } else if (message.type === "propose") {
+    for (const command of message.commands) bytes += command.length;
   }
   return bytes;
 }
 
-/** Returns true if a message is a proposal or contains entries. */
-export function hasData({ message }: Envelope): boolean {
-  return message.type === "propose" ||
-    message.type === "appendEntries" && message.entries.length > 0;
+/** Returns the sum of {@linkcode envelopeBytes}. */
+export function envelopesBytes(envelopes: readonly Envelope[]): number {
+  let bytes = 0;
+  for (const envelope of envelopes) bytes += envelopeBytes(envelope);
+  return bytes;
 }
 
-/** Returns true if one of the messages is a proposal. */
-export function hasProposal(envelopes: readonly Envelope[]): boolean {
-  return envelopes.some(({ message }) => message.type === "propose");
+/**
+ * Returns true for an envelope of the smallest size that need not keep its
+ * order, such as a heartbeat or a vote.
+ */
+export function isUrgent(envelope: Envelope): boolean {
+  return envelope.isOrdered !== true &&
+    envelopeBytes(envelope) === OVERHEAD_BYTES;
 }
 
 /** Returns a copy that shares no bytes with the sender's envelope (H121). */

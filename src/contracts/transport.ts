@@ -44,6 +44,13 @@ export interface Envelope {
   readonly origin?: number | undefined;
   /** Missing if the sender's host sends the message directly. */
   readonly relay?: Relay | undefined;
+  /**
+   * Set by the sending host if it will not send the message again. A transport
+   * with several connections to a peer sends such envelopes on the connection
+   * whose state it reports, so that they keep their order and are not lost
+   * unnoticed. The flag need not be transmitted.
+   */
+  readonly isOrdered?: boolean | undefined;
   /** The message. */
   readonly message: Message;
 }
@@ -239,6 +246,9 @@ export interface Transport {
    * Maximum size of a command in a message, in bytes. Groups refuse a higher
    * `maxEntryBytes` or `maxAppendBytes`, because they could not replicate larger
    * commands. If the transport lacks this property, commands may have any size.
+   *
+   * The transport must leave room for the rest of the message, which includes
+   * 17 bytes that identify a forwarded command.
    */
   readonly maxCommandBytes?: number | undefined;
   /**
@@ -269,8 +279,8 @@ export interface Transport {
    * can reach the peer.
    *
    * @returns `true` if the frame was queued, `false` if it was dropped. The
-   * proposals in a dropped frame never arrive. Its messages without entries may
-   * still arrive.
+   * envelopes with `isOrdered` in a dropped frame never arrive. Its other
+   * envelopes may still arrive.
    */
   send(address: string, envelopes: readonly Envelope[]): boolean;
   /**

@@ -233,6 +233,11 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     await whileLeading(this, work, options.signal);
   }
 
+  /** For {@linkcode whileLeading}, also on another thread. */
+  isStopping(): boolean {
+    return this.#member.phase !== "running";
+  }
+
   /** Also works while the member is stopping. */
   async transferLeadership(
     to?: MemberId,

@@ -204,6 +204,12 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     await whileLeading(this, work, options.signal);
   }
 
+  /** For {@linkcode whileLeading}. */
+  isStopping(): Promise<boolean> {
+    // The call fails only if the member or its thread has ended.
+    return this.call<boolean>("isStopping", []).catch(() => true);
+  }
+
   transferLeadership(to?: MemberId, options?: WaitOptions): Promise<void> {
     return this.call("transferLeadership", [to], options);
   }

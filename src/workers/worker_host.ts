@@ -11,7 +11,7 @@ import { copyEnvelope } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
 import { systemClock } from "../util/clock.ts";
-import { Outbox } from "../host/engine/connections.ts";
+import { Outbox } from "../host/engine/outbox.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { startReloadable } from "../host/hot_reload.ts";
 import type { RaftHostOptions } from "../host/options.ts";

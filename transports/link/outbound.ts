@@ -5,11 +5,7 @@
  * @module
  */
 import { CborWriter } from "../../src/codec/cbor_writer.ts";
-import {
-  envelopesBytes,
-  hasData,
-  hasProposal,
-} from "../../src/contracts/envelopes.ts";
+import { envelopesBytes, isUrgent } from "../../src/contracts/envelopes.ts";
 import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
 import {
   encodeControlFrame,
@@ -24,8 +20,10 @@ import { sleep, Ticker } from "../../src/util/timers.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import type { Envelope, PeerState } from "../../src/contracts/transport.ts";
 
-/** Maximum number of queued frames for a disconnected peer. */
+/** Maximum number of queued frames for a peer that is known to be down. */
 const MAX_WAITING_FRAMES = 16;
+/** Maximum number of queued frames during the first attempt to connect. */
+const MAX_FIRST_FRAMES = 1_024;
 /**
  * If `send` was not called for this many milliseconds, the link stops dialling
  * an unreachable peer.
@@ -124,8 +122,11 @@ export class OutboundLink {
   /** Frames that wait for a connection, the oldest first. */
   #waiting: (readonly Envelope[])[] = [];
   #waitingBytes = 0;
-  /** Answers to proposals from dropped frames. The link sends them first. */
-  #answers: readonly Envelope[] = [];
+  /**
+   * True until the link has told the host whether it can reach the peer. The host
+   * assumes so, and therefore the link drops no frame that it has accepted.
+   */
+  #isUntried: boolean;
   /** Encoded frames for the next write. */
   readonly #out = new CborWriter();
   /** The buffer of an earlier write. Using it again is cheaper than a new one. */
@@ -180,6 +181,7 @@ export class OutboundLink {
     this.#address = address;
     this.#context = context;
     this.#role = role;
+    this.#isUntried = role === "main";
     const { minBackoffMs, maxBackoffMs, maxQueueBytes, random } =
       context.config;
     this.#maxQueueBytes = role === "main"
@@ -249,25 +251,25 @@ export class OutboundLink {
     this.#closing.abort();
     this.#attempt.abort();
     this.#second?.close();
-    this.#waiting = [];
+    this.#dropWaiting();
     this.#channel?.destroy();
     this.#pause?.abort();
   }
 
   /**
-   * Sends messages while the connection is stalled. Messages without data never
-   * wait, whatever their number.
+   * Sends messages while the connection is stalled. Urgent messages never wait,
+   * whatever their number.
    *
-   * @returns Whether the messages with data were queued, if there are any. If
-   * the result depended on the others too, the host could repeat a proposal
-   * that was queued.
+   * @returns Whether the other messages were queued, if there are any. If the
+   * result depended on the urgent ones too, an ordered message could arrive
+   * although the link has reported it as dropped.
    */
   #sendPastStall(envelopes: readonly Envelope[]): boolean {
     if (mayOvertake(envelopes)) return this.#overtake(envelopes);
-    const small = envelopes.filter((envelope) => !hasData(envelope));
-    const isQueued = small.length === 0 || this.#overtake(small);
-    if (small.length === envelopes.length) return isQueued;
-    const rest = envelopes.filter(hasData);
+    const urgent = envelopes.filter(isUrgent);
+    const isQueued = urgent.length === 0 || this.#overtake(urgent);
+    if (urgent.length === envelopes.length) return isQueued;
+    const rest = envelopes.filter((envelope) => !isUrgent(envelope));
     return mayOvertake(rest) ? this.#overtake(rest) : this.#sendInOrder(rest);
   }
 
@@ -306,35 +308,26 @@ export class OutboundLink {
     const bytes = envelopesBytes(envelopes);
     if (bytes > this.#maxQueueBytes) return false;
     this.#want();
+    const isFull = this.#waiting.length >= MAX_FIRST_FRAMES ||
+      this.#waitingBytes + bytes > this.#maxQueueBytes;
+    if (this.#isUntried && isFull) return false;
     // An empty frame only asks for a connection, so it must not replace another
     // frame.
     if (envelopes.length > 0 || this.#waiting.length === 0) {
       this.#waiting.push(envelopes);
       this.#waitingBytes += bytes;
     }
-    let isQueued = true;
+    // Keep the newest frames, the most useful ones after a reconnect (H126).
+    const maxCount = this.#isUntried ? MAX_FIRST_FRAMES : MAX_WAITING_FRAMES;
     while (
-      this.#waiting.length > MAX_WAITING_FRAMES ||
+      this.#waiting.length > maxCount ||
       this.#waitingBytes > this.#maxQueueBytes
-    ) {
-      // Keep the newest frames, the most useful ones after a reconnect (H126).
-      // Also keep frames with proposals, because the outcome of a dropped
-      // proposal would be unknown. If all frames have one, drop the new frame.
-      const at = this.#waiting.findIndex((frame) => !hasProposal(frame));
-      for (const dropped of this.#waiting.splice(at, 1)) {
-        this.#waitingBytes -= envelopesBytes(dropped);
-        if (dropped === envelopes) isQueued = false;
-        const answers = dropped.filter(({ message }) =>
-          message.type === "proposeResponse"
-        );
-        this.#answers = [...this.#answers, ...answers].slice(-1_024);
-      }
-    }
+    ) this.#waitingBytes -= envelopesBytes(this.#waiting.shift() ?? []);
     if (!this.#running) {
       this.#running = true;
       this.#context.tasks.start(this.#run());
     }
-    return isQueued;
+    return true;
   }
 
   /**
@@ -378,8 +371,7 @@ export class OutboundLink {
       });
     }
     this.#running = false;
-    this.#waiting = [];
-    this.#waitingBytes = 0;
+    this.#dropWaiting();
     this.#second?.close();
     this.#context.gaveUp(this.#address, this);
   }
@@ -414,7 +406,9 @@ export class OutboundLink {
       const reason = messageOf(error);
       const isRejected = error instanceof RejectedError || isRaftError(error);
       const refused = error instanceof DialError && error.refused;
-      this.#dropProposals();
+      // The host now gives up on the messages that it has sent so far. If they
+      // arrived much later, they could overwrite newer data.
+      if (this.#isUntried) this.#dropWaiting();
       this.#tell(
         isRejected
           ? { type: "rejected", reason }
@@ -424,14 +418,9 @@ export class OutboundLink {
     }
   }
 
-  /**
-   * Drops all waiting proposals. The host now learns that the peer is
-   * unreachable, and rejects or repeats the proposals itself. If the link sent
-   * them later, they could overwrite newer data.
-   */
-  #dropProposals(): void {
-    this.#waiting = this.#waiting.filter((frame) => !hasProposal(frame));
-    this.#waitingBytes = envelopesBytes(this.#waiting.flat());
+  #dropWaiting(): void {
+    this.#waiting = [];
+    this.#waitingBytes = 0;
   }
 
   /** Serves an open connection until it ends. */
@@ -497,13 +486,10 @@ export class OutboundLink {
   }
 
   #sendWaiting(): void {
-    const answers = this.#answers.length > 0 ? [this.#answers] : [];
-    for (const envelopes of [...answers, ...this.#waiting]) {
+    for (const envelopes of this.#waiting) {
       writeFrames(this.#out, envelopes, this.#context.config);
     }
-    this.#answers = [];
-    this.#waiting = [];
-    this.#waitingBytes = 0;
+    this.#dropWaiting();
     this.#flush();
   }
 
@@ -585,15 +571,13 @@ export class OutboundLink {
   }
 
   #tell(state: PeerState): void {
+    this.#isUntried = false;
     if (this.#role === "main") this.#context.peerState(this.#address, state);
   }
 }
 
-/**
- * Returns true if a frame must not wait for a stalled connection. Proposals
- * always wait, so that they arrive in the order of the calls.
- */
+/** Returns true if a frame need not wait for a stalled connection. */
 function mayOvertake(envelopes: readonly Envelope[]): boolean {
   return envelopesBytes(envelopes) <= MAX_OVERTAKING_BYTES &&
-    !hasProposal(envelopes);
+    !envelopes.some(({ isOrdered }) => isOrdered);
 }

@@ -17,10 +17,14 @@ import type { GroupEvent } from "../../contracts/status.ts";
  */
 export type LeaderWork = (signal: AbortSignal, term: Term) => unknown;
 
-/** The methods of `RaftGroup` that {@linkcode whileLeading} uses. */
+/** What {@linkcode whileLeading} needs of a local or a remote group. */
 export interface LeadingGroup {
   events(options: { readonly signal: AbortSignal }): AsyncIterable<GroupEvent>;
-  proposeAll(commands: readonly never[]): Promise<unknown>;
+  /**
+   * True if the member refuses calls because it stops or has stopped. The events
+   * may not have reported this yet.
+   */
+  isStopping(): boolean | Promise<boolean>;
 }
 
 /** See `RaftGroup.whileLeading`. */
@@ -48,7 +52,7 @@ export async function whileLeading(
       // If the member stops, its calls can fail before `lost` is aborted. But
       // the error can also come from another group.
       if (lost.aborted || end.signal.aborted) return;
-      if (isRaftError(error, "stopped") && await isStopping(group)) return;
+      if (isRaftError(error, "stopped") && await group.isStopping()) return;
       errors = [error];
       failed.abort();
     }
@@ -69,12 +73,4 @@ export async function whileLeading(
   await running;
   end.release();
   if (errors.length > 0) throw errors[0];
-}
-
-async function isStopping(group: LeadingGroup): Promise<boolean> {
-  // Without commands, this call only checks that the member accepts calls.
-  return await group.proposeAll([]).then(
-    () => false,
-    (error) => isRaftError(error, "stopped"),
-  );
 }

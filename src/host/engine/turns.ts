@@ -26,12 +26,9 @@ import { BulkLane } from "./bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
 import { LeaseGuard } from "./lease_guard.ts";
 import { Ticker } from "../../util/timers.ts";
-import {
-  Connections,
-  Outbox,
-  type RelayPeers,
-  type Sender,
-} from "./connections.ts";
+import { Connections } from "./connections.ts";
+import { Outbox } from "./outbox.ts";
+import type { RelayPeers, Sender } from "./relay.ts";
 import { EventStream } from "./event_stream.ts";
 import { WritePipeline } from "./write_pipeline.ts";
 import { Tasks } from "../../util/tasks.ts";
@@ -400,7 +397,10 @@ export class HostEngine implements TransportHandler {
     const sender = { address, incarnation };
     const member = this.#members.get(group);
     if (member !== undefined) {
-      const origin = await this.connections.snapshotOrigin(sender, transfer);
+      const origin = await this.connections.relay.snapshotSenderOf(
+        sender,
+        transfer,
+      );
       if (origin !== null) await member.receiveSnapshot(origin, transfer);
       return;
     }
@@ -428,7 +428,7 @@ export class HostEngine implements TransportHandler {
     this.#tick(now);
     this.#collect(now);
     this.outbox.flush();
-    this.connections.flush();
+    this.connections.relay.flush();
     this.pipeline.flush();
     this.#apply(now);
   }
@@ -442,10 +442,10 @@ export class HostEngine implements TransportHandler {
         const member = this.#members.get(envelope.group);
         if (member === undefined) {
           const { group, message } = envelope;
-          // This host cannot pass on messages of an unknown group. `originOf`
+          // This host cannot pass on messages of an unknown group. `senderOf`
           // tells the sender if the message was for another host and is not a
           // proposal.
-          this.connections.originOf(sender, envelope);
+          this.connections.relay.senderOf(sender, envelope);
           this.ignored(sender, group, message.from, "unknownGroup");
         } else this.#receive(member, sender, envelope, now);
       }
@@ -459,7 +459,7 @@ export class HostEngine implements TransportHandler {
     now: number,
   ): void {
     try {
-      const origin = this.connections.originOf(sender, envelope);
+      const origin = this.connections.relay.senderOf(sender, envelope);
       if (origin === null) return;
       const ignored = typeof origin === "string"
         ? origin

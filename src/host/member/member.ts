@@ -30,7 +30,7 @@ import type { Proposals } from "../calls/proposals.ts";
 import type { Reads } from "../calls/reads.ts";
 import type { Transfers } from "../calls/transfers.ts";
 import { requestNumberBase } from "../../util/random.ts";
-import type { Sender } from "../engine/connections.ts";
+import type { Sender } from "../engine/relay.ts";
 import { Durability } from "./durability.ts";
 import { startLoad } from "./loads.ts";
 import { noop } from "../../util/tasks.ts";

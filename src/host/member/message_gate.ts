@@ -10,7 +10,7 @@ import type { GroupId, MemberId } from "../../core/types.ts";
 import { isForwardable } from "../../rsm/command_codec.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
-import type { Sender } from "../engine/connections.ts";
+import type { Sender } from "../engine/relay.ts";
 import { isVoteRequest } from "./conflicts.ts";
 import type { MemberContext } from "./context.ts";
 import { RaftError } from "../../contracts/errors.ts";

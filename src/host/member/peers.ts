@@ -16,7 +16,7 @@ import type {
 } from "../../core/types.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
-import type { Sender } from "../engine/connections.ts";
+import type { Sender } from "../engine/relay.ts";
 import { conflictOf, Conflicts, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
 import type { ReceivedRequests } from "./received_requests.ts";

@@ -264,7 +264,7 @@ describe("Connections", () => {
     return { clock, connections, dropped };
   }
 
-  it("uses another host if the first host does not support relays", () => {
+  it("uses another host if the queue for the first host is full", () => {
     const sent: string[] = [];
     const { connections, dropped } = newConnections((address, envelopes) => {
       const isRelayed = envelopes.some(({ relay }) => relay !== undefined);
@@ -359,7 +359,11 @@ describe("Connections", () => {
       commands: [],
       change: null,
     } as const;
-    connections.send("c:1", [...frame, { group: 1, message: proposal }]);
+    connections.send("c:1", [...frame, {
+      group: 1,
+      isOrdered: true,
+      message: proposal,
+    }]);
     assertEquals(sent, ["timeoutNow c:1", "propose b:1"]);
   });
 
@@ -370,7 +374,8 @@ describe("Connections", () => {
     for (const type of ["to", "back"] as const) {
       const relay = { type, address: "stranger:1" };
       await assertRejects(
-        () => connections.snapshotOrigin(sender, { ...transfer, relay }),
+        () =>
+          connections.relay.snapshotSenderOf(sender, { ...transfer, relay }),
         RaftError,
         "wrongReceiver",
       );

@@ -6,7 +6,7 @@ import {
   HostEngine,
   type Participant,
 } from "../../../src/host/engine/turns.ts";
-import { Outbox } from "../../../src/host/engine/connections.ts";
+import { Outbox } from "../../../src/host/engine/outbox.ts";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import type { GroupWrite } from "../../../src/contracts/storage.ts";
 import type { Envelope } from "../../../src/contracts/transport.ts";

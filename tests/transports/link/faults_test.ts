@@ -316,7 +316,7 @@ describe("a peer", () => {
     assertEquals(to.received.length, 1 + messages.length);
   });
 
-  it("gets all answers to its proposals, although the connection takes a long time to open (H104)", async () => {
+  it("gets all messages, although the first connection takes a long time to open (H104)", async () => {
     const { network, from, to } = await pair();
     network.weather = "distant";
     let requestId = 0;

@@ -4,6 +4,7 @@
 import { memoryUsage } from "node:process";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { REQUEST_HEADER_BYTES } from "../../../src/core/message.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Envelope } from "../../../src/contracts/transport.ts";
 import {
@@ -177,30 +178,16 @@ describe("LinkTransport", () => {
     assert(dialCount >= 40, `${dialCount}`);
   });
 
-  it("keeps accepted proposals while it connects, but drops them if it cannot connect", async () => {
-    const group = 1;
-    const header = { from: 1, to: 2, term: 1 } as const;
-    const propose: Envelope = {
-      group,
-      message: {
-        ...header,
-        ...{ type: "propose", requestId: 1, commands: [], change: null },
-      },
-    };
-    const other: Envelope = {
-      group,
-      message: { ...header, type: "timeoutNow" },
-    };
-    const send = (envelope: Envelope) => transport.send("b:1", [envelope]);
-    const accepted = Array.from({ length: 20 }, () => send(propose));
-    assertEquals(accepted.filter(Boolean).length, 16);
-    assertEquals(send(other), false);
-    // Other messages make room for proposals.
-    for (let count = 0; count < 20; count++) transport.send("c:1", [other]);
-    assertEquals(transport.send("c:1", [propose]), true);
-    // The attempts to connect fail.
+  it("refuses frames instead of dropping them, until it has reported that it cannot connect", async () => {
+    const message = { type: "timeoutNow", from: 1, to: 2, term: 1 } as const;
+    const frame: readonly Envelope[] = [{ group: 1, message }];
+    const countAccepted = () =>
+      Array.from({ length: 2_000 }, () => transport.send("b:1", frame))
+        .filter(Boolean).length;
+    assertEquals(countAccepted(), 1_024);
+    // The attempt to connect fails. From now on, old frames make room.
     await microtasks();
-    assertEquals(send(other), true);
+    assertEquals(countAccepted(), 2_000);
   });
 
   it("dials an address at most 12 times for one message (H126)", async () => {
@@ -378,7 +365,7 @@ describe("the options of a network transport", () => {
       incarnation: "0".repeat(32),
     } as const;
     const index = Number.MAX_SAFE_INTEGER;
-    const data = new Uint8Array(maxCommandBytes);
+    const data = new Uint8Array(maxCommandBytes + REQUEST_HEADER_BYTES);
     const envelope = {
       group: index,
       origin: 2 ** 32 - 1,

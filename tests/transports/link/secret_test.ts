@@ -64,14 +64,12 @@ async function host(
 }
 
 /**
- * Returns a proposal, because proposals arrive in order. If the machine pauses,
- * a host may send messages of other types on a second connection. Then these
- * messages can arrive in another order.
+ * Returns an ordered message. If the process pauses, a host may send other
+ * messages on a second connection, where they can overtake earlier ones.
  */
 function messageOf(term: number): Parameters<Host["transport"]["send"]>[1] {
-  const content = { requestId: 1, commands: [], change: null } as const;
-  const header = { from: 1, to: 2, term };
-  return [{ group: 1, message: { type: "propose", ...header, ...content } }];
+  const message = { type: "timeoutNow", from: 1, to: 2, term } as const;
+  return [{ group: 1, isOrdered: true, message }];
 }
 
 function termsOf(host: Host): number[] {

@@ -5,7 +5,7 @@
  * @module
  */
 import type { MemberId } from "../../../src/core/types.ts";
-import { hasData } from "../../../src/contracts/envelopes.ts";
+import { isUrgent } from "../../../src/contracts/envelopes.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import {
   type MarkCounter,
@@ -62,7 +62,7 @@ const SMALL_QUEUES: LinkOptions = {
   keepaliveMs: 1_000,
   maxMissedPings: 8,
 };
-/** Maximum number of frames that wait for a peer that is not connected. */
+/** Maximum number of frames that wait for a peer that is known to be down. */
 const MAX_WAITING_FRAMES = 16;
 
 /** Connects the hosts of a run with `transports/link`. */
@@ -289,6 +289,8 @@ function channelOf(stream: ByteStream, other: MemberId): ByteChannel {
 interface Queue {
   frames: (readonly Envelope[])[];
   isConnected: boolean;
+  /** True until the transport has reported a state for the address. */
+  isUntried: boolean;
 }
 
 /** Frames that a process has not written yet, by the receiver's address. */
@@ -298,7 +300,7 @@ class Queues {
   at(address: string): Queue {
     let queue = this.#queues.get(address);
     if (queue === undefined) {
-      queue = { frames: [], isConnected: false };
+      queue = { frames: [], isConnected: false, isUntried: true };
       this.#queues.set(address, queue);
     }
     return queue;
@@ -399,10 +401,11 @@ class WatchedTransport implements Transport {
       if (!this.#isClosed) this.#marks.hit("sendQueueFull");
     }
     const isTooLong = queue.frames.length > MAX_WAITING_FRAMES;
-    if (!queue.isConnected && isTooLong) queue.frames.shift();
+    const isDown = !queue.isConnected && !queue.isUntried;
+    if (isDown && isTooLong) queue.frames.shift();
     for (const envelope of envelopes) {
       // The transport may send the other messages of a refused frame.
-      if (!isQueued && hasData(envelope)) continue;
+      if (!isQueued && !isUrgent(envelope)) continue;
       const { message, relay } = envelope;
       if (relay === undefined || relay.type === "to") {
         parts.onSend(message.from, envelope);
@@ -461,6 +464,8 @@ class WatchedTransport implements Transport {
     const queue = this.#queues.at(address);
     const wasConnected = queue.isConnected;
     queue.isConnected = state.type === "connected";
+    if (queue.isUntried && !queue.isConnected) queue.frames = [];
+    queue.isUntried = false;
     if (!wasConnected || state.type !== "unreachable") return;
     // The transport drops waiting frames together with the connection.
     if (queue.frames.length > 0) this.#marks.hit("connectionLostWithQueue");
