@@ -262,7 +262,7 @@ const LAYOUTS: {
   installSnapshot: [9, { snapshot }],
   timeoutNow: [10, {}],
   transferLeadership: [11, { target: id }],
-  propose: [12, { requestId: natural, commands, change }],
+  propose: [12, { requestId: natural, leaderTerm: optional, commands, change }],
   proposeResponse: [13, {
     requestId: natural,
     dropped: nullable(choice([

@@ -225,6 +225,12 @@ export interface Propose extends MessageHeader {
    */
   readonly requestId: number;
   /**
+   * The only term in which the receiver may append the proposal. Once an entry
+   * of a later term is committed, the sender can then tell from the log whether
+   * the proposal was committed. Absent if the sender wants no response.
+   */
+  readonly leaderTerm?: Term | undefined;
+  /**
    * The commands. Either all or none are appended. Empty for a membership
    * change.
    */
@@ -232,6 +238,12 @@ export interface Propose extends MessageHeader {
   /** The membership change; `null` for commands. */
   readonly change: ProposedChange | null;
 }
+
+/**
+ * Bytes by which the first command of a {@linkcode Propose} with a request id may
+ * exceed `maxEntryBytes`. Hosts use them to put the request id into the entry.
+ */
+export const REQUEST_HEADER_BYTES = 17;
 
 /** Why a proposal was refused. A refused proposal is never appended later. */
 export type DropReason =

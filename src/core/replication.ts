@@ -33,10 +33,14 @@ import {
  * all or none are appended.
  *
  * @returns The first entry, or the reason why nothing was appended.
+ *
+ * @param headerBytes Bytes of the first command that do not count toward
+ * `maxEntryBytes`.
  */
 export function appendProposal(
   raft: Raft,
   commands: readonly Uint8Array[],
+  headerBytes = 0,
 ): EntryId | DropReason {
   const { config } = raft;
   if (raft.transferTarget !== null || isHandingOver(raft)) {
@@ -44,8 +48,10 @@ export function appendProposal(
   }
   if (!raft.tracker.progress.has(raft.id)) return "notMember";
   let bytes = 0;
+  let maxBytes = config.maxEntryBytes + headerBytes;
   for (const command of commands) {
-    if (command.length > config.maxEntryBytes) return "tooLarge";
+    if (command.length > maxBytes) return "tooLarge";
+    maxBytes = config.maxEntryBytes;
     bytes += command.length;
   }
   // If all entries are committed, accept a proposal of any size. Otherwise, a

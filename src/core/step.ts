@@ -18,15 +18,16 @@ import {
   proposeForwardedChange,
   restoreSnapshot,
 } from "./membership.ts";
-import type {
-  DropReason,
-  Heartbeat,
-  InstallSnapshot,
-  Message,
-  Propose,
-  RequestPreVote,
-  RequestVote,
-  StepResult,
+import {
+  type DropReason,
+  type Heartbeat,
+  type InstallSnapshot,
+  type Message,
+  type Propose,
+  REQUEST_HEADER_BYTES,
+  type RequestPreVote,
+  type RequestVote,
+  type StepResult,
 } from "./message.ts";
 import { takePriority } from "./priority.ts";
 import { handleQuiesce, isWaking, wake } from "./quiesce.ts";
@@ -493,15 +494,20 @@ export function submit(raft: Raft, proposal: Proposal): ProposeOutcome {
     to: leader,
     term: 0,
     ...proposal,
+    ...(proposal.requestId === 0 ? {} : { leaderTerm: raft.term }),
   });
   return { type: "forwarded", to: leader };
 }
 
 /** Appends or refuses a proposal that another member forwarded to this leader. */
 function takeForwarded(raft: Raft, message: Propose): StepResult {
-  const { change, commands } = message;
+  const { change, commands, leaderTerm = raft.term, requestId } = message;
+  // The sender may have seen an entry of this term and proposed it all again.
+  if (leaderTerm !== raft.term) {
+    return answerProposal(raft, message, "notLeader");
+  }
   const outcome = change === null
-    ? appendProposal(raft, commands)
+    ? appendProposal(raft, commands, requestId === 0 ? 0 : REQUEST_HEADER_BYTES)
     : proposeForwardedChange(raft, change);
   return answerProposal(raft, message, outcome);
 }

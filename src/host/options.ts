@@ -292,8 +292,7 @@ export interface ProposeOptions extends WaitOptions {
    * the function once for each command, in order.
    *
    * If a follower forwards the command, it calls the function when the leader's
-   * response arrives. If the response is lost, the function is not called, and
-   * the proposal rejects with the outcome `unknown`.
+   * response arrives, or at the latest when it applies the command.
    *
    * If the function throws an error, the proposal rejects with this error,
    * after the command was applied or has failed. The proposal does not wait for

@@ -8,6 +8,9 @@
  * - `[client, sequence, command]`: the same, as written by earlier versions.
  * - `[type, content]`: a {@linkcode ControlEntry}, which is not a command.
  *
+ * In a forwarded entry, the header of `src/codec/request_header.ts` may precede
+ * the array.
+ *
  * All other lengths are refused, so a later version can define a new form with
  * another length. A member that does not know the form then stops instead of
  * misreading it. `tests/rsm/command_codec_test.ts` checks the exact bytes.
@@ -20,6 +23,10 @@ import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import type { MemberId } from "../core/types.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/option_checks.ts";
+import {
+  requestHeaderOf,
+  withoutRequestHeader,
+} from "../codec/request_header.ts";
 import { Slab, type SlabSizes } from "../codec/slab.ts";
 import {
   type ControlEntry,
@@ -118,8 +125,9 @@ export class CommandCodec<C> {
    * @throws {Error} If the entry is malformed.
    */
   decode(data: Uint8Array): DecodedEntry {
+    const { buffer, byteOffset, length } = withoutRequestHeader(data);
     // The parts of a `Buffer` would be `Buffer`s too.
-    const bytes = new Uint8Array(data.buffer, data.byteOffset, data.length);
+    const bytes = new Uint8Array(buffer, byteOffset, length);
     const array = this.#isSharing ? decodeCbor(bytes) : decodeOwnCbor(bytes);
     return partsOf(array);
   }
@@ -132,7 +140,7 @@ export class CommandCodec<C> {
  * @throws The errors of {@linkcode CommandCodec.decode}.
  */
 export function decodeEntry(data: Uint8Array): DecodedEntry {
-  return partsOf(decodeCbor(data));
+  return partsOf(decodeCbor(withoutRequestHeader(data)));
 }
 
 /** Splits the decoded array of an entry into its parts. */
@@ -170,8 +178,10 @@ function partsOf(array: unknown): DecodedEntry {
  * of the sender may accept more than the schema of the leader.
  */
 export function isForwardable(data: Uint8Array, from: MemberId): boolean {
+  // Another member would take the entry for one of its own requests.
+  if ((requestHeaderOf(data)?.member ?? from) !== from) return false;
   try {
-    const { control } = partsOf(decodeCbor(data));
+    const { control } = decodeEntry(data);
     // A member reports only the checksum of its own state. Only leaders propose
     // to activate features.
     return control?.type === "checksum"

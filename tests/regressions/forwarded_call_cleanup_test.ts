@@ -1,7 +1,6 @@
 /**
  * Symptom: the answer to one forwarded proposal was lost. The follower then
- * kept this proposal and the results of the latest 8 192 applied entries until
- * the leader changed.
+ * kept this proposal until the leader changed.
  *
  * Cause: a forwarded call was removed only after its answer or after an entry
  * of a later term. The call stayed in memory even if all its callers had
@@ -19,6 +18,7 @@ import { memberContext } from "../host/support/member_context.ts";
 it("a forwarded call is removed when all its callers have timed out", async () => {
   const core: Partial<RawNode> = {
     wake: () => {},
+    id: 1,
     role: "follower",
     leader: 2,
     term: 1,

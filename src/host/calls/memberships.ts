@@ -34,7 +34,7 @@ import {
   PendingCalls,
   type StopError,
 } from "./pending_call.ts";
-import { isPassing } from "./proposal.ts";
+import { isTransient } from "./proposal_errors.ts";
 import type { MemberContext } from "../member/context.ts";
 import type { Proposals } from "./proposals.ts";
 
@@ -450,7 +450,7 @@ export class Memberships {
       conf.votersOutgoing.length > 0 && !conf.autoLeave;
     // `conflict` is temporary too, because this member will soon apply the
     // leader's newer configuration.
-    const isTemporary = isPassing(reason) || reason === "conflict";
+    const isTemporary = isTransient(reason) || reason === "conflict";
     if (isTemporary && !isHeld) return;
     // The change was valid when the new voters were added as learners. If the
     // leader refuses it now, one of the new voters belongs to another group.

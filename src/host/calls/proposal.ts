@@ -1,51 +1,15 @@
 /**
- * A proposal of a member with its stages, limits and errors, and batches of
- * proposals.
+ * One proposal of a member with its stages, and how it reports its progress and
+ * its result to the caller.
  *
  * @module
  */
-import type { DropReason } from "../../core/message.ts";
-import type { EntryId, LogIndex, MemberId, Term } from "../../core/types.ts";
-import {
-  isRaftError,
-  RaftError,
-  type RaftErrorCode,
-} from "../../contracts/errors.ts";
+import type { EntryId, LogIndex, Term } from "../../core/types.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
 import type { Committed, ProposeOptions } from "../options.ts";
 import { type ForwardableWait, PendingCall } from "./pending_call.ts";
 
-/** Largest number of commands passed to the core in one call. */
-const MAX_CHUNK_COUNT = 1_024;
-/**
- * Largest total size of the commands passed to the core in one call. A single
- * command always fits.
- */
-const MAX_CHUNK_BYTES = 1 << 20;
-/**
- * Bytes that each command needs in a message in addition to its size. The
- * limit `maxMessageBytes` already leaves room for one command's head.
- */
-const COMMAND_HEAD_BYTES = 5;
-/**
- * Largest number of bytes that a leader appends for one storage write. All
- * groups of a host share the write, so a large write of one group delays the
- * other groups. Commands that arrive during a write are added to the next one,
- * so the limit does not leave the disk idle.
- */
-export const MAX_WRITE_BYTES: number = 2 << 20;
-/**
- * Bytes that count toward the limit of a storage write for each command, in
- * addition to its size. This also limits the number of short commands in one
- * write.
- */
-const COMMAND_COST_BYTES = 1_024;
-/**
- * A large command delays the other groups for longer than a short one. The
- * limit of unapplied commands therefore counts this many bytes as one
- * additional command.
- */
-export const BYTES_PER_COMMAND = 20_000;
 /** Replaces the data of settled proposals. */
 export const NO_BYTES: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 
@@ -78,7 +42,7 @@ export const RESEND_MS = 2_000;
 export class Proposal<R> extends PendingCall<Committed<R>> {
   /**
    * - `queued`: not sent yet. See `hasCopies`.
-   * - `forwarded`: sent to the leader, which has not responded.
+   * - `forwarded`: sent to the leader. Its index is not known yet.
    * - `appended`: in the log of the leader of `term`, at `index`.
    * - `applied`: the entry at `index` was applied. It may contain another
    *   command.
@@ -105,12 +69,12 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
    * Another proposal that was appended at the same index in another term
    * (H105).
    */
-  sibling: Proposal<R> | null = null;
+  nextWaiter: Proposal<R> | null = null;
   /**
    * All proposals that must be passed to the core in the same call, oldest
    * first and including this one. `null` if this proposal is independent.
    */
-  unit: readonly Proposal<R>[] | null = null;
+  atomicBatch: readonly Proposal<R>[] | null = null;
   /**
    * Tells the caller where the leader has appended the command. `null` if the
    * caller did not ask for this.
@@ -136,40 +100,6 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   get isNotAppended(): boolean {
     return this.stage === "queued" && !this.hasCopies;
   }
-}
-
-/**
- * Returns true if a chunk has no room for a proposal. If the proposal belongs
- * to a `unit`, the chunk needs room for the whole unit.
- */
-export function isFull<R>(
-  chunk: readonly Proposal<R>[],
-  bytes: number,
-  { bytes: own, unit }: Proposal<R>,
-  { maxMessageBytes }: ProposalLimits,
-): boolean {
-  if (chunk.length === 0) return false;
-  const count = chunk.length + (unit?.length ?? 1);
-  let total = bytes;
-  if (unit === null) total += own;
-  else for (const proposal of unit) total += proposal.bytes;
-  return count > MAX_CHUNK_COUNT || total > MAX_CHUNK_BYTES ||
-    messageBytes({ bytes: total, count }) > maxMessageBytes;
-}
-
-/** Returns the size of commands in a message. */
-function messageBytes({ bytes, count }: CommandCount): number {
-  return bytes + COMMAND_HEAD_BYTES * (count - 1);
-}
-
-/**
- * Returns the number of bytes that a chunk uses of the limit of a storage
- * write.
- */
-export function writeCost<R>(chunk: readonly Proposal<R>[]): number {
-  let cost = chunk.length * COMMAND_COST_BYTES;
-  for (const { bytes } of chunk) cost += bytes;
-  return cost;
 }
 
 /**
@@ -240,79 +170,8 @@ export function noticesOf({ onAppended }: ProposalWait): AppendNotices | null {
   return onAppended === undefined ? null : new AppendNotices(onAppended);
 }
 
-/**
- * Largest number of commands in one batch. It must not exceed
- * `MAX_MESSAGE_COMMANDS`, because a batch is sent in one message.
- */
-export const MAX_BATCH_COUNT = 16_384;
-
-/** The limits on the proposals of one member. */
-export interface ProposalLimits {
-  readonly maxPendingCount: number;
-  readonly maxPendingBytes: number;
-  readonly maxEntryBytes: number;
-  /** Maximum size of all commands in one message. */
-  readonly maxMessageBytes: number;
-}
-
-/** A number of commands and their total size. */
-interface CommandCount {
-  readonly count: number;
-  readonly bytes: number;
-}
-
-/**
- * Returns the error if a member does not accept further commands, or `null`.
- *
- * @param pending The unsettled proposals of the member.
- */
-export function limitError(
-  { bytes, count }: CommandCount,
-  pending: CommandCount,
-  limits: ProposalLimits,
-): RaftError | null {
-  const { maxEntryBytes, maxMessageBytes, maxPendingBytes, maxPendingCount } =
-    limits;
-  const maxCount = Math.min(MAX_BATCH_COUNT, maxPendingCount);
-  if (count > maxCount) {
-    return notAppended(
-      "tooLarge",
-      `the batch has ${count} commands, expected at most ${maxCount}${
-        maxCount < MAX_BATCH_COUNT ? " (maxPendingCount)" : ""
-      }`,
-    );
-  }
-  if (bytes > maxEntryBytes) {
-    const what = count === 1 ? "the command has" : "the batch has";
-    return notAppended(
-      "tooLarge",
-      `${what} ${bytes} bytes, expected at most ${maxEntryBytes} (maxEntryBytes)`,
-    );
-  }
-  const needed = messageBytes({ bytes, count });
-  if (needed > maxMessageBytes) {
-    return notAppended(
-      "tooLarge",
-      `the batch needs ${needed} bytes in a message, expected at most ${maxMessageBytes} (maxFrameBytes of the transport)`,
-    );
-  }
-  if (pending.count + count > maxPendingCount) {
-    return notAppended(
-      "overloaded",
-      `${pending.count} proposals are waiting already, the limit is ${maxPendingCount} (maxPendingCount)`,
-    );
-  }
-  if (pending.count > 0 && pending.bytes + bytes > maxPendingBytes) {
-    return notAppended(
-      "overloaded",
-      `${pending.bytes} bytes of commands are waiting already, the limit is ${maxPendingBytes} (maxPendingBytes)`,
-    );
-  }
-  return null;
-}
-
-/** Collects the results of commands that were appended together. */
-export class ProposalBatch<R> {
+/** Collects the results of the commands of an atomic batch. */
+export class BatchResults<R> {
   readonly #resolve: (committed: Committed<R>[]) => void;
   readonly #reject: (error: unknown) => void;
   readonly #committed: Committed<R>[] = [];
@@ -371,125 +230,4 @@ export class ProposalBatch<R> {
       { outcome: "unknown", leader: cause.leader, cause },
     );
   }
-}
-
-/** Returns true if a later attempt can succeed. */
-export function isPassing(reason: DropReason): boolean {
-  return reason === "noLeader" || reason === "notLeader" ||
-    reason === "transferring" || reason === "changePending";
-}
-
-/**
- * Why a leader did not append a command. The other reasons are temporary, or apply
- * only to membership changes.
- */
-const DROPPED: Readonly<Partial<Record<DropReason, string>>> = {
-  notMember: "this member was removed from the group",
-  tooLarge: "the command is larger than the leader allows",
-  uncommittedLimit: "the leader has too many uncommitted bytes",
-};
-
-/** Returns the error for a command that no leader has appended. */
-export function dropError(
-  reason: DropReason,
-  leader: MemberId | null,
-): RaftError {
-  if (reason === "forwardingDisabled") return notLeader(leader);
-  const code = reason === "uncommittedLimit" ? "overloaded" : reason;
-  return notAppended(code, DROPPED[reason] ?? "the leader refuses the command");
-}
-
-/** Returns the same error with another outcome for the proposal. */
-export function withOutcome(
-  error: RaftError,
-  outcome: "notAppended" | "unknown",
-): RaftError {
-  if (error.outcome === outcome) return error;
-  const { code, leader, message } = error;
-  return new RaftError(
-    code,
-    outcome === "unknown"
-      ? `Cannot determine the outcome of the proposal: an earlier attempt may have succeeded, and the last one failed: ${message}`
-      : message,
-    { outcome, leader, cause: error },
-  );
-}
-
-/** Returns the error for a command that will never be applied. */
-export function notAppended(code: RaftErrorCode, why: string): RaftError {
-  return new RaftError(code, `Cannot propose: ${why}`, {
-    outcome: "notAppended",
-  });
-}
-
-/** Returns the error for a call that must not be forwarded. */
-export function notLeader(leader: MemberId | null): RaftError {
-  return new RaftError(
-    "notLeader",
-    `Cannot propose: member ${leader} is the leader, and forward is false`,
-    { outcome: "notAppended", leader },
-  );
-}
-
-/**
- * Returns the error for a proposal whose log entry a later leader has replaced.
- */
-export function overwritten(entry: EntryId): RaftError {
-  return new RaftError(
-    "leadershipLost",
-    `Cannot commit the proposal: its log entry of term ${entry.term} was overwritten by a later leader`,
-    { outcome: "notAppended" },
-  );
-}
-
-/**
- * Returns the error for a forwarded proposal whose leader stopped, lost the
- * connection or was replaced before it responded.
- */
-export function unanswered(): RaftError {
-  return new RaftError(
-    "leadershipLost",
-    "Cannot determine the outcome of the proposal: its leader stopped, lost the connection or was replaced before it responded",
-    { outcome: "unknown" },
-  );
-}
-
-/** Returns the error for a committed proposal without a cached result. */
-export function resultGone(entry: EntryId): RaftError {
-  return new RaftError(
-    "timeout",
-    `Cannot return the result of the proposal: entry ${entry.index} is applied, but its result is no longer cached on this member`,
-    { outcome: "unknown" },
-  );
-}
-
-/**
- * Returns the error for a proposal whose deadline has passed.
- *
- * @param lostPeers Describes the connections that fail.
- * @param machineWait Describes a long call of the state machine, if any.
- */
-export function expired(
-  { isNotAppended }: Proposal<never>,
-  leader: MemberId | null,
-  lostPeers: string,
-  machineWait: string | null,
-): RaftError {
-  const wait = machineWait === null ? "" : ` (${machineWait})`;
-  if (!isNotAppended) {
-    return new RaftError(
-      "timeout",
-      `Cannot determine the outcome of the proposal: its deadline passed before it was applied${wait}`,
-      { outcome: "unknown", leader },
-    );
-  }
-  return leader === null
-    ? notAppended(
-      "noLeader",
-      `no leader was elected before the deadline${wait}${lostPeers}`,
-    )
-    : notAppended(
-      "timeout",
-      `the leader did not accept the command before the deadline${wait}`,
-    );
 }

@@ -5,6 +5,10 @@
  *
  * @module
  */
+import {
+  requestHeaderOf,
+  withRequestHeader,
+} from "../../codec/request_header.ts";
 import type { DropReason } from "../../core/message.ts";
 import type { ProposeAnswer } from "../../core/ready.ts";
 import type {
@@ -18,28 +22,33 @@ import type { RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
 import type { Committed } from "../options.ts";
 import { PendingCalls, type StopError } from "./pending_call.ts";
-import { AppliedHistory, ForwardedProposals } from "./forwarding.ts";
+import { AppendedProposals } from "./appended_proposals.ts";
+import { ForwardedRequests } from "./forwarding.ts";
 import {
-  BYTES_PER_COMMAND,
   dropError,
   expired,
-  isFull,
-  isPassing,
-  limitError,
-  MAX_WRITE_BYTES,
-  NO_BYTES,
-  noticesOf,
+  isTransient,
   notLeader,
   overwritten,
-  Proposal,
-  ProposalBatch,
-  type ProposalLimits,
-  type ProposalWait,
-  reportStage,
   resultGone,
   unanswered,
   withOutcome,
+} from "./proposal_errors.ts";
+import {
+  BYTES_PER_COMMAND,
+  isFull,
+  limitError,
+  MAX_WRITE_BYTES,
+  type ProposalLimits,
   writeCost,
+} from "./proposal_limits.ts";
+import {
+  BatchResults,
+  NO_BYTES,
+  noticesOf,
+  Proposal,
+  type ProposalWait,
+  reportStage,
 } from "./proposal.ts";
 import type { MemberContext } from "../member/context.ts";
 import { requestNumberBase } from "../../util/random.ts";
@@ -64,21 +73,9 @@ export class Proposals<R> {
   /** Total size of the commands in the write with the number `#write`. */
   #writeBytes = 0;
   /** Proposals of stage `forwarded`. */
-  readonly #forwarded: ForwardedProposals<R> = new ForwardedProposals();
-  /**
-   * Results of the latest applied entries. A forwarded proposal needs them if
-   * its entry is applied here before the leader's response arrives. Results are
-   * added only while a forwarded proposal waits for its response.
-   */
-  readonly #history: AppliedHistory<R> = new AppliedHistory();
-  /**
-   * Proposals of stage `appended`, by index. Usually one proposal waits at an
-   * index. If leaders of several terms used the same index, several proposals
-   * wait there. They are linked by `sibling`.
-   */
-  readonly #appended = new Map<LogIndex, Proposal<R>>();
-  /** Total size of the proposals in `#appended`. */
-  #appendedBytes = 0;
+  readonly #forwarded: ForwardedRequests<R> = new ForwardedRequests();
+  /** Proposals of stage `appended`. */
+  readonly #appended: AppendedProposals<R> = new AppendedProposals();
   /** Measured proposals that this member has not written to its disk. */
   #unstored: Proposal<R>[] = [];
   /** Measured proposals that are not known to be committed. */
@@ -112,7 +109,7 @@ export class Proposals<R> {
     return this.#calls.count;
   }
 
-  /** Number of messages with forwarded proposals that have no response yet. */
+  /** Number of forwarded requests whose fate is not known yet. */
   get forwardedCount(): number {
     return this.#forwarded.size;
   }
@@ -171,17 +168,17 @@ export class Proposals<R> {
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = noticesOf(options);
     const committed = new Promise<Committed<R>[]>((resolve, reject) => {
-      const batch = new ProposalBatch<R>(commands.length, resolve, reject);
-      const applied = (committed: Committed<R>) => batch.applied(committed);
-      const failed = (error: unknown) => batch.failed(error);
-      const unit = commands.map((data) =>
+      const results = new BatchResults<R>(commands.length, resolve, reject);
+      const applied = (committed: Committed<R>) => results.applied(committed);
+      const failed = (error: unknown) => results.failed(error);
+      const batch = commands.map((data) =>
         new Proposal<R>(data, options, applied, failed)
       );
       // All commands of a batch reach each stage together.
-      const [first] = unit;
+      const [first] = batch;
       if (first !== undefined) first.measured = options.measured ?? null;
-      for (const proposal of unit) {
-        proposal.unit = unit;
+      for (const proposal of batch) {
+        proposal.atomicBatch = batch;
         proposal.notices = notices;
         this.#enqueue(proposal);
       }
@@ -203,8 +200,9 @@ export class Proposals<R> {
     let freeCount = this.#freeCount;
     for (const [position, proposal] of queue.entries()) {
       if (proposal.isSettled) continue;
-      // Never split a unit.
-      const isFirst = proposal.unit === null || proposal.unit[0] === proposal;
+      // Never split an atomic batch.
+      const isFirst = proposal.atomicBatch === null ||
+        proposal.atomicBatch[0] === proposal;
       const mayCut = isFirst && !this.#blocked;
       const isLast = chunk.length >= freeCount;
       if (mayCut && (isLast || isFull(chunk, bytes, proposal, limits))) {
@@ -242,13 +240,13 @@ export class Proposals<R> {
     return ++this.#lastRequestId;
   }
 
-  /** Handles the leader's answer to a forwarded proposal. */
+  /** Handles the leader's response to a forwarded proposal. */
   answered({ outcome, requestId }: ProposeAnswer): void {
-    const proposals = this.#forwarded.take(requestId);
-    if (proposals === undefined) return;
-    if (outcome.type === "appended") {
-      this.#place(proposals, "forwarded", outcome);
-    } else this.#dropped(proposals, "forwarded", outcome.reason);
+    if (outcome.type === "appended") return this.#found(requestId, outcome);
+    const proposals = this.#forwarded.takeRefused(requestId);
+    if (proposals.length > 0) {
+      this.#dropped(proposals, "forwarded", outcome.reason);
+    }
   }
 
   /** Allows another `flush`. Called after a tick or a change of leader. */
@@ -266,7 +264,6 @@ export class Proposals<R> {
     if (this.#calls.count > 0) this.#settleApplied(entries, outcomes);
     this.#appliedIndex = last.index;
     this.#appliedTerm = last.term;
-    if (this.#forwarded.size > 0) this.#history.add(entries, outcomes);
   }
 
   /**
@@ -276,6 +273,7 @@ export class Proposals<R> {
   installed(last: EntryId): void {
     if (last.index <= this.#appliedIndex) return;
     this.#appliedIndex = last.index;
+    this.#forwarded.skipped(last);
     for (const proposal of this.#calls) {
       const isReplaced = proposal.stage === "appended" &&
         proposal.index <= last.index;
@@ -287,7 +285,7 @@ export class Proposals<R> {
   /** Rejects the proposals whose deadline has passed. */
   expire(now: number): void {
     const { core: { leader }, engine, group, machineWatch } = this.#context;
-    const overdue = this.#forwarded.takeOverdue(now, this.#appliedTerm);
+    const overdue = this.#forwarded.takeOverdue(now);
     for (const proposal of overdue) {
       if (proposal.stage !== "forwarded") continue;
       proposal.resendMs *= 2;
@@ -307,7 +305,6 @@ export class Proposals<R> {
       this.#forwarded.forgetSettled();
       this.#queue = this.#queue.filter(({ isSettled }) => !isSettled);
     }
-    this.#history.drop(this.#forwarded.appliedBefore(now));
   }
 
   /** Called when the connection to another member was lost. */
@@ -325,7 +322,6 @@ export class Proposals<R> {
     this.#unstored = [];
     this.#uncommitted = [];
     this.#forwarded.clear();
-    this.#history.drop(Infinity);
   }
 
   #enqueue(proposal: Proposal<R>): void {
@@ -362,7 +358,7 @@ export class Proposals<R> {
   get #freeCount(): number {
     const { core, engine: { pipeline } } = this.#context;
     if (core.role !== "leader") return Infinity;
-    const load = this.#appended.size + this.#appendedBytes / BYTES_PER_COMMAND;
+    const load = this.#appended.size + this.#appended.bytes / BYTES_PER_COMMAND;
     return pipeline.maxCommands - load;
   }
 
@@ -388,6 +384,11 @@ export class Proposals<R> {
     const { core, engine: { pipeline } } = this.#context;
     const requestId = this.newRequestId();
     const commands = chunk.map((proposal) => proposal.data);
+    const [first] = commands;
+    // The leader appends a chunk in one piece, so one header locates all of it.
+    if (core.role !== "leader" && first !== undefined) {
+      commands[0] = withRequestHeader(first, { member: core.id, requestId });
+    }
     const outcome = core.propose(commands, requestId);
     switch (outcome.type) {
       case "appended": {
@@ -403,7 +404,7 @@ export class Proposals<R> {
         this.#forwarded.add(requestId, chunk, {
           to: outcome.to,
           term: core.term,
-          appliedIndex: this.#appliedIndex,
+          commitIndex: core.commitIndex,
         });
         return;
       case "dropped":
@@ -414,6 +415,13 @@ export class Proposals<R> {
         return unreachable;
       }
     }
+  }
+
+  /** Called when a response or an entry shows where a request was appended. */
+  #found(requestId: number, first: EntryId): void {
+    const applied = this.#appliedIndex;
+    const proposals = this.#forwarded.takeAppended(requestId, first, applied);
+    this.#place(proposals, "forwarded", first);
   }
 
   /**
@@ -437,14 +445,13 @@ export class Proposals<R> {
           this.#unstored.push(proposal);
           this.#uncommitted.push(proposal);
         }
-        if (index <= this.#appliedIndex) this.#settleLate(proposal);
-        else if (term < this.#appliedTerm) {
-          this.#replaced(proposal);
-        } else {
+        // Only a snapshot can have passed the index of an unknown entry.
+        if (index <= this.#appliedIndex) {
+          this.#lost(proposal, resultGone(proposal));
+        } else if (term < this.#appliedTerm) this.#replaced(proposal);
+        else {
           proposal.stage = "appended";
-          this.#appendedBytes += proposal.bytes;
-          proposal.sibling = this.#appended.get(index) ?? null;
-          this.#appended.set(index, proposal);
+          this.#appended.add(proposal);
         }
       }
       index++;
@@ -461,24 +468,20 @@ export class Proposals<R> {
     stage: "queued" | "forwarded",
     reason: DropReason,
   ): void {
-    const waiting = chunk.filter((proposal) =>
-      !proposal.isSettled && proposal.stage === stage
-    );
-    for (const proposal of waiting) proposal.stage = "queued";
-    if (isPassing(reason)) {
+    const waiting = takeBack(chunk, stage);
+    if (isTransient(reason)) {
       this.#blocked = true;
-      // Chunks can be refused in any order, so restore the order of the calls.
-      this.#queue = [...waiting, ...this.#queue].sort((one, other) =>
-        one.number - other.number
-      );
-      return;
+      return this.#queueInOrder(waiting);
     }
-    if (reason === "tooLarge" && chunk.length > (chunk[0]?.unit?.length ?? 1)) {
+    if (
+      reason === "tooLarge" &&
+      chunk.length > (chunk[0]?.atomicBatch?.length ?? 1)
+    ) {
       // The leader has a lower limit than this member. Send each command alone,
       // because only some of them may exceed the limit.
       for (const proposal of waiting) {
-        const unit = proposal.unit ?? [proposal];
-        if (unit[0] === proposal) this.#submit(unit);
+        const batch = proposal.atomicBatch ?? [proposal];
+        if (batch[0] === proposal) this.#submit(batch);
       }
       return;
     }
@@ -486,6 +489,13 @@ export class Proposals<R> {
     for (const proposal of waiting) {
       this.#refuse(proposal, dropError(reason, leader));
     }
+  }
+
+  /** Chunks can come back in any order, so restores the order of the calls. */
+  #queueInOrder(proposals: readonly Proposal<R>[]): void {
+    this.#queue = [...proposals, ...this.#queue].sort((one, other) =>
+      one.number - other.number
+    );
   }
 
   /** Rejects a proposal that the leader does not append. */
@@ -511,18 +521,27 @@ export class Proposals<R> {
     outcomes: readonly ApplyOutcome<R>[],
   ): void {
     let position = 0;
-    for (const { index, term } of entries) {
+    for (const entry of entries) {
+      const { index, term } = entry;
       if (term > this.#appliedTerm) this.#enterTerm(term);
+      if (this.#forwarded.size > 0) this.#lookForRequest(entry);
       const outcome = outcomes[position++];
-      let proposal = this.#appended.get(index) ?? null;
-      if (proposal === null || outcome === undefined) continue;
-      this.#appended.delete(index);
-      while (proposal !== null) {
-        const next: Proposal<R> | null = proposal.sibling;
-        this.#settleWith(proposal, term, outcome);
-        proposal = next;
+      if (outcome === undefined) continue;
+      let waiter = this.#appended.at(index);
+      while (waiter !== undefined) {
+        this.#settleWith(waiter, term, outcome);
+        waiter = this.#appended.at(index);
       }
     }
+  }
+
+  /** Checks whether an entry is the first one of a request of this member. */
+  #lookForRequest(entry: Entry): void {
+    if (entry.type === "omitted") this.#forwarded.skipped(entry);
+    if (entry.type !== "command") return;
+    const header = requestHeaderOf(entry.data);
+    if (header?.member !== this.#context.core.id) return;
+    this.#found(header.requestId, entry);
   }
 
   /**
@@ -537,17 +556,9 @@ export class Proposals<R> {
       const isLost = proposal.stage === "appended" && proposal.term < term;
       if (isLost) this.#replaced(proposal);
     }
-  }
-
-  /** Settles a proposal that was applied before the leader responded. */
-  #settleLate(proposal: Proposal<R>): void {
-    const applied = this.#history.find(proposal.index);
-    if (applied !== undefined) {
-      this.#settleWith(proposal, applied.term, applied.outcome);
-    } else {
-      proposal.stage = "applied";
-      this.#lost(proposal, resultGone(proposal));
-    }
+    const superseded = this.#forwarded.takeSuperseded(term);
+    if (superseded.length === 0) return;
+    this.#queueInOrder(takeBack(superseded, "forwarded"));
   }
 
   /**
@@ -581,7 +592,7 @@ export class Proposals<R> {
    * rejected instead.
    */
   #replaced(proposal: Proposal<R>): void {
-    if (proposal.unit !== null) {
+    if (proposal.atomicBatch !== null) {
       return this.#calls.reject(proposal, overwritten(proposal));
     }
     this.#queueAgain(proposal);
@@ -590,7 +601,6 @@ export class Proposals<R> {
   #queueAgain(proposal: Proposal<R>): void {
     this.#leaveIndex(proposal);
     proposal.stage = "queued";
-    proposal.sibling = null;
     this.#queue.push(proposal);
   }
 
@@ -603,15 +613,23 @@ export class Proposals<R> {
 
   /** Removes a proposal from those that wait at its index. */
   #leaveIndex(proposal: Proposal<R>): void {
-    if (proposal.stage !== "appended") return;
-    this.#appendedBytes -= proposal.bytes;
-    let other = this.#appended.get(proposal.index) ?? null;
-    if (other === proposal) {
-      if (proposal.sibling === null) this.#appended.delete(proposal.index);
-      else this.#appended.set(proposal.index, proposal.sibling);
-      return;
-    }
-    while (other !== null && other.sibling !== proposal) other = other.sibling;
-    if (other !== null) other.sibling = proposal.sibling;
+    if (proposal.stage === "appended") this.#appended.remove(proposal);
   }
+}
+
+/**
+ * Returns the unsettled proposals that are still in `stage`, and sets their stage
+ * to `queued`.
+ */
+function takeBack<R>(
+  proposals: readonly Proposal<R>[],
+  stage: "queued" | "forwarded",
+): Proposal<R>[] {
+  const taken: Proposal<R>[] = [];
+  for (const proposal of proposals) {
+    if (proposal.isSettled || proposal.stage !== stage) continue;
+    proposal.stage = "queued";
+    taken.push(proposal);
+  }
+  return taken;
 }

@@ -26,7 +26,7 @@ import {
   deadlineOf,
   PROPOSE_OPTIONS,
 } from "./pending_call.ts";
-import { withOutcome } from "./proposal.ts";
+import { withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
 
 /** Options of {@linkcode Session.propose}. */

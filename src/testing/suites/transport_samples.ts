@@ -119,6 +119,7 @@ export const SAMPLES: {
     type: "propose",
     ...CLIENT,
     requestId: 12,
+    leaderTerm: 3,
     commands: [new Uint8Array([7]), new Uint8Array(0)],
     change: {
       change: { transition: "auto", steps: [{ type: "remove", node: 3 }] },

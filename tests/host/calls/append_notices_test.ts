@@ -49,24 +49,21 @@ describe("onAppended", () => {
       assertEquals(appended.length, 1);
     }));
 
-  it("is called before the call resolves, even if the follower applies the command before it gets the leader's response", () =>
+  it("is called before the call resolves, and only once, if the leader's response is late", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       lose(world, leader, "proposeResponse");
       const { drop } = world.network;
       const lost: FakeFrame[] = [];
       world.network.drop = (frame) => drop(frame) && lost.push(frame) > 0;
       const { appended, result } = proposeWatched(follower, "a");
-      const fate = watch(result);
-      await world.until(
-        "the follower has applied the command",
-        () => lost.length > 0 && follower.status().appliedIndex === 2,
-      );
-      assertEquals([fate().type, appended.length], ["pending", 0]);
+      const before = result.then(() => [...appended]);
+      const { index, term } = await world.value(result);
+      assertEquals(await before, [{ index, term }]);
       world.network.heal();
       for (const { envelopes, from, to } of lost) {
         world.network.inject(from, to, envelopes);
       }
-      const { index, term } = await world.value(result);
+      await world.settle();
       assertEquals(appended, [{ index, term }]);
     }));
 

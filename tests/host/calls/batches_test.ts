@@ -5,6 +5,7 @@ import {
   assertInstanceOf,
   assertStringIncludes,
 } from "@std/assert";
+import { withRequestHeader } from "../../../src/codec/request_header.ts";
 import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
 import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -24,6 +25,7 @@ import { memberContext } from "../support/member_context.ts";
 
 /** A leader that records the sizes of the batches it gets. */
 class FakeLeader implements Partial<RawNode> {
+  readonly id = 1;
   role: Role = "leader";
   leader: MemberId | null = 1;
   term = 1;
@@ -240,7 +242,7 @@ describe("Proposals.addAll()", () => {
     assertEquals(proposals.pendingCount, 0);
   });
 
-  it("returns all results of a batch with the maximum size, even if the leader's answer arrives after the last command was applied", async () => {
+  it("returns all results of a forwarded batch with the maximum size, even without the leader's response", async () => {
     const size = 16_384;
     const follower = new FakeLeader();
     const proposals = registry(follower, undefined, size);
@@ -248,22 +250,18 @@ describe("Proposals.addAll()", () => {
     follower.outcome = { type: "forwarded", to: 2 };
     const fate = addAll(proposals, size);
     proposals.flush();
-    // Number of other commands in the log before the batch. So the batch begins
-    // and ends in the middle of a slice.
-    const before = 500;
+    const index = 501;
+    const data = withRequestHeader(new Uint8Array(1), {
+      member: 1,
+      requestId: follower.lastRequestId,
+    });
+    proposals.applied([{ type: "command", term: 1, index, data }], [{
+      type: "result",
+      result: "first",
+    }]);
     const slice = Array.from({ length: 1_024 }, (_, at) => at + 1);
-    for (let end = 0; end < before + size; end += slice.length) {
+    for (let end = index; end < index + size; end += slice.length) {
       apply(proposals, 1, slice.map((at) => end + at));
-    }
-    const index = before + 1;
-    follower.takeAnswers = () => [
-      {
-        requestId: follower.lastRequestId,
-        outcome: { type: "appended", term: 1, index },
-      },
-    ];
-    for (const answer of follower.takeAnswers()) {
-      proposals.answered(answer);
     }
     await microtasks();
     const settled = fate();

@@ -187,27 +187,17 @@ describe("propose() errors with the outcome unknown (H104)", () => {
       assertEquals(await world.value(leader.read(null)), ["maybe"]);
     }));
 
-  it("timeout: the response to a forwarded command is lost, and the follower does not send the command again (H102)", () =>
+  it("timeout: a forwarded command is lost, and the follower does not send it again (H102)", () =>
     withGroup(3, async ({ world, leader, follower }) => {
-      lose(world, leader, "proposeResponse");
-      const error = await world.error(
-        follower.propose("once", { timeoutMs: 2_000 }),
-      );
-      assertEquals(tell(error), ["timeout", "unknown"]);
+      lose(world, follower, "propose");
+      const proposal = watch(follower.propose("lost", { timeoutMs: 3_000 }));
+      await world.settle();
       world.network.heal();
-      await world.advance(2_000);
-      assertEquals(await world.value(leader.read(null)), ["once"]);
-    }));
-
-  it("leadershipLost: the leader is replaced before it responds, and the call does not wait for its deadline", () =>
-    withGroup(3, async ({ world, leader, follower }) => {
-      isolate(world, leader);
-      const before = world.clock.now();
-      const error = await world.error(
-        follower.propose("a", { timeoutMs: 60_000 }),
-      );
-      assertEquals(tell(error), ["leadershipLost", "unknown"]);
-      assert(world.clock.now() - before < 10_000);
+      await world.advance(4_000);
+      const fate = proposal();
+      assert(fate.type === "rejected");
+      assertEquals(tell(fate.error), ["timeout", "unknown"]);
+      assertEquals(await world.value(leader.read(null)), []);
     }));
 
   it("leadershipLost: the leader's process ends before it responds, and the call ends at the same time", () =>
@@ -264,43 +254,50 @@ describe("a forwarded proposal", () => {
       assertEquals(await world.value(again.read(null)), ["once"]);
     }));
 
-  it("gets its result even if the response arrives after the entry was applied", () =>
-    withGroup(3, async ({ world, members, leader, follower }) => {
-      const from = world.place(leader.id).address;
-      const to = world.place(follower.id).address;
+  it("gets its result even if the response is lost", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
       lose(world, leader, "proposeResponse");
-      const late = watch(follower.propose("late"));
-      await world.settle();
-      world.network.heal();
-      // The network dropped this response. The test delivers it at the end.
-      const answers = world.network.sent.filter((frame) => frame.to === to)
-        .flatMap(({ envelopes }) => envelopes)
-        .filter(({ message }) => message.type === "proposeResponse");
-      assertEquals(answers.length, 1);
-      await world.leader(members);
-      await world.value(leader.propose("more"));
-      await world.advance(3_000);
-      assertEquals(late().type, "pending");
-      world.network.inject(from, to, answers);
-      await world.settle();
-      const fate = late();
-      assert(fate.type === "resolved");
-      assertEquals([fate.value.result, fate.value.index], [1, 2]);
+      const one = await world.value(follower.propose("a"));
+      const batch = await world.value(follower.proposeAll(["b", "c"]));
+      assertEquals([one, ...batch].map(({ result }) => result), [1, 2, 3]);
+      assertEquals(await world.value(leader.read(null)), ["a", "b", "c"]);
     }));
 
-  it("gets the response again if the connection to the leader was lost", () =>
+  it("is sent to the next leader if the replaced leader has not committed it", () =>
     withGroup(3, async ({ world, leader, follower }) => {
-      const [from, to] = [leader, follower].map(({ id }) => addressOf(id));
-      lose(world, leader, "proposeResponse");
-      const late = watch(follower.propose("late"));
+      isolate(world, leader);
+      await world.value(follower.proposeAll(["a", "b"], { timeoutMs: 60_000 }));
+      assertEquals(await world.value(follower.read(null)), ["a", "b"]);
+    }));
+
+  it("is not appended if it reaches its leader in a later term (H102)", () =>
+    withGroup(3, async ({ world, members, leader, follower }) => {
+      lose(world, follower, "propose");
+      const proposal = follower.propose("once", { timeoutMs: 60_000 });
       await world.settle();
       world.network.heal();
+      const late = world.network.sent.flatMap(({ envelopes }) => envelopes)
+        .filter(({ message }) => message.type === "propose");
+      await world.value(leader.transferLeadership(follower.id));
+      await world.value(proposal);
+      await world.value(follower.transferLeadership(leader.id));
+      assertStrictEquals(await world.leader(members), leader);
+      world.network.inject(addressOf(follower.id), addressOf(leader.id), late);
       await world.advance(1_000);
-      assertEquals(late().type, "pending");
-      world.network.breakLink(from ?? "", to ?? "");
-      world.network.mendLink(from ?? "", to ?? "");
-      await world.advance(1_000);
-      assertEquals(late().type, "resolved");
+      assertEquals(late.length, 1);
+      assertEquals(await world.value(leader.read(null)), ["once"]);
+    }));
+
+  it("has the same maximum size as a proposal on the leader", () =>
+    withWorld(3, async (world) => {
+      const members = await world.group({ maxEntryBytes: 100 });
+      await world.leader(members);
+      for (const member of members) {
+        // The entry needs 3 bytes for the heads of its array and its text.
+        await world.value(member.propose("x".repeat(97)));
+        const error = await world.error(member.propose("x".repeat(98)));
+        assertEquals(tell(error), ["tooLarge", "notAppended"]);
+      }
     }));
 
   it("is appended even if it arrives after a later proposal, but only once", () =>

@@ -1,5 +1,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertInstanceOf } from "@std/assert";
+import {
+  withoutRequestHeader,
+  withRequestHeader,
+} from "../../../src/codec/request_header.ts";
 import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
 import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -15,6 +19,7 @@ const BYTES = new Uint8Array(10);
 
 /** A core with outcomes that the test chooses. */
 class FakeCore implements Partial<RawNode> {
+  readonly id = 1;
   role: Role = "leader";
   leader: MemberId | null = 1;
   term = 1;
@@ -31,7 +36,7 @@ class FakeCore implements Partial<RawNode> {
   propose(commands: readonly Uint8Array[], requestId = 0): ProposeOutcome {
     this.calls.push(commands.length);
     this.lastRequestId = requestId;
-    this.lastSizes = commands.map(({ length }) => length);
+    this.lastSizes = commands.map((data) => withoutRequestHeader(data).length);
     return this.next;
   }
 
@@ -81,6 +86,17 @@ function add(
 
 function entry(term: number, index: number): Entry {
   return { type: "command", term, index, data: BYTES };
+}
+
+/** Returns the first entry of a forwarded request. */
+function requestEntry(
+  term: number,
+  index: number,
+  requestId: number,
+  member = 1,
+): Entry {
+  const data = withRequestHeader(BYTES, { member, requestId });
+  return { type: "command", term, index, data };
 }
 
 function result(text: string): ApplyOutcome<string> {
@@ -173,7 +189,7 @@ describe("Proposals.applied()", () => {
   });
 });
 
-describe("Proposals.answered()", () => {
+describe("a forwarded request", () => {
   function forward(): {
     readonly proposals: Proposals<string>;
     readonly core: FakeCore;
@@ -196,77 +212,127 @@ describe("Proposals.answered()", () => {
     for (const answer of core.takeAnswers()) proposals.answered(answer);
   }
 
-  it("returns the results of commands that were applied before the response arrived", async () => {
+  const RESOLVED = [
+    { type: "resolved", value: { result: "a", index: 2, term: 1 } },
+    { type: "resolved", value: { result: "b", index: 3, term: 1 } },
+  ] as const;
+
+  it("gets its results from the log if the response is lost", async () => {
     const { proposals, core, fates } = forward();
-    proposals.applied([entry(1, 1)], [result("other")]);
-    proposals.applied([entry(1, 2), entry(1, 3)], [result("a"), result("b")]);
-    answer(core, proposals, { type: "appended", term: 1, index: 2 });
+    const first = requestEntry(1, 2, core.lastRequestId);
+    proposals.applied([entry(1, 1), first], [result("other"), result("a")]);
+    proposals.applied([entry(1, 3), entry(2, 4)], [
+      result("b"),
+      result("next"),
+    ]);
     await microtasks();
-    assertEquals(
-      fates.map((fate) => fate()),
-      [
-        { type: "resolved", value: { result: "a", index: 2, term: 1 } },
-        { type: "resolved", value: { result: "b", index: 3, term: 1 } },
-      ],
-    );
+    assertEquals(fates.map((fate) => fate()), [...RESOLVED]);
+    assertEquals([proposals.forwardedCount, proposals.canFlush], [0, false]);
   });
 
-  it("returns the results of applied commands even if their batch began with an entry of an earlier term", async () => {
+  it("ignores the same request id of another member, and of an earlier run (H96, H105)", async () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(2);
-    const fates = [add(proposals), add(proposals)];
+    const fate = add(proposals);
     proposals.flush();
-    proposals.applied(
-      [entry(1, 1), entry(2, 2), entry(2, 3)],
-      [result("other"), result("a"), result("b")],
-    );
-    answer(core, proposals, { type: "appended", term: 2, index: 2 });
+    const id = core.lastRequestId;
+    const others = [requestEntry(1, 1, id), requestEntry(2, 2, id, 3)];
+    proposals.applied(others, [result("old"), result("theirs")]);
     await microtasks();
-    assertEquals(
-      fates.map((fate) => fate()),
-      [
-        { type: "resolved", value: { result: "a", index: 2, term: 2 } },
-        { type: "resolved", value: { result: "b", index: 3, term: 2 } },
-      ],
-    );
+    assertEquals([fate().type, proposals.canFlush], ["pending", false]);
   });
 
-  it("returns the results even if the response arrives after an entry of the next leader was applied", async () => {
-    const { proposals, core, fates } = forward();
-    proposals.applied(
-      [entry(1, 1), entry(1, 2), entry(1, 3), entry(2, 4)],
-      [result("other"), result("a"), result("b"), result("next")],
-    );
-    proposals.expire(1);
-    answer(core, proposals, { type: "appended", term: 1, index: 2 });
-    await microtasks();
-    assertEquals(
-      fates.map((fate) => fate()),
-      [
-        { type: "resolved", value: { result: "a", index: 2, term: 1 } },
-        { type: "resolved", value: { result: "b", index: 3, term: 1 } },
-      ],
-    );
-  });
-
-  it("rejects with leadershipLost if the response arrives too late", async () => {
-    const { proposals, core, fates } = forward();
-    core.follow(2);
-    proposals.applied([entry(1, 1)], [result("other")]);
-    const third = add(proposals);
-    proposals.flush();
-    proposals.applied([entry(2, 2)], [result("theirs")]);
-    // The first two proposals were sent to the leader of term 1, which was
-    // replaced. They are rejected after half a second without a response.
-    proposals.expire(1);
-    proposals.expire(501);
-    answer(core, proposals, { type: "appended", term: 1, index: 2 });
-    await microtasks();
-    for (const fate of fates) {
-      assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+  it("is sent again, in order, when a later term begins without it", () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(1);
+    for (const size of [1, 2]) {
+      add(proposals, new Uint8Array(size));
+      proposals.flush();
     }
-    assertEquals(third().type, "pending", "it is proposed again");
+    proposals.applied([entry(1, 1)], [result("other")]);
+    assertEquals(proposals.canFlush, false);
+    add(proposals, new Uint8Array(3));
+    core.follow(2);
+    proposals.applied([entry(2, 2)], [result("next")]);
+    proposals.flush();
+    assertEquals(core.lastSizes, [1, 2, 3]);
+  });
+
+  it("sends only the replaced commands again if the next leader has kept the first one", async () => {
+    const { proposals, core, fates } = forward();
+    const first = requestEntry(1, 2, core.lastRequestId);
+    proposals.applied([first, entry(2, 3)], [result("a"), result("next")]);
+    proposals.flush();
+    await microtasks();
+    assertEquals(fates.map((fate) => fate()), [RESOLVED[0], {
+      type: "pending",
+    }]);
+    assertEquals(core.calls, [2, 1]);
+  });
+
+  it("waits for the next term if the response names an index at which another entry was applied", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(2);
+    const fate = add(proposals);
+    proposals.flush();
+    proposals.applied([entry(1, 1)], [result("other")]);
+    answer(core, proposals, { type: "appended", term: 2, index: 1 });
+    proposals.applied([entry(3, 2)], [result("next")]);
+    proposals.flush();
+    await microtasks();
+    assertEquals([fate().type, core.calls], ["pending", [1, 1]]);
+  });
+
+  const skips: Readonly<
+    Record<string, (proposals: Proposals<string>) => void>
+  > = {
+    "a snapshot": (proposals) => proposals.installed({ term: 1, index: 5 }),
+    "a witness": (proposals) =>
+      proposals.applied([{ type: "omitted", term: 1, index: 5 }], [{
+        type: "none",
+      }]),
+  };
+  for (const [what, skip] of Object.entries(skips)) {
+    it(`has an unknown outcome if its entry may have been skipped: ${what} (H71, H102)`, async () => {
+      const { proposals, core, fates } = forward();
+      skip(proposals);
+      proposals.applied([entry(2, 6)], [result("next")]);
+      proposals.flush();
+      proposals.expire(0);
+      proposals.expire(500);
+      await microtasks();
+      for (const fate of fates) {
+        assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+      }
+      assertEquals(core.calls, [2], "no command is sent again");
+    });
+  }
+
+  it("gets the results after a snapshot if the response names later entries", async () => {
+    const { proposals, core, fates } = forward();
+    proposals.installed({ term: 1, index: 2 });
+    answer(core, proposals, { type: "appended", term: 1, index: 2 });
+    proposals.applied([entry(1, 3)], [result("b")]);
+    await microtasks();
+    const [covered, later] = fates.map((fate) => fate());
+    assert(covered !== undefined);
+    assertEquals(rejection(covered), ["timeout", "unknown"]);
+    assertEquals(later, RESOLVED[1]);
+  });
+
+  it("is not affected by a snapshot of an earlier term", async () => {
+    const core = new FakeCore();
+    const proposals = registry(core);
+    core.follow(2);
+    const fate = add(proposals);
+    proposals.flush();
+    proposals.installed({ term: 1, index: 5 });
+    for (const now of [0, 900]) proposals.expire(now);
+    await microtasks();
+    assertEquals(fate().type, "pending");
   });
 
   it("rejects with leadershipLost half a second after the connection to the leader was lost", async () => {
@@ -295,18 +361,6 @@ describe("Proposals.answered()", () => {
     }
     proposals.flush();
     assertEquals(core.calls, [2], "no command is sent again");
-  });
-
-  it("rejects with outcome unknown if the result is no longer stored", async () => {
-    const { proposals, core, fates } = forward();
-    for (let index = 1; index <= 33_000; index++) {
-      proposals.applied([entry(1, index)], [result(`${index}`)]);
-    }
-    answer(core, proposals, { type: "appended", term: 1, index: 10 });
-    await microtasks();
-    for (const fate of fates) {
-      assertEquals(rejection(fate()), ["timeout", "unknown"]);
-    }
   });
 
   it("retries proposals in order after a temporary refusal, but only after a tick", async () => {
@@ -387,51 +441,6 @@ describe("Proposals.answered()", () => {
     proposals.unblock();
     proposals.flush();
     assertEquals(core.lastSizes, [1, 2]);
-  });
-
-  it("does not store results that no forwarded command can need", async () => {
-    const core = new FakeCore();
-    const proposals = registry(core);
-    core.follow(1);
-    const early = add(proposals);
-    proposals.flush();
-    proposals.applied([entry(1, 1)], [result("other")]);
-    const late = add(proposals);
-    proposals.flush();
-    proposals.expire(1);
-    core.lastRequestId--;
-    answer(core, proposals, { type: "appended", term: 1, index: 3 });
-    proposals.expire(2);
-    // No leader gives a command the index of an entry that was applied before.
-    // The test does so to find out whether the result is still stored.
-    core.lastRequestId++;
-    answer(core, proposals, { type: "appended", term: 1, index: 1 });
-    await microtasks();
-    assertEquals(early().type, "pending");
-    assertEquals(rejection(late()), ["timeout", "unknown"]);
-  });
-
-  it("stores results until the deadline if the response is missing", async () => {
-    const core = new FakeCore();
-    const proposals = registry(core);
-    core.follow(1);
-    const calls = [1_999, 8_999].map((answeredAt) => {
-      const fate = add(proposals, BYTES, { deadline: 9_000 });
-      proposals.flush();
-      return { answeredAt, fate, requestId: core.lastRequestId };
-    });
-    proposals.expire(0);
-    proposals.applied([entry(1, 1), entry(1, 2)], [result("a"), result("b")]);
-    for (const [at, { answeredAt, requestId }] of calls.entries()) {
-      proposals.expire(answeredAt);
-      core.lastRequestId = requestId;
-      answer(core, proposals, { type: "appended", term: 1, index: at + 1 });
-    }
-    await microtasks();
-    assertEquals(calls.map(({ fate }) => fate().type), [
-      "resolved",
-      "resolved",
-    ]);
   });
 
   it("ignores unknown request ids and duplicate responses", async () => {

@@ -4,6 +4,7 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
+import { withRequestHeader } from "../../../src/codec/request_header.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { ReceivedRequests } from "../../../src/host/member/received_requests.ts";
@@ -25,6 +26,10 @@ describe("a proposal of a faulty member", () => {
   const entries: readonly (readonly [string, Uint8Array])[] = [
     ["no array", new Uint8Array([0])],
     ["no CBOR", new Uint8Array([0xff, 0xff])],
+    [
+      "the request header of another member",
+      withRequestHeader(encodeCbor(["a"]), { member: 9, requestId: 1 }),
+    ],
     ["an unknown form", encodeCbor(["c", 1, 0, "a", 5])],
     ["an unknown control entry", encodeCbor([11, 0])],
     [
@@ -33,7 +38,7 @@ describe("a proposal of a faulty member", () => {
     ],
   ];
   for (const [what, data] of entries) {
-    it(`is not appended if it contains an entry that stops all members: ${what}`, () =>
+    it(`is not appended if it contains an entry that harms other members: ${what}`, () =>
       withGroup(3, async (group) => {
         const { follower, leader, members, world } = group;
         const { lastIndex } = leader.status();

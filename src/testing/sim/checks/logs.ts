@@ -5,6 +5,7 @@
  * @module
  */
 import { ENTRY_CODE } from "../../../codec/cbor.ts";
+import { withoutRequestHeader } from "../../../codec/request_header.ts";
 import type {
   ConfChange,
   Entry,
@@ -226,7 +227,9 @@ export class CommittedLog extends LogPrefix {
       this.digests.push(log.digestAt(i));
       const entry = log.entryAt(i);
       const isCommand = entry?.type === "command";
-      this.#commands.push(isCommand ? hashBytes(entry.data) : -1);
+      this.#commands.push(
+        isCommand ? hashBytes(withoutRequestHeader(entry.data)) : -1,
+      );
       if (entry?.type === "confChange") {
         const { change } = entry;
         const conf = rolesAfter(this.lastConf.conf, change);

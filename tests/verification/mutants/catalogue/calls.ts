@@ -8,6 +8,8 @@ import type { Mutant } from "../mutant.ts";
 
 const CHANGES = "src/host/calls/memberships.ts";
 const PROPOSAL = "src/host/calls/proposal.ts";
+const ERRORS = "src/host/calls/proposal_errors.ts";
+const FORWARDING = "src/host/calls/forwarding.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";
 const READS = "src/host/calls/reads.ts";
 const SESSION = "src/host/calls/session.ts";
@@ -25,7 +27,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a timeout reports an appended proposal as not appended",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSAL,
+      file: ERRORS,
       find: `if (!isNotAppended) {`,
       replace: `if (isNotAppended === undefined) {`,
     }],
@@ -47,12 +49,10 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a forwarded proposal without an answer is reported as not appended",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSAL,
-      find:
-        `its leader stopped, lost the connection or was replaced before it responded",
+      file: ERRORS,
+      find: `lost the connection or sent a snapshot",
     { outcome: "unknown" },`,
-      replace:
-        `its leader stopped, lost the connection or was replaced before it responded",
+      replace: `lost the connection or sent a snapshot",
     { outcome: "notAppended" },`,
     }],
   },
@@ -139,6 +139,87 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       file: PROPOSAL,
       find: `{ outcome: "unknown", leader: cause.leader, cause },`,
       replace: `{ outcome: cause.outcome, leader: cause.leader, cause },`,
+    }],
+  },
+  {
+    id: "request-appended-in-later-term",
+    hazard: "H102",
+    what: "a leader appends a request that was sent to it in an earlier term",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: "src/core/step.ts",
+      find: `leaderTerm !== raft.term`,
+      replace: `leaderTerm > raft.term`,
+    }],
+  },
+  {
+    id: "request-id-not-looked-for",
+    hazard: "H102",
+    what:
+      "a follower overlooks its request in the log and sends it to the next leader",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `this.#found(header.requestId, entry);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "request-of-another-member",
+    hazard: "H105",
+    what: "a follower takes the entry of another member for its own request",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `header?.member !== this.#context.core.id`,
+      replace: `header === undefined`,
+    }],
+  },
+  {
+    id: "request-of-another-term",
+    hazard: "H96, H105",
+    what: "a follower takes an entry of its earlier run for its request",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: FORWARDING,
+      find: `request?.term !== first.term`,
+      replace: `request === undefined`,
+    }],
+  },
+  {
+    id: "request-superseded-by-own-term",
+    hazard: "H102",
+    what:
+      "the first entry of a term makes a follower repeat that term's requests",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: FORWARDING,
+      find: `request.term >= term ||`,
+      replace: `request.term > term ||`,
+    }],
+  },
+  {
+    id: "request-in-snapshot-sent-again",
+    hazard: "H71, H102",
+    what:
+      "a follower repeats a request whose entry a snapshot may have covered",
+    tests: PROPOSAL_TESTS,
+    patches: [{
+      file: PROPOSALS,
+      find: `this.#forwarded.skipped(last);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "request-header-of-another-member",
+    hazard: "H105",
+    what: "a leader appends an entry with the request header of a third member",
+    tests: ["tests/host/member/faulty_member_test.ts"],
+    patches: [{
+      file: "src/rsm/command_codec.ts",
+      find:
+        `if ((requestHeaderOf(data)?.member ?? from) !== from) return false;`,
+      replace: ``,
     }],
   },
   {

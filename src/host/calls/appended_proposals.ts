@@ -1,0 +1,55 @@
+/**
+ * Proposals that wait until the entry at their index is applied.
+ *
+ * @module
+ */
+import type { LogIndex } from "../../core/types.ts";
+import type { Proposal } from "./proposal.ts";
+
+/**
+ * The proposals of stage `appended`, by index. Usually one proposal waits at an
+ * index. If leaders of several terms used the same index, several proposals wait
+ * there, linked by `nextWaiter` (H105).
+ */
+export class AppendedProposals<R> {
+  readonly #waiters = new Map<LogIndex, Proposal<R>>();
+  #bytes = 0;
+
+  /** Number of indexes at which a proposal waits. */
+  get size(): number {
+    return this.#waiters.size;
+  }
+
+  /** Total size of the commands. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** Returns one of the proposals that wait at an index. */
+  at(index: LogIndex): Proposal<R> | undefined {
+    return this.#waiters.get(index);
+  }
+
+  add(proposal: Proposal<R>): void {
+    this.#bytes += proposal.bytes;
+    proposal.nextWaiter = this.#waiters.get(proposal.index) ?? null;
+    this.#waiters.set(proposal.index, proposal);
+  }
+
+  /** Removes a proposal that was added before. */
+  remove(proposal: Proposal<R>): void {
+    const { index, nextWaiter } = proposal;
+    this.#bytes -= proposal.bytes;
+    proposal.nextWaiter = null;
+    let other = this.#waiters.get(index) ?? null;
+    if (other === proposal) {
+      if (nextWaiter === null) this.#waiters.delete(index);
+      else this.#waiters.set(index, nextWaiter);
+      return;
+    }
+    while (other !== null && other.nextWaiter !== proposal) {
+      other = other.nextWaiter;
+    }
+    if (other !== null) other.nextWaiter = nextWaiter;
+  }
+}

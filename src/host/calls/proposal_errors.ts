@@ -1,0 +1,131 @@
+/**
+ * The errors of proposals. Each one says whether the command was *not appended*
+ * or its outcome is *unknown* (H104).
+ *
+ * @module
+ */
+import type { DropReason } from "../../core/message.ts";
+import type { EntryId, MemberId } from "../../core/types.ts";
+import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
+import type { Proposal } from "./proposal.ts";
+
+/** Returns true if a later attempt can succeed. */
+export function isTransient(reason: DropReason): boolean {
+  return reason === "noLeader" || reason === "notLeader" ||
+    reason === "transferring" || reason === "changePending";
+}
+
+/**
+ * Why a leader did not append a command. The other reasons are transient, or apply
+ * only to membership changes.
+ */
+const DROPPED: Readonly<Partial<Record<DropReason, string>>> = {
+  notMember: "this member was removed from the group",
+  tooLarge: "the command is larger than the leader allows",
+  uncommittedLimit: "the leader has too many uncommitted bytes",
+};
+
+/** Returns the error for a command that no leader has appended. */
+export function dropError(
+  reason: DropReason,
+  leader: MemberId | null,
+): RaftError {
+  if (reason === "forwardingDisabled") return notLeader(leader);
+  const code = reason === "uncommittedLimit" ? "overloaded" : reason;
+  return notAppended(code, DROPPED[reason] ?? "the leader refuses the command");
+}
+
+/** Returns the same error with another outcome for the proposal. */
+export function withOutcome(
+  error: RaftError,
+  outcome: "notAppended" | "unknown",
+): RaftError {
+  if (error.outcome === outcome) return error;
+  const { code, leader, message } = error;
+  return new RaftError(
+    code,
+    outcome === "unknown"
+      ? `Cannot determine the outcome of the proposal: an earlier attempt may have succeeded, and the last one failed: ${message}`
+      : message,
+    { outcome, leader, cause: error },
+  );
+}
+
+/** Returns the error for a command that will never be applied. */
+export function notAppended(code: RaftErrorCode, why: string): RaftError {
+  return new RaftError(code, `Cannot propose: ${why}`, {
+    outcome: "notAppended",
+  });
+}
+
+/** Returns the error for a call that must not be forwarded. */
+export function notLeader(leader: MemberId | null): RaftError {
+  return new RaftError(
+    "notLeader",
+    `Cannot propose: member ${leader} is the leader, and forward is false`,
+    { outcome: "notAppended", leader },
+  );
+}
+
+/**
+ * Returns the error for a proposal whose log entry a later leader has replaced.
+ */
+export function overwritten(entry: EntryId): RaftError {
+  return new RaftError(
+    "leadershipLost",
+    `Cannot commit the proposal: its log entry of term ${entry.term} was overwritten by a later leader`,
+    { outcome: "notAppended" },
+  );
+}
+
+/**
+ * Returns the error for a forwarded proposal if neither the leader's response nor
+ * the log has shown what became of it.
+ */
+export function unanswered(): RaftError {
+  return new RaftError(
+    "leadershipLost",
+    "Cannot determine the outcome of the proposal: its leader did not respond before it stopped, lost the connection or sent a snapshot",
+    { outcome: "unknown" },
+  );
+}
+
+/** Returns the error for a committed proposal without a cached result. */
+export function resultGone(entry: EntryId): RaftError {
+  return new RaftError(
+    "timeout",
+    `Cannot return the result of the proposal: entry ${entry.index} is applied, but its result is no longer cached on this member`,
+    { outcome: "unknown" },
+  );
+}
+
+/**
+ * Returns the error for a proposal whose deadline has passed.
+ *
+ * @param lostPeers Describes the connections that fail.
+ * @param machineWait Describes a long call of the state machine, if any.
+ */
+export function expired(
+  { isNotAppended }: Proposal<never>,
+  leader: MemberId | null,
+  lostPeers: string,
+  machineWait: string | null,
+): RaftError {
+  const wait = machineWait === null ? "" : ` (${machineWait})`;
+  if (!isNotAppended) {
+    return new RaftError(
+      "timeout",
+      `Cannot determine the outcome of the proposal: its deadline passed before it was applied${wait}`,
+      { outcome: "unknown", leader },
+    );
+  }
+  return leader === null
+    ? notAppended(
+      "noLeader",
+      `no leader was elected before the deadline${wait}${lostPeers}`,
+    )
+    : notAppended(
+      "timeout",
+      `the leader did not accept the command before the deadline${wait}`,
+    );
+}

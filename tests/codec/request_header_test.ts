@@ -1,0 +1,32 @@
+import { describe, it } from "node:test";
+import { assertEquals, assertStrictEquals } from "@std/assert";
+import { encodeCbor } from "../../src/codec/cbor.ts";
+import {
+  requestHeaderOf,
+  withoutRequestHeader,
+  withRequestHeader,
+} from "../../src/codec/request_header.ts";
+
+const COMMAND = encodeCbor(["a"]);
+
+describe("the request header", () => {
+  it("has the golden bytes, and is decoded again", () => {
+    const header = { member: 258, requestId: Number.MAX_SAFE_INTEGER };
+    const entry = withRequestHeader(COMMAND, header);
+    assertEquals([...entry], [
+      0x50,
+      ...[0, 0, 0, 0, 0, 0, 1, 2],
+      ...[0, 0x1f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
+      ...COMMAND,
+    ]);
+    assertEquals(requestHeaderOf(entry), header);
+    assertEquals(withoutRequestHeader(entry), COMMAND);
+  });
+
+  it("is not found in other entries", () => {
+    for (const data of [COMMAND, new Uint8Array(0), new Uint8Array([0x50])]) {
+      assertEquals(requestHeaderOf(data), undefined);
+      assertStrictEquals(withoutRequestHeader(data), data);
+    }
+  });
+});
