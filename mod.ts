@@ -13,8 +13,7 @@
  * @example Three members in one process, without disk and network
  * ```ts
  * import { defineMachine, RaftHost } from "@balsa/raft";
- * import { MemoryStorage } from "@balsa/raft/storage/memory";
- * import { MemoryNetwork } from "@balsa/raft/transports/memory";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
  * import { assertEquals } from "@std/assert";
  * import * as z from "zod";
  *
@@ -80,35 +79,44 @@
  *
  * @module
  */
-export { runAutopilot } from "./src/host/autopilot.ts";
-export type { AutopilotEvent, AutopilotOptions } from "./src/host/autopilot.ts";
-export { combineBackups } from "./src/host/snapshots/backup.ts";
-export { RaftHost } from "./src/host/raft_host.ts";
-export type { RaftGroup } from "./src/host/raft_group.ts";
+
+// Hosts and groups
+export { type DestroyOptions, RaftHost } from "./src/host/raft_host.ts";
 export type {
   BackupOptions,
   Committed,
   GroupOptions,
   ProposeOptions,
   RaftHostOptions,
+  ReadConsistency,
   ReadOptions,
   WaitOptions,
 } from "./src/host/options.ts";
-export type { Session } from "./src/host/calls/session.ts";
-export type { Admission, Newcomer } from "./src/host/calls/admission.ts";
+export type { GroupOf, RaftGroup } from "./src/host/raft_group.ts";
+export type {
+  Session,
+  SessionProposeOptions,
+} from "./src/host/calls/session.ts";
+export type { LeaderWork } from "./src/host/calls/while_leading.ts";
+export type { MemberAddress } from "./src/core/types.ts";
 export type {
   MembershipChange,
   MembershipOptions,
 } from "./src/host/calls/membership_change.ts";
-export { defineMachine } from "./src/machines/define_machine.ts";
+export type { MembershipOutcome } from "./src/host/calls/memberships.ts";
+export type { Admission, Newcomer } from "./src/host/calls/admission.ts";
+export {
+  type AutopilotEvent,
+  type AutopilotOptions,
+  runAutopilot,
+} from "./src/host/autopilot.ts";
+export {
+  combineBackups,
+  type GroupBackup,
+} from "./src/host/snapshots/backup.ts";
+export type { BackupManifest } from "./src/codec/backup_format.ts";
 export type {
-  CommittedCommand,
-  DueCommands,
-  Schema,
-  SnapshotSource,
-  StateMachine,
-} from "./src/contracts/state_machine.ts";
-export type {
+  Explanation,
   GroupEvent,
   GroupStatus,
   HostEvent,
@@ -122,3 +130,43 @@ export {
   RaftError,
   type RaftErrorCode,
 } from "./src/contracts/errors.ts";
+
+// State machines
+export {
+  defineMachine,
+  type MachineDefinition,
+} from "./src/machines/define_machine.ts";
+export type {
+  CommittedCommand,
+  DueCommands,
+  Schema,
+  SnapshotSource,
+  StateMachine,
+} from "./src/contracts/state_machine.ts";
+
+// The replaceable parts of a host
+export { type Clock, systemClock } from "./src/util/clock.ts";
+export type { HostMetrics } from "./src/contracts/host_metrics.ts";
+export type {
+  GroupWrite,
+  OpenedStorage,
+  ReadRange,
+  SnapshotReader,
+  SnapshotWriter,
+  SnapshotWriterOptions,
+  Storage,
+  StorageIdentity,
+  StorageObserver,
+  StorageRepair,
+  StoredGroup,
+  WriteOptions,
+} from "./src/contracts/storage.ts";
+export type {
+  CredentialStatus,
+  Envelope,
+  PeerState,
+  SnapshotTransfer,
+  Transport,
+  TransportHandler,
+  TransportIdentity,
+} from "./src/contracts/transport.ts";

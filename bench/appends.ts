@@ -5,7 +5,7 @@
  * @module
  */
 import { join } from "node:path";
-import type { GroupWrite, Storage } from "@balsa/raft/storage";
+import type { GroupWrite, Storage } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { EMPTY_CONF } from "@balsa/raft/core";
 import { Journal } from "./journal.ts";

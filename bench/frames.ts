@@ -6,7 +6,7 @@
  * @module
  */
 import { setImmediate } from "node:timers/promises";
-import type { Transport } from "@balsa/raft/transport";
+import type { Transport } from "@balsa/raft";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport } from "@balsa/raft/transports/tcp";
 import { freePorts } from "../tests/e2e/chaos/cluster.ts";

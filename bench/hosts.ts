@@ -7,8 +7,8 @@
  */
 import { setImmediate } from "node:timers";
 import { type RaftGroup, RaftHost, type StateMachine } from "@balsa/raft";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryStorage } from "../storage/memory.ts";
+import { MemoryNetwork } from "../transports/memory.ts";
 import { type Cell, formatRatio, rate, spread, type Table } from "./stats.ts";
 
 const NODES = [1, 2, 3];

@@ -8,7 +8,7 @@ import { execFileSync } from "node:child_process";
 import fs from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
-import type { GroupWrite } from "@balsa/raft/storage";
+import type { GroupWrite } from "@balsa/raft";
 import { EMPTY_CONF } from "@balsa/raft/core";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import * as z from "zod";

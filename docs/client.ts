@@ -2,8 +2,7 @@
 import { KvClient } from "@balsa/kv/client";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { KvApp } from "../examples/kv/server/app.ts";
 
 const app = new KvApp({ timeoutMs: 10_000 });

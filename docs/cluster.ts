@@ -2,8 +2,7 @@
 import type { RaftGroup, StateMachine } from "@balsa/raft";
 import { defineMachine } from "@balsa/raft";
 import { startMember } from "@balsa/raft/member";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import * as z from "zod";
 
 export const newCounter: () => StateMachine<number, number, void, number> =

@@ -8,8 +8,7 @@ import {
 } from "@balsa/raft/machines/kv";
 import type { RaftGroup } from "@balsa/raft";
 import { startMember } from "@balsa/raft/member";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 
 /** The copy of the store on this member. */
 export const machine: KvMachine = new KvMachine();

@@ -6,7 +6,7 @@
  *
  * ```ts
  * import { assertEquals } from "@std/assert";
- * import { MemoryStorage } from "@balsa/raft/storage/memory";
+ * import { MemoryStorage } from "@balsa/raft/testing";
  *
  * const storage = new MemoryStorage();
  * const { groups } = await storage.open({ deployment: "orders" });

@@ -1,16 +1,12 @@
 /**
- * Runs `deno doc --lint` on all exports in `deno.json`, so that new exports are
- * checked automatically.
+ * Runs `deno doc --lint` on the entry points of all packages, so that new
+ * exports are checked automatically.
  *
  * @module
  */
+import { readEntryPoints } from "./packages.ts";
 
-interface Manifest {
-  readonly exports: Readonly<Record<string, string>>;
-}
-
-const manifest: Manifest = JSON.parse(await Deno.readTextFile("deno.json"));
-const entries = Object.values(manifest.exports);
+const entries = [...readEntryPoints().values()];
 const { code } = await new Deno.Command(Deno.execPath(), {
   args: ["doc", "--lint", ...entries],
   stdin: "null",

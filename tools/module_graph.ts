@@ -30,6 +30,8 @@ export interface Import {
   readonly isLocal: boolean;
   /** Whether the import only imports types. */
   readonly isTypeOnly: boolean;
+  /** Whether the module is only loaded on demand, with `import()`. */
+  readonly isDynamic: boolean;
 }
 
 /** All files of the project and their imports. */
@@ -48,6 +50,7 @@ export interface SourceFile {
 
 interface InfoDependency {
   readonly specifier: string;
+  readonly isDynamic?: boolean;
   readonly code?: { readonly specifier?: string };
   readonly type?: { readonly specifier?: string };
 }
@@ -69,7 +72,6 @@ interface Info {
 export function unitOf(path: string): string {
   const parts = path.split("/");
   const [first = "", second = ""] = parts;
-  if (path === "src/types.ts") return "root";
   if (parts.length === 1) return "root";
   if (first === "storage" || first === "transports") {
     return `${first}/${second.replace(/\.ts$/, "")}`;
@@ -200,6 +202,7 @@ function toGraph(
         specifier: dependency.specifier,
         isLocal,
         isTypeOnly: dependency.code === undefined,
+        isDynamic: dependency.isDynamic === true,
       });
     }
   }

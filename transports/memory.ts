@@ -4,7 +4,7 @@
  *
  * @example
  * ```ts
- * import { MemoryNetwork } from "@balsa/raft/transports/memory";
+ * import { MemoryNetwork } from "@balsa/raft/testing";
  *
  * const network = new MemoryNetwork();
  * const transport = network.transport();

@@ -235,7 +235,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
 
   /**
    * Returns the latest inputs of this member's core as a file: messages, ticks,
-   * results of the storage and calls. `replayRecording` of `@balsa/raft/sim`
+   * results of the storage and calls. `replayRecording` of `@balsa/raft/testing`
    * repeats them, so that a fault can be examined and tested elsewhere. The
    * file contains the size of each command, but not its content.
    *

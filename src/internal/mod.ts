@@ -5,6 +5,7 @@
  * The client of `@balsa/kv` runs in browsers, so nothing here may load a `node:`
  * module.
  *
+ * @ignore
  * @module
  */
 export {
@@ -18,12 +19,14 @@ export { Slab } from "../codec/slab.ts";
 export { messageOf } from "../contracts/errors.ts";
 export {
   contains,
+  keyFilter,
   type SortRange,
   toSortKey,
   toSortRange,
 } from "../machines/kv/key_order.ts";
+export type { KvWatcher } from "../machines/kv/queries.ts";
 export { parseKvCommand, parseKvQuery } from "../machines/kv/schema.ts";
-export { KeptLease } from "../machines/kv/with_lock.ts";
+export { KeptLease, type LockGroup } from "../machines/kv/with_lock.ts";
 export { nameWithBeginning } from "../rsm/forgotten_clients.ts";
 export {
   addOnAbort,

@@ -54,8 +54,6 @@ import {
   type TcpTransportOptions,
 } from "../../transports/tcp/mod.ts";
 
-export type { ForceAtStart, RestoreAtStart };
-
 /**
  * Options of {@linkcode startMember}. All options of `RaftHost.start` and
  * `RaftHost.startGroup` are accepted as well.

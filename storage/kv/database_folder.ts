@@ -1,10 +1,12 @@
 /**
- * Creates the folder of a database file.
+ * Creates the folder of a database file, and locks the file. The engines load
+ * this module on demand, so that `storage/kv` also runs without `node:` modules.
  *
  * @module
  */
 import { dirname, resolve } from "node:path";
 import { nodeFileSystem, syncAbove } from "../node/file_system.ts";
+import type { DirectoryLock } from "../node/lock.ts";
 import { failed } from "../common/errors.ts";
 
 /**
@@ -21,5 +23,22 @@ export async function makeFolderOf(file: string): Promise<void> {
     await syncAbove(fileSystem, directory, made);
   } catch (error) {
     throw failed(`create the folder of "${file}"`, error);
+  }
+}
+
+/**
+ * Takes the same kind of lock as the write-ahead log. SQLite's own lock is not
+ * enough: POSIX releases it as soon as any code in this process closes the
+ * database file, for example after copying it.
+ */
+export async function lockDatabase(path: string): Promise<DirectoryLock> {
+  await makeFolderOf(path);
+  const fileSystem = nodeFileSystem();
+  const folder = `${path}.lock`;
+  try {
+    fileSystem.makeDirectory(folder);
+    return await fileSystem.lock(folder);
+  } catch (error) {
+    throw failed(`lock "${folder}"`, error);
   }
 }

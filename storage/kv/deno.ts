@@ -14,8 +14,7 @@
  *
  * ```ts
  * import { assertEquals } from "@std/assert";
- * import { KvStorage } from "@balsa/raft/storage/kv";
- * import { openDenoKv } from "@balsa/raft/storage/kv/deno";
+ * import { KvStorage, openDenoKv } from "@balsa/raft/storage/kv";
  *
  * const path = `${await Deno.makeTempDir()}/raft.kv`;
  * const storage = new KvStorage({ open: () => openDenoKv(path) });
@@ -34,7 +33,6 @@ import {
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
-import { makeFolderOf } from "./database_folder.ts";
 import { MAX_KEY_BYTES } from "./keys.ts";
 import type {
   KvGuard,
@@ -151,6 +149,7 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       `Cannot open Deno KV: "${path}" is a URL, expected the path of a file`,
     );
   }
+  const { makeFolderOf } = await import("./database_folder.ts");
   await makeFolderOf(path);
   const lock = takeLock(path);
   try {

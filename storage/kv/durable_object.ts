@@ -7,8 +7,7 @@
  * nothing from `node:` and compiles no code at run time, as Workers require.
  *
  * ```ts ignore
- * import { KvStorage } from "@balsa/raft/storage/kv";
- * import { useDurableObjectKv } from "@balsa/raft/storage/kv/durable-object";
+ * import { KvStorage, useDurableObjectKv } from "@balsa/raft/storage/kv";
  *
  * export class Member extends DurableObject {
  *   readonly #storage = new KvStorage({

@@ -1,9 +1,10 @@
 /**
  * Provides a storage for any ordered key-value engine with atomic commits.
  *
- * There are separate modules for some engines: `@balsa/raft/storage/kv/sqlite`,
- * `@balsa/raft/storage/kv/deno` and `@balsa/raft/storage/kv/durable-object`.
- * For any other engine, implement {@linkcode OrderedKv}.
+ * The engines are {@linkcode openSqliteKv}, {@linkcode openDenoKv},
+ * {@linkcode useDenoKv}, {@linkcode useDurableObjectKv} and {@linkcode MemoryKv}.
+ * For any other engine, implement {@linkcode OrderedKv}. No `node:` module is
+ * loaded until an engine opens a file.
  *
  * ```ts
  * import { assertEquals } from "@std/assert";
@@ -19,5 +20,19 @@
  * @module
  */
 export { KvStorage, type KvStorageOptions } from "./kv_storage.ts";
-export { MemoryKv, type MemoryKvOptions } from "./memory.ts";
-export type * from "./ordered_kv.ts";
+export { MemoryKv } from "./memory.ts";
+export type {
+  KvGuard,
+  KvLimits,
+  KvRow,
+  OrderedKv,
+  RowOperation,
+  RowRange,
+} from "./ordered_kv.ts";
+export { openDenoKv, useDenoKv } from "./deno.ts";
+export { useDurableObjectKv } from "./durable_object.ts";
+export {
+  openSqliteKv,
+  type SqliteDatabase,
+  type SqliteKvOptions,
+} from "./sqlite.ts";

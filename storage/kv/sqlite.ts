@@ -13,8 +13,7 @@
  * import { mkdtempSync, rmSync } from "node:fs";
  * import { tmpdir } from "node:os";
  * import { join } from "node:path";
- * import { KvStorage } from "@balsa/raft/storage/kv";
- * import { openSqliteKv } from "@balsa/raft/storage/kv/sqlite";
+ * import { KvStorage, openSqliteKv } from "@balsa/raft/storage/kv";
  *
  * const directory = mkdtempSync(join(tmpdir(), "balsa-"));
  * const path = join(directory, "raft.db");
@@ -32,12 +31,10 @@ import {
   checkOptions,
   type OptionTable,
 } from "../../src/util/option_checks.ts";
-import { nodeFileSystem } from "../node/file_system.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
-import { makeFolderOf } from "./database_folder.ts";
 import type {
   KvGuard,
   KvLimits,
@@ -93,7 +90,7 @@ export interface SqliteKvOptions {
    * Opens a database with another driver, for example `better-sqlite3`: `(path)
    * => new Database(path)`.
    *
-   * @default the result of {@linkcode runtimeDriver}
+   * @default {`bun:sqlite` or `node:sqlite`}
    */
   readonly driver?: ((path: string) => SqliteDatabase) | undefined;
 }
@@ -154,22 +151,10 @@ export async function openSqliteKv(
   }
 }
 
-/**
- * Takes the same kind of lock as the write-ahead log. SQLite's own lock is not
- * enough: POSIX releases it as soon as any code in this process closes the
- * database file, for example after copying it.
- */
 async function takeLock(path: string): Promise<DirectoryLock | undefined> {
   if (path === ":memory:") return undefined;
-  await makeFolderOf(path);
-  const fileSystem = nodeFileSystem();
-  const folder = `${path}.lock`;
-  try {
-    fileSystem.makeDirectory(folder);
-    return await fileSystem.lock(folder);
-  } catch (error) {
-    throw failed(`lock "${folder}"`, error);
-  }
+  const { lockDatabase } = await import("./database_folder.ts");
+  return await lockDatabase(path);
 }
 
 function setUp(database: SqliteDatabase, path: string): void {

@@ -6,11 +6,15 @@
 import { join, resolve } from "node:path";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type { OpenedStorage } from "../../src/contracts/storage.ts";
-import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
+import {
+  nodeFileSystem,
+  realPathOf,
+  type WalFileSystem,
+} from "../node/file_system.ts";
+import { WalStorage } from "../wal/mod.ts";
 import { errorCode, failed } from "../common/errors.ts";
 import { describeSwap, holdsLog, unfinishedSwap } from "../wal/directory.ts";
 import { readIfThere } from "../wal/durable_file.ts";
-import { realPathOf, type WalFileSystem } from "../node/file_system.ts";
 import {
   decodeHeader,
   encodeHeader,

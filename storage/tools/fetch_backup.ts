@@ -12,7 +12,7 @@ import {
   type OptionTable,
 } from "../../src/util/option_checks.ts";
 import { errorCode } from "../common/errors.ts";
-import { nodeFileSystem } from "../wal/mod.ts";
+import { nodeFileSystem } from "../node/file_system.ts";
 import type { ProgressListener } from "./copy_group.ts";
 import { fetchWithCa } from "./fetch_with_ca.ts";
 import { ToolError } from "./tool_error.ts";

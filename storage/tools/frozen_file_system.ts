@@ -8,7 +8,11 @@ import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { errorCode, reasonOf } from "../common/errors.ts";
 import type { DirectoryLock } from "../node/lock.ts";
-import type { FileHandle, OpenMode, WalFileSystem } from "../wal/mod.ts";
+import type {
+  FileHandle,
+  OpenMode,
+  WalFileSystem,
+} from "../node/file_system.ts";
 import { isZero } from "../wal/segment.ts";
 
 const PAGE_BYTES = 64 << 10;

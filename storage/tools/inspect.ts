@@ -18,7 +18,8 @@ import {
   type StorageRepair,
   type StoredGroup,
 } from "../../src/contracts/storage.ts";
-import { nodeFileSystem, type WalStorage } from "../wal/mod.ts";
+import { nodeFileSystem } from "../node/file_system.ts";
+import type { WalStorage } from "../wal/mod.ts";
 import { listFiles, openReadOnly } from "./data_directory.ts";
 
 /** The state of one group. */

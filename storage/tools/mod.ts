@@ -1,7 +1,7 @@
 /**
  * Tools for the data directories of `storage/wal` and for backups. They
  * inspect, verify and recover data. Each tool is a function with a typed
- * result. The command line `@balsa/raft/balsa` runs the same tools; see
+ * result. The command line `@balsa/raft/cli` runs the same tools; see
  * `docs/operations.md`.
  * ```ts
  * import { assertEquals } from "@std/assert";
@@ -23,43 +23,19 @@
  *
  * @module
  */
-export type { ExitCode, ToolIo } from "./cli/io.ts";
 export { runTool } from "./cli/run.ts";
-export type { ProgressListener } from "./copy_group.ts";
-export { dump, type DumpedEntry, type DumpOptions } from "./dump.ts";
+export type { ToolIo } from "./cli/io.ts";
+export { dump, type DumpOptions } from "./dump.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
 export { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";
 export {
-  type ForcedGroup,
-  type ForcedGroupPlan,
   forceNewCluster,
   type ForceOptions,
-  type ForceOutcome,
   type ForcePlan,
   planForceNewCluster,
 } from "./force_new_cluster.ts";
-export {
-  type FileInspection,
-  type GroupInspection,
-  inspect,
-  type Inspection,
-  type SnapshotInspection,
-} from "./inspect.ts";
+export { inspect, type Inspection } from "./inspect.ts";
+export { planRepair, repair, type RepairPlan } from "./repair.ts";
+export { restore, type RestoreOptions, verifyBackup } from "./restore.ts";
+export { type Verification, verify } from "./verify.ts";
 export { ToolError } from "./tool_error.ts";
-export {
-  planRepair,
-  repair,
-  type RepairOutcome,
-  type RepairPlan,
-  type SavedGroup,
-} from "./repair.ts";
-export {
-  type CheckedBackup,
-  restore,
-  type RestoreOptions,
-  type RestoreOutcome,
-  verifyBackup,
-} from "./restore.ts";
-export type { Problem } from "./check_segment.ts";
-export type { DroppedData } from "./salvage.ts";
-export { type DirectoryHealth, type Verification, verify } from "./verify.ts";

@@ -15,8 +15,8 @@ import type {
   OpenedStorage,
   StorageIdentity,
 } from "../../src/contracts/storage.ts";
-import { realPathOf } from "../node/file_system.ts";
-import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
+import { nodeFileSystem, realPathOf } from "../node/file_system.ts";
+import { WalStorage } from "../wal/mod.ts";
 import { readOwner, requireDataDirectory } from "./data_directory.ts";
 import { forceNewCluster, type ForceOptions } from "./force_new_cluster.ts";
 import { ToolError } from "./tool_error.ts";

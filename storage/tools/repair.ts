@@ -21,7 +21,8 @@ import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
 } from "../../src/codec/host_records.ts";
-import { nodeFileSystem, type WalStorage } from "../wal/mod.ts";
+import { nodeFileSystem } from "../node/file_system.ts";
+import type { WalStorage } from "../wal/mod.ts";
 import { type GroupTrace, withConf } from "./check_segment.ts";
 import {
   copyGroup,

@@ -6,9 +6,9 @@
 import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
-import { nodeFileSystem, WalStorage } from "../wal/mod.ts";
+import { nodeFileSystem, realPathOf } from "../node/file_system.ts";
+import { WalStorage } from "../wal/mod.ts";
 import { unfinishedSwap } from "../wal/directory.ts";
-import { realPathOf } from "../node/file_system.ts";
 import { lockDirectory, lockHolder } from "../node/lock.ts";
 import { refuseUnfinished, requireDataDirectory } from "./data_directory.ts";
 import { ToolError } from "./tool_error.ts";

@@ -19,12 +19,9 @@
  * @module
  */
 export { WalStorage } from "./wal.ts";
-export type { DirectoryLock } from "../node/lock.ts";
 export type { WalStorageOptions } from "./options.ts";
-export type { FlushMode } from "./log_tail.ts";
 export {
   type FileHandle,
   nodeFileSystem,
-  type OpenMode,
   type WalFileSystem,
 } from "../node/file_system.ts";

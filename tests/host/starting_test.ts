@@ -5,7 +5,7 @@ import {
   assertInstanceOf,
   assertRejects,
 } from "@std/assert";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
+import { MemoryStorage } from "@balsa/raft/testing";
 import { TcpTransport } from "@balsa/raft/transports/tcp";
 import { EMPTY_CONF } from "../../src/core/mod.ts";
 import { RaftError } from "../../src/contracts/errors.ts";

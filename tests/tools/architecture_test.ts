@@ -63,7 +63,15 @@ const walls: Readonly<Record<string, Wall>> = {
   machines: { code: [...common, "npm:zod"], types: ["core"] },
   admin: { code: common, types: ["core"] },
   testing: {
-    code: [...common, "core", "rsm", "host", "machines", "storage/memory"],
+    code: [
+      ...common,
+      "core",
+      "rsm",
+      "host",
+      "machines",
+      "storage/memory",
+      "transports/memory",
+    ],
   },
   "storage/common": { code: common, types: ["core"] },
   "storage/node": { code: [...common, "storage/common", "node:"] },
@@ -273,13 +281,12 @@ describe("A program", () => {
     assertEquals(loaded.filter((name) => unitOf(name) !== "core"), []);
   });
 
-  it("loads neither hono nor a node: module if it imports only the client, the simulator, storage/kv or a memory back end", () => {
+  it("loads neither hono nor a node: module if it imports only the client, machines/kv, metrics or testing", () => {
     const entries = [
       "examples/kv/client/mod.ts",
-      "src/testing/sim/mod.ts",
-      "storage/kv/mod.ts",
-      "storage/memory.ts",
-      "transports/memory.ts",
+      "src/admin/metrics/mod.ts",
+      "src/machines/kv/mod.ts",
+      "src/testing/mod.ts",
     ];
     for (const entry of entries) {
       const foreign = [...loadedBy(graph, entry)].filter((name) =>
@@ -287,6 +294,13 @@ describe("A program", () => {
       );
       assertEquals(foreign, []);
     }
+  });
+
+  it("loads no node: module if it imports storage/kv but opens no file", () => {
+    const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
+    const loaded = [...loadedBy({ ...graph, imports }, "storage/kv/mod.ts")];
+    assert(loaded.includes("storage/kv/sqlite.ts"));
+    assertEquals(loaded.filter((name) => name.startsWith("node:")), []);
   });
 });
 

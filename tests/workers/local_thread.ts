@@ -5,7 +5,7 @@ import type {
   TransportHandler,
 } from "../../src/contracts/transport.ts";
 import type { LineMessage, Port } from "../../src/workers/line.ts";
-import type { WorkerThread } from "../../src/workers/mod.ts";
+import type { WorkerThread } from "../../src/workers/threads.ts";
 import { serveGroups, type WorkerOptions } from "../../src/workers/worker.ts";
 
 type Messages = readonly LineMessage[];

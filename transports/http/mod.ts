@@ -61,14 +61,10 @@ import type {
   Listening,
 } from "../link/channel.ts";
 
-export type { LinkTransport } from "../link/link_transport.ts";
-export type { LinkOptions, Secrets } from "../link/options.ts";
-export type { ExposureOptions } from "../node/exposure.ts";
 export {
   type TlsCredentials,
   TlsCredentialsError,
 } from "../node/credentials.ts";
-export type { TlsOptions } from "../node/tls.ts";
 
 /** Options of an {@linkcode HttpTransport}. All have defaults. */
 export interface HttpTransportOptions

@@ -41,28 +41,12 @@ import {
   resolveLinkOptions,
 } from "../link/options.ts";
 
-export type {
-  ByteChannel,
-  Carrier,
-  CarrierCredentials,
-  HostPort,
-  ListenEvents,
-  Listening,
-  RefusalCode,
-} from "../link/channel.ts";
-export type { LinkTransport } from "../link/link_transport.ts";
-export type { LinkOptions, Secrets } from "../link/options.ts";
-export type { ExposureOptions } from "../node/exposure.ts";
 export {
   checkTlsCredentials,
-  type TlsCheck,
-  type TlsCheckOptions,
   type TlsCredentials,
   TlsCredentialsError,
   type TlsProblem,
 } from "../node/credentials.ts";
-export type { CredentialStatus } from "../../src/contracts/transport.ts";
-export type { TlsOptions } from "../node/tls.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */
 export interface TcpTransportOptions

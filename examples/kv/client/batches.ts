@@ -10,7 +10,7 @@ import {
   nameWithBeginning,
   removeOnAbort,
 } from "@balsa/raft/internal";
-import { MAX_BATCH_COUNT } from "@balsa/raft/machines/kv";
+import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import {
   BATCH_TYPE,
   type BatchAnswer,
@@ -317,7 +317,7 @@ export class Batches {
       if (calls.length > 0 && isFull) break;
       calls.push(call);
       this.#queue.delete(call);
-      if (isFull || calls.length === MAX_BATCH_COUNT) break;
+      if (isFull || calls.length === KV_LIMITS.maxBatchCount) break;
     }
     return calls;
   }

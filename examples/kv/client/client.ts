@@ -9,28 +9,29 @@ import {
   interruptible,
   joinSignals,
   KeptLease,
+  type LockGroup,
   noop,
   type OptionTable,
   unlessAborted,
 } from "@balsa/raft/internal";
 import {
+  KV_LIMITS,
   type KvExpectation,
-  type KvGetAnswer,
   type KvItem,
-  type KvKeyCondition,
-  type KvKeyOperation,
-  type KvListAnswer,
-  type KvPut,
   type KvQuery,
   type KvSingleCommand,
-  type KvSingleResult,
   LOCK_PREFIX,
-  type LockGroup,
-  MAX_LIST_LIMIT,
-  MIN_TTL_MS,
   withLock,
   type WithLockOptions,
 } from "@balsa/raft/machines/kv";
+import type {
+  KvGetAnswer,
+  KvKeyCondition,
+  KvKeyOperation,
+  KvListAnswer,
+  KvPut,
+  KvSingleResult,
+} from "./machine_types.ts";
 import { Batches, type BatchesOptions } from "./batches.ts";
 import { type KvClientOptions, KvError, Members } from "./members.ts";
 import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";
@@ -160,7 +161,7 @@ const ATTEMPT_MS = 2_000;
  * answer fast. If a member hangs, the client must renew even the shortest lease
  * in time on another member.
  */
-const LOCK_ATTEMPT_MS = MIN_TTL_MS / 4;
+const LOCK_ATTEMPT_MS = KV_LIMITS.minTtlMs / 4;
 
 const encoder = new TextEncoder();
 
@@ -279,7 +280,7 @@ export class KvClient {
       consistency: KvReadOptions["consistency"],
     ): Promise<KvListAnswer> => {
       const page = await this.#read(
-        { type: "list", prefix, limit: MAX_LIST_LIMIT, ...part },
+        { type: "list", prefix, limit: KV_LIMITS.maxListLimit, ...part },
         { consistency, signal: end.signal },
       );
       if (page.type !== "list") throw unexpected(page.type);

@@ -22,16 +22,17 @@ import {
 } from "@balsa/raft/internal";
 import {
   isKvKey,
+  KV_LIMITS,
   type KvCommand,
-  type KvGetAnswer,
   type KvItem,
-  type KvListAnswer,
   type KvQuery,
   type KvSingleCommand,
-  type KvSingleResult,
-  MAX_BATCH_COUNT,
-  MAX_VALUE_BYTES,
 } from "@balsa/raft/machines/kv";
+import type {
+  KvGetAnswer,
+  KvListAnswer,
+  KvSingleResult,
+} from "./machine_types.ts";
 import { KvError } from "./members.ts";
 
 /**
@@ -56,7 +57,7 @@ export interface BatchRequest {
    * `null` if the request contains queries.
    */
   readonly once: { readonly client: string; readonly sequence: number } | null;
-  /** At most `MAX_BATCH_COUNT` results of {@linkcode encodeOperation}. */
+  /** At most `KV_LIMITS.maxBatchCount` results of {@linkcode encodeOperation}. */
   readonly operations: readonly Uint8Array[];
 }
 
@@ -98,7 +99,7 @@ const requestSchema = z.tuple(
   [z.string().nullable(), integer],
   z.instanceof(Uint8Array),
 );
-const REQUEST_LIMITS = { maxDepth: 1, maxItems: MAX_BATCH_COUNT + 3 };
+const REQUEST_LIMITS = { maxDepth: 1, maxItems: KV_LIMITS.maxBatchCount + 3 };
 /** Enough for the longest transaction. */
 const OPERATION_LIMITS = { maxDepth: 3, maxItems: 4_096, objects: true };
 
@@ -256,7 +257,7 @@ function codeOf(input: unknown): string {
   const hasKey = ["put", "delete", "get"].includes(type);
   if (hasKey && !isKvKey(key)) return "badKey";
   const all = [data, ...conditions, ...then, ...other];
-  if (all.some(({ value }) => (value?.length ?? 0) > MAX_VALUE_BYTES)) {
+  if (all.some(({ value }) => (value?.length ?? 0) > KV_LIMITS.maxValueBytes)) {
     return "tooLarge";
   }
   const isRepeated = [then, other].some((branch) => {

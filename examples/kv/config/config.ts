@@ -6,8 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import type { AutopilotOptions } from "@balsa/raft";
-import type { MemberAddress } from "@balsa/raft/core";
+import type { AutopilotOptions, MemberAddress } from "@balsa/raft";
 import * as z from "zod";
 import type { ExitError } from "../util/exit.ts";
 import { CLUSTER_FLAGS, SERVE_FLAGS, usage, variableOf } from "./flags.ts";

@@ -3,8 +3,7 @@
  *
  * @module
  */
-import type { GroupEvent, GroupStatus } from "@balsa/raft";
-import type { Explanation } from "@balsa/raft/types";
+import type { Explanation, GroupEvent, GroupStatus } from "@balsa/raft";
 import type { KvGroup } from "../http/store.ts";
 
 /** Number of events that a member remembers, and that a dashboard shows. */

@@ -10,7 +10,7 @@
  *
  * @module
  */
-import { isKvKey, type KvRange, MAX_KEY_BYTES } from "@balsa/raft/machines/kv";
+import { isKvKey, KV_LIMITS, type KvRange } from "@balsa/raft/machines/kv";
 import { Refusal, refusal } from "./errors.ts";
 
 const encoder = new TextEncoder();
@@ -37,7 +37,7 @@ export function textKey(bytes: Uint8Array): string {
   if (key !== null && isKvKey(key)) return key;
   throw new Refusal(
     3,
-    `key is not supported: expected UTF-8 of at most ${MAX_KEY_BYTES} bytes`,
+    `key is not supported: expected UTF-8 of at most ${KV_LIMITS.maxKeyBytes} bytes`,
   );
 }
 
@@ -68,9 +68,9 @@ export function rangeOf(key: Uint8Array, end: Uint8Array): KvRange {
  * because no key is that long.
  */
 export function firstFrom(bytes: Uint8Array): string | null {
-  if (bytes.length > MAX_KEY_BYTES) {
-    const start = new Uint8Array(MAX_KEY_BYTES + 1);
-    start.set(bytes.subarray(0, MAX_KEY_BYTES));
+  if (bytes.length > KV_LIMITS.maxKeyBytes) {
+    const start = new Uint8Array(KV_LIMITS.maxKeyBytes + 1);
+    start.set(bytes.subarray(0, KV_LIMITS.maxKeyBytes));
     return firstFrom(start);
   }
   const start = startOf(bytes);

@@ -4,15 +4,17 @@
  * @module
  */
 import {
-  type KvComparison,
+  KV_LIMITS,
   type KvItem,
   type KvOperation,
   type KvOperationResult,
-  type KvRangeAnswer,
-  type KvRangeQuery,
   type KvTxn,
-  MAX_VALUE_BYTES,
 } from "@balsa/raft/machines/kv";
+import type {
+  KvComparison,
+  KvRangeAnswer,
+  KvRangeQuery,
+} from "../client/machine_types.ts";
 import { refusal } from "./errors.ts";
 import { rangeOf } from "./keys.ts";
 import type { Message, Reply } from "./messages.ts";
@@ -280,7 +282,7 @@ function putOperation(
   if (ignoreValue && value.length > 0) throw refusal("valueProvided");
   if (ignoreLease && request.lease !== 0) throw refusal("leaseProvided");
   const key = store.writableKey(request.key);
-  if (value.length > MAX_VALUE_BYTES) throw refusal("tooLarge");
+  if (value.length > KV_LIMITS.maxValueBytes) throw refusal("tooLarge");
   const lease = leaseOf(request.lease);
   const write = ignoreValue || ignoreLease
     ? {

@@ -9,7 +9,7 @@ import {
   toSortKey,
   toSortRange,
 } from "@balsa/raft/internal";
-import { type KvOperation, MAX_TXN_STEPS } from "@balsa/raft/machines/kv";
+import { KV_LIMITS, type KvOperation } from "@balsa/raft/machines/kv";
 import { refusal } from "./errors.ts";
 import type { Message } from "./messages.ts";
 
@@ -24,7 +24,7 @@ interface Writes {
 
 /** @throws {Refusal} Code 3, if a transaction has too many operations. */
 export function checkSize(request: Message<"TxnRequest">): void {
-  if (countOf(request, MAX_TXN_STEPS) > MAX_OPERATIONS) {
+  if (countOf(request, KV_LIMITS.maxTxnSteps) > MAX_OPERATIONS) {
     throw refusal("tooManyOperations");
   }
 }

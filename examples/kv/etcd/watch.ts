@@ -3,13 +3,8 @@
  *
  * @module
  */
-import {
-  keyFilter,
-  type KvChange,
-  type KvRange,
-  type KvRevision,
-  type KvWatcher,
-} from "@balsa/raft/machines/kv";
+import { keyFilter, type KvWatcher } from "@balsa/raft/internal";
+import type { KvChange, KvRange, KvRevision } from "@balsa/raft/machines/kv";
 import { bytesOf, rangeOf } from "./keys.ts";
 import { compactedAt } from "./kv.ts";
 import type { Message, Reply } from "./messages.ts";

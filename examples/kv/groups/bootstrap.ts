@@ -11,8 +11,7 @@
  *
  * @module
  */
-import type { GroupStatus } from "@balsa/raft";
-import type { MemberAddress } from "@balsa/raft/core";
+import type { GroupStatus, MemberAddress } from "@balsa/raft";
 import type { Listed } from "../http/group_list.ts";
 
 /** Milliseconds of silence after which a member counts as down. */

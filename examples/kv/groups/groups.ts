@@ -12,9 +12,13 @@
  *
  * @module
  */
-import { isRaftError, type RaftHost, type StopReason } from "@balsa/raft";
+import {
+  isRaftError,
+  type MemberAddress,
+  type RaftHost,
+  type StopReason,
+} from "@balsa/raft";
 import type { KvMachine } from "@balsa/raft/machines/kv";
-import type { MemberAddress } from "@balsa/raft/core";
 import { Buffer } from "node:buffer";
 import { messageOf } from "../util/exit.ts";
 import { hasOldList, shortenList } from "./bootstrap.ts";

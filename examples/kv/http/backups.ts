@@ -4,8 +4,7 @@
  *
  * @module
  */
-import type { BackupOptions } from "@balsa/raft";
-import type { GroupBackup } from "@balsa/raft/types";
+import type { BackupOptions, GroupBackup } from "@balsa/raft";
 import { NOT_CACHED, Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
 
 /** Settings of {@linkcode Backups}. */

@@ -5,7 +5,7 @@
  * @module
  */
 import { Readable } from "node:stream";
-import { MAX_VALUE_BYTES } from "@balsa/raft/machines/kv";
+import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import type { RequestEnv } from "./listen.ts";
 import { Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
 import { headerOf } from "./request.ts";
@@ -106,7 +106,7 @@ export class BodyReader {
   read(
     request: Request,
     env?: RequestEnv,
-    mostBytes: number = MAX_VALUE_BYTES,
+    mostBytes: number = KV_LIMITS.maxValueBytes,
   ): Promise<Uint8Array> {
     checkBodyHeaders(request, env);
     const header = headerOf(request, env, "content-length");

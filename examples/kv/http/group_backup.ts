@@ -3,8 +3,11 @@
  *
  * @module
  */
-import { type BackupOptions, combineBackups } from "@balsa/raft";
-import type { GroupBackup } from "@balsa/raft/types";
+import {
+  type BackupOptions,
+  combineBackups,
+  type GroupBackup,
+} from "@balsa/raft";
 import { messageOf } from "../util/exit.ts";
 import { type Listed, listGroups } from "./group_list.ts";
 import { noSuchGroup } from "./group_routes.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { MemberAddress } from "@balsa/raft/core";
+import type { MemberAddress } from "@balsa/raft";
 import type { KvItem, KvMachine } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import * as z from "zod";

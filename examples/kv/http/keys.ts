@@ -6,19 +6,15 @@
 import { Buffer } from "node:buffer";
 import {
   isKvKey,
+  KV_LIMITS,
   type KvCommand,
-  type KvKeyOperation,
   type KvOperation,
   type KvOperationResult,
   type KvQuery,
   type KvResult,
   LOCK_PREFIX,
-  MAX_KEY_BYTES,
-  MAX_LEASE_KEYS,
-  MAX_TXN_RESULT_BYTES,
-  MAX_TXN_STEPS,
-  MAX_VALUE_BYTES,
 } from "@balsa/raft/machines/kv";
+import type { KvKeyOperation } from "../client/machine_types.ts";
 import * as z from "zod";
 import { GROUP_PREFIX } from "./group_list.ts";
 import { nextTask } from "../util/pause.ts";
@@ -65,7 +61,7 @@ const PUT_QUERY = [...WRITE_QUERY, "lease"];
 const MAX_TXN_BODY_BYTES = 6 << 20;
 
 const key = z.string().refine(isKvKey, {
-  error: `expected text of 1 to ${MAX_KEY_BYTES} bytes`,
+  error: `expected text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
 });
 const value = z.base64({ error: "expected base64 with padding" }).transform(
   (text) => new Uint8Array(Buffer.from(text, "base64")),
@@ -113,8 +109,8 @@ const operation = z.strictObject({
 
 /** Refuses a list that is too long, before its items are checked. */
 const steps = z.custom<unknown[]>(
-  (list) => Array.isArray(list) && list.length <= MAX_TXN_STEPS,
-  { error: `expected a list of at most ${MAX_TXN_STEPS} items` },
+  (list) => Array.isArray(list) && list.length <= KV_LIMITS.maxTxnSteps,
+  { error: `expected a list of at most ${KV_LIMITS.maxTxnSteps} items` },
 );
 const branch = steps.pipe(z.array(operation)).optional();
 const txn = z.strictObject({
@@ -277,11 +273,11 @@ function isKeyOperation(operation: KvOperation): operation is KvKeyOperation {
 
 /** Checks the length of a value, as the server does for a `PUT`. */
 function checkValue(value?: Uint8Array): void {
-  if (value === undefined || value.length <= MAX_VALUE_BYTES) return;
+  if (value === undefined || value.length <= KV_LIMITS.maxValueBytes) return;
   throw new Problem(
     413,
     "tooLarge",
-    `Cannot run the transaction: a value has ${value.length} bytes, expected at most ${MAX_VALUE_BYTES}`,
+    `Cannot run the transaction: a value has ${value.length} bytes, expected at most ${KV_LIMITS.maxValueBytes}`,
   );
 }
 
@@ -289,7 +285,7 @@ function leaseFull(lease: number): Problem {
   return new Problem(
     409,
     "leaseFull",
-    `Cannot add a key to lease ${lease}: a lease can have ${MAX_LEASE_KEYS} keys; use a further lease`,
+    `Cannot add a key to lease ${lease}: a lease can have ${KV_LIMITS.maxLeaseKeys} keys; use a further lease`,
   );
 }
 
@@ -297,7 +293,7 @@ function resultTooLarge(bytes: number): Problem {
   return new Problem(
     413,
     "tooLarge",
-    `Cannot run the transaction: it reads values of ${bytes} bytes, expected at most ${MAX_TXN_RESULT_BYTES}`,
+    `Cannot run the transaction: it reads values of ${bytes} bytes, expected at most ${KV_LIMITS.maxTxnResultBytes}`,
   );
 }
 

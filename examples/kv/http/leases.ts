@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { MIN_TTL_MS } from "@balsa/raft/machines/kv";
+import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import {
   jsonResponse,
@@ -27,7 +27,9 @@ const KEEPALIVE = "/keepalive";
 /** Longest duration of a lease in a request, in milliseconds: one day. */
 const MAX_TTL_MS = 86_400_000;
 /** The duration of a lease in a request. */
-export const ttlMs: z.ZodType<number> = z.int().min(MIN_TTL_MS).max(MAX_TTL_MS);
+export const ttlMs: z.ZodType<number> = z.int().min(KV_LIMITS.minTtlMs).max(
+  MAX_TTL_MS,
+);
 const grant = z.strictObject({ ttlMs });
 
 /** `GET /leases` */

@@ -6,14 +6,13 @@
 import { isRaftError } from "@balsa/raft";
 import {
   isKvKey,
+  KV_LIMITS,
   type KvCommand,
-  type KvLockHolder,
   type KvMachine,
   type KvResult,
   LOCK_PREFIX,
-  MAX_KEY_BYTES,
-  WAITING_TTL_MS,
 } from "@balsa/raft/machines/kv";
+import type { KvLockHolder } from "../client/machine_types.ts";
 import * as z from "zod";
 import { watchClient } from "./hang_up.ts";
 import { ttlMs } from "./leases.ts";
@@ -46,7 +45,7 @@ import {
 /** Longest time that a client can wait for a lock, in milliseconds. */
 const MAX_WAIT_MS = 60_000;
 /** Time between two renewals of the lease of a waiting client. */
-const RENEW_MS = WAITING_TTL_MS / 3;
+const RENEW_MS = KV_LIMITS.waitingTtlMs / 3;
 /** Time until the next attempt if the group has refused a command. */
 const RETRY_MS = 100;
 const KEEPALIVE = "/keepalive";
@@ -54,7 +53,7 @@ const NO_QUERY: ReadonlyMap<string, string> = new Map();
 
 const lockRequest = z.strictObject({
   owner: z.string().refine(isKvKey, {
-    error: `expected text of 1 to ${MAX_KEY_BYTES} bytes`,
+    error: `expected text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
   }),
   ttlMs,
   waitMs: z.int().min(0).max(MAX_WAIT_MS).default(0),
@@ -395,7 +394,7 @@ function lockOf(path: string): string {
     400,
     "badRequest",
     `Cannot use the lock: expected a name of 1 to ${
-      MAX_KEY_BYTES - LOCK_PREFIX.length
+      KV_LIMITS.maxKeyBytes - LOCK_PREFIX.length
     } bytes`,
   );
 }

@@ -5,9 +5,8 @@
  */
 import {
   isKvKey,
+  KV_LIMITS,
   type KvExpectation,
-  MAX_KEY_BYTES,
-  MAX_LIST_LIMIT,
 } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import { messageOf } from "../util/exit.ts";
@@ -70,7 +69,7 @@ export function keyOf(path: string): string {
   throw new Problem(
     400,
     "badKey",
-    `Cannot use the key: it has ${length} bytes, expected 1 to ${MAX_KEY_BYTES} without a byte order mark at the start`,
+    `Cannot use the key: it has ${length} bytes, expected 1 to ${KV_LIMITS.maxKeyBytes} without a byte order mark at the start`,
   );
 }
 
@@ -143,9 +142,9 @@ export function limitOf(query: ReadonlyMap<string, string>): number {
   const value = query.get("limit");
   if (value === undefined) return DEFAULT_LIST_LIMIT;
   const limit = LIMIT.test(value) ? Number(value) : 0;
-  if (limit >= 1 && limit <= MAX_LIST_LIMIT) return limit;
+  if (limit >= 1 && limit <= KV_LIMITS.maxListLimit) return limit;
   throw badRequest(
-    `Cannot read the query: limit is "${value}", expected 1 to ${MAX_LIST_LIMIT}`,
+    `Cannot read the query: limit is "${value}", expected 1 to ${KV_LIMITS.maxListLimit}`,
   );
 }
 
@@ -218,9 +217,9 @@ export function prefixOf(
   const value = query.get(name);
   if (value === undefined) return undefined;
   const bytes = encoder.encode(value).length;
-  if (bytes <= MAX_KEY_BYTES) return value;
+  if (bytes <= KV_LIMITS.maxKeyBytes) return value;
   throw badRequest(
-    `Cannot read the query: ${name} has ${bytes} bytes, expected at most ${MAX_KEY_BYTES}`,
+    `Cannot read the query: ${name} has ${bytes} bytes, expected at most ${KV_LIMITS.maxKeyBytes}`,
   );
 }
 

@@ -10,6 +10,7 @@ import {
   type ProposalOutcome,
   RaftError,
   type RaftGroup,
+  type ReadConsistency,
   type ReadOptions,
 } from "@balsa/raft";
 import {
@@ -21,7 +22,6 @@ import {
   type KvResult,
 } from "@balsa/raft/machines/kv";
 import { fetchWithCa, type FetchWithCaOptions } from "@balsa/raft/tools";
-import type { ReadConsistency } from "@balsa/raft/types";
 import type { BodyReader } from "./body.ts";
 import { SCHEME } from "../config/config.ts";
 import type { RequestEnv } from "./listen.ts";

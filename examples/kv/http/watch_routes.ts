@@ -4,11 +4,7 @@
  * @module
  */
 import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "../client/format.ts";
-import {
-  isKvKey,
-  type KvMachine,
-  MAX_KEY_BYTES,
-} from "@balsa/raft/machines/kv";
+import { isKvKey, KV_LIMITS, type KvMachine } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
 import { compacted, Problem, type Reply, withOutcome } from "./replies.ts";
@@ -100,14 +96,16 @@ function problemOfKeys({ key, prefix }: Requested): Problem | undefined {
   if (key !== undefined && prefix !== undefined) {
     return badWatch("expected key or prefix, not both");
   }
-  if (Buffer.byteLength(prefix ?? "") > MAX_KEY_BYTES) {
-    return badWatch(`expected a prefix of at most ${MAX_KEY_BYTES} bytes`);
+  if (Buffer.byteLength(prefix ?? "") > KV_LIMITS.maxKeyBytes) {
+    return badWatch(
+      `expected a prefix of at most ${KV_LIMITS.maxKeyBytes} bytes`,
+    );
   }
   if (key === undefined || isKvKey(key)) return undefined;
   return new Problem(
     400,
     "badKey",
-    `Cannot watch the key: expected 1 to ${MAX_KEY_BYTES} bytes`,
+    `Cannot watch the key: expected 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
   );
 }
 

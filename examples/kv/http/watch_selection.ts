@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { KvWatchFilter } from "@balsa/raft/machines/kv";
+import type { KvWatchFilter } from "../client/machine_types.ts";
 import { createHash } from "node:crypto";
 
 /** One watch of a stream. Without `key` and `prefix`, it selects all keys. */

@@ -5,7 +5,7 @@
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import type { SecureContext } from "node:tls";
-import type { Transport } from "@balsa/raft/transport";
+import type { Transport } from "@balsa/raft";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import type { AccessTokens } from "../http/access.ts";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";

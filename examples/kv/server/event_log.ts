@@ -3,8 +3,12 @@
  *
  * @module
  */
-import type { HostEvent, RaftHost, StopReason } from "@balsa/raft";
-import type { StorageRepair } from "@balsa/raft/storage";
+import type {
+  HostEvent,
+  RaftHost,
+  StopReason,
+  StorageRepair,
+} from "@balsa/raft";
 import { FIRST_GROUP } from "../http/group_list.ts";
 import type { Log } from "../util/log.ts";
 import type { KvGroup } from "../http/store.ts";

@@ -13,9 +13,10 @@ import {
   type Admission,
   isRaftError,
   type Newcomer,
+  type OpenedStorage,
   RaftError,
+  type StorageIdentity,
 } from "@balsa/raft";
-import type { OpenedStorage, StorageIdentity } from "@balsa/raft/storage";
 import { WalStorage, type WalStorageOptions } from "@balsa/raft/storage/wal";
 import { Buffer } from "node:buffer";
 import * as z from "zod";

@@ -8,14 +8,15 @@ import { setInterval } from "node:timers";
 import { inspect } from "node:util";
 import {
   isRaftError,
+  type MemberAddress,
   RaftError,
   type RaftErrorCode,
   RaftHost,
   runAutopilot,
   type StopReason,
+  type Transport,
 } from "@balsa/raft";
-import type { Transport } from "@balsa/raft/transport";
-import { DEFAULT_CONFIG, type MemberAddress } from "@balsa/raft/core";
+import { DEFAULT_CONFIG } from "@balsa/raft/core";
 import type { RaftMetrics } from "@balsa/raft/metrics";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";

@@ -6,8 +6,7 @@
  * ```ts
  * import { defineMachine, RaftHost } from "@balsa/raft";
  * import { RaftMetrics } from "@balsa/raft/metrics";
- * import { MemoryStorage } from "@balsa/raft/storage/memory";
- * import { MemoryNetwork } from "@balsa/raft/transports/memory";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
  * import { assertStringIncludes } from "@std/assert";
  * import * as z from "zod";
  *
@@ -47,11 +46,4 @@
  *
  * @module
  */
-export { RaftMetrics } from "./raft_metrics.ts";
-export type { RaftMetricsOptions } from "./raft_metrics.ts";
-export type { WriteSpan, WriteTracer } from "./write_timer.ts";
-export type {
-  HostMetrics,
-  MeasuredGroup,
-  MeasuredWrite,
-} from "../../contracts/host_metrics.ts";
+export { RaftMetrics, type RaftMetricsOptions } from "./raft_metrics.ts";

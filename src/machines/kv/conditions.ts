@@ -7,6 +7,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { Content } from "./content.ts";
 import { contains, toSortKey, toSortRange, utf8Length } from "./key_order.ts";
 import {
+  KV_LIMITS,
   type KvComparison,
   type KvCondition,
   type KvExpectation,
@@ -14,8 +15,6 @@ import {
   type KvRangeQuery,
   type KvSingleCommand,
   type KvTxn,
-  MAX_TXN_RESULT_BYTES,
-  MAX_TXN_VISITS,
 } from "./types.ts";
 
 /** An operation that is not a transaction. */
@@ -107,7 +106,8 @@ export class Reading {
 
   /** True if the transaction must not run. */
   get isTooLarge(): boolean {
-    return this.bytes > MAX_TXN_RESULT_BYTES || this.visits > MAX_TXN_VISITS;
+    return this.bytes > KV_LIMITS.maxTxnResultBytes ||
+      this.visits > KV_LIMITS.maxTxnVisits;
   }
 
   /** Counts a key of which the transaction reads some bytes. */

@@ -13,13 +13,13 @@ import {
 import { Leases } from "./leases.ts";
 import { Store } from "./store.ts";
 import {
+  KV_LIMITS,
   type KvItem,
   type KvQuery,
   type KvRangeAnswer,
   type KvRangeQuery,
   type KvSingleResult,
   type KvUnavailable,
-  MAX_LEASE_KEYS,
 } from "./types.ts";
 import type { StoredValue } from "./records.ts";
 import { Waiters } from "./waiters.ts";
@@ -78,7 +78,7 @@ export class Content {
       if (keys === undefined) return { type: "noSuchLease", lease };
       if (keys.has(toSortKey(key))) continue;
       const size = (sizes.get(lease) ?? keys.size) + 1;
-      if (size > MAX_LEASE_KEYS) return { type: "leaseFull", lease };
+      if (size > KV_LIMITS.maxLeaseKeys) return { type: "leaseFull", lease };
       sizes.set(lease, size);
     }
     return undefined;

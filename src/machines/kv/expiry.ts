@@ -6,12 +6,7 @@
 import { mostResultBytes } from "./conditions.ts";
 import type { Content } from "./content.ts";
 import type { Lease } from "./leases.ts";
-import {
-  type KvCommand,
-  type KvRevoke,
-  MAX_BATCH_COUNT,
-  MAX_BATCH_RESULT_BYTES,
-} from "./types.ts";
+import { KV_LIMITS, type KvCommand, type KvRevoke } from "./types.ts";
 
 /**
  * Returns the commands for these leases. They share log entries, because an
@@ -29,7 +24,10 @@ export function expiryCommands(
     const own = mostResultBytes(command, content);
     bytes += own;
     // A batch skips the commands whose results do not fit.
-    if (bytes > MAX_BATCH_RESULT_BYTES || batch.length === MAX_BATCH_COUNT) {
+    if (
+      bytes > KV_LIMITS.maxBatchResultBytes ||
+      batch.length === KV_LIMITS.maxBatchCount
+    ) {
       batches.push(batch = []);
       bytes = own;
     }

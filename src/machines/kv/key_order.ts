@@ -9,7 +9,7 @@
  *
  * @module
  */
-import { MAX_KEY_BYTES } from "./limits.ts";
+import { KV_LIMITS } from "./limits.ts";
 
 /** Matches the code units that UTF-8 and UTF-16 can order differently. */
 const HIGH_UNITS = /[\ud800-\uffff]/;
@@ -68,13 +68,15 @@ export function utf8Length(text: string): number {
 const BYTE_ORDER_MARK = "\ufeff";
 
 /**
- * Returns true if `key` is well-formed, has 1 to {@linkcode MAX_KEY_BYTES} bytes
+ * Returns true if `key` is well-formed, has 1 to `KV_LIMITS.maxKeyBytes` bytes
  * and does not begin with a byte order mark.
  */
 export function isKvKey(key: string): boolean {
-  return key.length > 0 && key.length <= MAX_KEY_BYTES && key.isWellFormed() &&
+  return key.length > 0 && key.length <= KV_LIMITS.maxKeyBytes &&
+    key.isWellFormed() &&
     !key.startsWith(BYTE_ORDER_MARK) &&
-    (key.length * 3 <= MAX_KEY_BYTES || utf8Length(key) <= MAX_KEY_BYTES);
+    (key.length * 3 <= KV_LIMITS.maxKeyBytes ||
+      utf8Length(key) <= KV_LIMITS.maxKeyBytes);
 }
 
 /**

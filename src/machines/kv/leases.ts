@@ -7,7 +7,7 @@
  * @module
  */
 import { hashInteger, hashText } from "../../codec/hash.ts";
-import { WAITING_TTL_MS } from "./types.ts";
+import { KV_LIMITS } from "./types.ts";
 
 /**
  * A lease lasts this many milliseconds longer than its `ttlMs`. A client may
@@ -42,7 +42,7 @@ export interface Lease {
   /**
    * True from the time at which the client begins to wait for a lock until it
    * renews the lease as the holder. During this time, the lease lasts only
-   * {@linkcode WAITING_TTL_MS}, because the client may be gone. Not replicated.
+   * `KV_LIMITS.waitingTtlMs`, because the client may be gone. Not replicated.
    */
   isWaiting: boolean;
   /**
@@ -322,7 +322,7 @@ export function holdsLock(lease: Lease): boolean {
 }
 
 function durationOf({ isWaiting, ttlMs }: Lease): number {
-  return isWaiting ? WAITING_TTL_MS : ttlMs;
+  return isWaiting ? KV_LIMITS.waitingTtlMs : ttlMs;
 }
 
 function hashOf({ id, renewals, ttlMs }: Lease): number {

@@ -8,71 +8,74 @@
  * @module
  */
 
-/** Maximum length of a key in bytes of UTF-8. Keys have at least one byte. */
-export const MAX_KEY_BYTES: number = 1024;
+/** The limits of a `KvMachine`. */
+export const KV_LIMITS = {
+  /** Maximum length of a key in bytes of UTF-8. Keys have at least one byte. */
+  maxKeyBytes: 1_024,
 
-/** Maximum length of a value in bytes. Values may be empty. */
-export const MAX_VALUE_BYTES: number = 1024 * 1024;
+  /** Maximum length of a value in bytes (1 MiB). Values may be empty. */
+  maxValueBytes: 1_048_576,
 
-/** Maximum number of items in one list. */
-export const MAX_LIST_LIMIT: number = 1_000;
+  /** Maximum number of items in one list. */
+  maxListLimit: 1_000,
 
-/** Maximum number of bytes in one list. */
-export const MAX_LIST_BYTES: number = 16 * 1024 * 1024;
+  /** Maximum number of bytes in one list (16 MiB). */
+  maxListBytes: 16_777_216,
 
-/** Maximum number of revisions in one expectation. */
-export const MAX_EXPECTED_REVISIONS: number = 100;
+  /** Maximum number of revisions in one expectation. */
+  maxExpectedRevisions: 100,
 
-/** Maximum number of commands in a batch. */
-export const MAX_BATCH_COUNT: number = 1_024;
+  /** Maximum number of commands in a batch. */
+  maxBatchCount: 1_024,
 
-/**
- * Maximum size of the results of a batch in bytes. Each command, condition and
- * operation counts as at least 128 bytes. So a session can store the results,
- * and a batch cannot occupy the members for long. Must never change.
- */
-export const MAX_BATCH_RESULT_BYTES: number = 1024 * 1024;
+  /**
+   * Maximum size of the results of a batch in bytes. Each command, condition and
+   * operation counts as at least 128 bytes. So a session can store the results,
+   * and a batch cannot occupy the members for long. Must never change.
+   */
+  maxBatchResultBytes: 1_048_576,
 
-/**
- * Maximum number of keys of a lease. The end of the lease removes them in one
- * step, and watches get them in one event. Must never change.
- */
-export const MAX_LEASE_KEYS: number = 10_000;
+  /**
+   * Maximum number of keys of a lease. The end of the lease removes them in one
+   * step, and watches get them in one event. Must never change.
+   */
+  maxLeaseKeys: 10_000,
 
-/** Maximum number of conditions, and of operations in each branch. */
-export const MAX_TXN_STEPS: number = 128;
+  /** Maximum number of conditions, and of operations in each branch. */
+  maxTxnSteps: 128,
 
-/**
- * Maximum size of all values that one transaction returns, in bytes. Must never
- * change.
- */
-export const MAX_TXN_RESULT_BYTES: number = 4 * 1024 * 1024;
+  /**
+   * Maximum size of all values that one transaction returns, in bytes (4 MiB).
+   * Must never change.
+   */
+  maxTxnResultBytes: 4_194_304,
 
-/**
- * Maximum number of keys and past changes that the comparisons and ranges of one
- * transaction visit. All members wait while a transaction runs. Must never
- * change.
- */
-export const MAX_TXN_VISITS: number = 200_000;
+  /**
+   * Maximum number of keys and past changes that the comparisons and ranges of one
+   * transaction visit. All members wait while a transaction runs. Must never
+   * change.
+   */
+  maxTxnVisits: 200_000,
 
-/**
- * Default maximum size of all values that the changes in the history replaced or
- * removed, in bytes. If the values exceed this size, the store removes the
- * oldest changes.
- */
-export const MAX_HISTORY_BYTES: number = 256 * 1024 * 1024;
+  /**
+   * Default maximum size of all values that the changes in the history replaced or
+   * removed, in bytes (256 MiB). If the values exceed this size, the store
+   * removes the oldest changes.
+   */
+  maxHistoryBytes: 268_435_456,
 
-/** Shortest duration of a lease, in milliseconds. */
-export const MIN_TTL_MS: number = 1_000;
+  /** Shortest duration of a lease, in milliseconds. */
+  minTtlMs: 1_000,
 
-/** Longest duration of a lease, in milliseconds: about 285 years. */
-export const MAX_TTL_MS: number = 9_000_000_000_000;
+  /** Longest duration of a lease, in milliseconds: about 285 years. */
+  maxTtlMs: 9_000_000_000_000,
 
-/**
- * Duration of the lease of a client that waits for a lock, in milliseconds. See
- * {@linkcode KvLock}.
- */
-export const WAITING_TTL_MS: number = 2_000;
+  /**
+   * Duration of the lease of a client that waits for a lock, in milliseconds. See
+   * {@linkcode KvLock}.
+   */
+  waitingTtlMs: 2_000,
+} as const;
 
 /**
  * The lock `job` has the key `/locks/job`. Its value is the holder's name. Must

@@ -17,6 +17,7 @@ import { readSnapshot, snapshotChunks } from "./snapshot.ts";
 import type { HistoryLimits, Store } from "./store.ts";
 import { runTxn } from "./txn.ts";
 import {
+  KV_LIMITS,
   type KvAnswer,
   type KvBatch,
   type KvCommand,
@@ -36,8 +37,6 @@ import {
   type KvWatchFilter,
   type KvWatchOptions,
   LOCK_PREFIX,
-  MAX_BATCH_RESULT_BYTES,
-  MAX_HISTORY_BYTES,
 } from "./types.ts";
 import type {
   CommittedCommand,
@@ -65,7 +64,7 @@ export interface KvOptions {
    * removed, in bytes. If they are larger, the store keeps fewer changes than
    * `history`. The memory is not limited exactly: a change of a short value can
    * need five times the size of its key and value. Use the same number on all
-   * members. Default: {@linkcode MAX_HISTORY_BYTES}.
+   * members. Default: `KV_LIMITS.maxHistoryBytes`.
    */
   readonly historyBytes?: number | undefined;
   /**
@@ -118,7 +117,7 @@ export class KvMachine
   constructor(
     {
       history = DEFAULT_HISTORY,
-      historyBytes = MAX_HISTORY_BYTES,
+      historyBytes = KV_LIMITS.maxHistoryBytes,
       maxBytes = Infinity,
       shareValues = false,
     }: KvOptions = {},
@@ -410,7 +409,7 @@ export class KvMachine
     let bytes = 0;
     for (const command of commands) {
       bytes += mostResultBytes(command, this.#content);
-      if (bytes > MAX_BATCH_RESULT_BYTES && commands.length > 1) break;
+      if (bytes > KV_LIMITS.maxBatchResultBytes && commands.length > 1) break;
       results.push(this.#run(command));
     }
     return { type: "batch", results };

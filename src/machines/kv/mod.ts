@@ -17,25 +17,26 @@
  *
  * @module
  */
-export {
-  KvBatcher,
-  type KvBatcherGroup,
-  type KvBatcherOptions,
-} from "./batcher.ts";
 export { KvMachine, type KvOptions } from "./machine.ts";
-export { isKvKey, keyFilter } from "./key_order.ts";
-export * from "./types.ts";
-export {
-  type LockGroup,
-  type LockMachine,
-  withLock,
-  type WithLockOptions,
-} from "./with_lock.ts";
+export { KvBatcher } from "./batcher.ts";
+export { withLock, type WithLockOptions } from "./with_lock.ts";
+export { isKvKey, type KvRange } from "./key_order.ts";
+export { KV_LIMITS, LOCK_PREFIX } from "./limits.ts";
 export type {
-  CommittedCommand,
-  DueCommands,
-  Schema,
-  SnapshotSource,
-  StateMachine,
-} from "../../contracts/state_machine.ts";
-export type { Flavor, LogIndex, Term } from "../../core/types.ts";
+  KvCommand,
+  KvCondition,
+  KvExpectation,
+  KvOperation,
+  KvOperationResult,
+  KvResult,
+  KvSingleCommand,
+  KvTxn,
+} from "./types.ts";
+export type {
+  KvAnswer,
+  KvChange,
+  KvItem,
+  KvQuery,
+  KvRevision,
+  KvWatchOptions,
+} from "./queries.ts";

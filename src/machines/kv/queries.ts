@@ -27,11 +27,11 @@ export interface KvList {
   readonly prefix?: string | undefined;
   /** Only keys after this one. Use `next` of the previous page. */
   readonly after?: string | undefined;
-  /** Maximum number of items, 1 to {@linkcode MAX_LIST_LIMIT}. Default: 100. */
+  /** Maximum number of items, 1 to `KV_LIMITS.maxListLimit`. Default: 100. */
   readonly limit?: number | undefined;
   /**
    * Maximum size of all keys and values in bytes, 1 to
-   * {@linkcode MAX_LIST_BYTES}. Default: 1 MiB. The list contains at least one
+   * `KV_LIMITS.maxListBytes`. Default: 1 MiB. The list contains at least one
    * item, even if that item is larger.
    */
   readonly maxBytes?: number | undefined;

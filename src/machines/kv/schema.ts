@@ -8,6 +8,7 @@ import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { parserOf } from "../../contracts/state_machine.ts";
 import { isKvKey, utf8Length } from "./key_order.ts";
 import {
+  KV_LIMITS,
   type KvBatch,
   type KvCommand,
   type KvGetQuery,
@@ -17,30 +18,21 @@ import {
   type KvSingleCommand,
   type KvTxn,
   LOCK_PREFIX,
-  MAX_BATCH_COUNT,
-  MAX_EXPECTED_REVISIONS,
-  MAX_KEY_BYTES,
-  MAX_LIST_BYTES,
-  MAX_LIST_LIMIT,
-  MAX_TTL_MS,
-  MAX_TXN_STEPS,
-  MAX_VALUE_BYTES,
-  MIN_TTL_MS,
 } from "./types.ts";
 
 const key = z.string().refine(isKvKey, {
-  error: `must be well-formed text of 1 to ${MAX_KEY_BYTES} bytes`,
+  error: `must be well-formed text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
 });
 
 const value = z.instanceof(Uint8Array).refine(
-  (bytes) => bytes.length <= MAX_VALUE_BYTES,
-  { error: `must have at most ${MAX_VALUE_BYTES} bytes` },
+  (bytes) => bytes.length <= KV_LIMITS.maxValueBytes,
+  { error: `must have at most ${KV_LIMITS.maxValueBytes} bytes` },
 );
 
 const id = z.int().min(1);
 const revision = z.int().min(0);
-const ttlMs = z.int().min(MIN_TTL_MS).max(MAX_TTL_MS);
-const revisions = z.array(revision).max(MAX_EXPECTED_REVISIONS);
+const ttlMs = z.int().min(KV_LIMITS.minTtlMs).max(KV_LIMITS.maxTtlMs);
+const revisions = z.array(revision).max(KV_LIMITS.maxExpectedRevisions);
 
 const expectation = z.discriminatedUnion("type", [
   z.strictObject({ type: z.literal("any") }),
@@ -67,8 +59,13 @@ const keyCondition = z.strictObject({
  * any key by one character.
  */
 const bound = z.string().refine(
-  (text) => text.isWellFormed() && utf8Length(text) <= MAX_KEY_BYTES + 4,
-  { error: `must be well-formed text of at most ${MAX_KEY_BYTES + 4} bytes` },
+  (text) =>
+    text.isWellFormed() && utf8Length(text) <= KV_LIMITS.maxKeyBytes + 4,
+  {
+    error: `must be well-formed text of at most ${
+      KV_LIMITS.maxKeyBytes + 4
+    } bytes`,
+  },
 );
 const range = { key: bound, end: bound.nullable().optional() };
 const comparison = {
@@ -106,7 +103,7 @@ const operation = z.discriminatedUnion("type", [
   z.strictObject({
     type: z.literal("deleteRange"),
     ...range,
-    except: z.array(key).max(MAX_TXN_STEPS).optional(),
+    except: z.array(key).max(KV_LIMITS.maxTxnSteps).optional(),
   }),
   z.strictObject({
     type: z.literal("txn"),
@@ -123,10 +120,10 @@ const operation = z.discriminatedUnion("type", [
 ]);
 
 const WRITES: ReadonlySet<string> = new Set(["put", "update", "delete"]);
-const conditions = z.array(condition).max(MAX_TXN_STEPS).optional();
+const conditions = z.array(condition).max(KV_LIMITS.maxTxnSteps).optional();
 const branch: z.ZodOptional<z.ZodType<readonly KvOperation[]>> = z.array(
   operation,
-).max(MAX_TXN_STEPS).refine(
+).max(KV_LIMITS.maxTxnSteps).refine(
   (operations) => {
     const keys = operations.flatMap((operation) =>
       operation.type !== "txn" && WRITES.has(operation.type)
@@ -142,7 +139,7 @@ const lockName = z.string().refine(
   (name) => name !== "" && isKvKey(`${LOCK_PREFIX}${name}`),
   {
     error: `must be well-formed text of 1 to ${
-      MAX_KEY_BYTES - LOCK_PREFIX.length
+      KV_LIMITS.maxKeyBytes - LOCK_PREFIX.length
     } bytes`,
   },
 );
@@ -208,7 +205,7 @@ const command = z.discriminatedUnion("type", [
   single,
   z.strictObject({
     type: z.literal("batch"),
-    commands: z.array(single).max(MAX_BATCH_COUNT).refine(
+    commands: z.array(single).max(KV_LIMITS.maxBatchCount).refine(
       // The members can have different histories, so the results of these reads
       // could have different sizes. The sizes decide how many commands of the
       // batch run, and this number must be equal on all members.
@@ -219,9 +216,11 @@ const command = z.discriminatedUnion("type", [
   }),
 ]) satisfies z.ZodType<KvCommand>;
 
-const prefix = z.string().max(MAX_KEY_BYTES).refine(
+const prefix = z.string().max(KV_LIMITS.maxKeyBytes).refine(
   (text) => text === "" || isKvKey(text),
-  { error: `must be well-formed text of at most ${MAX_KEY_BYTES} bytes` },
+  {
+    error: `must be well-formed text of at most ${KV_LIMITS.maxKeyBytes} bytes`,
+  },
 );
 
 const query = z.discriminatedUnion("type", [
@@ -234,8 +233,8 @@ const query = z.discriminatedUnion("type", [
     type: z.literal("list"),
     prefix: prefix.optional(),
     after: prefix.optional(),
-    limit: z.int().min(1).max(MAX_LIST_LIMIT).optional(),
-    maxBytes: z.int().min(1).max(MAX_LIST_BYTES).optional(),
+    limit: z.int().min(1).max(KV_LIMITS.maxListLimit).optional(),
+    maxBytes: z.int().min(1).max(KV_LIMITS.maxListBytes).optional(),
     revision: revision.optional(),
   }),
   rangeQuery,
@@ -264,14 +263,16 @@ function plainPut(input: unknown): KvPut | undefined {
   if (!hasForm(input, "put", 3)) return undefined;
   const { key, value } = input;
   const isValid = typeof key === "string" && isKvKey(key) &&
-    value instanceof Uint8Array && value.length <= MAX_VALUE_BYTES;
+    value instanceof Uint8Array && value.length <= KV_LIMITS.maxValueBytes;
   return isValid ? { type: "put", key, value } : undefined;
 }
 
 function plainPuts(input: unknown): KvBatch | undefined {
   if (!hasForm(input, "batch", 2)) return undefined;
   const { commands: given } = input;
-  if (!Array.isArray(given) || given.length > MAX_BATCH_COUNT) return undefined;
+  if (!Array.isArray(given) || given.length > KV_LIMITS.maxBatchCount) {
+    return undefined;
+  }
   const commands: KvPut[] = [];
   for (let at = 0; at < given.length; at++) {
     const put = plainPut(given[at]);

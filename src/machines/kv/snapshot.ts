@@ -30,7 +30,7 @@ import { fromSortKey, isKvKey, toSortKey } from "./key_order.ts";
 import { Leases, type LeasesCapture } from "./leases.ts";
 import type { KeyEntry } from "./record_tree.ts";
 import { type Change, Store, type StoreCapture } from "./store.ts";
-import { MAX_TTL_MS, MAX_VALUE_BYTES, MIN_TTL_MS } from "./types.ts";
+import { KV_LIMITS } from "./types.ts";
 
 /** Number of clients of a lock in a frame. A frame has a maximum size. */
 const CLIENTS_PER_FRAME = 1_000;
@@ -55,7 +55,7 @@ const id = z.int().min(1);
 const rows = z.array(z.unknown());
 const key = z.string().refine(isKvKey);
 const value = z.instanceof(Uint8Array).refine(({ length }) =>
-  length <= MAX_VALUE_BYTES
+  length <= KV_LIMITS.maxValueBytes
 );
 const header = z.tuple([z.literal(NAME), z.literal(VERSION), count, count]);
 const bodyFrame = z.union([
@@ -68,7 +68,11 @@ const bodyFrame = z.union([
 ]);
 const item = z.tuple([key, value, id, id, id, count]);
 const change = z.tuple([id, key, value.nullable(), count]);
-const lease = z.tuple([id, z.int().min(MIN_TTL_MS).max(MAX_TTL_MS), count]);
+const lease = z.tuple([
+  id,
+  z.int().min(KV_LIMITS.minTtlMs).max(KV_LIMITS.maxTtlMs),
+  count,
+]);
 const lockClient = z.tuple([id, key]);
 
 /** Encodes captured data in chunks. */

@@ -29,7 +29,7 @@ export type KvExpectation =
   | { readonly type: "absent" }
   /**
    * The last write of the key has one of these revisions. 0 means that the key
-   * does not exist. The list has at most {@linkcode MAX_EXPECTED_REVISIONS}
+   * does not exist. The list has at most `KV_LIMITS.maxExpectedRevisions`
    * items. With an empty list, the condition never holds.
    */
   | { readonly type: "oneOf"; readonly revisions: readonly number[] }
@@ -42,9 +42,9 @@ export type KvExpectation =
 export interface KvPut {
   /** The type of the command. */
   readonly type: "put";
-  /** Well-formed text of 1 to {@linkcode MAX_KEY_BYTES} bytes. */
+  /** Well-formed text of 1 to `KV_LIMITS.maxKeyBytes` bytes. */
   readonly key: string;
-  /** At most {@linkcode MAX_VALUE_BYTES} bytes. */
+  /** At most `KV_LIMITS.maxValueBytes` bytes. */
   readonly value: Uint8Array;
   /** The condition for the write. Default: `any`. */
   readonly expect?: KvExpectation | undefined;
@@ -60,7 +60,7 @@ export interface KvPut {
 export interface KvDelete {
   /** The type of the command. */
   readonly type: "delete";
-  /** Well-formed text of 1 to {@linkcode MAX_KEY_BYTES} bytes. */
+  /** Well-formed text of 1 to `KV_LIMITS.maxKeyBytes` bytes. */
   readonly key: string;
   /** The condition for the removal. Default: `any`. */
   readonly expect?: KvExpectation | undefined;
@@ -70,9 +70,9 @@ export interface KvDelete {
  * Reads and writes several keys in one step. If all conditions hold, the
  * operations of `then` are carried out, otherwise those of `else`. Later
  * operations see the effects of earlier ones. All writes have the same
- * revision. Each list has at most {@linkcode MAX_TXN_STEPS} items. The
- * operations together may read at most {@linkcode MAX_TXN_RESULT_BYTES}, and
- * visit at most {@linkcode MAX_TXN_VISITS} keys. A transaction that writes or
+ * revision. Each list has at most `KV_LIMITS.maxTxnSteps` items. The
+ * operations together may read at most `KV_LIMITS.maxTxnResultBytes`, and
+ * visit at most `KV_LIMITS.maxTxnVisits` keys. A transaction that writes or
  * is in a batch cannot read earlier revisions, because the members can have
  * different histories.
  *
@@ -170,7 +170,7 @@ export interface KvGrant {
   readonly type: "grant";
   /**
    * How long the lease lasts after each renewal, in milliseconds:
-   * {@linkcode MIN_TTL_MS} to {@linkcode MAX_TTL_MS}.
+   * `KV_LIMITS.minTtlMs` to `KV_LIMITS.maxTtlMs`.
    */
   readonly ttlMs: number;
   /**
@@ -217,7 +217,7 @@ export interface KvRevoke {
  * lease. It releases the lock with {@linkcode KvRevoke}.
  *
  * While the client waits for the lock, the lease lasts only
- * {@linkcode WAITING_TTL_MS} after each renewal. The lease gets its full
+ * `KV_LIMITS.waitingTtlMs` after each renewal. The lease gets its full
  * duration at the first renewal after the client has got the lock. This rule
  * limits how long a stopped client can block other clients.
  */
@@ -226,7 +226,7 @@ export interface KvLock {
   readonly type: "lock";
   /** Text that is a valid key after {@linkcode LOCK_PREFIX}. */
   readonly name: string;
-  /** Describes the client to others. At most {@linkcode MAX_KEY_BYTES} bytes. */
+  /** Describes the client to others. At most `KV_LIMITS.maxKeyBytes` bytes. */
   readonly owner: string;
   /** Duration of the lease, as in {@linkcode KvGrant}. */
   readonly ttlMs: number;
@@ -275,14 +275,14 @@ export interface KvSetFull {
  * with its own revision, as if it were a separate command.
  *
  * The machine stops before a command if its result could make the results
- * larger than {@linkcode MAX_BATCH_RESULT_BYTES} in total. This command and all
+ * larger than `KV_LIMITS.maxBatchResultBytes` in total. This command and all
  * later ones have no effect and no result. Propose this command alone, and the
  * later ones in another batch.
  */
 export interface KvBatch {
   /** The type of the command. */
   readonly type: "batch";
-  /** At most {@linkcode MAX_BATCH_COUNT} commands. */
+  /** At most `KV_LIMITS.maxBatchCount` commands. */
   readonly commands: readonly KvSingleCommand[];
 }
 
@@ -346,7 +346,7 @@ export type KvSingleResult =
   | KvUnavailable
   /** The lease does not exist or has expired, so nothing changed. */
   | { readonly type: "noSuchLease"; readonly lease: number }
-  /** The lease would exceed {@linkcode MAX_LEASE_KEYS}, so nothing changed. */
+  /** The lease would exceed `KV_LIMITS.maxLeaseKeys`, so nothing changed. */
   | { readonly type: "leaseFull"; readonly lease: number }
   /** The lease has ended. `deleted` contains the removed keys in order. */
   | {

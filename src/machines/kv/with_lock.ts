@@ -6,14 +6,10 @@
 import { joinSignals } from "../../util/aborts.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
-import {
-  type KvResult,
-  type KvSingleCommand,
-  WAITING_TTL_MS,
-} from "./types.ts";
+import { KV_LIMITS, type KvResult, type KvSingleCommand } from "./types.ts";
 
 /** Time between two renewals while this process waits for a lock. */
-const RENEW_MS = Math.floor(WAITING_TTL_MS / 3);
+const RENEW_MS = Math.floor(KV_LIMITS.waitingTtlMs / 3);
 /**
  * Longest time between two checks of a lease. Timers stand still while the
  * computer sleeps, so a longer timer would fire too late.

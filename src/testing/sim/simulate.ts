@@ -132,7 +132,7 @@ const FUNCTIONS = ["machine", "next", "checkHistory", "onEvent"] as const;
  *
  * @example The same seed gives the same run
  * ```ts
- * import { simulate } from "@balsa/raft/sim";
+ * import { simulate } from "@balsa/raft/testing";
  * import { assertEquals } from "@std/assert";
  *
  * const first = await simulate({ seed: 7, overrides: { ticks: 200 } });

@@ -14,6 +14,7 @@ import type {
 } from "../../contracts/state_machine.ts";
 import { describeBoth } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
+import type { TestCase } from "./test_case.ts";
 
 /** The state machine under test and its commands and queries. */
 export interface MachineSuiteOptions<Command, Result, Query, Answer> {
@@ -31,17 +32,6 @@ export interface MachineSuiteOptions<Command, Result, Query, Answer> {
   readonly commands: readonly Command[];
   /** Queries that together return the whole state. */
   readonly queries: readonly Query[];
-}
-
-/** A test case for one rule of the contract. */
-export interface MachineCase {
-  /** The rule. */
-  readonly name: string;
-  /**
-   * Resolves if the machine follows the rule. Otherwise rejects with an
-   * explanation.
-   */
-  run(): Promise<void>;
 }
 
 /** Maximum length of a snapshot's chunk in bytes. */
@@ -76,7 +66,7 @@ const SKIP_COUNT = 1_000_000;
  */
 export function machineCases<Command, Result, Query, Answer>(
   options: MachineSuiteOptions<Command, Result, Query, Answer>,
-): MachineCase[] {
+): TestCase[] {
   const { commands, queries } = options;
   if (commands.length < 4 || queries.length === 0) {
     throw new RangeError(

@@ -7,6 +7,7 @@ import { StorageBench, type StorageUnderTest } from "./storage_bench.ts";
 import { ACCESS_CASES } from "./storage_access_cases.ts";
 import { DURABILITY_CASES } from "./storage_cases.ts";
 import { SNAPSHOT_CASES } from "./storage_snapshot_cases.ts";
+import type { TestCase } from "./test_case.ts";
 
 /** The storage under test. */
 export interface StorageSuiteOptions {
@@ -19,25 +20,13 @@ export interface StorageSuiteOptions {
   readonly snapshots: boolean;
 }
 
-/** A test case for one rule of the contract. */
-export interface StorageCase {
-  /** The rule. */
-  readonly name: string;
-  /**
-   * Resolves if the storage follows the rule. Otherwise rejects with an
-   * explanation.
-   */
-  run(): Promise<void>;
-}
-
 /**
  * Returns test cases for your own storage. They check the contract in
  * `src/contracts/storage.ts`.
  *
  * @example Run all cases
  * ```ts
- * import { storageCases } from "@balsa/raft/testing";
- * import { MemoryStorage } from "@balsa/raft/storage/memory";
+ * import { MemoryStorage, storageCases } from "@balsa/raft/testing";
  *
  * const cases = storageCases({
  *   snapshots: true,
@@ -66,7 +55,7 @@ export interface StorageCase {
  * for (const { run } of cases) await run();
  * ```
  */
-export function storageCases(options: StorageSuiteOptions): StorageCase[] {
+export function storageCases(options: StorageSuiteOptions): TestCase[] {
   const cases = {
     ...DURABILITY_CASES,
     ...ACCESS_CASES,

@@ -17,19 +17,9 @@ import {
   type TransportSetup,
   type TransportSuiteOptions,
 } from "./transport_host.ts";
+import type { TestCase } from "./test_case.ts";
 import { appendOf, sampleFrames } from "./transport_samples.ts";
 import { SNAPSHOT_CASES } from "./transport_snapshot_cases.ts";
-
-/** A test case for one rule of the contract. */
-export interface TransportCase {
-  /** The rule. */
-  readonly name: string;
-  /**
-   * Resolves if the transport follows the rule. Otherwise rejects with an
-   * explanation.
-   */
-  run(): Promise<void>;
-}
 
 const BURST_FRAMES = 20_000;
 const BURST_ENTRY_BYTES = 64 << 10;
@@ -42,8 +32,7 @@ const RESTART_FRAMES = 5;
  *
  * @example Run all cases
  * ```ts
- * import { transportCases } from "@balsa/raft/testing";
- * import { MemoryNetwork } from "@balsa/raft/transports/memory";
+ * import { MemoryNetwork, transportCases } from "@balsa/raft/testing";
  *
  * const network = new MemoryNetwork({ wire: true });
  * let last = 0;
@@ -61,7 +50,7 @@ const RESTART_FRAMES = 5;
  */
 export function transportCases(
   options: TransportSuiteOptions,
-): TransportCase[] {
+): TestCase[] {
   const cases = { ...MESSAGE_CASES, ...SNAPSHOT_CASES };
   return Object.entries(cases).map(([name, body]) => ({
     name,

@@ -7,12 +7,12 @@ import {
   type MemberStatus,
   RaftHost,
   type RaftHostOptions,
+  type Transport,
 } from "@balsa/raft";
 import { EMPTY_CONF } from "@balsa/raft/core";
-import { type MeasuredGroup, RaftMetrics } from "@balsa/raft/metrics";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import type { Transport } from "@balsa/raft/transport";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import type { MeasuredGroup } from "../../../src/contracts/host_metrics.ts";
+import { RaftMetrics } from "@balsa/raft/metrics";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import * as z from "zod";
 import { formatLabels } from "../../../src/admin/metrics/text.ts";
 

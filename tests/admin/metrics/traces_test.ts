@@ -9,8 +9,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { defineMachine, RaftHost } from "@balsa/raft";
 import { RaftMetrics } from "@balsa/raft/metrics";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import * as z from "zod";
 
 const newCounter = defineMachine({

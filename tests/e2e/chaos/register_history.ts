@@ -7,10 +7,10 @@
  */
 import {
   checkLinearizable,
-  type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "@balsa/raft/sim";
+} from "@balsa/raft/testing";
+import type { Linearizability } from "../../../src/testing/sim/checks/linearizability.ts";
 
 /** The value of a key; `null` if the key does not exist. */
 export type Value = string | null;

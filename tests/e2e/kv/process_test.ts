@@ -19,7 +19,7 @@ import { after, afterEach, before, describe, it } from "node:test";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork } from "@balsa/raft/testing";
 import { freePorts, isPortFree } from "../chaos/cluster.ts";
 import {
   containerScript,

@@ -5,13 +5,13 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { fetchWithCa, type FetchWithCaOptions } from "@balsa/raft/tools";
+import { fetchWithCa, runTool } from "@balsa/raft/tools";
+import type { FetchWithCaOptions } from "../../../storage/tools/fetch_with_ca.ts";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { connect } from "node:tls";
-import { runTool } from "@balsa/raft/tools";
 import { freePorts, sleep } from "../chaos/cluster.ts";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { ServerProcess } from "./server_process.ts";

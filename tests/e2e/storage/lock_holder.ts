@@ -8,7 +8,8 @@ import { spawn } from "node:child_process";
 import process from "node:process";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { lockDirectory } from "../../../storage/node/lock.ts";
-import { nodeFileSystem, WalStorage } from "../../../storage/wal/mod.ts";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
 
 const [directory = "", ...words] = process.argv.slice(2);
 const timing = { renewMs: 20, trustMs: 100, patienceMs: 200 };

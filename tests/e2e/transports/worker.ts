@@ -7,7 +7,8 @@
 import { startNode } from "../../../src/member/start_node.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { helloToArray } from "../../../src/codec/schema.ts";
-import { type RawPeer, transportCases } from "../../../src/testing/mod.ts";
+import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
+import { transportCases } from "../../../src/testing/mod.ts";
 import {
   encodeControlFrame,
   FRAME_KIND,

@@ -8,8 +8,7 @@ import { assertEquals } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import type { MemberAddress } from "@balsa/raft/core";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { KvApp, type KvGroup } from "../../../examples/kv/server/app.ts";
 import {
   Groups,

@@ -6,8 +6,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import {
   KvApp,
   type KvAppOptions,

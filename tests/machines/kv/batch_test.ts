@@ -1,15 +1,14 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import {
+  KV_LIMITS,
   type KvCommand,
   type KvItem,
   KvMachine,
   type KvResult,
   type KvSingleCommand,
-  type KvSingleResult,
-  MAX_BATCH_COUNT,
-  MAX_LEASE_KEYS,
 } from "../../../src/machines/kv/mod.ts";
+import type { KvSingleResult } from "../../../src/machines/kv/types.ts";
 import { utf8 } from "../../rsm/support.ts";
 
 function run(machine: KvMachine, ...commands: KvCommand[]): KvResult[] {
@@ -106,7 +105,7 @@ describe("KvMachine batch", () => {
     const machine = new KvMachine();
     const condition = { key: "a", exists: false };
     const txn = { type: "txn", if: repeat(condition, 100) } as const;
-    const { length } = runBatch(machine, repeat(txn, MAX_BATCH_COUNT));
+    const { length } = runBatch(machine, repeat(txn, KV_LIMITS.maxBatchCount));
     assert(length > 50 && length < 100, `${length} transactions`);
   });
 
@@ -130,7 +129,7 @@ describe("KvMachine batch", () => {
       owner: long,
       ttlMs: 1_000,
     } as const;
-    const { length } = runBatch(machine, repeat(lock, MAX_BATCH_COUNT));
+    const { length } = runBatch(machine, repeat(lock, KV_LIMITS.maxBatchCount));
     assert(length > 500 && length < 1_000, `${length} locks`);
   });
 
@@ -155,7 +154,9 @@ describe("KvMachine leases", () => {
     run(machine, { type: "grant", ttlMs: 1_000 });
     const write = (key: number) =>
       ({ type: "put", key: `${key}`, value: utf8(""), lease: 1 }) as const;
-    for (let key = 0; key < MAX_LEASE_KEYS - 1; key++) run(machine, write(key));
+    for (let key = 0; key < KV_LIMITS.maxLeaseKeys - 1; key++) {
+      run(machine, write(key));
+    }
     const full: KvResult = { type: "leaseFull", lease: 1 };
     const two: KvCommand = { type: "txn", then: [write(-1), write(-2)] };
     assertEquals(run(machine, two, write(-1), write(-2)).map(typeOf), [

@@ -4,12 +4,12 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import {
   KvBatcher,
   type KvCommand,
-  type KvListAnswer,
   KvMachine,
-  type KvPut,
   type KvResult,
   type KvSingleCommand,
 } from "../../../src/machines/kv/mod.ts";
+import type { KvListAnswer } from "../../../src/machines/kv/queries.ts";
+import type { KvPut } from "../../../src/machines/kv/types.ts";
 
 /** A group of one member that applies each command at once. */
 class Group {

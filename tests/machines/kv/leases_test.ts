@@ -3,13 +3,12 @@ import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
 import {
+  KV_LIMITS,
   type KvAnswer,
   type KvCommand,
   KvMachine,
   type KvQuery,
   type KvResult,
-  MAX_LEASE_KEYS,
-  WAITING_TTL_MS,
 } from "../../../src/machines/kv/mod.ts";
 import { withWorld, type World } from "../../host/support/world.ts";
 import { utf8 } from "../../rsm/support.ts";
@@ -351,7 +350,10 @@ describe("Many leases that expire together", () => {
         assertEquals(machine.dueCommands(1_600, 1)?.commands, []);
         apply(machine, commands);
         const removed = size - machine.size;
-        assert(removed > 0 && removed <= MAX_LEASE_KEYS, `${removed} keys`);
+        assert(
+          removed > 0 && removed <= KV_LIMITS.maxLeaseKeys,
+          `${removed} keys`,
+        );
       }
     });
   }
@@ -390,7 +392,7 @@ describe("A client that waits for a lock", () => {
         await leader.run({ type: "renew", lease: alive });
         await world.advance(100);
       }
-      assertInTime(world.clock.now() - askedAt, WAITING_TTL_MS);
+      assertInTime(world.clock.now() - askedAt, KV_LIMITS.waitingTtlMs);
       await leader.run({ type: "revoke", lease: holder });
       assertEquals(leader.machine.tokenOf(alive), leader.machine.revision);
     }));
@@ -408,7 +410,7 @@ describe("A client that waits for a lock", () => {
         await leader.run({ type: "renew", lease: alive });
         await world.advance(100);
       }
-      assertInTime(world.clock.now() - gotAt, WAITING_TTL_MS);
+      assertInTime(world.clock.now() - gotAt, KV_LIMITS.waitingTtlMs);
       assertEquals(leader.machine.tokenOf(alive), leader.machine.revision);
       // After the lease has got the lock, its first renewal gives the lease its
       // full duration.

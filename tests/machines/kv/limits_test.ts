@@ -8,20 +8,17 @@ import { mostResultBytes } from "../../../src/machines/kv/conditions.ts";
 import { Content } from "../../../src/machines/kv/content.ts";
 import { toSortKey } from "../../../src/machines/kv/key_order.ts";
 import {
+  KV_LIMITS,
   type KvSingleCommand,
   LOCK_PREFIX,
-  MAX_BATCH_RESULT_BYTES,
-  MAX_LEASE_KEYS,
-  MAX_TXN_RESULT_BYTES,
-  MAX_TXN_VISITS,
 } from "../../../src/machines/kv/types.ts";
 
 describe("limits of KvMachine, which must be equal in all releases", () => {
   it("include the limits that apply() checks", () => {
-    assertEquals(MAX_BATCH_RESULT_BYTES, 1_048_576);
-    assertEquals(MAX_LEASE_KEYS, 10_000);
-    assertEquals(MAX_TXN_RESULT_BYTES, 4_194_304);
-    assertEquals(MAX_TXN_VISITS, 200_000);
+    assertEquals(KV_LIMITS.maxBatchResultBytes, 1_048_576);
+    assertEquals(KV_LIMITS.maxLeaseKeys, 10_000);
+    assertEquals(KV_LIMITS.maxTxnResultBytes, 4_194_304);
+    assertEquals(KV_LIMITS.maxTxnVisits, 200_000);
     assertEquals(LOCK_PREFIX, "/locks/");
   });
 

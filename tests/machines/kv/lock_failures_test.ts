@@ -5,10 +5,12 @@ import { RaftError } from "../../../mod.ts";
 import {
   type KvCommand,
   KvMachine,
-  type LockGroup,
   withLock,
 } from "../../../src/machines/kv/mod.ts";
-import { KeptLease } from "../../../src/machines/kv/with_lock.ts";
+import {
+  KeptLease,
+  type LockGroup,
+} from "../../../src/machines/kv/with_lock.ts";
 
 const LOCK = { name: "job", owner: "a", ttlMs: 1_000 };
 /** Ends a test whose call would never end. */

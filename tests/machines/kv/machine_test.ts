@@ -7,17 +7,15 @@ import {
 } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import {
+  KV_LIMITS,
   type KvCommand,
   type KvExpectation,
   type KvItem,
-  type KvList,
   KvMachine,
   type KvOperation,
   type KvResult,
-  MAX_BATCH_COUNT,
-  MAX_TXN_RESULT_BYTES,
-  MAX_VALUE_BYTES,
 } from "../../../src/machines/kv/mod.ts";
+import type { KvList } from "../../../src/machines/kv/queries.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
 import { machineCases } from "../../../src/testing/mod.ts";
 import {
@@ -133,9 +131,9 @@ describe("KvMachine contract", () => {
 describe("KvMachine transactions", () => {
   it("change nothing if they would return more than 4 MiB", () => {
     const machine = new KvMachine();
-    const value = new Uint8Array(MAX_VALUE_BYTES);
+    const value = new Uint8Array(KV_LIMITS.maxValueBytes);
     const get: KvOperation = { type: "get", key: "a" };
-    const reads = Array<KvOperation>(MAX_TXN_RESULT_BYTES / value.length)
+    const reads = Array<KvOperation>(KV_LIMITS.maxTxnResultBytes / value.length)
       .fill(get);
     const txn = (...then: KvOperation[]): KvCommand => ({ type: "txn", then });
     const write: KvOperation = { type: "put", key: "a", value };
@@ -406,7 +404,7 @@ describe("KvMachine list", () => {
       run(machine, put(`${at}`, ""));
     }
     assertEquals(keys(machine).length, 100);
-    run(machine, put("!", "x".repeat(MAX_VALUE_BYTES - 1)));
+    run(machine, put("!", "x".repeat(KV_LIMITS.maxValueBytes - 1)));
     assertEquals(keys(machine), ["!"]);
   });
 });
@@ -438,12 +436,19 @@ describe("KvMachine schemas", () => {
       { type: "put", key: "", value },
       { type: "put", key: "x".repeat(1025), value },
       { type: "put", key: "\ud800", value },
-      { type: "put", key: "a", value: new Uint8Array(MAX_VALUE_BYTES + 1) },
+      {
+        type: "put",
+        key: "a",
+        value: new Uint8Array(KV_LIMITS.maxValueBytes + 1),
+      },
       { type: "put", key: "a", value, extra: 1 },
       { type: "batch", commands: [{ type: "batch", commands: [] }] },
       {
         type: "batch",
-        commands: Array(MAX_BATCH_COUNT + 1).fill({ type: "delete", key: "a" }),
+        commands: Array(KV_LIMITS.maxBatchCount + 1).fill({
+          type: "delete",
+          key: "a",
+        }),
       },
       { type: "put", key: "a", value, expect: "any" },
       { type: "put", key: "a", value, expect: { type: "revision" } },
@@ -466,7 +471,7 @@ describe("KvMachine schemas", () => {
     for (const input of wrong) {
       assertThrows(() => command.parse(input), Error);
     }
-    const largest = new Uint8Array(MAX_VALUE_BYTES);
+    const largest = new Uint8Array(KV_LIMITS.maxValueBytes);
     command.parse({ type: "put", key: "a", value: largest, expect: at(1) });
   });
 

@@ -1,14 +1,13 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
 import {
+  KV_LIMITS,
   type KvCommand,
-  type KvComparison,
   KvMachine,
   type KvOperation,
   type KvResult,
-  MAX_TXN_VISITS,
-  MAX_VALUE_BYTES,
 } from "../../../src/machines/kv/mod.ts";
+import type { KvComparison } from "../../../src/machines/kv/types.ts";
 import { utf8 } from "../../rsm/support.ts";
 
 class Store {
@@ -173,7 +172,7 @@ describe("transactions in transactions of KvMachine", () => {
   it("change nothing if they would visit too many keys", () => {
     const store = new Store();
     const keys = Array.from(
-      { length: MAX_TXN_VISITS / 100 },
+      { length: KV_LIMITS.maxTxnVisits / 100 },
       (_, at) => `${at}`,
     );
     store.put(...keys);
@@ -199,7 +198,7 @@ describe("transactions in transactions of KvMachine", () => {
 
   it("can count or limit a range whose values are too large to return", () => {
     const store = new Store();
-    const value = new Uint8Array(MAX_VALUE_BYTES);
+    const value = new Uint8Array(KV_LIMITS.maxValueBytes);
     for (const key of ["a", "b", "c", "d", "e"]) {
       store.run({ type: "put", key, value });
     }

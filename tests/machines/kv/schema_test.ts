@@ -1,17 +1,19 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import {
-  MAX_BATCH_COUNT,
-  MAX_KEY_BYTES,
-  MAX_VALUE_BYTES,
-} from "../../../src/machines/kv/mod.ts";
+import { KV_LIMITS } from "../../../src/machines/kv/mod.ts";
 import {
   parseKvCommand,
   parseKvQuery,
 } from "../../../src/machines/kv/schema.ts";
 
 const put = { type: "put", key: "a", value: new Uint8Array(1) } as const;
-const WRONG_KEYS = ["", "k".repeat(MAX_KEY_BYTES + 1), "\ud800", "\ufeffa", 1];
+const WRONG_KEYS = [
+  "",
+  "k".repeat(KV_LIMITS.maxKeyBytes + 1),
+  "\ud800",
+  "\ufeffa",
+  1,
+];
 
 describe("parseKvCommand()", () => {
   it("returns a new object for a plain put", () => {
@@ -30,7 +32,7 @@ describe("parseKvCommand()", () => {
     const wrong = [
       ...WRONG_KEYS.map((key) => ({ ...put, key })),
       { ...put, value: "text" },
-      { ...put, value: new Uint8Array(MAX_VALUE_BYTES + 1) },
+      { ...put, value: new Uint8Array(KV_LIMITS.maxValueBytes + 1) },
       { ...put, other: 1 },
       { type: "put", key: "a", other: 1 },
       Object.defineProperty({ ...put }, "lease", { value: 0 }),
@@ -44,7 +46,7 @@ describe("parseKvCommand()", () => {
   });
 
   it("refuses an invalid batch even if its puts are valid", () => {
-    const most = new Array(MAX_BATCH_COUNT).fill(put);
+    const most = new Array(KV_LIMITS.maxBatchCount).fill(put);
     parseKvCommand({ type: "batch", commands: most });
     for (
       const fields of [

@@ -7,9 +7,9 @@ import {
 } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import {
+  KV_LIMITS,
   type KvCommand,
   KvMachine,
-  MAX_VALUE_BYTES,
 } from "../../../src/machines/kv/mod.ts";
 import { readSnapshot } from "../../../src/machines/kv/snapshot.ts";
 import { Leases } from "../../../src/machines/kv/leases.ts";
@@ -207,7 +207,7 @@ describe("KvMachine.restore()", () => {
     const { digest } = new Store(5);
     const noLeases = new Leases().digest;
     const end = [5, 5, 0, digest, noLeases];
-    const long = new Uint8Array(MAX_VALUE_BYTES + 1);
+    const long = new Uint8Array(KV_LIMITS.maxValueBytes + 1);
     const wrong: [contents: (readonly unknown[])[], message: string][] = [
       [[["balsa.sessions", 2, 5, 0], end], "the header is missing"],
       [[["balsa.kv", 2, -1, 0], end], shape],

@@ -1,11 +1,10 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import {
+  KV_LIMITS,
   type KvCommand,
   KvMachine,
   type KvRevision,
-  MAX_HISTORY_BYTES,
-  MAX_VALUE_BYTES,
 } from "../../../src/machines/kv/mod.ts";
 import { utf8 } from "../../rsm/support.ts";
 
@@ -135,10 +134,11 @@ describe("the history", () => {
   });
 
   it("keeps fewer changes if the values that they replaced are large", () => {
-    const value = new Uint8Array(MAX_VALUE_BYTES);
-    for (const historyBytes of [undefined, 10 * MAX_VALUE_BYTES]) {
+    const value = new Uint8Array(KV_LIMITS.maxValueBytes);
+    for (const historyBytes of [undefined, 10 * KV_LIMITS.maxValueBytes]) {
       const machine = new KvMachine({ historyBytes });
-      const most = (historyBytes ?? MAX_HISTORY_BYTES) / MAX_VALUE_BYTES;
+      const most = (historyBytes ?? KV_LIMITS.maxHistoryBytes) /
+        KV_LIMITS.maxValueBytes;
       for (let revision = 1; revision <= 2 * most; revision++) {
         run(machine, { type: "put", key: "a", value });
         const kept = revision - machine.oldestRevision;

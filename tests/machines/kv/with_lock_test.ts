@@ -4,11 +4,13 @@ import { RaftError, RaftHost } from "../../../mod.ts";
 import {
   KvMachine,
   type KvResult,
-  type LockGroup,
-  type LockMachine,
   withLock,
 } from "../../../src/machines/kv/mod.ts";
-import { KeptLease } from "../../../src/machines/kv/with_lock.ts";
+import {
+  KeptLease,
+  type LockGroup,
+  type LockMachine,
+} from "../../../src/machines/kv/with_lock.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { microtasks } from "../../host/support/world.ts";

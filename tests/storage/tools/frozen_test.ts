@@ -2,7 +2,10 @@ import { describe, it } from "node:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { nodeFileSystem, type WalFileSystem } from "@balsa/raft/storage/wal";
+import {
+  nodeFileSystem,
+  type WalFileSystem,
+} from "../../../storage/node/file_system.ts";
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
 import { fingerprint, withSite } from "./support.ts";
 import { drawFrom } from "../../support/random.ts";

@@ -27,7 +27,7 @@ import {
   type KvResult,
 } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork } from "@balsa/raft/testing";
 import { recordEvents } from "../../host/support/world.ts";
 
 /** A group with the key-value machine. */

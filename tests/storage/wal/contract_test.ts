@@ -18,7 +18,8 @@ import {
   storageCases,
   type StorageUnderTest,
 } from "../../../src/testing/mod.ts";
-import { nodeFileSystem, WalStorage } from "../../../storage/wal/mod.ts";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
 import { commands } from "../../../src/testing/suites/storage_samples.ts";
 import { FakeFileSystem, SystemError } from "./fake_file_system.ts";
 import { DIRECTORY, walOn } from "./bench.ts";

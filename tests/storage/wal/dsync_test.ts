@@ -14,7 +14,8 @@ import { join } from "node:path";
 import process from "node:process";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { nodeFileSystem, WalStorage } from "../../../storage/wal/mod.ts";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
 import {
   append,
   command,

@@ -6,11 +6,11 @@
  */
 import { dirname } from "node:path";
 import { RaftError } from "../../../src/contracts/errors.ts";
+import type { DirectoryLock } from "../../../storage/node/lock.ts";
 import type {
-  DirectoryLock,
   OpenMode,
   WalFileSystem,
-} from "../../../storage/wal/mod.ts";
+} from "../../../storage/node/file_system.ts";
 
 /**
  * Size of a sector. A crash can lose some sectors of an unsynced write and keep

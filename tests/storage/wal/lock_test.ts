@@ -10,9 +10,10 @@ import { setImmediate } from "node:timers/promises";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork } from "@balsa/raft/testing";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { nodeFileSystem, WalStorage } from "../../../storage/wal/mod.ts";
+import { nodeFileSystem } from "../../../storage/node/file_system.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
 import {
   bootIdOf,
   lockDirectory,

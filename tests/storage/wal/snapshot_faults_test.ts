@@ -11,7 +11,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork } from "@balsa/raft/testing";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
 import {

@@ -3,11 +3,8 @@ import { assert, assertEquals } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import type { Committed } from "../../../src/host/options.ts";
-import {
-  type CheckName,
-  type SimOverrides,
-  simulate,
-} from "../../../src/testing/sim/mod.ts";
+import type { CheckName } from "../../../src/testing/sim/base/violation.ts";
+import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
 import { adding } from "../../verification/simulator/adder.ts";
 import { findFailure } from "../../verification/simulator/bench.ts";
 import { replace } from "../../verification/simulator/bugs.ts";

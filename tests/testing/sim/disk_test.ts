@@ -11,14 +11,15 @@ import {
   SimDisk,
 } from "../../../src/testing/sim/world/disk.ts";
 import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
-import { type DiskOptions, SimRandom } from "../../../src/testing/sim/mod.ts";
-import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
-import { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
-import type { Storage } from "../../../src/contracts/storage.ts";
+import type { DiskOptions } from "../../../src/testing/sim/options/options.ts";
 import {
+  SimRandom,
   storageCases,
   type StorageUnderTest,
 } from "../../../src/testing/mod.ts";
+import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
+import { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
+import type { Storage } from "../../../src/contracts/storage.ts";
 import {
   append,
   command,

@@ -19,7 +19,7 @@ import {
 } from "../../../src/testing/sim/checks/leader_checks.ts";
 import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import { BoundChecks } from "../../../src/testing/sim/checks/member_checks.ts";
-import { drawOptions } from "../../../src/testing/sim/mod.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
 import type { MemberView } from "../../../src/testing/sim/checks/oracle.ts";
 import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
 import {

@@ -5,7 +5,7 @@ import {
   type SequentialModel,
   SimRandom,
   type TimedOperation,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
 
 type Input = { readonly write: number } | "read";
 type Register = TimedOperation<Input, number>;

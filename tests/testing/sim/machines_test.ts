@@ -7,16 +7,18 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { defineMachine } from "../../../src/machines/define_machine.ts";
+import type {
+  CommittedCommand,
+  DueCommands,
+  SnapshotSource,
+  StateMachine,
+} from "../../../src/contracts/state_machine.ts";
+import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
 import {
-  type CommittedCommand,
-  type DueCommands,
-  type SimFailure,
   type SimOverrides,
   SimRandom,
   simulate,
-  type SnapshotSource,
-  type StateMachine,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
 import {
   drawRegisterShares,
   RegisterMachine,

@@ -10,11 +10,11 @@ import {
   type Packet,
   SimNetwork,
 } from "../../../src/testing/sim/platform/network.ts";
-import {
-  type NetworkOptions,
-  type PartitionShape,
-  SimRandom,
-} from "../../../src/testing/sim/mod.ts";
+import type {
+  NetworkOptions,
+  PartitionShape,
+} from "../../../src/testing/sim/options/options.ts";
+import { SimRandom } from "../../../src/testing/mod.ts";
 
 interface Sent {
   readonly delayMs: number;

@@ -1,11 +1,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
-import {
-  drawOptions,
-  overridden,
-  type SimOptions,
-  simulate,
-} from "../../../src/testing/sim/mod.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import { overridden } from "../../../src/testing/sim/options/overrides.ts";
+import type { SimOptions } from "../../../src/testing/sim/options/options.ts";
+import { simulate } from "../../../src/testing/mod.ts";
 import { Adder, adding } from "../../verification/simulator/adder.ts";
 
 /** Starts a simulation with options that the types may not allow. */

@@ -5,7 +5,10 @@ import type { Ready } from "../../../src/core/ready.ts";
 import { EMPTY_CONF, type MemberId } from "../../../src/core/types.ts";
 import type { GroupDisk } from "../../../src/testing/sim/world/disk.ts";
 import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
-import { type CheckName, Violation } from "../../../src/testing/sim/mod.ts";
+import {
+  type CheckName,
+  Violation,
+} from "../../../src/testing/sim/base/violation.ts";
 import {
   type MemberView,
   Oracle,

@@ -5,7 +5,7 @@ import {
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
-import { SimRandom } from "../../../src/testing/sim/mod.ts";
+import { SimRandom } from "../../../src/testing/mod.ts";
 
 function draw(random: SimRandom, count: number): number[] {
   return Array.from({ length: count }, () => random.next());

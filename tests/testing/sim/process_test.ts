@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { RawNode } from "../../../src/core/raw_node.ts";
-import { SimRandom, simulate } from "../../../src/testing/sim/mod.ts";
+import { SimRandom, simulate } from "../../../src/testing/mod.ts";
 import { SimClock } from "../../../src/testing/sim/platform/process.ts";
 import { newProcess, newTime } from "../../verification/simulator/bench.ts";
 

@@ -9,7 +9,7 @@ import {
   RecordedNode,
   RECORDING_MAGIC,
 } from "../../../src/host/engine/recorder.ts";
-import { replayRecording, simulate } from "../../../src/testing/sim/mod.ts";
+import { replayRecording, simulate } from "../../../src/testing/mod.ts";
 import {
   addressOf,
   lines,

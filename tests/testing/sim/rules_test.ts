@@ -16,7 +16,7 @@ import {
   TransferChecks,
 } from "../../../src/testing/sim/checks/message_checks.ts";
 import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
-import { Violation } from "../../../src/testing/sim/mod.ts";
+import { Violation } from "../../../src/testing/sim/base/violation.ts";
 import { drawStranded } from "../../../src/testing/sim/faults/schedules.ts";
 import { assertViolation } from "../../verification/simulator/bench.ts";
 

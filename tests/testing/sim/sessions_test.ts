@@ -10,17 +10,19 @@ import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
 import type { EntryEffect } from "../../../src/testing/sim/world/machine.ts";
-import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
-  drawOptions,
   type Mark,
+  MarkCounter,
   type MarkCounts,
+} from "../../../src/testing/sim/base/marks.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import {
   MARKS,
-  type SessionOptions,
   type SimOverrides,
   SimRandom,
   simulate,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
+import type { SessionOptions } from "../../../src/testing/sim/options/options.ts";
 import type { MemberView } from "../../../src/testing/sim/checks/oracle.ts";
 import {
   SessionChecks,

@@ -2,11 +2,11 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import {
   shrink,
-  type SimHooks,
   type SimOverrides,
   type SimResult,
   simulate,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
+import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
 
 /** A bug for the tests: the last entry of each batch is not written. */
 const BROKEN: SimHooks = {

@@ -4,8 +4,8 @@ import {
   recordTrace,
   replayTrace,
   simulate,
-  TRACE_VERSION,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
+import { TRACE_VERSION } from "../../../src/testing/sim/trace.ts";
 
 const RUN = { seed: 6, overrides: { ticks: 100, members: 3, groups: 1 } };
 

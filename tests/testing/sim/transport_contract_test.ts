@@ -11,10 +11,7 @@ import {
   addressOf,
   type HostNetwork,
 } from "../../../src/testing/sim/platform/wiring.ts";
-import {
-  type TransportCase,
-  transportCases,
-} from "../../../src/testing/mod.ts";
+import { type TestCase, transportCases } from "../../../src/testing/mod.ts";
 import type {
   Envelope,
   SnapshotTransfer,
@@ -104,7 +101,7 @@ class Readdressed implements Transport {
 /**
  * Returns the cases of the contract suite, which run on new simulated hosts.
  */
-function casesIn(time: VirtualTime, isReal: boolean): TransportCase[] {
+function casesIn(time: VirtualTime, isReal: boolean): TestCase[] {
   const parts = newNetwork(time);
   const hosts = isReal ? newRealLinks(parts) : parts.wiring;
   let last = 0;

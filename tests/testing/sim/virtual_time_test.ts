@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { SimRandom, Violation } from "../../../src/testing/sim/mod.ts";
+import { SimRandom } from "../../../src/testing/mod.ts";
+import { Violation } from "../../../src/testing/sim/base/violation.ts";
 import {
   EventQueue,
   MAX_TIME_MS,

@@ -5,7 +5,7 @@ import {
   connect,
 } from "node:http2";
 import type { ConnectionOptions } from "node:tls";
-import type { RawPeer } from "../../../src/testing/mod.ts";
+import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
 
 /** Path of the transport's frame stream. */

@@ -1,6 +1,6 @@
 /** Peers of the HTTP transport that send raw bytes in single requests. */
 import { randomUUID } from "node:crypto";
-import type { RawPeer } from "../../../src/testing/mod.ts";
+import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
 import { PATH } from "./http_peer.ts";
 import { SecretDialler } from "../link/secret_peer.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";

@@ -4,7 +4,7 @@
  */
 import { Buffer } from "node:buffer";
 import { createHmac, randomBytes } from "node:crypto";
-import type { RawPeer } from "../../../src/testing/mod.ts";
+import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
 import { FRAME_KIND } from "../../../src/codec/wire.ts";
 import { leave, openStream } from "../http/http_peer.ts";
 import { RawSocket } from "../../support/ports.ts";

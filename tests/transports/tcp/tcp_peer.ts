@@ -1,6 +1,6 @@
 /** A peer of the TCP transport that sends raw bytes. */
 import type { ConnectionOptions } from "node:tls";
-import type { RawPeer } from "../../../src/testing/mod.ts";
+import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
 import { helloToArray } from "../../../src/codec/schema.ts";
 import {
   encodeControlFrame,

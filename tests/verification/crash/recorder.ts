@@ -5,11 +5,11 @@
  * @module
  */
 import { dirname } from "node:path";
+import type { DirectoryLock } from "../../../storage/node/lock.ts";
 import type {
-  DirectoryLock,
   OpenMode,
   WalFileSystem,
-} from "../../../storage/wal/mod.ts";
+} from "../../../storage/node/file_system.ts";
 import { SystemError } from "../../storage/wal/fake_file_system.ts";
 import type { Random } from "./random.ts";
 

@@ -9,13 +9,9 @@
  * @module
  */
 import process from "node:process";
-import {
-  addMarks,
-  drawOptions,
-  MARKS,
-  noMarks,
-  simulate,
-} from "../../../src/testing/sim/mod.ts";
+import { addMarks, noMarks } from "../../../src/testing/sim/base/marks.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import { MARKS, simulate } from "../../../src/testing/mod.ts";
 import { MARKED_CAMPAIGN_SEEDS } from "../simulator/campaign.ts";
 import { REAL_PARTS } from "../simulator/real_links.ts";
 

@@ -6,12 +6,11 @@
  */
 import type {
   CommittedCommand,
-  HistoryEntry,
   Schema,
   SnapshotSource,
   StateMachine,
-  Workload,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/contracts/state_machine.ts";
+import type { HistoryEntry, Workload } from "../../../src/testing/mod.ts";
 
 /**
  * A state machine that adds numbers. Every command and query returns the sum.

@@ -5,11 +5,9 @@
  */
 import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/contracts/errors.ts";
-import {
-  drawOptions,
-  overridden,
-  type SimOverrides,
-} from "../../../src/testing/sim/mod.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import { overridden } from "../../../src/testing/sim/options/overrides.ts";
+import type { SimOverrides } from "../../../src/testing/mod.ts";
 
 /** Printed for `--help` and for invalid arguments. */
 export const USAGE: string =

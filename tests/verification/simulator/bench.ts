@@ -14,19 +14,18 @@ import {
 import { GroupDisk } from "../../../src/testing/sim/world/disk.ts";
 import { CALM_NETWORK } from "../../../src/testing/sim/liveness.ts";
 import { LogPrefix } from "../../../src/testing/sim/checks/logs.ts";
-import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   addMarks,
-  drawOptions,
   type Mark,
+  MarkCounter,
   type MarkCounts,
-  type NetworkOptions,
   noMarks,
-  type SimFailure,
-  SimRandom,
-  type SimResult,
-  Violation,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/sim/base/marks.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import type { NetworkOptions } from "../../../src/testing/sim/options/options.ts";
+import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
+import { SimRandom, type SimResult } from "../../../src/testing/mod.ts";
+import { Violation } from "../../../src/testing/sim/base/violation.ts";
 import { SimNetwork } from "../../../src/testing/sim/platform/network.ts";
 import {
   type ProcessParts,

@@ -15,12 +15,9 @@ import type { Ready } from "../../../src/core/ready.ts";
 import type { Entry, EntryId, LogIndex } from "../../../src/core/types.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
 import { emptySlot } from "../../../src/rsm/stored_results.ts";
-import {
-  type FailureKind,
-  type SimHooks,
-  type SimResult,
-  simulate,
-} from "../../../src/testing/sim/mod.ts";
+import type { FailureKind } from "../../../src/testing/sim/base/violation.ts";
+import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
+import { type SimResult, simulate } from "../../../src/testing/mod.ts";
 import type { SimArguments } from "./arguments.ts";
 import { simulateKv } from "./kv/run.ts";
 import { REAL_PARTS } from "./real_links.ts";

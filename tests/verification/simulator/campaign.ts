@@ -10,11 +10,10 @@ import { createInterface } from "node:readline";
 import {
   addMarks,
   type MarkCounts,
-  MARKS,
   noMarks,
-  type SimFailure,
-  type SimResult,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/sim/base/marks.ts";
+import { MARKS, type SimResult } from "../../../src/testing/mod.ts";
+import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
 import type { SimArguments } from "./arguments.ts";
 
 /** The result of one seed, as a worker reports it. */

@@ -2,15 +2,15 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertGreater } from "@std/assert";
 import { RawNode, type RawNodeOptions } from "../../../src/core/raw_node.ts";
 import type { Message } from "../../../src/core/mod.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import type { FaultKind } from "../../../src/testing/sim/options/options.ts";
+import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
 import {
-  drawOptions,
-  type FaultKind,
-  type SimHooks,
   type SimOverrides,
   type SimResult,
   simulate,
-  type TraceLine,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
+import type { TraceLine } from "../../../src/testing/sim/simulation.ts";
 import { reachMarks } from "./bench.ts";
 
 async function run(

@@ -13,7 +13,7 @@ import {
 } from "../../../src/testing/sim/faults/lost_disks.ts";
 import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import { MessageChecks } from "../../../src/testing/sim/checks/message_checks.ts";
-import { simulate } from "../../../src/testing/sim/mod.ts";
+import { simulate } from "../../../src/testing/mod.ts";
 import { Oracle } from "../../../src/testing/sim/checks/oracle.ts";
 import { log } from "../../core/cluster.ts";
 import { assertViolation, newView, reachMarks } from "./bench.ts";

@@ -8,17 +8,17 @@ import type { Buffer } from "node:buffer";
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { messageOf } from "../../../src/contracts/errors.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import type { FailureKind } from "../../../src/testing/sim/base/violation.ts";
 import {
-  drawOptions,
-  type FailureKind,
   MARKS,
-  overridden,
   recordTrace,
   replayRecording,
   replayTrace,
   shrink,
   type SimResult,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
+import { overridden } from "../../../src/testing/sim/options/overrides.ts";
 import { isRecording } from "../../../src/testing/sim/recording.ts";
 import {
   parseArguments,

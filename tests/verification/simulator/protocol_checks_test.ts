@@ -16,11 +16,13 @@ import { CommittedLog } from "../../../src/testing/sim/checks/logs.ts";
 import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   type CheckName,
+  Violation,
+} from "../../../src/testing/sim/base/violation.ts";
+import {
   type SimOverrides,
   simulate,
   type SimulateOptions,
-  Violation,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
 import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
 import {
   type MemberView,

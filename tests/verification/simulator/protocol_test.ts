@@ -1,11 +1,8 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import {
-  drawOptions,
-  type Mark,
-  type SimOverrides,
-  simulate,
-} from "../../../src/testing/sim/mod.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import type { Mark } from "../../../src/testing/sim/base/marks.ts";
+import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
 import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
 import { reachMarks } from "./bench.ts";
 

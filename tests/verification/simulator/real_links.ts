@@ -11,7 +11,7 @@ import {
   type MarkCounter,
   RELAY_MARK,
 } from "../../../src/testing/sim/base/marks.ts";
-import type { SimParts } from "../../../src/testing/sim/mod.ts";
+import type { SimParts } from "../../../src/testing/sim/simulation.ts";
 import {
   type Carried,
   mayChangeLog,

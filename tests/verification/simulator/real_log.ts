@@ -8,15 +8,13 @@
 import type {
   DiskContent,
   DiskContentParts,
-  SimRandom,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/sim/platform/disk_content.ts";
+import type { SimRandom } from "../../../src/testing/mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
-import {
-  type DirectoryLock,
-  type FlushMode,
-  WalStorage,
-} from "../../../storage/wal/mod.ts";
+import type { DirectoryLock } from "../../../storage/node/lock.ts";
+import type { FlushMode } from "../../../storage/wal/log_tail.ts";
+import { WalStorage } from "../../../storage/wal/mod.ts";
 import { PossibleDisks } from "../crash/possible_disks.ts";
 import { Random } from "../crash/random.ts";
 import { type DiskEvent, type Image, Recorder } from "../crash/recorder.ts";

@@ -4,20 +4,18 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { EMPTY_CONF, type Entry } from "../../../src/core/mod.ts";
+import type { PendingOperation } from "../../../src/testing/sim/platform/disk_content.ts";
 import {
-  type PendingOperation,
   SimRandom,
   simulate,
-} from "../../../src/testing/sim/mod.ts";
+  storageCases,
+  type StorageUnderTest,
+} from "../../../src/testing/mod.ts";
 import type {
   GroupWrite,
   OpenedStorage,
   Storage,
 } from "../../../src/contracts/storage.ts";
-import {
-  storageCases,
-  type StorageUnderTest,
-} from "../../../src/testing/mod.ts";
 import { LogContent, newLogContent } from "./real_log.ts";
 
 const IDENTITY = { deployment: "simulation" };

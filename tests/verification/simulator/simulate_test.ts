@@ -1,14 +1,13 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
+import { addMarks, noMarks } from "../../../src/testing/sim/base/marks.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
 import {
-  addMarks,
-  drawOptions,
   MARKS,
-  noMarks,
   type SimOverrides,
   type SimResult,
   simulate,
-} from "../../../src/testing/sim/mod.ts";
+} from "../../../src/testing/mod.ts";
 
 const TICKS = 200;
 

@@ -68,7 +68,7 @@ const MEMORY_LIMIT = 50_000_000;
  *   checkLinearizable,
  *   type SequentialModel,
  *   type TimedOperation,
- * } from "@balsa/raft/sim";
+ * } from "@balsa/raft/testing";
  * import { assertEquals } from "@std/assert";
  *
  * type Input = { write: number } | "read";

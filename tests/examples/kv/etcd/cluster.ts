@@ -3,8 +3,7 @@ import { assert } from "@std/assert";
 import { EtcdServer, type EtcdServerOptions } from "@balsa/kv/etcd";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import type { KvGroup } from "../../../../examples/kv/etcd/store.ts";
 import { TestClient } from "./client.ts";
 

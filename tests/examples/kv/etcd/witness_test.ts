@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import { RaftHost } from "@balsa/raft";
 import { EtcdServer } from "@balsa/kv/etcd";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
+import { MemoryStorage } from "@balsa/raft/testing";
 import type { Rpc } from "./client.ts";
 import { onOneMember } from "./cluster.ts";
 

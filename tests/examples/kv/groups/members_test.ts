@@ -3,8 +3,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { describe, it } from "node:test";
 import { RaftHost, type StopReason } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
 import { GroupMembers } from "../../../../examples/kv/groups/members.ts";
 import {

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
+import { MemoryStorage } from "@balsa/raft/testing";
 import { BackupReader } from "../../../../src/codec/backup_format.ts";
 import { type Answer, assertError, Trio } from "../trio.ts";
 

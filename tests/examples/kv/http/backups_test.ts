@@ -7,7 +7,7 @@
 import { connect } from "node:net";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import type { GroupBackup } from "@balsa/raft/types";
+import type { GroupBackup } from "@balsa/raft";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import {
   type BackupLimits,

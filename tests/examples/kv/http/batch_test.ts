@@ -10,8 +10,8 @@ import {
   type KvOutcome,
 } from "../../../../examples/kv/client/format.ts";
 import {
+  KV_LIMITS,
   type KvSingleCommand,
-  MAX_BATCH_COUNT,
 } from "../../../../src/machines/kv/mod.ts";
 import {
   type Answer,
@@ -207,7 +207,10 @@ describe("POST /batch", () => {
 
   it("refuses a malformed request", async () => {
     const query = encodeOperation({ type: "get", key: "a" });
-    const operations = Array.from({ length: MAX_BATCH_COUNT + 1 }, () => query);
+    const operations = Array.from(
+      { length: KV_LIMITS.maxBatchCount + 1 },
+      () => query,
+    );
     const malformed = [
       new Uint8Array(),
       new Uint8Array([1]),

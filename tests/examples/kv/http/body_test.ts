@@ -7,8 +7,7 @@ import {
 } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { Readable } from "node:stream";
 import { after, before, describe, it } from "node:test";
 import { setImmediate } from "node:timers";

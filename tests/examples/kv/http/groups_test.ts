@@ -3,7 +3,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { describe, it } from "node:test";
 import { type GroupStatus, RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
+import { MemoryStorage } from "@balsa/raft/testing";
 import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
 import { raftGroupOf } from "../../../../examples/kv/http/group_list.ts";
 import {

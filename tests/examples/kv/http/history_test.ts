@@ -2,8 +2,7 @@ import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
-import { MemoryNetwork } from "@balsa/raft/transports/memory";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import {
   type Answer,

@@ -3,7 +3,7 @@ import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/storage/memory";
+import { MemoryStorage } from "@balsa/raft/testing";
 import { type Answer, assertError, Trio } from "../trio.ts";
 
 let trio: Trio;

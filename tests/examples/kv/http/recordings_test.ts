@@ -18,7 +18,7 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { replayRecording } from "@balsa/raft/sim";
+import { replayRecording } from "@balsa/raft/testing";
 import { runCommand } from "../../../../examples/kv/cli/command_line.ts";
 import { ExitError } from "../../../../examples/kv/util/exit.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";

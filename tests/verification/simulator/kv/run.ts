@@ -12,20 +12,22 @@ import {
   type KvQuery,
   type KvResult,
 } from "../../../../src/machines/kv/mod.ts";
+import type {
+  CommittedCommand,
+  DueCommands,
+} from "../../../../src/contracts/state_machine.ts";
+import { drawOptions } from "../../../../src/testing/sim/options/draw_options.ts";
+import type { MachineOwner } from "../../../../src/testing/sim/base/workload.ts";
+import type { MemberId } from "../../../../src/core/types.ts";
+import { overridden } from "../../../../src/testing/sim/options/overrides.ts";
 import {
-  type CommittedCommand,
-  drawOptions,
-  type DueCommands,
-  type MachineOwner,
-  type MemberId,
-  overridden,
   type SimOverrides,
   SimRandom,
   type SimResult,
   simulate,
   type SimulateOptions,
-  type TraceLine,
-} from "../../../../src/testing/sim/mod.ts";
+} from "../../../../src/testing/mod.ts";
+import type { TraceLine } from "../../../../src/testing/sim/simulation.ts";
 import { type AppliedCommand, type Decision, LeaseChecks } from "./leases.ts";
 import { checkTokens, type KvHistory } from "./locks.ts";
 import { drawOperation } from "./operations.ts";

@@ -6,10 +6,10 @@
  */
 import {
   checkLinearizable,
-  type Linearizability,
   type SequentialModel,
   type TimedOperation,
-} from "../../../../src/testing/sim/mod.ts";
+} from "../../../../src/testing/mod.ts";
+import type { Linearizability } from "../../../../src/testing/sim/checks/linearizability.ts";
 import type {
   KvAnswer,
   KvCommand,

@@ -6,12 +6,10 @@
 import { setImmediate } from "node:timers";
 import { describeBoth } from "../../../../src/util/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
-import type {
-  KvMachine,
-  KvRevision,
-  KvWatchFilter,
-} from "../../../../src/machines/kv/mod.ts";
-import type { MemberId, SimRandom } from "../../../../src/testing/sim/mod.ts";
+import type { KvMachine, KvRevision } from "../../../../src/machines/kv/mod.ts";
+import type { KvWatchFilter } from "../../../../src/machines/kv/queries.ts";
+import type { MemberId } from "../../../../src/core/types.ts";
+import type { SimRandom } from "../../../../src/testing/mod.ts";
 
 /** Share of events after which a client changes to another member. */
 const MOVE_PERMILLE = 5;
