@@ -198,13 +198,13 @@ export function entryFromPayload(
 
 /**
  * Encodes a membership change as `[transition, [[type, node, text?]…]]`. The
- * text is the incarnation for a `bind`, and otherwise the address.
+ * text is the incarnation for a `register`, and otherwise the address.
  */
 export function encodeConfChange(change: ConfChange): Uint8Array {
   return encodeCbor([
     change.transition,
     change.steps.map(({ type, node, address, incarnation }) => {
-      const text = type === "bind" ? incarnation : address;
+      const text = type === "register" ? incarnation : address;
       return text === undefined ? [type, node] : [type, node, text];
     }),
   ]);

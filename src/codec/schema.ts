@@ -31,7 +31,7 @@ const stepType = z.enum([
 const confStep = z.union([
   z.tuple([stepType, id]),
   z.tuple([stepType, id, address]),
-  z.tuple([z.literal("bind"), id, incarnation]),
+  z.tuple([z.literal("register"), id, incarnation]),
 ]);
 
 const confChange = z.tuple([
@@ -72,7 +72,7 @@ export function parseConfChange(input: unknown): ConfChange {
     transition,
     steps: steps.map(([type, node, text]) => {
       if (text === undefined) return { type, node };
-      return type === "bind"
+      return type === "register"
         ? { type, node, incarnation: text }
         : { type, node, address: text };
     }),

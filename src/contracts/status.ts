@@ -376,8 +376,8 @@ export type IgnoredReason =
    * The sender leads a group that this member never joined. This member is the
    * only member of its own group.
    */
-  | "foreignLeader"
-  /** The configuration binds the sender to another data directory. */
+  | "otherCluster"
+  /** The configuration has another storage id for the sender. */
   | "replacedDisk"
   /**
    * Another process was started with the id and the address of this member. The

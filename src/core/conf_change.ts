@@ -23,7 +23,7 @@ import type {
  * - `noVoters`: the result would have no voters.
  * - `manyVoters`: more than one voter changes without a joint configuration.
  * - `witness`: the change breaks a rule for witnesses.
- * - `rebound`: a member would be bound to a second data directory.
+ * - `otherStorage`: a second storage id would be registered for a member.
  */
 export type ConfMisfit =
   | "joint"
@@ -32,7 +32,7 @@ export type ConfMisfit =
   | "noVoters"
   | "manyVoters"
   | "witness"
-  | "rebound";
+  | "otherStorage";
 
 /** A mutable copy of a configuration. */
 interface Draft {
@@ -169,9 +169,9 @@ function applySteps(
     if (step.address !== undefined) {
       draft.addresses.set(step.node, step.address);
     }
-    if (step.type === "bind" && step.incarnation !== undefined) {
+    if (step.type === "register" && step.incarnation !== undefined) {
       const known = draft.incarnations.get(step.node) ?? step.incarnation;
-      if (known !== step.incarnation) return "rebound";
+      if (known !== step.incarnation) return "otherStorage";
       draft.incarnations.set(step.node, known);
     }
   }
@@ -201,7 +201,7 @@ function applyStep(draft: Draft, step: ConfChangeStep): void {
       remove(draft, node);
       return;
     case "update":
-    case "bind":
+    case "register":
       return;
     default: {
       const unreachable: never = step.type;

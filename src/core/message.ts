@@ -308,8 +308,8 @@ export interface Removed extends MessageHeader {
   readonly type: "removed";
   /**
    * - `removed`: a membership change removed the receiver.
-   * - `replacedDisk`: the configuration binds the receiver to another data
-   *   directory than the one that it uses. Or, if `term` is not 0, the leader of
+   * - `replacedDisk`: the configuration has another storage id for the
+   *   receiver than the one that it uses. Or, if `term` is not 0, the leader of
    *   this term has found that the receiver lacks entries that it had
    *   acknowledged.
    * - `otherGroup`: the sender belongs to a different group with the same group

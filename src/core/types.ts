@@ -78,7 +78,7 @@ export interface ConfChangeStep {
    *   after it has caught up.
    * - `remove`: it is removed permanently.
    * - `update`: its address changes.
-   * - `bind`: it is bound to a data directory.
+   * - `register`: the id of its storage is registered.
    */
   readonly type:
     | "addVoter"
@@ -87,12 +87,12 @@ export interface ConfChangeStep {
     | "addWitness"
     | "remove"
     | "update"
-    | "bind";
+    | "register";
   /** The member. */
   readonly node: MemberId;
   /** The new address of the member. If absent, the address does not change. */
   readonly address?: string | undefined;
-  /** For `bind`: identifies the data directory of the member. */
+  /** For `register`: identifies the data directory of the member. */
   readonly incarnation?: string | undefined;
 }
 
@@ -185,7 +185,7 @@ export interface ConfState {
   readonly removed: readonly MemberId[];
   /** Addresses of the members, ascending by id. */
   readonly addresses: readonly MemberAddress[];
-  /** Data directories that members are bound to, ascending by id. */
+  /** The registered storage ids of the members, ascending by id. */
   readonly incarnations: readonly MemberIncarnation[];
   /**
    * Distinguishes this group from other groups with the same id that were

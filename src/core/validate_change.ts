@@ -55,7 +55,7 @@ export function validateChange(
 }
 
 /**
- * Checks the steps in order. An `update` or `bind` step may refer to a member
+ * Checks the steps in order. An `update` or `register` step may refer to a member
  * that an earlier step adds.
  */
 function validateSteps(
@@ -70,11 +70,11 @@ function validateSteps(
     const { node, type } = step;
     if (!isWellFormed(step)) return "invalidChange";
     if (removed.has(node)) return "removedMember";
-    if (type === "update" || type === "bind") {
+    if (type === "update" || type === "register") {
       if (!known.has(node)) return "unknownMember";
       continue;
     }
-    // Apart from `update` and `bind`, a change may have only one step per
+    // Apart from `update` and `register`, a change may have only one step per
     // member.
     if (named.has(node)) return "invalidChange";
     named.add(node);
@@ -96,7 +96,7 @@ function isWellFormed(step: ConfChangeStep): boolean {
       address,
       MAX_ADDRESS_LENGTH,
     )) &&
-    (type === "bind"
+    (type === "register"
       ? isText(incarnation, MAX_INCARNATION_LENGTH)
       : incarnation === undefined);
 }

@@ -96,8 +96,8 @@ export function hostAddress(
       "Cannot start a host with the option `moved`: its storage has no groups",
     );
   }
-  const binding = groups.filter((it) => address === undefined || !isBlank(it));
-  const known = binding.flatMap((group) =>
+  const relevant = groups.filter((it) => address === undefined || !isBlank(it));
+  const known = relevant.flatMap((group) =>
     addressOf(newestConf(group).conf, group.node) ?? []
   );
   // The groups can have different addresses for this host. This happens if the
@@ -147,8 +147,8 @@ export function checkOwner(
     );
   }
   const { conf } = newestConf(stored);
-  const bound = conf.incarnations.find(({ id }) => id === node);
-  if (bound !== undefined && bound.incarnation !== host.incarnation) {
+  const registered = conf.incarnations.find(({ id }) => id === node);
+  if (registered !== undefined && registered.incarnation !== host.incarnation) {
     // Do not rely on the other voters to refuse this member. If this member is
     // the only voter, it would elect itself and replace entries that learners
     // have (H80).

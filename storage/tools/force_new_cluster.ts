@@ -445,7 +445,7 @@ function closingEntries(
   const term = Math.max(hardState.term, lastTerm) + 1;
   const steps: ConfChangeStep[] = [
     { type: "addVoter", node, address },
-    { type: "bind", node, incarnation },
+    { type: "register", node, incarnation },
     ...removed.map((id): ConfChangeStep => ({ type: "remove", node: id })),
   ];
   const leave = { transition: "auto", steps: [] } as const;

@@ -253,11 +253,11 @@ async function copyAll(
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;
     // The member must not vote, because it may have forgotten votes and entries.
-    // Bind the member to the damaged directory. Hosts then refuse to start the
+    // Register the damaged directory for the member. Hosts then refuse to start the
     // member from the repaired directory.
-    const bound = { id: node, incarnation: log.owner.incarnation };
+    const registered = { id: node, incarnation: log.owner.incarnation };
     const incarnations = newest.conf.incarnations
-      .filter(({ id }) => id !== node).concat(bound)
+      .filter(({ id }) => id !== node).concat(registered)
       .sort((a, b) => a.id - b.id);
     await storage.write([{
       group,

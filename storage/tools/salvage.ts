@@ -144,9 +144,9 @@ export function nodeOf(
   trace: GroupTrace | null | undefined,
   { incarnation }: Pick<DirectoryOwner, "incarnation">,
 ): MemberId | undefined {
-  const bound = trace?.conf?.conf.incarnations ?? [];
+  const registered = trace?.conf?.conf.incarnations ?? [];
   return trace?.node ??
-    bound.find((member) => member.incarnation === incarnation)?.id;
+    registered.find((member) => member.incarnation === incarnation)?.id;
 }
 
 /** Reads a log that opens, so that only the data of entries can be damaged. */

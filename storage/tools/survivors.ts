@@ -146,9 +146,11 @@ function refuseQuorum(group: readonly Survivor[]): void {
     b.conf.version > a.conf.version ? b : a
   );
   const { conf } = newest;
-  const bound = new Map(conf.incarnations.map((it) => [it.id, it.incarnation]));
+  const registered = new Map(
+    conf.incarnations.map((it) => [it.id, it.incarnation]),
+  );
   const usable = group.filter(({ incarnation, id }) =>
-    (bound.get(id) ?? incarnation) === incarnation
+    (registered.get(id) ?? incarnation) === incarnation
   );
   // A witness never leads, but it votes only for members with the same log or a
   // newer one. So a quorum may be unable to elect a leader.

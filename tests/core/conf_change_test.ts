@@ -70,21 +70,21 @@ describe("applyChange()", () => {
   });
 
   it("keeps the address and data directory of a removed member until the joint configuration is left", () => {
-    const bound = after(
+    const registered = after(
       THREE,
       [{ type: "update", node: 3, address: "c:1" }],
-      [{ type: "bind", node: 3, incarnation: "aa" }],
+      [{ type: "register", node: 3, incarnation: "aa" }],
     );
-    assertEquals(bound.addresses, [{ id: 3, address: "c:1" }]);
-    assertEquals(bound.incarnations, [{ id: 3, incarnation: "aa" }]);
-    const leaving = applyChange(bound, {
+    assertEquals(registered.addresses, [{ id: 3, address: "c:1" }]);
+    assertEquals(registered.incarnations, [{ id: 3, incarnation: "aa" }]);
+    const leaving = applyChange(registered, {
       transition: "implicit",
       steps: [{ type: "remove", node: 3 }],
     });
     // In the joint configuration, the removed member still votes and receives
     // the log. So it keeps its address and data directory (H79).
-    assertEquals(leaving.addresses, bound.addresses);
-    assertEquals(leaving.incarnations, bound.incarnations);
+    assertEquals(leaving.addresses, registered.addresses);
+    assertEquals(leaving.incarnations, registered.incarnations);
     assertEquals(leaving.removed, []);
     const gone = applyChange(leaving, LEAVE);
     checkConf(gone);
@@ -93,15 +93,23 @@ describe("applyChange()", () => {
     ]]);
   });
 
-  it("binds a member to only one data directory (H80)", () => {
-    const bound = after(THREE, [{ type: "bind", node: 2, incarnation: "aa" }]);
-    const again = after(bound, [{ type: "bind", node: 2, incarnation: "bb" }]);
-    assertEquals(again, { ...bound, version: 2 });
+  it("registers only one storage id for a member (H80)", () => {
+    const registered = after(THREE, [{
+      type: "register",
+      node: 2,
+      incarnation: "aa",
+    }]);
+    const again = after(registered, [{
+      type: "register",
+      node: 2,
+      incarnation: "bb",
+    }]);
+    assertEquals(again, { ...registered, version: 2 });
     const other: ConfChange = {
       transition: "auto",
-      steps: [{ type: "bind", node: 2, incarnation: "bb" }],
+      steps: [{ type: "register", node: 2, incarnation: "bb" }],
     };
-    assertEquals(tryChange(bound, other), "rebound");
+    assertEquals(tryChange(registered, other), "otherStorage");
   });
 
   it("refuses witnesses that could form a quorum (§11.7.2)", () => {

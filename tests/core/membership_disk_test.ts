@@ -515,10 +515,13 @@ describe("a snapshot", () => {
 
   it("replaces the whole configuration, including the list of removed members (H69)", () => {
     const node = follower();
-    const bound = { ...conf, incarnations: [{ id: 1, incarnation: "aa" }] };
-    const answer = install(node, { index: 9, term: 2, conf: bound });
+    const registered = {
+      ...conf,
+      incarnations: [{ id: 1, incarnation: "aa" }],
+    };
+    const answer = install(node, { index: 9, term: 2, conf: registered });
     assert(answer?.type === "appendEntriesResponse" && answer.index === 9);
-    assertEquals(node.conf, bound);
+    assertEquals(node.conf, registered);
   });
 
   it("makes the core ignore membership changes that the snapshot already contains (H69)", () => {

@@ -54,12 +54,12 @@ describe("validateChange()", () => {
       [{ type: "remove", node: 3 }],
       [{ type: "addLearner", node: 3 }],
       [{ type: "update", node: 4, address: "d:2" }],
-      [{ type: "bind", node: 1, incarnation: "bb" }],
+      [{ type: "register", node: 1, incarnation: "bb" }],
       [
         { type: "addVoter", node: 4 },
         { type: "remove", node: 3 },
         { type: "addLearner", node: 5 },
-        { type: "bind", node: 5, incarnation: "cc" },
+        { type: "register", node: 5, incarnation: "cc" },
       ],
     ];
     for (const steps of fit) assertEquals(verdict(steps), null);
@@ -83,7 +83,7 @@ describe("validateChange()", () => {
       "unknownMember",
     );
     assertEquals(
-      verdict([{ type: "bind", node: 7, incarnation: "cc" }]),
+      verdict([{ type: "register", node: 7, incarnation: "cc" }]),
       "unknownMember",
     );
   });
@@ -110,7 +110,7 @@ describe("validateChange()", () => {
       { type: "update", node: 4 },
       { type: "update", node: 4, address: "" },
       { type: "update", node: 4, address: "x".repeat(600) },
-      { type: "bind", node: 4 },
+      { type: "register", node: 4 },
       { type: "addLearner", node: 5, incarnation: "cc" },
     ];
     for (const step of bad) assertEquals(verdict([step]), "invalidChange");
@@ -141,7 +141,7 @@ describe("validateChange()", () => {
       { type: "addVoter", node: 2 },
       { type: "addLearner", node: 4 },
       { type: "update", node: 4, address: "d:1" },
-      { type: "bind", node: 2, incarnation: "aa" },
+      { type: "register", node: 2, incarnation: "aa" },
     ];
     for (const step of idle) {
       assertEquals(verdict([step]), "invalidChange");

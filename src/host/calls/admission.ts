@@ -100,9 +100,9 @@ export function placeOf(
       { outcome: "notAppended" },
     );
   }
-  const bound = conf.incarnations.find(({ id }) => id === found?.id);
-  const isSame = bound === undefined || incarnation === undefined ||
-    bound.incarnation === incarnation;
+  const registered = conf.incarnations.find(({ id }) => id === found?.id);
+  const isSame = registered === undefined || incarnation === undefined ||
+    registered.incarnation === incarnation;
   if (found !== undefined && isSame) return { id: found.id };
   const used = new Set([...members.map(({ id }) => id), ...conf.removed]);
   let id = 1;

@@ -267,7 +267,7 @@ const MISFITS: Readonly<Record<ConfMisfit, string>> = {
   manyVoters: "more than one voter would change at the same time",
   witness:
     "the witnesses alone would be a quorum, or a member would change its role from or to witness",
-  rebound: "a member is bound to another data directory",
+  otherStorage: "another data directory is registered for a member",
 };
 
 /** Describes why a change of `conf` is invalid. */

@@ -246,7 +246,7 @@ export class Memberships {
   }
 
   /** Called when a new member reports that it belongs to another group. */
-  strange(id: MemberId): void {
+  otherGroupReported(id: MemberId): void {
     // Ignore reports until the new voters have been added as learners. An
     // earlier report may come from an outdated address of a new voter.
     if (this.#running?.isCatchingUp !== true) return;
@@ -354,11 +354,11 @@ export class Memberships {
     { steps }: ConfChange,
     { conf, index }: MembershipOutcome,
   ): void {
-    // Ignore changes that only record the data directories of members. The
+    // Ignore changes that only register the storage ids of members. The
     // leader makes them without a request.
-    const isBinding = steps.length > 0 &&
-      steps.every(({ type }) => type === "bind");
-    if (isBinding) return;
+    const isRegistration = steps.length > 0 &&
+      steps.every(({ type }) => type === "register");
+    if (isRegistration) return;
     const { learners, newVoters, options } = plan;
     if (options.expect !== undefined) return this.#fail("conflict");
     if (hasSteps(conf, plan.steps)) return this.#done(conf, index);
@@ -448,10 +448,10 @@ export class Memberships {
     // useless.
     const isHeld = reason === "changePending" && change.steps.length > 0 &&
       conf.votersOutgoing.length > 0 && !conf.autoLeave;
-    // `conflict` is temporary too, because this member will soon apply the
+    // `conflict` is transient too, because this member will soon apply the
     // leader's newer configuration.
-    const isTemporary = isTransient(reason) || reason === "conflict";
-    if (isTemporary && !isHeld) return;
+    const mayPass = isTransient(reason) || reason === "conflict";
+    if (mayPass && !isHeld) return;
     // The change was valid when the new voters were added as learners. If the
     // leader refuses it now, one of the new voters belongs to another group.
     if (reason === "invalidChange" && this.#running?.isCatchingUp === true) {

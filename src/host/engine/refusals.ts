@@ -6,12 +6,12 @@
 
 /** Minimum milliseconds between two reports about the same peer and code. */
 const PAUSE_MS = 60_000;
-/** Largest number of remembered machines and codes. */
-const MAX_MACHINES = 4_096;
+/** Largest number of remembered servers and codes. */
+const MAX_SERVERS = 4_096;
 /**
- * Largest number of peers on one machine that are reported with the same code
- * within `PAUSE_MS`. A stranger can claim another address in each attempt.
- * Without this limit, subscribers could miss the refusals of other machines.
+ * Largest number of peers on one server that are reported with the same code
+ * within `PAUSE_MS`. An unknown peer can claim a new address in each attempt.
+ * Without this limit, subscribers could miss the refusals of other servers.
  */
 const MAX_PEERS = 8;
 
@@ -29,10 +29,10 @@ export interface Refusal {
 export class Refusals {
   #latest: (Refusal & { readonly at: number }) | null = null;
   /**
-   * For each machine and code, the time of the latest report about each peer.
-   * The machine with the oldest report comes first.
+   * For each server and code, the time of the latest report about each peer.
+   * The server with the oldest report comes first.
    */
-  readonly #machines = new Map<string, Map<string, number>>();
+  readonly #servers = new Map<string, Map<string, number>>();
 
   /**
    * Adds a refusal. Returns true if the host should report it now. Ignores the
@@ -41,17 +41,17 @@ export class Refusals {
   add(refusal: Refusal, now: number): boolean {
     this.#latest = { ...refusal, at: now };
     const { address = "", code, remote } = refusal;
-    const machine = `${remote.replace(/:\d+$/, "")} ${code}`;
-    const peers = this.#machines.get(machine) ?? new Map<string, number>();
+    const server = `${remote.replace(/:\d+$/, "")} ${code}`;
+    const peers = this.#servers.get(server) ?? new Map<string, number>();
     for (const [peer, reportedAt] of peers) {
       if (now - reportedAt >= PAUSE_MS) peers.delete(peer);
     }
     if (peers.has(address) || peers.size >= MAX_PEERS) return false;
     peers.set(address, now);
-    this.#machines.delete(machine);
-    this.#machines.set(machine, peers);
-    const [oldest = ""] = this.#machines.keys();
-    if (this.#machines.size > MAX_MACHINES) this.#machines.delete(oldest);
+    this.#servers.delete(server);
+    this.#servers.set(server, peers);
+    const [oldest = ""] = this.#servers.keys();
+    if (this.#servers.size > MAX_SERVERS) this.#servers.delete(oldest);
     return true;
   }
 

@@ -237,7 +237,7 @@ export class Member<C, R, Q, A> implements Participant {
     const ignored = this.#gate.admit(sender, envelope, now);
     if (ignored !== null) return ignored;
     if (message.type === "removed" && message.reason === "otherGroup") {
-      this.memberships.strange(message.from);
+      this.memberships.otherGroupReported(message.from);
     }
     // Snapshots must arrive on the snapshot channel, which carries the data.
     if (message.type === "installSnapshot") return "unsupported";

@@ -109,7 +109,7 @@ export class MessageGate {
       const own = hasData ? "otherGroup" : "otherMembers";
       this.#reject(from, sender.address, { reason: own, origin });
     }
-    const isMissed = reason === "foreignLeader" ||
+    const isMissed = reason === "otherCluster" ||
       reason === "otherGroup" && notice === "replacedDisk";
     if (isMissed && this.#context.core.isAlone === true) {
       this.#context.fail(otherClusterError(this.#context.group, from, sender));

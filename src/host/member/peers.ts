@@ -35,8 +35,8 @@ interface Peer {
   voteRequest: { readonly term: Term; readonly address: string } | null;
   /** The member's address in the configuration in force. */
   readonly configured: string;
-  /** Id of the data directory that the configuration binds to the member. */
-  readonly bound: string | null;
+  /** The storage id that is registered for the member in the configuration. */
+  readonly registered: string | null;
   /**
    * Id of the data directory from which the member last acknowledged entries.
    */
@@ -83,7 +83,7 @@ type PeersCore = Pick<
 >;
 
 /** Largest number of remembered senders that are not in the configuration. */
-const MAX_STRANGERS = 64;
+const MAX_UNKNOWN_PEERS = 64;
 
 /** The members of a group according to the configuration in force. */
 export class Peers {
@@ -106,7 +106,7 @@ export class Peers {
    * configuration; newest last. If this configuration is old, such a sender may
    * be a new member (thesis §4.1).
    */
-  readonly #strangers = new Map<MemberId, string>();
+  readonly #unknownPeers = new Map<MemberId, string>();
 
   constructor(
     core: PeersCore,
@@ -130,8 +130,8 @@ export class Peers {
    */
   update(conf: ConfState, index: LogIndex): void {
     const before = this.#peers;
-    if (before.size === 0) this.#noteStrangers(conf);
-    const bound = new Map(
+    if (before.size === 0) this.#keepObservedAddresses(conf);
+    const registered = new Map(
       conf.incarnations.map(({ id, incarnation }) => [id, incarnation]),
     );
     this.#peers = new Map(
@@ -140,7 +140,7 @@ export class Peers {
         candidateAddress: null,
         voteRequest: before.get(id)?.voteRequest ?? null,
         configured,
-        bound: bound.get(id) ?? null,
+        registered: registered.get(id) ?? null,
         proved: before.get(id)?.proved ?? null,
         lastContactAt: before.get(id)?.lastContactAt ?? null,
       }]),
@@ -148,7 +148,7 @@ export class Peers {
     this.#hasMoved = [...this.#peers.values()].some((peer) =>
       peer.address !== peer.configured
     );
-    for (const id of this.#peers.keys()) this.#strangers.delete(id);
+    for (const id of this.#peers.keys()) this.#unknownPeers.delete(id);
     // Remember the addresses of removed members, to tell them that they are
     // removed (H79).
     for (const [id, { address }] of before) {
@@ -185,7 +185,8 @@ export class Peers {
    */
   addressOf(id: MemberId): string | undefined {
     const peer = this.#peers.get(id);
-    return peer?.candidateAddress ?? peer?.address ?? this.#strangers.get(id);
+    return peer?.candidateAddress ?? peer?.address ??
+      this.#unknownPeers.get(id);
   }
 
   /**
@@ -315,7 +316,7 @@ export class Peers {
     if (kind === "sameId") return "unknownSender";
     if (kind === "otherMembers") return kind;
     const peer = this.#peers.get(message.from);
-    if (peer === undefined) return this.#admitStranger(sender, message);
+    if (peer === undefined) return this.#admitUnknownPeer(sender, message);
     if (this.#isSecondProcess(peer, sender, message)) return "wrongAddress";
     if (peer.address !== address) {
       if (
@@ -350,7 +351,8 @@ export class Peers {
     }
     peer.candidateAddress = null;
     if (
-      peer.bound !== null && incarnation !== null && peer.bound !== incarnation
+      peer.registered !== null && incarnation !== null &&
+      peer.registered !== incarnation
     ) return "replacedDisk";
     noteVoteRequest(peer, sender, message);
     peer.lastContactAt = now;
@@ -510,9 +512,9 @@ export class Peers {
    * can be as old as the group, and may have an outdated address of the leader.
    * So keep the addresses that this member has observed.
    */
-  #noteStrangers(conf: ConfState): void {
+  #keepObservedAddresses(conf: ConfState): void {
     for (const { id, address: configured } of conf.addresses) {
-      const address = this.#strangers.get(id);
+      const address = this.#unknownPeers.get(id);
       if (address === undefined) continue;
       this.#moves.set(id, { address, configured, isFromOperator: false });
     }
@@ -524,14 +526,14 @@ export class Peers {
    * configuration (thesis §4.1). Proposals and reads are accepted only from
    * members.
    */
-  #admitStranger(
+  #admitUnknownPeer(
     { address }: Sender,
     { from, type }: Message,
   ): IgnoredReason | null {
     if (type === "propose" || type === "readIndex") return "unknownSender";
     const { conf, isAlone } = this.#core;
     if (isOfLeader(type) && isAlone !== false && !conf.removed.includes(from)) {
-      return "foreignLeader";
+      return "otherCluster";
     }
     // Remember the address even if another member has it. After a disk was
     // replaced, a member with a new id runs at the address of the old member.
@@ -540,11 +542,11 @@ export class Peers {
   }
 
   #remember(id: MemberId, address: string): void {
-    this.#strangers.delete(id);
-    this.#strangers.set(id, address);
-    if (this.#strangers.size <= MAX_STRANGERS) return;
-    for (const oldest of this.#strangers.keys()) {
-      this.#strangers.delete(oldest);
+    this.#unknownPeers.delete(id);
+    this.#unknownPeers.set(id, address);
+    if (this.#unknownPeers.size <= MAX_UNKNOWN_PEERS) return;
+    for (const oldest of this.#unknownPeers.keys()) {
+      this.#unknownPeers.delete(oldest);
       return;
     }
   }
@@ -552,11 +554,12 @@ export class Peers {
 
 /**
  * Returns true if a sender at an unexpected address uses the data directory
- * that the configuration binds to the member. If the configuration binds no
- * directory, any directory is accepted.
+ * that is registered for the member. If none is registered, any directory is
+ * accepted.
  */
-function isProved({ bound }: Peer, incarnation: string | null): boolean {
-  return incarnation !== null && (bound === null || bound === incarnation);
+function isProved({ registered }: Peer, incarnation: string | null): boolean {
+  return incarnation !== null &&
+    (registered === null || registered === incarnation);
 }
 
 /** Remembers the term and the address of an accepted vote request. */

@@ -43,7 +43,7 @@ function storageSteps(
   ): ConfChangeStep[] =>
     incarnation === null || incarnations.some(({ id }) => id === node)
       ? []
-      : [{ type: "bind", node, incarnation }];
+      : [{ type: "register", node, incarnation }];
   const others = core.status().progress.flatMap(({ id, lostLog, matchIndex }) =>
     id === core.id || matchIndex === 0 || lostLog
       ? []

@@ -41,7 +41,7 @@ export const ENTRIES: readonly Entry[] = [
       steps: [
         { type: "addVoter", node: 4, address: "d:4" },
         { type: "remove", node: 1 },
-        { type: "bind", node: 2, incarnation: "0f" },
+        { type: "register", node: 2, incarnation: "0f" },
       ],
     },
   },

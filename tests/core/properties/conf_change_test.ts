@@ -181,7 +181,7 @@ const anyStep: fc.Arbitrary<ConfChangeStep> = fc.record({
     "addWitness",
     "remove",
     "update",
-    "bind",
+    "register",
   ),
   node: fc.integer({ min: 0, max: 6 }),
   address: fc.option(fc.constantFrom("a:1", "b:2"), { nil: undefined }),

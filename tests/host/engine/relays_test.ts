@@ -412,7 +412,7 @@ describe("Relaying", () => {
       }));
   }
 
-  it("ignores messages that a stranger passes on", () =>
+  it("ignores messages that an unknown peer passes on", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const { term } = leader.status();
       const [follower] = members.filter((one) => one !== leader);

@@ -17,7 +17,7 @@ import { leaderAndFollower } from "../support/outcomes.ts";
  * Starts a group. Waits until its configuration contains the data directory ids
  * of all members.
  */
-async function bound(world: World): Promise<{
+async function registered(world: World): Promise<{
   readonly leader: TestGroup;
   readonly follower: TestGroup;
   readonly members: readonly TestGroup[];
@@ -26,7 +26,7 @@ async function bound(world: World): Promise<{
   const members = await world.group();
   const [leader, follower] = await leaderAndFollower(world, members);
   await world.until(
-    "all members are bound",
+    "all members are registered",
     () =>
       members.every((member) => member.status().conf.incarnations.length === 3),
   );
@@ -36,7 +36,7 @@ async function bound(world: World): Promise<{
 describe("the data directory of a member", () => {
   it("is recorded in the configuration, with at most two changes for three members", () =>
     withWorld(3, async (world) => {
-      const { leader } = await bound(world);
+      const { leader } = await registered(world);
       const { conf } = leader.status();
       assertEquals(conf.incarnations.map(({ id }) => id), [1, 2, 3]);
       assertEquals(
@@ -49,7 +49,7 @@ describe("the data directory of a member", () => {
 
   it("cannot be replaced by an empty one, because the member then stops (H80)", () =>
     withWorld(3, async (world) => {
-      const { leader, follower } = await bound(world);
+      const { leader, follower } = await registered(world);
       await write(world, leader, lines("a", 10));
       const again = await world.replaceDisk(follower.id);
       await world.until(
@@ -67,7 +67,7 @@ describe("the data directory of a member", () => {
 
   it("is reported as lost by the leader, also after the member has stopped, until the old one returns (H80)", () =>
     withWorld(3, async (world) => {
-      const { leader, follower } = await bound(world);
+      const { leader, follower } = await registered(world);
       const id = follower.id;
       const lostLog = () =>
         leader.status().members.find((one) => one.id === id)?.lostLog;
@@ -114,7 +114,7 @@ describe("the data directory of a member", () => {
 
   it("is not blamed for a notice to an earlier process with an empty directory", () =>
     withWorld(3, async (world) => {
-      const { follower, leader } = await bound(world);
+      const { follower, leader } = await registered(world);
       const { conf: { version } } = leader.status();
       const message: Message = {
         ...{ type: "removed", from: leader.id, to: follower.id, term: 0 },
@@ -130,7 +130,7 @@ describe("the data directory of a member", () => {
 
   it("distinguishes the member from a second process with its id and address", () =>
     withWorld(3, async (world) => {
-      const { follower, leader, members } = await bound(world);
+      const { follower, leader, members } = await registered(world);
       const from = follower.id;
       const { address, events } = world.place(from);
       const { conf: { origin }, lastIndex, term } = follower.status();
@@ -156,7 +156,7 @@ describe("the data directory of a member", () => {
 
   it("is needed to vote, so a member without it cannot help to elect a leader (H80)", () =>
     withWorld(3, async (world) => {
-      const { leader, follower, members } = await bound(world);
+      const { leader, follower, members } = await registered(world);
       const third = members.find((it) => it !== leader && it !== follower);
       assert(third !== undefined);
       await world.crash(third.id);
@@ -193,7 +193,7 @@ describe("the data directory of a member", () => {
 
   it("can move to another host together with its member (H88)", () =>
     withWorld(3, async (world) => {
-      const { leader, follower } = await bound(world);
+      const { leader, follower } = await registered(world);
       const id = follower.id;
       const address = "elsewhere:1";
       await world.value(

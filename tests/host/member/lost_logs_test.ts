@@ -35,7 +35,7 @@ describe("a member that has lost acknowledged entries", () => {
       assertEquals(known?.lostLog, false);
     }));
 
-  it("is not bound to its empty data directory by the configuration (H80)", () =>
+  it("does not get its empty data directory registered (H80)", () =>
     withWorld(3, async (world) => {
       // The members send no directory ids yet, so the configuration contains
       // none.
@@ -51,7 +51,7 @@ describe("a member that has lost acknowledged entries", () => {
       );
       await world.advance(3_000);
       assert(
-        leader.status().conf.incarnations.every((bound) => bound.id !== id),
+        leader.status().conf.incarnations.every((one) => one.id !== id),
       );
     }));
 

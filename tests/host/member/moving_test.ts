@@ -45,7 +45,7 @@ async function founded(
   }
   await write(world, await world.leader(groups), lines("a", 5));
   await world.until(
-    "all members are bound",
+    "all members are registered",
     () =>
       groups.every((it) => it.status().conf.incarnations.length === ids.length),
   );
@@ -227,7 +227,7 @@ describe("a move that mixes up the data directories of two clusters", () => {
         }
         await write(world, await world.leader(groups), [text]);
         await world.until(
-          "all members are bound",
+          "all members are registered",
           () => groups.every((it) => it.status().conf.incarnations.length > 2),
         );
       };

@@ -18,9 +18,9 @@ import { REAL_PARTS } from "./real_links.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "c909344da645c7e1"],
-  [11, "67f4203d2c5f561e"],
-  [23, "a10a7716cb90d7bd"],
+  [5, "53771600941c429a"],
+  [11, "bf293d3a283eda09"],
+  [23, "5555bf7ca390d7a5"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

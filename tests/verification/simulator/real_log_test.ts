@@ -196,9 +196,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "452b7cd14be8ed71",
-      "452b7cd14be8ed71",
-      "641dbc537eab47c4",
+      "fbea30307bf80134",
+      "fbea30307bf80134",
+      "1d0562518f0188b0",
     ]);
   });
 });

@@ -17,9 +17,9 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "7a68dc1c5e1c8ed6"],
+  [2, "4712c206222b66a9"],
   [4, "755af9f7bc4b941b"],
-  [5, "0760ed0ac5598294"],
+  [5, "d7f63c0dac6f0777"],
 ];
 
 async function run(

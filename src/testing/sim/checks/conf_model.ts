@@ -158,7 +158,7 @@ function isDemoted(
   steps: readonly ConfChangeStep[],
 ): boolean {
   const verdicts = steps.filter(({ node, type }) =>
-    node === id && type !== "update" && type !== "bind"
+    node === id && type !== "update" && type !== "register"
   );
   const last = verdicts[verdicts.length - 1]?.type;
   return last !== undefined && last !== "addVoter" && last !== "addWitness";

@@ -515,7 +515,7 @@ function drawNonsense(inputs: ChangeInputs): ConfChange {
     "addWitness",
     "remove",
     "update",
-    "bind",
+    "register",
   ] as const;
   const steps = Array.from({ length: random.below(5) }, (): ConfChangeStep => {
     const type = random.pick(types);

@@ -66,7 +66,7 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "snapshot-for-strangers",
+    id: "snapshot-for-unknown-peers",
     hazard: "H69",
     what:
       "a member installs a snapshot whose configuration does not contain it",
