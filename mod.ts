@@ -31,7 +31,7 @@
  *     address,
  *     storage: new MemoryStorage(),
  *     transport: network.transport(),
- *     tickMs: 10,
+ *     tuning: { tickMs: 10 },
  *   })
  * ));
  * const [first, second, third] = await Promise.all(hosts.map((host, position) =>
@@ -82,6 +82,7 @@
 
 // Hosts and groups
 export { type DestroyOptions, RaftHost } from "./src/host/raft_host.ts";
+export { type MemberOptions, startMember } from "./src/member/start_member.ts";
 export type {
   BackupOptions,
   Committed,

@@ -31,7 +31,7 @@ const hosts = await Promise.all(
 );
 const counters = await Promise.all(
   Array.from({ length: GROUPS }, async (_, at) => {
-    const options = { group: at + 1, members, quiesceTicks: 20 };
+    const options = { group: at + 1, members, tuning: { quiesceTicks: 20 } };
     const [first] = await Promise.all(
       hosts.map((host, i) =>
         host.startGroup({ ...options, id: i + 1, machine: newCounter() })

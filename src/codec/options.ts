@@ -25,12 +25,29 @@ import {
 /**
  * The schemas of the options `T`. With `satisfies`, the compiler reports an
  * option that only one side has, or whose type or optionality differs.
+ *
+ * @typeParam Parsed What the schemas return
  */
-export type OptionShape<T> = {
+export type OptionShape<
+  T,
+  Parsed extends Partial<Record<keyof T, unknown>> = Record<keyof T, unknown>,
+> = {
   readonly [Name in keyof Required<T>]:
-    & z.ZodType<unknown, T[Name]>
+    & z.ZodType<Parsed[Name], T[Name]>
     & (undefined extends T[Name] ? AcceptsOmission : unknown);
 };
+
+/** The options `T` after every omitted one has got its default. */
+export type WithDefaults<T> = {
+  readonly [Name in keyof T]-?: Exclude<T[Name], undefined>;
+};
+
+/** Options of another function, which callers may pass to the wrong one. */
+export interface ForeignOptions {
+  /** Name of that function. */
+  readonly owner: string;
+  readonly names: readonly string[];
+}
 
 interface AcceptsOmission {
   readonly _zod: { readonly optin: string };
@@ -90,6 +107,7 @@ export function parseOptions<Schema extends z.ZodType>(
   action: string,
   schema: Schema,
   options: unknown,
+  foreign?: ForeignOptions,
 ): z.output<Schema> {
   const parsed = schema.safeParse(options, {
     error: expectation,
@@ -102,7 +120,9 @@ export function parseOptions<Schema extends z.ZodType>(
   // A misspelled name comes first, because it explains a missing option.
   const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
   if (unknown !== undefined) {
-    throw new TypeError(`${action}: ${describeUnknown(schema, unknown)}`);
+    throw new TypeError(
+      `${action}: ${describeUnknown(schema, unknown, foreign)}`,
+    );
   }
   const [issue] = issues;
   if (issue === undefined) throw parsed.error;
@@ -166,6 +186,7 @@ function describeInput(issue: z.core.$ZodIssue, verb: string): string {
 function describeUnknown(
   schema: z.core.$ZodType,
   { path, keys: [name = ""] }: z.core.$ZodIssueUnrecognizedKeys,
+  foreign: ForeignOptions | undefined,
 ): string {
   const found = `there is no option "${z.core.toDotPath([...path, name])}"`;
   const parent = path.filter((key) => typeof key === "string").join(".");
@@ -176,7 +197,11 @@ function describeUnknown(
     const spelling = closestTo(name, options.map(spell));
     return options.find((option) => spell(option) === spelling);
   };
-  const meant = all.find((option) => nameOf(option) === name) ??
+  const misplaced = all.find((option) => nameOf(option) === name);
+  if (misplaced === undefined && foreign?.names.includes(name)) {
+    return `${found}, it belongs to ${foreign.owner}`;
+  }
+  const meant = misplaced ??
     closest(siblings, nameOf) ??
     closest(all, nameOf) ??
     // `snapshotEntries` for `snapshots.entries`
@@ -196,7 +221,9 @@ function optionsOf(
       [name, option],
     ) => [[...path, name], ...optionsOf(option, [...path, name])]);
   }
-  if (schema instanceof z.ZodPipe) return optionsOf(schema.in, path);
+  if (schema instanceof z.ZodPipe) {
+    return [schema.in, schema.out].flatMap((side) => optionsOf(side, path));
+  }
   if (schema instanceof z.ZodUnion) {
     return schema.options.flatMap((option) => optionsOf(option, path));
   }

@@ -331,8 +331,11 @@ export interface SnapshotStart {
 export const HELLO_MAGIC = "balsa";
 
 /** A list of this size fits into a handshake frame. */
-const MAX_FEATURES = 32;
-const featureNames = z.array(z.string().regex(/^[\x21-\x7e]{1,32}$/))
+export const MAX_FEATURES = 32;
+/** The name of a feature: 1 to 32 visible ASCII characters. */
+export const FEATURE_NAME: RegExp = /^[\x21-\x7e]{1,32}$/;
+
+const featureNames = z.array(z.string().regex(FEATURE_NAME))
   .max(MAX_FEATURES);
 
 /** Validates a list of feature names. */

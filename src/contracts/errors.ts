@@ -149,8 +149,8 @@ export type RaftErrorCode =
   /**
    * The state of this member differs from that of the majority, or there is no
    * majority. The storage remembers this. Check whether the state machine is
-   * deterministic. Then start the member with the option `recheck`, or replace
-   * it if a majority has outvoted it.
+   * deterministic. Then start the member with the option `recovery.recheck`,
+   * or replace it if a majority has outvoted it.
    */
   | "diverged"
   /**

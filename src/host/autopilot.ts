@@ -3,27 +3,27 @@
  *
  * @module
  */
+import * as z from "zod";
 import { majority } from "../core/tracker.ts";
 import type { ConfState, MemberId } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
 import {
-  checkCount,
-  checkOptions,
-  type OptionTable,
-  SWITCH,
-} from "../util/option_checks.ts";
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../codec/options.ts";
 import type { GroupStatus } from "../contracts/status.ts";
 import type { MembershipChange } from "./calls/membership_change.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import type { RaftGroup } from "./raft_group.ts";
+import { CLOCK } from "./settings.ts";
 import { sleep } from "../util/timers.ts";
 
 /**
  * A group with fewer than three voters does not survive the loss of a voter.
  */
 const LEAST_VOTERS = 3;
-const DEFAULT_GONE_MS = 600_000;
-const LEAST_GONE_MS = 10_000;
 /**
  * Minimum number of times that the leader checks the members before a member
  * counts as gone.
@@ -107,15 +107,19 @@ export type AutopilotGroup = Pick<
   "changeMembership" | "status" | "whileLeading"
 >;
 
-const OPTIONS: OptionTable<AutopilotOptions> = {
-  voters: null,
-  goneMs: null,
-  keep: null,
-  dryRun: SWITCH,
-  onEvent: null,
-  signal: null,
-  clock: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    voters: wholeNumber(LEAST_VOTERS),
+    goneMs: wholeNumber(10_000).default(600_000),
+    keep: z.array(wholeNumber()).default([]),
+    dryRun: z.boolean().default(false),
+    onEvent: callback<(event: AutopilotEvent) => void>().optional(),
+    signal: z.instanceof(AbortSignal).optional(),
+    clock: CLOCK.default(systemClock),
+  } satisfies OptionShape<AutopilotOptions>,
+);
+
+type Settings = z.output<typeof OPTIONS>;
 
 /**
  * Keeps the wanted number of voters while members come and go. Call it on every
@@ -152,26 +156,11 @@ export async function runAutopilot(
   group: AutopilotGroup,
   options: AutopilotOptions,
 ): Promise<void> {
-  const { clock = systemClock(), goneMs = DEFAULT_GONE_MS, signal, voters } =
-    options;
-  checkOptions("Cannot run the autopilot", options, OPTIONS);
-  checkCount("Cannot run the autopilot", "voters", voters, LEAST_VOTERS);
-  checkCount("Cannot run the autopilot", "goneMs", goneMs, LEAST_GONE_MS);
-  const keep = [...options.keep ?? []];
-  for (const id of keep) {
-    checkCount("Cannot run the autopilot", "an id in keep", id);
-  }
-  const settings = { ...options, clock, goneMs, keep };
+  const settings = parseOptions("Cannot run the autopilot", OPTIONS, options);
   await group.whileLeading(
     (lost) => new Autopilot(group, settings).run(lost),
-    { signal },
+    { signal: settings.signal },
   );
-}
-
-interface Settings extends AutopilotOptions {
-  readonly clock: Clock;
-  readonly goneMs: number;
-  readonly keep: readonly MemberId[];
 }
 
 /** What the leader has seen of another member. */

@@ -17,7 +17,6 @@ import {
 import { originOf } from "../codec/hash.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { isSame } from "../util/is_same.ts";
-import { checkCount, checkOptions, checkText } from "../util/option_checks.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { GroupStatus } from "../contracts/status.ts";
 import {
@@ -25,30 +24,18 @@ import {
   type Storage,
   type StoredGroup,
 } from "../contracts/storage.ts";
-import type { Transport } from "../contracts/transport.ts";
-import { addressOf, MEMBER_ADDRESS } from "./calls/membership_change.ts";
+import { addressOf } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";
 import type { Peers } from "./member/peers.ts";
 import { removalReason } from "./member/stop_reasons.ts";
-import type { GroupOptions, RaftHostOptions } from "./options.ts";
+import type { GroupSettings } from "./options.ts";
+import type { HostSettings } from "./settings.ts";
 
 /** Maximum size of the entries that one call reads from the storage. */
 const READ_BYTES = 1 << 20;
 
 /** The options that apply only to a member without data. */
-export type FirstOptions = Pick<
-  GroupOptions<unknown, unknown, unknown, unknown>,
-  "id" | "members" | "join"
->;
-
-/**
- * Copies the options of a group. The caller may change its own objects while the
- * group starts.
- */
-export function copyOptions<O extends FirstOptions>(options: O): O {
-  const members = options.members?.map((member) => ({ ...member }));
-  return { ...options, members };
-}
+export type FirstOptions = Pick<GroupSettings, "id" | "members" | "join">;
 
 /**
  * Returns true if a stored member has neither voted nor heard from a leader.
@@ -64,7 +51,7 @@ function isBlank({ damage, hardState, lastIndex }: StoredGroup): boolean {
  */
 export function isSuperseded(
   stored: StoredGroup,
-  { id: node, members = [], join = false }: FirstOptions,
+  { id: node, members = [], join }: FirstOptions,
 ): boolean {
   const isComplete = join || members.some(({ id }) => id === node);
   if (!isBlank(stored) || !isComplete) return false;
@@ -86,14 +73,14 @@ export function isSuperseded(
  * data.
  */
 export function hostAddress(
-  { address, moved = false }: Pick<RaftHostOptions, "address" | "moved">,
+  { address, recovery: { moved } }: HostSettings,
   groups: readonly StoredGroup[],
   first?: FirstOptions,
 ): string {
   if (moved && groups.length === 0) {
     throw new RaftError(
       "identityMismatch",
-      "Cannot start a host with the option `moved`: its storage has no groups",
+      "Cannot start a host with the option `recovery.moved`: its storage has no groups",
     );
   }
   const relevant = groups.filter((it) => address === undefined || !isBlank(it));
@@ -105,7 +92,7 @@ export function hostAddress(
   const isNew = moved || address !== undefined && known.includes(address);
   const chosen = isNew ? address : known[0] ?? address;
   if (chosen !== undefined) return chosen;
-  const isUnlisted = first?.members !== undefined && first.join !== true &&
+  const isUnlisted = first?.members !== undefined && !first.join &&
     !first.members.some(({ id }) => id === first.id);
   if (!moved && isUnlisted) {
     const ids = first.members.map(({ id }) => id).join(", ") || "none";
@@ -115,7 +102,7 @@ export function hostAddress(
   }
   throw new RangeError(
     moved
-      ? "Cannot start a host with the option `moved`: the option `address` is missing, expected the new address of this host"
+      ? "Cannot start a host with the option `recovery.moved`: the option `address` is missing, expected the new address of this host"
       : "Cannot start a host: the option `address` is missing, and the storage contains no address yet. Set it to the address at which other hosts reach this host",
   );
 }
@@ -135,7 +122,7 @@ export function checkOwner(
   host: {
     readonly address: string;
     readonly incarnation: string | null;
-    readonly moved: boolean | undefined;
+    readonly moved: boolean;
   },
 ): void {
   if (stored.damage !== undefined) throw stored.damage;
@@ -157,10 +144,10 @@ export function checkOwner(
     throw new RaftError(reason.code, `${what}: ${reason.message}`);
   }
   const own = addressOf(conf, node);
-  if (own === undefined || own === host.address || host.moved === true) return;
+  if (own === undefined || own === host.address || host.moved) return;
   throw new RaftError(
     "identityMismatch",
-    `${what}: the configuration has the address "${own}" for this member, but this host is at "${host.address}". If the member moved, start the host with the option \`moved\``,
+    `${what}: the configuration has the address "${own}" for this member, but this host is at "${host.address}". If the member moved, start the host with the option \`recovery.moved\``,
   );
 }
 
@@ -178,7 +165,7 @@ export function explainAddress(
   if (given === address || !isRaftError(error, "unreachable")) return error;
   return new RaftError(
     "unreachable",
-    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`moved\``,
+    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\``,
     { cause: error },
   );
 }
@@ -304,7 +291,7 @@ export function firstState(
 }
 
 function firstConf(
-  { id, members = [], join = false }: FirstOptions,
+  { id, members = [], join }: FirstOptions,
   name: GroupName,
 ): ConfState {
   if (!join) return foundingConf(name, id, members);
@@ -379,36 +366,4 @@ export function describeIgnoredMembers(
       : `the group has this member at "${actual}"`;
     return `\`members\` lists member ${id} at "${address}", but ${fact}: the list only bootstraps a group, and changeMembership() changes it afterwards`;
   });
-}
-
-/**
- * Checks a list of members. `checkAddress` throws if an address is invalid.
- *
- * @throws {TypeError | RangeError} If an id or address is invalid or listed
- * twice.
- */
-export function checkMembers(
-  members: readonly MemberAddress[],
-  transport: Pick<Transport, "checkAddress">,
-): void {
-  const seen = new Set<MemberId>();
-  const addresses = new Set<string>();
-  for (const member of members) {
-    checkOptions("Cannot start a group", member, MEMBER_ADDRESS);
-    checkCount("Cannot start a group", "a member's id", member.id);
-    checkText("Cannot start a group", "a member's address", member.address);
-    transport.checkAddress?.(member.address);
-    if (seen.has(member.id)) {
-      throw new RangeError(
-        `Cannot start a group: member ${member.id} is listed twice`,
-      );
-    }
-    if (addresses.has(member.address)) {
-      throw new RangeError(
-        `Cannot start a group: two members share the address "${member.address}"`,
-      );
-    }
-    seen.add(member.id);
-    addresses.add(member.address);
-  }
 }

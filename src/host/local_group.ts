@@ -3,12 +3,7 @@
  *
  * @module
  */
-import type {
-  GroupId,
-  LogIndex,
-  MemberAddress,
-  MemberId,
-} from "../core/types.ts";
+import type { GroupId, LogIndex, MemberId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { checkOptions, describeFound } from "../util/option_checks.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
@@ -77,8 +72,6 @@ export interface LocalGroupOptions<C, R, Q, A> {
   readonly engine: HostEngine;
   readonly settings: GroupSettings;
   readonly deployment: string;
-  /** The option `members` of this start. */
-  readonly members: readonly MemberAddress[] | undefined;
   /** Called after the member has stopped. */
   readonly afterStop: (() => Promise<void>) | undefined;
 }
@@ -213,7 +206,10 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     });
     // The configuration of a member that is not ready may be outdated.
     const ignored = status.ready
-      ? describeIgnoredMembers(status, member.peers, this.#options)
+      ? describeIgnoredMembers(status, member.peers, {
+        deployment: this.#options.deployment,
+        members: this.#options.settings.members,
+      })
       : [];
     return { serving, reasons: [...reasons, ...ignored] };
   }
@@ -368,19 +364,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       // A quiesced follower would name a failed leader forever.
       member.context.inTurn(() => member.core.wake());
     }
-    return await change({
-      ...wait,
-      forward: forward && this.#forwardsProposals,
-    });
-  }
-
-  get #forwardsProposals(): boolean {
-    return this.#options.settings.core.forwardProposals;
-  }
-
-  forgetLeader(): void {
-    const { core } = this.#member;
-    this.#member.context.inTurn(() => core.forgetLeader());
+    return await change({ ...wait, forward });
   }
 
   stop(): Promise<void> {
@@ -471,7 +455,6 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     const measured = metrics?.startWrite(this.group) ?? null;
     const committed = add({
       ...wait,
-      forward: wait.forward && this.#forwardsProposals,
       onAppended: options.onAppended,
       measured,
     });

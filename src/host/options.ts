@@ -18,7 +18,6 @@ import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import type { Clock } from "../util/clock.ts";
 
-export const DEFAULT_TICK_MS = 50;
 export const DEFAULT_STATE_CHECK_MS = 10_000;
 
 /** Options of {@linkcode RaftHost.start}. */
@@ -33,26 +32,11 @@ export interface RaftHostOptions {
    * be `0.0.0.0`. Network transports also listen there, unless their option
    * `listen` names another address.
    *
-   * Required for the first start and with `moved`. Later starts use the address
+   * Required for the first start and with `recovery.moved`. Later starts use the address
    * that the stored groups have for this host, see
    * {@linkcode RaftHost.address}.
    */
   readonly address?: string | undefined;
-  /**
-   * Set this if the address of this host or of another member has changed since
-   * the last start. Then `address` replaces the stored address of this host. The
-   * addresses in `members` of {@linkcode GroupOptions} replace those of the other
-   * members.
-   *
-   * The group records the new addresses in its log, so the next start does not
-   * need this option. Remove the option after the move, because the addresses in
-   * `members` can become outdated. To move a whole cluster, use this option for
-   * the first start of every member after the move. The start fails if the
-   * storage has no groups.
-   *
-   * @default {false}
-   */
-  readonly moved?: boolean | undefined;
   /**
    * The address at which clients reach this process. Other members use it for
    * redirects.
@@ -65,21 +49,6 @@ export interface RaftHostOptions {
    * `secret` or `tls`. Otherwise, anyone who can connect can change all data.
    */
   readonly transport: Transport;
-  /**
-   * Milliseconds between ticks, at least 1. An election timeout is at least
-   * `electionTicks` ticks. Timers are too imprecise for values below 10.
-   *
-   * @default {50}
-   */
-  readonly tickMs?: number | undefined;
-  /**
-   * Whether this host transfers the leadership of some of its groups to hosts
-   * that have restarted. So after a rolling restart, all hosts lead some groups
-   * again. Groups whose members have a `priority` keep their leaders.
-   *
-   * @default {true}
-   */
-  readonly spreadLeaders?: boolean | undefined;
   /**
    * Receives measurements of this host, for example a `RaftMetrics` of
    * `@balsa/raft/metrics`.
@@ -110,30 +79,76 @@ export interface RaftHostOptions {
    * @default {systemClock()}
    */
   readonly clock?: Clock | undefined;
+  /** Timing and background work. The defaults suit a local network. */
+  readonly tuning?: {
+    /**
+     * Milliseconds between ticks, at least 1. An election timeout is at least
+     * `electionTicks` ticks. Timers are too imprecise for values below 10.
+     *
+     * @default {50}
+     */
+    readonly tickMs?: number | undefined;
+    /**
+     * Whether this host transfers the leadership of some of its groups to hosts
+     * that have restarted. So after a rolling restart, all hosts lead some groups
+     * again. Groups whose members have a `priority` keep their leaders.
+     *
+     * @default {true}
+     */
+    readonly spreadLeaders?: boolean | undefined;
+  } | undefined;
+  /** Options for a start after a move or an incident. */
+  readonly recovery?: {
+    /**
+     * Set this if the address of this host or of another member has changed since
+     * the last start. Then `address` replaces the stored address of this host. The
+     * addresses in `members` of {@linkcode GroupOptions} replace those of the other
+     * members.
+     *
+     * The group records the new addresses in its log, so the next start does not
+     * need this option. Remove the option after the move, because the addresses in
+     * `members` can become outdated. To move a whole cluster, use this option for
+     * the first start of every member after the move. The start fails if the
+     * storage has no groups.
+     *
+     * @default {false}
+     */
+    readonly moved?: boolean | undefined;
+  } | undefined;
 }
 
-/** The settings of the core that a program can choose. */
+/** The settings of the core that the option `tuning` of a group can change. */
 export type CoreOptions = {
   readonly [
-    Name in keyof Omit<
+    Name in keyof Pick<
       CoreConfig,
-      | "asyncStorageWrites"
-      | "guardEmptyLog"
-      | "leaseMs"
+      | "checkQuorum"
+      | "electionTicks"
+      | "heartbeatTicks"
+      | "maxAppendBytes"
+      | "maxCommittedBytes"
+      | "maxInflightBytes"
+      | "maxInflightCount"
+      | "maxTailBytes"
+      | "maxUncommittedBytes"
+      | "preVote"
+      | "priority"
+      | "priorityTicks"
+      | "quiesceTicks"
+      | "stallTicks"
     >
   ]?: CoreConfig[Name] | undefined;
 };
 
 /**
- * Options of one member of a group. The limits of {@linkcode CoreConfig} are
- * options too.
+ * Options of one member of a group.
  *
  * @typeParam C Commands of the machine
  * @typeParam R Results of commands
  * @typeParam Q Queries
  * @typeParam A Answers to queries
  */
-export interface GroupOptions<C, R, Q, A> extends CoreOptions {
+export interface GroupOptions<C, R, Q, A> {
   /** Number of the group, from 1 to 2^53 - 2. It is the same on every host. */
   readonly group: GroupId;
   /** Id of this member, 1 or more. It never changes. */
@@ -147,7 +162,7 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
    * `members` and `join` apply until this member has taken part in an election
    * or heard from a leader. Later starts use the stored configuration, so a
    * program can always start with the same options, even after members were
-   * added, removed or moved. With `moved` of {@linkcode RaftHostOptions} the
+   * added, removed or moved. With `recovery.moved` of the host, the
    * addresses listed here replace the stored ones.
    */
   readonly members?: readonly MemberAddress[] | undefined;
@@ -159,93 +174,73 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
    * @default {false}
    */
   readonly join?: boolean | undefined;
-  /**
-   * Lets the leader answer reads of consistency `lease` without asking the
-   * followers, as long as no other member can have become leader (thesis
-   * §6.4.1). All members of a group must use the same value. Requires
-   * `checkQuorum`. With leases, a fast failover has to wait until the old
-   * leader's lease has expired.
-   *
-   * @default {false}
-   */
-  readonly leaseReads?: boolean | undefined;
   /** The state machine that the group replicates. */
   readonly machine: StateMachine<C, R, Q, A>;
-  /**
-   * Default timeout of calls, in milliseconds.
-   *
-   * @default {10_000}
-   */
-  readonly timeoutMs?: number | undefined;
-  /**
-   * Largest number of proposals that can wait for their results at the same
-   * time.
-   *
-   * @default {65_536}
-   */
-  readonly maxPendingCount?: number | undefined;
-  /**
-   * Largest total size in bytes of the commands that can wait at the same time.
-   *
-   * @default {33_554_432}
-   */
-  readonly maxPendingBytes?: number | undefined;
-  /**
-   * The member takes a snapshot after it has applied this many entries since
-   * the last snapshot (thesis §5.1.2). A restart replays these entries.
-   *
-   * If the last snapshot is larger than 4 MiB, the new entries must also have
-   * at least the size of that snapshot. Otherwise, the member would write
-   * a large state again after few changes. With such a large state, a restart
-   * can replay more entries than this number.
-   *
-   * @default {100_000}
-   */
-  readonly snapshotEntries?: number | undefined;
-  /**
-   * The member also takes a snapshot when the entries applied since the last
-   * snapshot have this total size in bytes.
-   *
-   * @default {67_108_864}
-   */
-  readonly snapshotBytes?: number | undefined;
-  /**
-   * Maximum number of entries that stay in the log after a snapshot, although
-   * the snapshot contains them; 0 or more. A follower that lacks only these
-   * entries needs no snapshot. Their total size is at most `snapshotBytes` or
-   * the size of the snapshot, whichever is larger.
-   *
-   * @default {10_000}
-   */
-  readonly snapshotTrailing?: number | undefined;
-  /**
-   * The members compare their states this many milliseconds after a write, if
-   * the machine has the method `checksum`. A member whose state differs from
-   * that of the majority stops with `diverged`. If all voters have reported and
-   * there is no majority, they all stop. A state from another member's snapshot
-   * counts as a separate vote only after a comparison has confirmed it. A
-   * member whose machine has its own disk also requests a comparison when it
-   * starts. 0 turns the comparison off. The group uses the leader's value.
-   *
-   * @default {10_000}
-   */
-  readonly stateCheckMs?: number | undefined;
-  /**
-   * Starts a member that has stopped with `diverged`, after you have removed the
-   * cause. Every storage remembers that verdict, and without this option the
-   * start rejects with `diverged`. The value is the `index` of that error, a log
-   * index. So the option has no effect on a later verdict, and can stay set.
-   *
-   * The member computes its state again from its snapshot and its log. It votes
-   * and stores entries, but it is not `ready` and rejects calls with the
-   * retryable code `rechecking` until a comparison with the other voters has
-   * confirmed its state. If the state is still wrong, it stops again. If the
-   * machine returns no checksum, nothing can confirm the state, and calls reject
-   * with `diverged`.
-   *
-   * @default {0, which names no verdict}
-   */
-  readonly recheck?: number | undefined;
+  /** Limits of the calls that this member accepts. */
+  readonly limits?: {
+    /**
+     * Default timeout of calls, in milliseconds.
+     *
+     * @default {10_000}
+     */
+    readonly timeoutMs?: number | undefined;
+    /**
+     * Maximum size of one command in bytes.
+     *
+     * @default {8 MiB, or less if the transport has small frames}
+     */
+    readonly maxEntryBytes?: number | undefined;
+    /**
+     * Largest number of proposals that can wait for their results at the same
+     * time.
+     *
+     * @default {65_536}
+     */
+    readonly maxPendingCount?: number | undefined;
+    /**
+     * Largest total size in bytes of the commands that can wait at the same time.
+     *
+     * @default {33_554_432}
+     */
+    readonly maxPendingBytes?: number | undefined;
+    /**
+     * Largest number of reads that can wait at the same time.
+     *
+     * @default {65_536}
+     */
+    readonly maxPendingReads?: number | undefined;
+  } | undefined;
+  /** When the member takes a snapshot and compacts its log. */
+  readonly snapshots?: {
+    /**
+     * The member takes a snapshot after it has applied this many entries since
+     * the last snapshot (thesis §5.1.2). A restart replays these entries.
+     *
+     * If the last snapshot is larger than 4 MiB, the new entries must also have
+     * at least the size of that snapshot. Otherwise, the member would write
+     * a large state again after few changes. With such a large state, a restart
+     * can replay more entries than this number.
+     *
+     * @default {100_000}
+     */
+    readonly entries?: number | undefined;
+    /**
+     * The member also takes a snapshot when the entries applied since the last
+     * snapshot have this total size in bytes.
+     *
+     * @default {67_108_864}
+     */
+    readonly bytes?: number | undefined;
+    /**
+     * Maximum number of entries that stay in the log after a snapshot, although
+     * the snapshot contains them; 0 or more. A follower that lacks only these
+     * entries needs no snapshot. Their total size is at most `bytes` or
+     * the size of the snapshot, whichever is larger.
+     *
+     * @default {10_000}
+     */
+    readonly trailing?: number | undefined;
+  } | undefined;
   /**
    * Limits on what the group stores about its session clients. After each
    * start, a member writes its limits to the log before its first session
@@ -255,6 +250,52 @@ export interface GroupOptions<C, R, Q, A> extends CoreOptions {
    * @default {the limits in force}
    */
   readonly sessions?: SessionLimitOptions | undefined;
+  /** Elections, replication and background work. */
+  readonly tuning?:
+    | CoreOptions & {
+      /**
+       * Lets the leader answer reads of consistency `lease` without asking the
+       * followers, as long as no other member can have become leader (thesis
+       * §6.4.1). All members of a group must use the same value. Requires
+       * `checkQuorum`. With leases, a fast failover has to wait until the old
+       * leader's lease has expired.
+       *
+       * @default {false}
+       */
+      readonly leaseReads?: boolean | undefined;
+      /**
+       * The members compare their states this many milliseconds after a write, if
+       * the machine has the method `checksum`. A member whose state differs from
+       * that of the majority stops with `diverged`. If all voters have reported and
+       * there is no majority, they all stop. A state from another member's snapshot
+       * counts as a separate vote only after a comparison has confirmed it. A
+       * member whose machine has its own disk also requests a comparison when it
+       * starts. 0 turns the comparison off. The group uses the leader's value.
+       *
+       * @default {10_000}
+       */
+      readonly stateCheckMs?: number | undefined;
+    }
+    | undefined;
+  /** Options for a start after a move or an incident. */
+  readonly recovery?: {
+    /**
+     * Starts a member that has stopped with `diverged`, after you have removed the
+     * cause. Every storage remembers that verdict, and without this option the
+     * start rejects with `diverged`. The value is the `index` of that error, a log
+     * index. So the option has no effect on a later verdict, and can stay set.
+     *
+     * The member computes its state again from its snapshot and its log. It votes
+     * and stores entries, but it is not `ready` and rejects calls with the
+     * retryable code `rechecking` until a comparison with the other voters has
+     * confirmed its state. If the state is still wrong, it stops again. If the
+     * machine returns no checksum, nothing can confirm the state, and calls reject
+     * with `diverged`.
+     *
+     * @default {0, which names no verdict}
+     */
+    readonly recheck?: number | undefined;
+  } | undefined;
 }
 
 /** Options of every call that waits. */
@@ -267,7 +308,7 @@ export interface WaitOptions {
   /**
    * Milliseconds to wait.
    *
-   * @default {the group's `timeoutMs`}
+   * @default {`limits.timeoutMs` of the group}
    */
   readonly timeoutMs?: number | undefined;
 }
@@ -369,6 +410,8 @@ export interface SnapshotSettings {
 export interface GroupSettings {
   readonly group: GroupId;
   readonly id: MemberId;
+  readonly members: readonly MemberAddress[] | undefined;
+  readonly join: boolean;
   readonly timeoutMs: number;
   readonly maxPendingCount: number;
   readonly maxPendingBytes: number;

@@ -96,7 +96,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * the last one is applied.
    *
    * A call takes at most 16 384 commands. Their total size is limited to the
-   * maximum size of one command (`maxEntryBytes`).
+   * maximum size of one command (`limits.maxEntryBytes`).
    *
    * After a rejection with `notAppended` no command will ever be applied. After
    * `unknown`, the group may apply only the first few commands, because a new
@@ -316,15 +316,6 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
   leaveJoint(
     options?: Omit<ProposeOptions, "onAppended">,
   ): Promise<MembershipOutcome>;
-
-  /**
-   * Makes a follower forget its leader, so that it can vote for another member
-   * immediately. Without this call, the follower usually ignores candidates
-   * until an election timeout has passed since the leader's last message. Use
-   * this if you know that the leader is gone. The call does nothing on a leader
-   * or with `leaseReads`.
-   */
-  forgetLeader(): void;
 
   /**
    * Stops this member. New proposals are rejected. The member first waits for

@@ -24,9 +24,7 @@ import { systemClock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
 import {
   checkMachineIndex,
-  checkMembers,
   checkOwner,
-  copyOptions,
   explainAddress,
   type FirstOptions,
   firstState,
@@ -42,16 +40,18 @@ import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
 import { ReceivedRequests } from "./member/received_requests.ts";
-import {
-  DEFAULT_TICK_MS,
-  type GroupOptions,
-  type GroupSettings,
-  type RaftHostOptions,
+import type {
+  GroupOptions,
+  GroupSettings,
+  RaftHostOptions,
 } from "./options.ts";
 import {
+  type CheckedGroupOptions,
   checkGroupId,
-  checkHostOptions,
   groupSettings,
+  type HostSettings,
+  parseGroupOptions,
+  parseHostOptions,
   withNewMachine,
 } from "./settings.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
@@ -74,7 +74,117 @@ export interface DestroyOptions {
   readonly wholeGroup?: boolean | undefined;
 }
 
-/** Lets the simulator and `startNode` change parts of a host. */
+/**
+ * Runs the members of any number of groups in this process. All groups share
+ * one storage, one transport and one timer.
+ */
+export interface RaftHost extends AsyncDisposable {
+  /** The address at which other hosts reach this host. */
+  readonly address: string;
+
+  /**
+   * Returns the events of this host. Every iteration starts with the repairs
+   * and the damage of the storage since this start, and with the current state
+   * of each connection. Then it yields each new event in order. It ends when the host
+   * stops or the signal aborts.
+   */
+  events(
+    options?: { readonly signal?: AbortSignal | undefined },
+  ): AsyncIterable<HostEvent>;
+
+  /** Returns the counters of this host. */
+  status(): HostStatus;
+
+  /**
+   * Returns the numbers of the groups that run on this host or have data in its
+   * storage, ascending.
+   */
+  groups(): readonly GroupId[];
+
+  /**
+   * Starts this host's member of a group. If the storage has data of the group,
+   * the member continues from it. Otherwise `members` and `join` define the
+   * first configuration.
+   *
+   * Resolves when the member runs; it may still have to catch up with the
+   * leader. A group that has stopped can be started again with a new machine.
+   *
+   * @throws {TypeError | RangeError} If an option is wrong.
+   * @throws {RaftError} `identityMismatch` if the stored data belongs to
+   * another member, if the configuration has another address for this member,
+   * or if the state machine has applied entries that the log lacks.
+   * `replacedDisk` if the configuration has another data directory for this
+   * member. `unsupported` if the group already runs on this host, or if its
+   * state machine is still busy. `removedMember` if this member was destroyed on
+   * this host. `diverged` if the member has stopped with this code, see the
+   * option `recovery.recheck`. `corrupt`, `stopped`, `storageFailed`, `machineFailed`.
+   */
+  startGroup<C, R, Q = void, A = unknown>(
+    options: GroupOptions<C, R, Q, A>,
+  ): Promise<RaftGroup<C, R, Q, A>>;
+
+  /**
+   * Deletes all data of a group on this host. Stop the group first. Does
+   * nothing if there is no data.
+   *
+   * This call does not inform the other members. Remove this member from the
+   * group first. Otherwise the group still counts it as a voter that does not
+   * answer.
+   *
+   * A destroyed member no longer knows its votes, so this host never starts a
+   * member with the same number in this group again. The host can join the
+   * group again as a member with a new number. With `wholeGroup` all numbers
+   * can be used again.
+   *
+   * @throws {RangeError} If `group` is not a valid group number.
+   * @throws {RaftError} `unsupported` if the group runs on this host, or if the
+   * state machine of its stopped member is still busy. `stopped` if the host
+   * has stopped. `storageFailed` if the storage could not delete all data; a
+   * further call deletes the rest.
+   */
+  destroyGroup(group: GroupId, options?: DestroyOptions): Promise<void>;
+
+  /**
+   * Stops all groups, then the transport, then the storage. It waits at most 5
+   * seconds for state machines that are still busy, and then closes them.
+   * Further calls return the same promise.
+   *
+   * @throws {RaftError} `machineFailed` if `close` of a state machine fails. The
+   * host has stopped nevertheless.
+   */
+  stop(): Promise<void>;
+
+  /** Calls {@linkcode RaftHost.stop}; for `await using`. */
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+/** Starts hosts. */
+export const RaftHost: {
+  /**
+   * Opens the storage and starts the transport.
+   *
+   * @throws {TypeError | RangeError} If an option is wrong.
+   * @throws {RaftError} If the storage cannot be opened or the transport cannot
+   * listen at the address: `locked`, `identityMismatch`, `corrupt`,
+   * `unsupportedFormat`, `storageFailed`, `unreachable`.
+   */
+  start(options: RaftHostOptions): Promise<RaftHost>;
+} = {
+  async start(options) {
+    const settings = parseHostOptions(options);
+    return await startReloadable(settings, () => LocalHost.start(settings));
+  },
+};
+
+/** What a host is used for, if a program has not started it directly. */
+export interface HostUse {
+  /** The only group of a host of `startMember`. The host stops with it. */
+  readonly onlyGroup?: FirstOptions;
+  /** True if the host is one of the workers of a `WorkerHost`. */
+  readonly isWorker?: boolean;
+}
+
+/** Lets the simulator replace parts of a host. */
 export interface HostSeams {
   /**
    * Creates the core of a member.
@@ -86,12 +196,6 @@ export interface HostSeams {
   newRunner<C, R, Q, A>(
     machine: StateMachine<C, R, Q, A>,
   ): MachineRunner<C, R, Q, A>;
-  /** True if the host stops when a group stops. */
-  readonly stopsWithGroup?: boolean;
-  /** True if the host is one of the workers of a `WorkerHost`. */
-  readonly isWorker?: boolean;
-  /** The group that `startNode` starts together with the host. */
-  readonly first?: FirstOptions;
 }
 
 export const SEAMS: HostSeams = {
@@ -115,14 +219,11 @@ interface Occupant {
   stop(): Promise<void>;
 }
 
-/**
- * Runs the members of any number of groups in this process. All groups share
- * one storage, one transport and one timer.
- */
-export class RaftHost implements AsyncDisposable {
-  /** The address at which other hosts reach this host. */
+/** The implementation of {@linkcode RaftHost}. */
+export class LocalHost implements RaftHost {
   readonly address: string;
-  readonly #options: RaftHostOptions;
+  readonly #options: HostSettings;
+  readonly #use: HostUse;
   readonly #seams: HostSeams;
   readonly #engine: HostEngine;
   /** Groups found in the storage that have not started yet. */
@@ -140,16 +241,18 @@ export class RaftHost implements AsyncDisposable {
   #stopping: Promise<void> | null = null;
 
   private constructor(
-    options: RaftHostOptions & { readonly address: string },
+    options: HostSettings & { readonly address: string },
+    use: HostUse,
     seams: HostSeams,
     engine: HostEngine,
   ) {
     this.address = options.address;
     this.#options = options;
+    this.#use = use;
     this.#seams = seams;
     this.#engine = engine;
     this.#tombstones = new Tombstones((write) => this.#write(write));
-    if (options.spreadLeaders === false) return;
+    if (!options.tuning.spreadLeaders) return;
     engine.observer = new LeaderBalance({
       clock: engine.clock,
       address: this.address,
@@ -160,35 +263,20 @@ export class RaftHost implements AsyncDisposable {
     });
   }
 
-  /**
-   * Opens the storage and starts the transport.
-   *
-   * @throws {TypeError | RangeError} If an option is wrong.
-   * @throws {RaftError} If the storage cannot be opened or the transport cannot
-   * listen at the address: `locked`, `identityMismatch`, `corrupt`,
-   * `unsupportedFormat`, `storageFailed`, `unreachable`.
-   */
-  static start(options: RaftHostOptions): Promise<RaftHost> {
-    return startReloadable(options, () => RaftHost.startWith(options, SEAMS));
-  }
-
-  /**
-   * Starts a host with parts that the simulator provides.
-   *
-   * @ignore
-   */
-  static async startWith(
-    given: RaftHostOptions,
-    seams: HostSeams,
-  ): Promise<RaftHost> {
-    checkHostOptions(given);
-    // The caller may change its object while the host starts.
-    const options = { ...given };
+  /** Opens the storage and starts the transport. */
+  static async start(
+    options: HostSettings,
+    use: HostUse = {},
+    seams: HostSeams = SEAMS,
+  ): Promise<LocalHost> {
     const { deployment, clientAddress, features, storage, transport } = options;
+    if (options.address !== undefined) {
+      transport.checkAddress?.(options.address);
+    }
     const opened = await storage.open({ deployment });
     let address: string;
     try {
-      address = hostAddress(options, opened.groups, seams.first);
+      address = hostAddress(options, opened.groups, use.onlyGroup);
     } catch (error) {
       await storage.close().catch(() => {});
       throw error;
@@ -197,7 +285,7 @@ export class RaftHost implements AsyncDisposable {
       clock: options.clock ?? systemClock(),
       storage,
       transport,
-      tickMs: options.tickMs ?? DEFAULT_TICK_MS,
+      tickMs: options.tuning.tickMs,
       address,
       clientAddress: clientAddress ?? null,
       metrics: options.metrics,
@@ -206,7 +294,7 @@ export class RaftHost implements AsyncDisposable {
     for (const repair of opened.repairs) {
       engine.found({ type: "repaired", repair });
     }
-    const host = new RaftHost({ ...options, address }, seams, engine);
+    const host = new LocalHost({ ...options, address }, use, seams, engine);
     storage.observe?.({
       failed: (error) => engine.storageFailed(error),
       damaged: (damage) => {
@@ -229,12 +317,6 @@ export class RaftHost implements AsyncDisposable {
     return host;
   }
 
-  /**
-   * Returns the events of this host. Every iteration starts with the repairs
-   * and the damage of the storage since this start, and with the current state
-   * of each connection. Then it yields each new event in order. It ends when the host
-   * stops or the signal aborts.
-   */
   events(
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): AsyncIterable<HostEvent> {
@@ -242,7 +324,6 @@ export class RaftHost implements AsyncDisposable {
     return this.#engine.events.iterable(options.signal);
   }
 
-  /** Returns the counters of this host. */
   status(): HostStatus {
     const { counters, outbox, pipeline } = this.#engine;
     return {
@@ -253,10 +334,6 @@ export class RaftHost implements AsyncDisposable {
     };
   }
 
-  /**
-   * Returns the numbers of the groups that run on this host or have data in its
-   * storage, ascending.
-   */
   groups(): readonly GroupId[] {
     const groups = new Set([
       ...this.#stored.keys(),
@@ -266,77 +343,60 @@ export class RaftHost implements AsyncDisposable {
     return [...groups].sort((left, right) => left - right);
   }
 
-  /**
-   * The records about the host itself, for `WorkerHost`.
-   *
-   * @ignore
-   */
+  /** The records about the host itself, for `WorkerHost`. */
   get records(): Pick<Tombstones, "groups" | "recordStorages" | "storages"> {
     return this.#tombstones;
   }
 
-  /**
-   * Id of the storage, for `WorkerHost`.
-   *
-   * @ignore
-   */
+  /** Id of the storage, for `WorkerHost`. */
   get incarnation(): string {
     return this.#engine.incarnation ?? "";
   }
 
-  /**
-   * Starts this host's member of a group. If the storage has data of the group,
-   * the member continues from it. Otherwise `members` and `join` define the
-   * first configuration.
-   *
-   * Resolves when the member runs; it may still have to catch up with the
-   * leader. A group that has stopped can be started again with a new machine.
-   *
-   * @throws {TypeError | RangeError} If an option is wrong.
-   * @throws {RaftError} `identityMismatch` if the stored data belongs to
-   * another member, if the configuration has another address for this member,
-   * or if the state machine has applied entries that the log lacks.
-   * `replacedDisk` if the configuration has another data directory for this
-   * member. `unsupported` if the group already runs on this host, or if its
-   * state machine is still busy. `removedMember` if this member was destroyed on
-   * this host. `diverged` if the member has stopped with this code, see the
-   * option `recheck`. `corrupt`, `stopped`, `storageFailed`, `machineFailed`.
-   */
   async startGroup<C, R, Q = void, A = unknown>(
     options: GroupOptions<C, R, Q, A>,
   ): Promise<RaftGroup<C, R, Q, A>> {
-    const { maxCommandBytes } = this.#options.transport;
-    const { tickMs } = this.#engine;
-    const settings = groupSettings(options, tickMs, maxCommandBytes);
-    checkMembers(options.members ?? [], this.#engine);
-    const own = copyOptions(options);
-    return await withNewMachine(own, () => this.#start(settings, own));
+    const settings = this.settingsOf(parseGroupOptions(options));
+    return await this.startWithSettings(settings, options.machine);
+  }
+
+  /** Returns the settings that a group with these options has on this host. */
+  settingsOf(options: CheckedGroupOptions): GroupSettings {
+    return groupSettings(options, this.#options);
+  }
+
+  /** Like `startGroup`, for callers that have checked the options already. */
+  async startWithSettings<C, R, Q, A>(
+    settings: GroupSettings,
+    machine: StateMachine<C, R, Q, A>,
+  ): Promise<RaftGroup<C, R, Q, A>> {
+    return await withNewMachine(machine, () => this.#start(settings, machine));
   }
 
   async #start<C, R, Q, A>(
     settings: GroupSettings,
-    options: GroupOptions<C, R, Q, A>,
+    machine: StateMachine<C, R, Q, A>,
   ): Promise<RaftGroup<C, R, Q, A>> {
-    const runner = this.#seams.newRunner(options.machine);
-    runner.knownFeatures = this.#options.features ?? [];
+    const runner = this.#seams.newRunner(machine);
+    runner.knownFeatures = this.#options.features;
     const release = await this.#reserve("start", settings.group, runner);
     try {
       const old = await this.#find(settings.group);
-      const found = old && isSuperseded(old, options) ? undefined : old;
-      const initial = found ?? this.#founding(settings, options);
+      const found = old && isSuperseded(old, settings) ? undefined : old;
+      const initial = found ?? this.#bootstrap(settings);
       checkOwner(settings, initial, {
         address: this.address,
         incarnation: this.#engine.incarnation,
-        moved: this.#options.moved,
+        moved: this.#options.recovery.moved,
       });
       const verdict = await this.#tombstones.verdictOn(settings, !found);
       const { storage } = this.#engine;
       const stored = await withUncommitted(storage, initial);
       await runner.open();
-      checkMachineIndex(options.machine, initial);
+      checkMachineIndex(machine, initial);
       const restored = await restoreGroup(runner, storage, stored);
       const parts = { stored, runner, restored, verdict };
-      const member = this.#member(options, settings, parts);
+      const member = this.#member(settings, parts);
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
         const { group, node, snapshot } = stored;
@@ -346,7 +406,7 @@ export class RaftHost implements AsyncDisposable {
         await this.#write({ group, create: { node, snapshot }, entries: [] });
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
-      return this.#run(settings, member, options);
+      return this.#run(settings, member);
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
       await closeMachine(runner, this.#engine.clock).catch(() => {});
@@ -356,30 +416,11 @@ export class RaftHost implements AsyncDisposable {
     }
   }
 
-  /**
-   * Deletes all data of a group on this host. Stop the group first. Does
-   * nothing if there is no data.
-   *
-   * This call does not inform the other members. Remove this member from the
-   * group first. Otherwise the group still counts it as a voter that does not
-   * answer.
-   *
-   * A destroyed member no longer knows its votes, so this host never starts a
-   * member with the same number in this group again. The host can join the
-   * group again as a member with a new number. With `wholeGroup` all numbers
-   * can be used again.
-   *
-   * @throws {RangeError} If `group` is not a valid group number.
-   * @throws {RaftError} `unsupported` if the group runs on this host, or if the
-   * state machine of its stopped member is still busy. `stopped` if the host
-   * has stopped. `storageFailed` if the storage could not delete all data; a
-   * further call deletes the rest.
-   */
   async destroyGroup(
     group: GroupId,
     options: DestroyOptions = {},
   ): Promise<void> {
-    checkGroupId("destroy", group);
+    checkGroupId("Cannot destroy a group", group);
     checkOptions("Cannot destroy a group", options, DESTROY_OPTIONS);
     const release = await this.#reserve("destroy", group);
     try {
@@ -401,20 +442,11 @@ export class RaftHost implements AsyncDisposable {
     }
   }
 
-  /**
-   * Stops all groups, then the transport, then the storage. It waits at most 5
-   * seconds for state machines that are still busy, and then closes them.
-   * Further calls return the same promise.
-   *
-   * @throws {RaftError} `machineFailed` if `close` of a state machine fails. The
-   * host has stopped nevertheless.
-   */
   stop(): Promise<void> {
     this.#stopping ??= this.#stop();
     return this.#stopping;
   }
 
-  /** Calls {@linkcode RaftHost.stop}; for `await using`. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
   }
@@ -441,7 +473,7 @@ export class RaftHost implements AsyncDisposable {
     if (buried === undefined) return;
     this.#stored.delete(TOMBSTONE_GROUP);
     await this.#tombstones.load(storage, buried);
-    if (this.#seams.isWorker !== true) this.#tombstones.requireOnlyStorage();
+    if (this.#use.isWorker !== true) this.#tombstones.requireOnlyStorage();
     for (const { group, node } of this.#stored.values()) {
       if (!this.#tombstones.has(group, node)) continue;
       this.#stored.delete(group);
@@ -525,13 +557,11 @@ export class RaftHost implements AsyncDisposable {
   }
 
   /** Returns the initial state of a new group. Writes nothing. */
-  #founding(
-    { group, id }: GroupSettings,
-    options: FirstOptions,
-  ): StoredGroup {
+  #bootstrap(settings: GroupSettings): StoredGroup {
+    const { group, id } = settings;
     const { deployment } = this.#options;
     const serial = uniqueInteger(() => this.#engine.clock.random());
-    const state = firstState(options, { deployment, group, serial });
+    const state = firstState(settings, { deployment, group, serial });
     if (this.#tombstones.has(group, id)) {
       throw new RaftError(
         "removedMember",
@@ -542,19 +572,16 @@ export class RaftHost implements AsyncDisposable {
   }
 
   #member<C, R, Q, A>(
-    options: GroupOptions<C, R, Q, A>,
     settings: GroupSettings,
     { stored, restored, runner, verdict }:
       & Pick<MemberOptions<C, R, Q, A>, "restored" | "runner" | "verdict">
       & { readonly stored: StoredGroup },
   ): Member<C, R, Q, A> {
-    const { moved } = this.#options;
-    const members = moved === true ? options.members : undefined;
+    const { moved } = this.#options.recovery;
+    const members = moved ? settings.members : undefined;
     const coreOptions = {
       id: settings.id,
-      // `LocalGroup` applies `forwardProposals` to the calls of the program. The
-      // comparison of the states needs forwarding in any case.
-      config: { ...settings.core, forwardProposals: true },
+      config: settings.core,
       restored: { ...stored, appliedIndex: runner.appliedIndex },
       random: () => this.#engine.clock.random(),
     };
@@ -582,7 +609,6 @@ export class RaftHost implements AsyncDisposable {
   #run<C, R, Q, A>(
     settings: GroupSettings,
     member: Member<C, R, Q, A>,
-    { members }: FirstOptions,
   ): RaftGroup<C, R, Q, A> {
     if (this.#stopping !== null) {
       throw new RaftError("stopped", "Cannot start a group: the host stopped");
@@ -603,8 +629,7 @@ export class RaftHost implements AsyncDisposable {
       engine: this.#engine,
       settings,
       deployment: this.#options.deployment,
-      members,
-      afterStop: this.#seams.stopsWithGroup === true
+      afterStop: this.#use.onlyGroup !== undefined
         ? () => this.stop()
         : undefined,
     });

@@ -1,26 +1,40 @@
 /**
- * Checks the options of hosts and groups, and fills in defaults.
+ * The schemas of the options of hosts and groups, with their defaults and
+ * ranges, and the settings that follow from the options.
  *
  * @module
  */
+import * as z from "zod";
 import {
   type CoreConfig,
   DEFAULT_CONFIG,
   resolveConfig,
 } from "../core/config.ts";
-import { ENTRY_OVERHEAD_BYTES, type GroupId } from "../core/types.ts";
 import {
-  checkCount,
-  checkOptions,
-  checkText,
-  describeFound,
-  type OptionTable,
-  SWITCH,
-} from "../util/option_checks.ts";
-import { parseLimits } from "../rsm/limits.ts";
-import { MAX_MESSAGE_ENTRIES, parseFeatures } from "../codec/schema.ts";
+  ENTRY_OVERHEAD_BYTES,
+  type GroupId,
+  type MemberAddress,
+} from "../core/types.ts";
+import type { Clock } from "../util/clock.ts";
+import type { HostMetrics } from "../contracts/host_metrics.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
+import type { Storage } from "../contracts/storage.ts";
+import type { Transport } from "../contracts/transport.ts";
+import {
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+  type WithDefaults,
+  withMethods,
+} from "../codec/options.ts";
+import {
+  FEATURE_NAME,
+  MAX_FEATURES,
+  MAX_MESSAGE_ENTRIES,
+} from "../codec/schema.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { parseLimits, type SessionLimitOptions } from "../rsm/limits.ts";
 import {
   DEFAULT_STATE_CHECK_MS,
   type GroupOptions,
@@ -29,63 +43,210 @@ import {
   type SnapshotSettings,
 } from "./options.ts";
 
-export const HOST_OPTIONS: OptionTable<RaftHostOptions> = {
-  deployment: null,
-  address: null,
-  moved: SWITCH,
-  clientAddress: null,
-  storage: null,
-  transport: null,
-  tickMs: null,
-  spreadLeaders: SWITCH,
-  metrics: null,
-  features: null,
-  clock: null,
+type AnyGroupOptions = GroupOptions<unknown, unknown, unknown, unknown>;
+type HostTuning = NonNullable<RaftHostOptions["tuning"]>;
+type HostRecovery = NonNullable<RaftHostOptions["recovery"]>;
+type GroupLimits = NonNullable<AnyGroupOptions["limits"]>;
+type GroupTuning = NonNullable<AnyGroupOptions["tuning"]>;
+type GroupRecovery = NonNullable<AnyGroupOptions["recovery"]>;
+
+/** The checked options of a host. */
+export interface HostSettings extends RaftHostOptions {
+  readonly features: readonly string[];
+  readonly tuning: WithDefaults<HostTuning>;
+  readonly recovery: WithDefaults<HostRecovery>;
+}
+
+/** Options whose defaults depend on the transport. */
+type SizeLimit = "maxAppendBytes" | "maxEntryBytes";
+
+/** The options `T` with all defaults, except those of {@linkcode SizeLimit}. */
+type Checked<T> =
+  & WithDefaults<Omit<T, SizeLimit>>
+  & Pick<T, SizeLimit & keyof T>;
+
+/** The checked options of a group, except its machine. They are plain data. */
+export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
+  readonly join: boolean;
+  readonly limits: Checked<GroupLimits>;
+  readonly snapshots: SnapshotSettings;
+  readonly tuning: Checked<GroupTuning>;
+  readonly recovery: WithDefaults<GroupRecovery>;
+}
+
+/** Maximum length of a name or an address. */
+const MAX_NAME_LENGTH = 256;
+
+/** A name or an address. */
+export const NAME: z.ZodString = text(MAX_NAME_LENGTH);
+
+export const CLOCK: z.ZodType<Clock, Clock> = withMethods<Clock>(
+  "now",
+  "wallNow",
+  "random",
+  "setTimer",
+  "clearTimer",
+  "schedule",
+);
+
+export const HOST_TUNING: OptionShape<HostTuning, HostSettings["tuning"]> = {
+  tickMs: wholeNumber().default(50),
+  spreadLeaders: z.boolean().default(true),
 };
 
-/** An option whose value is an object with methods. */
-type Part = "clock" | "machine" | "metrics" | "storage" | "transport";
-
-/** The methods that each {@linkcode Part} must have. */
-const METHODS: Readonly<Record<Part, readonly string[]>> = {
-  "clock": [
-    ...["now", "wallNow", "random", "setTimer", "clearTimer", "schedule"],
-  ],
-  "machine": ["apply", "query", "snapshot", "restore"],
-  "metrics": [
-    ...["add", "startWrite", "failed", "refused", "wrote", "ticked"],
-  ],
-  "storage": [
-    ...["open", "write", "read", "readGroup", "compact", "snapshotWriter"],
-    ...["snapshotReader", "destroyGroup", "close"],
-  ],
-  "transport": ["start", "send", "sendSnapshot", "disconnect", "close"],
+export const HOST_RECOVERY: OptionShape<
+  HostRecovery,
+  HostSettings["recovery"]
+> = {
+  moved: z.boolean().default(false),
 };
+
+export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
+  deployment: NAME,
+  address: NAME.optional(),
+  clientAddress: NAME.optional(),
+  storage: withMethods<Storage>(
+    "open",
+    "write",
+    "read",
+    "readGroup",
+    "compact",
+    "snapshotWriter",
+    "snapshotReader",
+    "destroyGroup",
+    "close",
+  ),
+  transport: withMethods<Transport>("start", "send", "sendSnapshot", "close"),
+  metrics: withMethods<HostMetrics>(
+    "add",
+    "startWrite",
+    "failed",
+    "refused",
+    "wrote",
+    "ticked",
+  ).optional(),
+  features: z.array(
+    z.string().regex(FEATURE_NAME, "1 to 32 visible ASCII characters"),
+  ).max(MAX_FEATURES).default([]),
+  clock: CLOCK.optional(),
+  tuning: z.strictObject(HOST_TUNING).prefault({}),
+  recovery: z.strictObject(HOST_RECOVERY).prefault({}),
+};
+
+const MAX_GROUP = TOMBSTONE_GROUP - 1;
+
+export const GROUP_ID: z.ZodInt = wholeNumber(1, MAX_GROUP);
+
+export const MEMBERS: z.ZodType<MemberAddress[], MemberAddress[]> = z.array(
+  z.strictObject(
+    { id: wholeNumber(), address: NAME } satisfies OptionShape<MemberAddress>,
+  ),
+);
 
 /**
- * Checks that an object was given and has all required methods.
- *
- * @param action Start of the error message, such as "Cannot start a group".
- * @throws {TypeError} If the object or one of its methods is missing.
+ * Maximum value of `maxAppendBytes`. A larger append of empty entries could
+ * have more entries than a message can contain.
  */
-export function checkPart(
-  action: string,
-  name: Part,
-  value: unknown,
-): void {
-  const methods = METHODS[name];
-  const missing = methods.filter((method) =>
-    typeof Reflect.get(Object(value), method) !== "function"
-  );
-  if (missing.length === 0) return;
-  const found = missing.length < methods.length
-    ? `lacks ${missing.join(", ")}`
-    : `is ${value === null ? "null" : typeof value}`;
-  throw new TypeError(
-    `${action}: ${name} ${found}, expected an object with the methods ${
-      methods.join(", ")
-    }`,
-  );
+const MAX_APPEND_BYTES = MAX_MESSAGE_ENTRIES * ENTRY_OVERHEAD_BYTES;
+
+export const GROUP_TUNING: OptionShape<GroupTuning, Checked<GroupTuning>> = {
+  electionTicks: wholeNumber().default(DEFAULT_CONFIG.electionTicks),
+  heartbeatTicks: wholeNumber().default(DEFAULT_CONFIG.heartbeatTicks),
+  preVote: z.boolean().default(DEFAULT_CONFIG.preVote),
+  checkQuorum: z.boolean().default(DEFAULT_CONFIG.checkQuorum),
+  priority: wholeNumber(0).default(DEFAULT_CONFIG.priority),
+  priorityTicks: wholeNumber().default(DEFAULT_CONFIG.priorityTicks),
+  quiesceTicks: wholeNumber(0).default(DEFAULT_CONFIG.quiesceTicks),
+  stallTicks: wholeNumber(0).default(DEFAULT_CONFIG.stallTicks),
+  maxAppendBytes: wholeNumber(0, MAX_APPEND_BYTES).optional(),
+  maxInflightCount: wholeNumber().default(DEFAULT_CONFIG.maxInflightCount),
+  maxInflightBytes: wholeNumber().default(DEFAULT_CONFIG.maxInflightBytes),
+  maxUncommittedBytes: wholeNumber().default(
+    DEFAULT_CONFIG.maxUncommittedBytes,
+  ),
+  maxCommittedBytes: wholeNumber(0).default(DEFAULT_CONFIG.maxCommittedBytes),
+  maxTailBytes: wholeNumber(0).default(DEFAULT_CONFIG.maxTailBytes),
+  leaseReads: z.boolean().default(false),
+  stateCheckMs: wholeNumber(0).default(DEFAULT_STATE_CHECK_MS),
+};
+
+export const GROUP_RECOVERY: OptionShape<
+  GroupRecovery,
+  WithDefaults<GroupRecovery>
+> = { recheck: wholeNumber(0).default(0) };
+
+/** All options of a group except `machine`, which differs for workers. */
+export const GROUP_OPTIONS: OptionShape<
+  Omit<AnyGroupOptions, "machine">,
+  CheckedGroupOptions
+> = {
+  group: GROUP_ID,
+  id: wholeNumber(),
+  members: MEMBERS.optional(),
+  join: z.boolean().default(false),
+  limits: z.strictObject(
+    {
+      timeoutMs: wholeNumber().default(10_000),
+      maxEntryBytes: wholeNumber().optional(),
+      maxPendingCount: wholeNumber().default(65_536),
+      maxPendingBytes: wholeNumber().default(32 << 20),
+      maxPendingReads: wholeNumber().default(DEFAULT_CONFIG.maxPendingReads),
+    } satisfies OptionShape<GroupLimits>,
+  ).prefault({}),
+  snapshots: z.strictObject(
+    {
+      entries: wholeNumber().default(100_000),
+      bytes: wholeNumber().default(64 << 20),
+      trailing: wholeNumber(0).default(10_000),
+    } satisfies OptionShape<NonNullable<AnyGroupOptions["snapshots"]>>,
+  ).prefault({}),
+  sessions: z.custom<SessionLimitOptions>().optional(),
+  tuning: z.strictObject(GROUP_TUNING).prefault({}),
+  recovery: z.strictObject(GROUP_RECOVERY).prefault({}),
+};
+
+type AnyMachine = AnyGroupOptions["machine"];
+
+export const MACHINE: z.ZodType<AnyMachine, AnyMachine> = z
+  .custom<AnyMachine>((value) => typeof value !== "function", {
+    error:
+      "a machine. Create one: use `new` with a class, or call the function that defineMachine returned",
+    params: { isTypeError: true },
+  })
+  .pipe(withMethods<AnyMachine>("apply", "query", "snapshot", "restore"))
+  .check(({ value: { command }, issues }) => {
+    const { parse, "~standard": standard }: Partial<Record<string, unknown>> =
+      Object(command);
+    if (typeof parse === "function" || typeof standard === "object") return;
+    issues.push({
+      code: "custom",
+      path: ["command"],
+      input: command,
+      message:
+        "a schema with a method parse or with the Standard Schema interface",
+      params: { isTypeError: true },
+    });
+  });
+
+const HOST = z.strictObject(HOST_OPTIONS);
+const GROUP = z.strictObject({ ...GROUP_OPTIONS, machine: MACHINE });
+
+/** @throws {TypeError | RangeError} If an option is wrong. */
+export function parseHostOptions(options: RaftHostOptions): HostSettings {
+  return parseOptions("Cannot start a host", HOST, options, {
+    owner: "startGroup()",
+    names: Object.keys({ ...GROUP.shape, ...GROUP_TUNING, ...GROUP_RECOVERY }),
+  });
+}
+
+/** @throws {TypeError | RangeError} If an option is wrong. */
+export function parseGroupOptions<C, R, Q, A>(
+  options: GroupOptions<C, R, Q, A>,
+): CheckedGroupOptions {
+  return parseOptions("Cannot start a group", GROUP, options, {
+    owner: "RaftHost.start()",
+    names: Object.keys({ ...HOST.shape, ...HOST_TUNING, ...HOST_RECOVERY }),
+  });
 }
 
 /**
@@ -95,21 +256,12 @@ export function checkPart(
  * @throws {TypeError} If something is missing.
  */
 export function checkMachine(action: string, machine: unknown): void {
-  if (typeof machine === "function") {
-    throw new TypeError(
-      `${action}: machine is a function, expected a machine. Create one: use \`new\` with a class, or call the function that defineMachine returned`,
-    );
-  }
-  checkPart(action, "machine", machine);
-  const schema: unknown = Reflect.get(Object(machine), "command");
-  const { parse, "~standard": standard }: Partial<Record<string, unknown>> =
-    Object(schema);
-  if (typeof parse === "function" || typeof standard === "object") return;
-  throw new TypeError(
-    `${action}: machine.command is ${
-      describeFound(schema)
-    }, expected a schema with a method parse or with the Standard Schema interface`,
-  );
+  parseOptions(action, z.object({ machine: MACHINE }), { machine });
+}
+
+/** @throws {TypeError | RangeError} If `group` is not a valid group number. */
+export function checkGroupId(action: string, group: GroupId): void {
+  parseOptions(action, z.object({ group: GROUP_ID }), { group });
 }
 
 /** Machines of members that have started or are starting. */
@@ -124,7 +276,7 @@ const usedMachines = new WeakSet<object>();
  * `appliedIndex`.
  */
 export async function withNewMachine<T, C, R, Q, A>(
-  { machine }: { readonly machine: StateMachine<C, R, Q, A> },
+  machine: StateMachine<C, R, Q, A>,
   start: () => Promise<T>,
 ): Promise<T> {
   if (usedMachines.has(machine) && machine.appliedIndex === undefined) {
@@ -141,159 +293,89 @@ export async function withNewMachine<T, C, R, Q, A>(
   }
 }
 
-/** Core options that the host sets itself. Callers cannot set them. */
-const FIXED: ReadonlySet<string> = new Set<keyof CoreConfig>([
-  "asyncStorageWrites",
-  "guardEmptyLog",
-  "leaseMs",
-]);
-
-type OwnGroupOptions = Omit<
-  GroupOptions<unknown, unknown, unknown, unknown>,
-  keyof CoreConfig
->;
-
-const OWN_GROUP_OPTIONS: OptionTable<OwnGroupOptions> = {
-  group: null,
-  id: null,
-  members: null,
-  join: SWITCH,
-  leaseReads: SWITCH,
-  machine: null,
-  timeoutMs: null,
-  maxPendingCount: null,
-  maxPendingBytes: null,
-  snapshotEntries: null,
-  snapshotBytes: null,
-  snapshotTrailing: null,
-  stateCheckMs: null,
-  recheck: null,
-  sessions: null,
-};
-
-/** Lists all group options. The core checks the values of its own options. */
-export const GROUP_OPTIONS: Readonly<
-  Record<string, readonly unknown[] | null>
-> = {
-  ...OWN_GROUP_OPTIONS,
-  ...Object.fromEntries(
-    Object.keys(DEFAULT_CONFIG)
-      .filter((name) => !FIXED.has(name))
-      .map((name) => [name, null]),
-  ),
-};
-
 /**
- * Checks the options of a host.
+ * Derives the settings of a group on a host.
  *
- * @throws {TypeError} If an option is missing or has the wrong type.
- * @throws {RangeError} If a value is out of range.
+ * @throws {RangeError} If an option contradicts another one, or if it does not
+ * fit the transport.
  */
-export function checkHostOptions(options: RaftHostOptions): void {
-  checkOptions("Cannot start a host", options, HOST_OPTIONS);
-  checkText("Cannot start a host", "deployment", options.deployment);
-  checkPart("Cannot start a host", "storage", options.storage);
-  checkPart("Cannot start a host", "transport", options.transport);
-  if (options.address !== undefined) {
-    checkText("Cannot start a host", "address", options.address);
-    options.transport.checkAddress?.(options.address);
-  }
-  if (options.clientAddress !== undefined) {
-    checkText("Cannot start a host", "clientAddress", options.clientAddress);
-  }
-  if (options.tickMs !== undefined) {
-    checkCount("Cannot start a host", "tickMs", options.tickMs);
-  }
-  for (const part of ["clock", "metrics"] as const) {
-    const value = options[part];
-    if (value !== undefined) checkPart("Cannot start a host", part, value);
-  }
-  if (options.features === undefined) return;
-  try {
-    parseFeatures(options.features);
-  } catch {
-    throw new RangeError(
-      `Cannot start a host: features is ${
-        JSON.stringify(options.features)
-      }, expected at most 32 names, each with 1 to 32 visible ASCII characters`,
-    );
-  }
-}
-
-/** @throws {RangeError} If `group` is not a valid group number. */
-export function checkGroupId(action: string, group: GroupId): void {
-  const isValid = Number.isSafeInteger(group) && group >= 1 &&
-    group !== TOMBSTONE_GROUP;
-  if (isValid) return;
-  throw new RangeError(
-    `Cannot ${action} a group: group is ${
-      describeFound(group)
-    }, expected a whole number of at least 1 and below ${TOMBSTONE_GROUP}`,
-  );
-}
-
-/**
- * Checks the options of a group and fills in the defaults.
- *
- * @param maxCommandBytes Limit of the transport.
- * @throws {TypeError} If an option is missing or has the wrong type.
- * @throws {RangeError} If a value is out of range or contradicts another one.
- */
-export function groupSettings<C, R, Q, A>(
-  options: GroupOptions<C, R, Q, A>,
-  tickMs: number,
-  maxCommandBytes: number = Infinity,
+export function groupSettings(
+  options: CheckedGroupOptions,
+  { transport, tuning: { tickMs } }: {
+    readonly transport: Transport;
+    readonly tuning: { readonly tickMs: number };
+  },
 ): GroupSettings {
-  checkOptions("Cannot start a group", options, GROUP_OPTIONS);
-  checkGroupId("start", options.group);
-  checkCount("Cannot start a group", "id", options.id);
-  checkMachine("Cannot start a group", options.machine);
-  const settings = {
-    timeoutMs: options.timeoutMs ?? 10_000,
-    maxPendingCount: options.maxPendingCount ?? 65_536,
-    maxPendingBytes: options.maxPendingBytes ?? 32 << 20,
-  };
-  for (const [name, value] of Object.entries(settings)) {
-    checkCount("Cannot start a group", name, value);
-  }
-  const { recheck = 0, stateCheckMs = DEFAULT_STATE_CHECK_MS } = options;
-  checkCount("Cannot start a group", "stateCheckMs", stateCheckMs, 0);
-  checkCount("Cannot start a group", "recheck", recheck, 0);
-  const sizes = sizeLimits(options, maxCommandBytes);
+  const { group, id, join, limits, members, sessions, snapshots, tuning } =
+    options;
+  const { maxCommandBytes = Infinity } = transport;
+  checkMembers(members ?? [], transport);
+  // `startMember` has the tuning of the host in the same object.
+  const coreTuning = Object.entries(tuning)
+    .filter(([name]) => Object.hasOwn(DEFAULT_CONFIG, name));
   return {
-    group: options.group,
-    id: options.id,
-    ...settings,
+    group,
+    id,
+    members,
+    join,
+    timeoutMs: limits.timeoutMs,
+    maxPendingCount: limits.maxPendingCount,
+    maxPendingBytes: limits.maxPendingBytes,
     maxMessageBytes: maxCommandBytes,
-    snapshots: snapshotSettings(options),
-    stateCheckMs,
-    recheck,
-    sessions: options.sessions && parseLimits(options.sessions),
-    core: resolveConfig({ ...coreOverrides(options, tickMs), ...sizes }),
+    snapshots,
+    stateCheckMs: tuning.stateCheckMs,
+    recheck: options.recovery.recheck,
+    sessions: sessions && parseLimits(sessions),
+    core: resolveConfig({
+      ...Object.fromEntries(coreTuning),
+      ...sizeLimits(options, maxCommandBytes),
+      maxPendingReads: limits.maxPendingReads,
+      leaseMs: leaseMs(tuning, tickMs),
+      asyncStorageWrites: true,
+    }),
   };
 }
 
 /**
- * Maximum value of `maxAppendBytes`. A larger append of empty entries could
- * have more entries than a message can contain.
+ * @throws {RangeError} If the transport cannot use an address, or if an id or
+ * an address is listed twice.
  */
-const MAX_APPEND_BYTES = MAX_MESSAGE_ENTRIES * ENTRY_OVERHEAD_BYTES;
+function checkMembers(
+  members: readonly MemberAddress[],
+  transport: Transport,
+): void {
+  const ids = new Set<number>();
+  const addresses = new Set<string>();
+  for (const { id, address } of members) {
+    transport.checkAddress?.(address);
+    if (ids.has(id)) {
+      throw new RangeError(
+        `Cannot start a group: member ${id} is listed twice`,
+      );
+    }
+    if (addresses.has(address)) {
+      throw new RangeError(
+        `Cannot start a group: two members share the address "${address}"`,
+      );
+    }
+    ids.add(id);
+    addresses.add(address);
+  }
+}
 
 /**
  * Returns the maximum sizes of commands and appends. If the transport could not
  * send messages of these sizes, the group could no longer commit.
  */
 function sizeLimits(
-  { maxAppendBytes, maxEntryBytes }: Pick<
-    GroupOptions<never, never, never, never>,
-    "maxAppendBytes" | "maxEntryBytes"
-  >,
+  { limits: { maxEntryBytes }, tuning: { maxAppendBytes } }:
+    CheckedGroupOptions,
   maxCommandBytes: number,
-): Pick<CoreConfig, "maxAppendBytes" | "maxEntryBytes"> {
+): Pick<CoreConfig, SizeLimit> {
   const limits = {
     maxEntryBytes: maxEntryBytes ??
       Math.min(DEFAULT_CONFIG.maxEntryBytes, maxCommandBytes),
-    // The first append of a log also contains the founding configuration. Leave
+    // The first append of a log also contains the initial configuration. Leave
     // half of the message for it.
     maxAppendBytes: maxAppendBytes ??
       Math.min(DEFAULT_CONFIG.maxAppendBytes, Math.floor(maxCommandBytes / 2)),
@@ -306,45 +388,7 @@ function sizeLimits(
       );
     }
   }
-  if (limits.maxAppendBytes > MAX_APPEND_BYTES) {
-    throw new RangeError(
-      `Cannot start a group: maxAppendBytes is ${limits.maxAppendBytes}, expected at most ${MAX_APPEND_BYTES}`,
-    );
-  }
   return limits;
-}
-
-function snapshotSettings(
-  options: Pick<
-    GroupOptions<unknown, unknown, unknown, unknown>,
-    "snapshotEntries" | "snapshotBytes" | "snapshotTrailing"
-  >,
-): SnapshotSettings {
-  const entries = options.snapshotEntries ?? 100_000;
-  const bytes = options.snapshotBytes ?? 64 << 20;
-  const trailing = options.snapshotTrailing ?? 10_000;
-  checkCount("Cannot start a group", "snapshotEntries", entries);
-  checkCount("Cannot start a group", "snapshotBytes", bytes);
-  checkCount("Cannot start a group", "snapshotTrailing", trailing, 0);
-  return { entries, bytes, trailing };
-}
-
-/** Picks the core's options from the group options. */
-function coreOverrides<C, R, Q, A>(
-  given: GroupOptions<C, R, Q, A>,
-  tickMs: number,
-): Partial<CoreConfig> {
-  const names = new Set(Object.keys(DEFAULT_CONFIG));
-  const overrides = Object.fromEntries(
-    Object.entries(given).filter(([name, value]) =>
-      names.has(name) && value !== undefined
-    ),
-  );
-  return {
-    ...overrides,
-    asyncStorageWrites: true,
-    leaseMs: leaseMs(given, tickMs),
-  };
 }
 
 /** Largest relative difference between the speeds of two members' clocks. */
@@ -357,17 +401,16 @@ const MAX_CLOCK_DRIFT = 0.1;
  * first one is late and the others are on time. So the lease is two ticks
  * shorter than the promise (H95).
  */
-function leaseMs<C, R, Q, A>(
-  options: GroupOptions<C, R, Q, A>,
+function leaseMs(
+  { checkQuorum, electionTicks, leaseReads }: Checked<GroupTuning>,
   tickMs: number,
 ): number {
-  if (options.leaseReads !== true) return 0;
-  const { electionTicks = DEFAULT_CONFIG.electionTicks } = options;
-  if (electionTicks > 2 && options.checkQuorum !== false) {
+  if (!leaseReads) return 0;
+  if (electionTicks > 2 && checkQuorum) {
     return Math.floor((electionTicks - 2) * tickMs * (1 - MAX_CLOCK_DRIFT));
   }
   throw new RangeError(
-    options.checkQuorum === false
+    !checkQuorum
       ? "Cannot start a group: leaseReads needs checkQuorum, but checkQuorum is false"
       : `Cannot start a group: leaseReads needs at least 3 electionTicks, found ${electionTicks}`,
   );

@@ -8,20 +8,19 @@ import type { GroupId } from "../core/types.ts";
 import { envelopesBytes } from "../contracts/envelopes.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { systemClock } from "../util/clock.ts";
-import { DEFAULT_TICK_MS } from "../host/options.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import type {
   Envelope,
   SnapshotTransfer,
   TransportHandler,
 } from "../contracts/transport.ts";
-import { type CallContext, cloneOf, copyOf, Line } from "./line.ts";
+import { type CallContext, cloneOf, Line } from "./line.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
 import type { GroupView } from "./served_group.ts";
 import { portToThread, type WorkerThread } from "./threads.ts";
 import type {
   SharedOptions,
-  WorkerGroupOptions,
+  WorkerGroupSettings,
   WorkerStarted,
 } from "./worker.ts";
 
@@ -64,7 +63,7 @@ export class GroupThread {
   readonly #clock = systemClock();
   readonly #viewClock = new ViewClock(this.#clock);
   #lastGroup = 0;
-  #tickMs = DEFAULT_TICK_MS;
+  #tickMs = 0;
   /** Longest election timeout of the groups that were started, in ticks. */
   #electionTicks = DEFAULT_CONFIG.electionTicks;
   #waitingBytes = 0;
@@ -114,7 +113,7 @@ export class GroupThread {
   async start(
     options: SharedOptions & { readonly data?: unknown },
   ): Promise<WorkerStarted> {
-    this.#tickMs = options.tickMs ?? DEFAULT_TICK_MS;
+    this.#tickMs = options.tuning.tickMs;
     // The line keeps this message until the worker listens. The caller may
     // change `data` meanwhile.
     const args = [this.#number, cloneOf(options)];
@@ -131,11 +130,12 @@ export class GroupThread {
 
   /** Starts a group in the worker. */
   startGroup<C, R, Q, A>(
-    options: WorkerGroupOptions<string>,
+    options: WorkerGroupSettings,
   ): Promise<RemoteGroup<C, R, Q, A>> {
     const number = ++this.#lastGroup;
-    const { maxPendingCount = 65_536, maxPendingReads = 65_536 } = options;
-    const { electionTicks = 0, maxPendingBytes = 32 << 20 } = options;
+    const { maxPendingBytes, maxPendingCount, maxPendingReads } =
+      options.limits;
+    const { electionTicks } = options.tuning;
     let group: RemoteGroup<C, R, Q, A> | undefined;
     return new Promise((resolve, reject) => {
       const onNotice = (view: GroupView) => {
@@ -151,7 +151,7 @@ export class GroupThread {
         resolve(group);
       };
       // This call lasts until the member has stopped.
-      this.line.call("runGroup", [number, copyOf(options)], { onNotice })
+      this.line.call("runGroup", [number, options], { onNotice })
         .catch((error) => {
           reject(error);
           // If the group was running, the thread has ended.

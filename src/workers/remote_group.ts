@@ -260,10 +260,6 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return this.call("leaveJoint", [], options);
   }
 
-  forgetLeader(): void {
-    this.call("forgetLeader", []).catch(() => {});
-  }
-
   stop(): Promise<void> {
     this.#stopping ??= this.#stop();
     return this.#stopping;

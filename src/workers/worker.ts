@@ -4,13 +4,21 @@
  *
  * @module
  */
+import * as z from "zod";
 import type { RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { RecordedNode } from "../host/engine/recorder.ts";
-import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
-import { type DestroyOptions, RaftHost, SEAMS } from "../host/raft_host.ts";
+import type { GroupOptions } from "../host/options.ts";
+import { type DestroyOptions, LocalHost, SEAMS } from "../host/raft_host.ts";
+import {
+  type CheckedGroupOptions,
+  checkMachine,
+  HOST_OPTIONS,
+  type HostSettings,
+} from "../host/settings.ts";
+import { callback, type OptionShape, parseOptions } from "../codec/options.ts";
 import { describeFound } from "../util/option_checks.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { GroupEvent } from "../contracts/status.ts";
@@ -52,7 +60,7 @@ export interface WorkerOptions<D> {
 
 /** The host options that are the same for all workers. */
 export type SharedOptions = Omit<
-  RaftHostOptions,
+  HostSettings,
   "clock" | "metrics" | "storage" | "transport"
 >;
 
@@ -61,6 +69,11 @@ export interface WorkerGroupOptions<N extends string>
   extends Omit<GroupOptions<never, never, never, never>, "machine"> {
   /** Name of the machine in the option `machines` of `runWorker`. */
   readonly machine: N;
+}
+
+/** The options of a group after the main thread has checked them. */
+export interface WorkerGroupSettings extends CheckedGroupOptions {
+  readonly machine: string;
 }
 
 /** The groups in the storage of a worker when the worker started. */
@@ -80,11 +93,27 @@ const REPORT_MS = 50;
  * report. This limit keeps the cost of reports at a few percent of a core.
  */
 const MAX_REPORTED = 50;
+
+const OPTIONS = z.strictObject(
+  {
+    machines: z.record(z.string(), callback<() => object>()),
+    storage: callback<WorkerOptions<unknown>["storage"]>(),
+    transport: callback<WorkerOptions<unknown>["transport"]>(),
+  } satisfies OptionShape<WorkerOptions<unknown>>,
+);
+
+/** What the functions of {@linkcode WorkerOptions} must return. */
+const PARTS = z.object({
+  storage: HOST_OPTIONS.storage,
+  transport: HOST_OPTIONS.transport,
+});
+
 /**
  * Runs groups in this worker thread for the {@linkcode WorkerHost} that has
  * started it. Call this function once in the file that the worker loads.
  */
 export function runWorker<D = unknown>(options: WorkerOptions<D>): void {
+  parseOptions("Cannot run a worker", OPTIONS, options);
   serveGroups(options, portToParent());
 }
 
@@ -111,7 +140,7 @@ class GroupRunner<D> {
    * be too low, but never too high.
    */
   #shift = -Infinity;
-  #host: Promise<RaftHost> | undefined;
+  #host: Promise<LocalHost> | undefined;
   /** Handles the messages from other hosts. */
   #handler: TransportHandler | undefined;
 
@@ -153,15 +182,19 @@ class GroupRunner<D> {
   async runGroup(
     { notify }: CallContext,
     number: number,
-    { machine: name, ...options }: WorkerGroupOptions<string>,
+    { machine: name, ...options }: WorkerGroupSettings,
   ): Promise<void> {
     const host = await this.#running();
     const machine = this.#newMachine(name);
-    const group = await host.startGroup({ ...options, machine });
+    checkMachine("Cannot start a group", machine);
+    const group = await host.startWithSettings(
+      host.settingsOf(options),
+      machine,
+    );
     const served = new ServedGroup(group, {
       line: this.#line,
       now: () => this.#clock.now() + this.#shift,
-      timeoutMs: options.timeoutMs ?? 10_000,
+      timeoutMs: options.limits.timeoutMs,
       notify,
     });
     this.#groups.set(number, served);
@@ -252,27 +285,36 @@ class GroupRunner<D> {
 
   async #start(
     worker: number,
-    { data, moved, ...shared }: SharedOptions & { readonly data: D },
-  ): Promise<RaftHost> {
-    const start = (hasMoved: boolean | undefined) =>
-      RaftHost.startWith({
-        ...shared,
-        moved: hasMoved,
-        storage: this.#options.storage(worker, data),
-        transport: this.#newTransport(worker, data),
-      }, {
-        ...SEAMS,
-        isWorker: true,
-        newNode: (group, options) =>
-          new ObservedNode(options, () => this.#note(this.#numbers.get(group))),
-      });
+    { data, ...shared }: SharedOptions & { readonly data: D },
+  ): Promise<LocalHost> {
+    const start = (recovery: SharedOptions["recovery"]) =>
+      LocalHost.start(
+        {
+          ...shared,
+          recovery,
+          ...parseOptions("Cannot start a host", PARTS, {
+            storage: this.#options.storage(worker, data),
+            transport: this.#newTransport(worker, data),
+          }),
+        },
+        { isWorker: true },
+        {
+          ...SEAMS,
+          newNode: (group, options) =>
+            new ObservedNode(
+              options,
+              () => this.#note(this.#numbers.get(group)),
+            ),
+        },
+      );
+    const { moved } = shared.recovery;
     try {
-      return await start(moved);
+      return await start(shared.recovery);
     } catch (error) {
       // This worker has no groups, so it must start without `moved`. The other
       // workers have groups.
       if (!moved || !isRaftError(error, "identityMismatch")) throw error;
-      return await start(undefined);
+      return await start({ moved: false });
     }
   }
 
@@ -286,7 +328,7 @@ class GroupRunner<D> {
     );
   }
 
-  #running(): Promise<RaftHost> {
+  #running(): Promise<LocalHost> {
     if (this.#host !== undefined) return this.#host;
     throw new RaftError("stopped", "Cannot use a worker before it has started");
   }

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import * as z from "zod";
 import type { Message } from "../core/message.ts";
 import { ping } from "../core/quiesce.ts";
 import type { GroupId } from "../core/types.ts";
@@ -17,14 +18,19 @@ import { startReloadable } from "../host/hot_reload.ts";
 import type { RaftHostOptions } from "../host/options.ts";
 import type { GroupOf } from "../host/raft_group.ts";
 import type { DestroyOptions } from "../host/raft_host.ts";
-import { checkGroupId, checkPart, HOST_OPTIONS } from "../host/settings.ts";
 import {
-  checkCount,
-  checkOptions,
-  checkText,
-  describeFound,
-  type OptionTable,
-} from "../util/option_checks.ts";
+  checkGroupId,
+  GROUP_OPTIONS,
+  HOST_OPTIONS,
+  NAME,
+} from "../host/settings.ts";
+import { checkOptions } from "../util/option_checks.ts";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../codec/options.ts";
 import type {
   GroupStatus,
   HostEvent,
@@ -41,7 +47,7 @@ export interface WorkerHostOptions
   extends Omit<RaftHostOptions, "address" | "clock" | "metrics" | "storage"> {
   /**
    * The address at which other hosts reach this host, as `host:port`. It must
-   * be the same at each start, except with `moved`.
+   * be the same at each start, except with `recovery.moved`.
    */
   readonly address: string;
   /**
@@ -78,13 +84,25 @@ const {
   storage: _storage,
   ...SHARED_OPTIONS
 } = HOST_OPTIONS;
-const OPTIONS: OptionTable<WorkerHostOptions> = {
-  ...SHARED_OPTIONS,
-  workers: null,
-  lostStorages: null,
-  newWorker: null,
-  data: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    ...SHARED_OPTIONS,
+    address: NAME,
+    workers: wholeNumber(),
+    lostStorages: z.array(z.string(), { error: "a list of ids" }).default([]),
+    newWorker: callback<() => WorkerThread>(),
+    data: z.unknown().optional(),
+  } satisfies OptionShape<WorkerHostOptions>,
+);
+
+type Settings = z.output<typeof OPTIONS>;
+
+const GROUP = z.strictObject(
+  {
+    ...GROUP_OPTIONS,
+    machine: z.string({ error: "the name of a machine of runWorker" }),
+  } satisfies OptionShape<WorkerGroupOptions<string>>,
+);
 
 /**
  * Runs groups in worker threads. To other hosts, it looks like a `RaftHost`:
@@ -113,7 +131,7 @@ export class WorkerHost<M extends Machines = Machines>
   implements AsyncDisposable {
   /** The address at which other hosts reach this host. */
   readonly address: string;
-  readonly #options: WorkerHostOptions;
+  readonly #options: Settings;
   readonly #threads: GroupThread[] = [];
   readonly #events = new EventStream<HostEvent>(() =>
     this.#threads.flatMap((thread) => thread.currentEvents)
@@ -130,7 +148,7 @@ export class WorkerHost<M extends Machines = Machines>
   readonly #outbox: Outbox;
   #stopping: Promise<void> | undefined;
 
-  private constructor(options: WorkerHostOptions) {
+  private constructor(options: Settings) {
     this.address = options.address;
     this.#options = options;
     this.#outbox = new Outbox(options.transport, () => {});
@@ -147,10 +165,10 @@ export class WorkerHost<M extends Machines = Machines>
   static async start<M extends Machines = Machines>(
     options: WorkerHostOptions,
   ): Promise<WorkerHost<M>> {
-    checkHost(options);
-    // The caller may change its object later.
-    const host = new WorkerHost<M>({ ...options });
-    return await startReloadable(options, async () => {
+    const settings = parseOptions("Cannot start a host", OPTIONS, options);
+    settings.transport.checkAddress?.(settings.address);
+    const host = new WorkerHost<M>(settings);
+    return await startReloadable(settings, async () => {
       try {
         await host.#start();
       } catch (error) {
@@ -205,13 +223,13 @@ export class WorkerHost<M extends Machines = Machines>
   async startGroup<N extends keyof M & string>(
     options: WorkerGroupOptions<N>,
   ): Promise<GroupOf<M[N]>> {
-    const { group } = options;
-    checkGroupId("start", group);
+    const checked = parseOptions("Cannot start a group", GROUP, options);
+    const { group } = checked;
     const thread = this.#placeOf(group);
     const isNew = !thread.groups.has(group);
     // Count the group now, so that groups that start together are spread.
     thread.groups.add(group);
-    const started = await thread.startGroup(options).catch((error) => {
+    const started = await thread.startGroup(checked).catch((error) => {
       if (isNew) thread.groups.delete(group);
       if (isRaftError(error, "storageFailed")) thread.hasFailedStorage = true;
       throw error;
@@ -233,7 +251,7 @@ export class WorkerHost<M extends Machines = Machines>
     group: GroupId,
     options: DestroyOptions = {},
   ): Promise<void> {
-    checkGroupId("destroy", group);
+    checkGroupId("Cannot destroy a group", group);
     const { groups, line } = this.#placeOf(group);
     await line.call("destroyGroup", [group, options]);
     groups.delete(group);
@@ -267,11 +285,11 @@ export class WorkerHost<M extends Machines = Machines>
     )));
     const all = checkStorages(found.map((it) => it.storages), lostStorages);
     for (const started of found) this.#adopt(started.thread, started);
-    const { address, clientAddress, deployment, features, moved } = shared;
-    if (moved === true && this.#known.size === 0) {
+    const { address, clientAddress, deployment, features, recovery } = shared;
+    if (recovery.moved && this.#known.size === 0) {
       throw new RaftError(
         "identityMismatch",
-        "Cannot start a host with the option `moved`: its storages have no groups",
+        "Cannot start a host with the option `recovery.moved`: its storages have no groups",
       );
     }
     const identity = { address, clientAddress, deployment, features };
@@ -327,7 +345,7 @@ export class WorkerHost<M extends Machines = Machines>
     if (address !== this.address) {
       throw new RaftError(
         "identityMismatch",
-        `Cannot start a host at "${this.address}": in its stored groups, this host has the address "${address}". If the host moved, start it with the option \`moved\``,
+        `Cannot start a host at "${this.address}": in its stored groups, this host has the address "${address}". If the host moved, start it with the option \`recovery.moved\``,
       );
     }
     for (const group of groups) {
@@ -394,28 +412,4 @@ export class WorkerHost<M extends Machines = Machines>
     this.#places.set(group, thread);
     return thread;
   }
-}
-
-/** @throws {TypeError | RangeError} If an option is missing or wrong. */
-function checkHost(options: WorkerHostOptions): void {
-  checkOptions("Cannot start a host", options, OPTIONS);
-  checkText("Cannot start a host", "deployment", options.deployment);
-  checkText("Cannot start a host", "address", options.address);
-  checkPart("Cannot start a host", "transport", options.transport);
-  options.transport.checkAddress?.(options.address);
-  checkCount("Cannot start a host", "workers", options.workers);
-  const { lostStorages = [] } = options;
-  if (!Array.isArray(lostStorages)) {
-    throw new TypeError(
-      `Cannot start a host: lostStorages is ${
-        describeFound(lostStorages)
-      }, expected a list of ids`,
-    );
-  }
-  if (typeof options.newWorker === "function") return;
-  throw new TypeError(
-    `Cannot start a host: newWorker is ${
-      describeFound(options.newWorker)
-    }, expected a function that returns a new worker thread`,
-  );
 }

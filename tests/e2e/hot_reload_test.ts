@@ -19,7 +19,7 @@ function programOf(version: string, address: string): string {
       id: 1,
       members: ["${address}"],
       directory: "data",
-      tickMs: 10,
+      tuning: { tickMs: 10 },
       machine: {
         command: { parse: (add) => add },
         apply: (entries) => entries.map(({ command }) => total += command),

@@ -419,7 +419,9 @@ describe("runAutopilot() when it cannot know how long a member is gone", () => {
 
   it("removes no member of a quiesced group, and does not wake the group", () =>
     withWorld(4, async (world) => {
-      const trial = await Trial.start(world, VOTERS, { quiesceTicks: 20 });
+      const trial = await Trial.start(world, VOTERS, {
+        tuning: { quiesceTicks: 20 },
+      });
       trial.run();
       await world.advance(60 * TICK_MS);
       const sent = world.network.sent.length;

@@ -63,7 +63,7 @@ describe("a new group", () => {
   it("waits without pre-vote too, and keeps its term", () =>
     withWorld(3, async (world) => {
       const start = (id: number) =>
-        world.member(id, new Journal(), { preVote: false });
+        world.member(id, new Journal(), { tuning: { preVote: false } });
       const [one, two] = [await start(1), await start(2)];
       await assertNoLeader(world, [one, two]);
       assertEquals(one.status().term, 0);

@@ -176,7 +176,7 @@ describe("an unreachable peer", () => {
 });
 
 describe("log entries that are no longer in memory", () => {
-  const small = { maxTailBytes: 0 };
+  const small = { tuning: { maxTailBytes: 0 } };
 
   /**
    * Returns a leader and an isolated follower. The follower lacks entries that

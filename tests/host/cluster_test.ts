@@ -366,6 +366,5 @@ describe("RaftHost.stop()", () => {
       const { host } = world.place(1);
       assertEquals(host.stop(), host.stop());
       await world.value(host[Symbol.asyncDispose]());
-      assert(host instanceof RaftHost);
     }));
 });

@@ -10,7 +10,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { systemClock } from "../../src/util/clock.ts";
 import type { GroupOptions, RaftHostOptions } from "../../src/host/options.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import { startNode } from "../../src/member/start_node.ts";
+import { startMember } from "../../src/member/start_member.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { freeAddress, RawListener } from "../support/ports.ts";
@@ -36,7 +36,7 @@ function optionsFor(directory: string, address: string): Options {
     address,
     storage: new WalStorage({ directory }),
     transport: new TcpTransport(),
-    tickMs: 10,
+    tuning: { tickMs: 10 },
     group: 1,
     id: 1,
     members: [{ id: 1, address }],
@@ -61,7 +61,7 @@ async function failure(work: Promise<unknown>): Promise<unknown> {
  * used.
  */
 async function startsAs(options: Options): Promise<void> {
-  const group = await startNode(options);
+  const group = await startMember(options);
   try {
     assertEquals((await group.propose("a")).result, 1);
     assertEquals(group.status().conf.addresses, options.members);
@@ -70,7 +70,7 @@ async function startsAs(options: Options): Promise<void> {
   }
 }
 
-describe("startNode() with a missing or wrong option", () => {
+describe("startMember() with a missing or wrong option", () => {
   const { apply: _, ...unable } = {
     ...new Journal(),
     apply: () => [],
@@ -79,28 +79,27 @@ describe("startNode() with a missing or wrong option", () => {
     restore: () => Promise.resolve(),
   };
   const cases: readonly (readonly [string, object, string])[] = [
-    ["no machine", { machine: undefined }, "machine is undefined"],
+    ["no machine", { machine: undefined }, "machine is missing"],
     ["no `apply`", { machine: unable }, "machine lacks apply"],
     [
       "no schema",
       { machine: { ...unable, apply: () => [], command: undefined } },
-      "machine.command is undefined",
+      "machine.command is missing",
     ],
-    ["no group", { group: undefined }, "group is undefined"],
     ["a string as group", { group: "1" }, 'group is "1" (a string), expected'],
-    ["no id", { id: undefined }, "id is undefined"],
-    ["no deployment", { deployment: undefined }, "deployment is undefined"],
-    ["a number as address", { address: 9001 }, "address is number"],
-    ["no storage", { storage: undefined }, "storage is undefined"],
+    ["no id", { id: undefined }, "id is missing"],
+    ["an empty deployment", { deployment: "" }, "deployment has 0"],
+    ["a number as address", { address: 9001 }, "address is 9001"],
+    ["no storage", { storage: undefined }, "storage is missing"],
     ["a partial storage", { storage: { open() {} } }, "storage lacks write, "],
     ["no transport", { transport: null }, "transport is null"],
-    ["an empty clock", { clock: {} }, "clock is object"],
+    ["an empty clock", { clock: {} }, "clock is an object"],
   ];
   for (const [what, changes, message] of cases) {
     it(`rejects ${what} before it creates any files`, () =>
       inFolder(async (directory) => {
         const options = optionsFor(directory, "127.0.0.1:1");
-        const error = await failure(startNode(without(options, changes)));
+        const error = await failure(startMember(without(options, changes)));
         assert(error instanceof TypeError || error instanceof RangeError);
         assertStringIncludes(error.message, message);
         assert(!existsSync(directory), "files were created");
@@ -110,8 +109,8 @@ describe("startNode() with a missing or wrong option", () => {
   it("creates no group if the address is missing, so the next start can use other options", () =>
     inFolder(async (directory) => {
       const options = optionsFor(directory, await freeAddress());
-      const changes = { address: undefined };
-      const error = await failure(startNode(without(options, changes)));
+      const changes = { address: undefined, members: undefined };
+      const error = await failure(startMember(without(options, changes)));
       assert(error instanceof RangeError);
       assertStringIncludes(error.message, "`address` is missing");
       await startsAs({
@@ -127,7 +126,7 @@ describe("a failed start", () => {
       const listener = await RawListener.open();
       try {
         const options = optionsFor(directory, listener.address);
-        const error = await failure(startNode(options));
+        const error = await failure(startMember(options));
         assertEquals(tell(error)[0], "unreachable");
       } finally {
         await listener.close();
@@ -153,7 +152,7 @@ describe("a failed start", () => {
         ...{ deployment, address, storage, transport, clock },
       });
       try {
-        const { address: _, tickMs: _tickMs, ...group } = own;
+        const { address: _, tuning: _tuning, ...group } = own;
         const works = clock.random;
         clock.random = () => {
           throw new Error("no entropy");

@@ -46,8 +46,7 @@ async function startAll(
     const options = {
       group,
       members: FOUNDERS,
-      priority: id === 1 ? priority : 0,
-      quiesceTicks,
+      tuning: { priority: id === 1 ? priority : 0, quiesceTicks },
     };
     members.push(await world.member(id, new Journal(), options));
   }

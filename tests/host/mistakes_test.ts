@@ -50,42 +50,41 @@ describe("startMember()", () => {
 
   it("refuses an unprotected port that other machines can reach, unless `insecure` is set", async () => {
     const address = await freeAddress();
-    const open = {
-      members: [address],
-      listen: address.replace("127.0.0.1", "0.0.0.0"),
-      transport: undefined,
-    };
+    const listen = address.replace("127.0.0.1", "0.0.0.0");
+    const startWith = (tcp: object) =>
+      start({ members: [address], transport: undefined, tcp });
     assertStringIncludes(
-      await messageOf(() => start(open)),
-      `Cannot listen for other members at ${open.listen}: anyone who can reach`,
+      await messageOf(() => startWith({ listen })),
+      `Cannot listen for other members at ${listen}: anyone who can reach`,
     );
-    for (
-      const protection of [{ secret: "s".repeat(32) }, { insecure: true }, {
-        secret: undefined,
-        insecure: true,
-      }]
-    ) {
-      await (await start({ ...open, ...protection })).stop();
+    const protections = [
+      { secret: "s".repeat(32) },
+      { insecure: true },
+      { secret: undefined, insecure: true },
+    ];
+    for (const protection of protections) {
+      await (await startWith({ listen, ...protection })).stop();
     }
-    await (await start({ ...open, listen: undefined })).stop();
+    await (await startWith({ listen: undefined })).stop();
   });
 
+  const overTcp = (tcp: object) => ({ tcp, transport: undefined });
   const mistakes: readonly (readonly [object, string])[] = [
-    [
-      { secret: ["s".repeat(32)] },
-      "`secret` and `tls` cannot be combined with",
-    ],
-    [{ secret: undefined, transport: undefined }, "secret is undefined"],
-    [{ secret: "", transport: undefined }, "a secret has 0 bytes"],
-    [{ listen: "127.0.0.1:1" }, "`listen`, `secret` and `tls` cannot be"],
-    [{ insecure: "no" }, 'insecure is "no", expected one of true, false'],
+    [{ tcp: { listen: "127.0.0.1:1" } }, "`tcp` cannot be combined with"],
+    [overTcp({ secret: undefined }), "secret is undefined"],
+    [overTcp({ secret: "" }), "a secret has 0 bytes"],
+    [overTcp({ insecure: "no" }), 'insecure is "no"'],
+    [overTcp({ listn: "a:1" }), 'did you mean "listen"?'],
+    [{ secret: "s".repeat(32) }, "it belongs to the option `tcp`"],
     [{ id: 4 }, "`members` has no address for member 4"],
     [{ id: "1" }, 'id is "1" (a string), expected a whole number'],
-    [{ tickMS: 10 }, 'there is no option "tickMS", did you mean "tickMs"?'],
-    [{ listn: "a:1" }, 'there is no option "listn", did you mean "listen"?'],
+    [{ members: "a:1" }, 'expected a list of "host:port"'],
+    [{ tickMS: 10 }, 'did you mean "tuning.tickMs"?'],
+    [{ snapshotEntries: 10 }, 'did you mean "snapshots.entries"?'],
+    [{ tuning: { timeoutMs: 1 } }, 'did you mean "limits.timeoutMs"?'],
     [{ colour: 1 }, 'there is no option "colour", expected one of '],
-    [{ electionTicks: "10" }, "electionTicks is 10 (a string)"],
-    [{ timeoutMs: 10n }, "timeoutMs is 10 (a bigint)"],
+    [{ tuning: { electionTicks: "10" } }, 'electionTicks is "10" (a string)'],
+    [{ limits: { timeoutMs: 10n } }, "limits.timeoutMs is 10 (a bigint)"],
     [{ machine: Journal }, "Create one: use `new` with a class"],
     [{ storage: undefined }, "`directory` is missing"],
   ];

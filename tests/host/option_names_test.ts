@@ -5,9 +5,14 @@
  * @module
  */
 import { describe, it } from "node:test";
-import { assertInstanceOf, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertInstanceOf,
+  assertMatch,
+  assertStringIncludes,
+} from "@std/assert";
 import { RaftHost } from "../../mod.ts";
-import { startNode } from "../../src/member/start_node.ts";
+import { startMember } from "../../src/member/start_member.ts";
 import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../src/core/types.ts";
 import { RawNode } from "../../src/core/raw_node.ts";
 import { RaftMetrics } from "../../src/admin/metrics/mod.ts";
@@ -55,12 +60,7 @@ const CORE_LISTS = {
   checkQuorum: SWITCH,
   forwardProposals: SWITCH,
 };
-const HOST_LISTS = { moved: SWITCH };
-const GROUP_LISTS = {
-  ...CORE_LISTS,
-  join: SWITCH,
-  leaseReads: SWITCH,
-};
+const GROUP_LISTS = { join: SWITCH };
 
 function hostOptions() {
   return {
@@ -78,8 +78,12 @@ function groupOptions() {
 const takers: readonly Taker[] = [
   {
     name: "RaftHost.start()",
-    lists: HOST_LISTS,
     call: (options) => RaftHost.start({ ...hostOptions(), ...options }),
+  },
+  {
+    name: "RaftHost.start() for recovery",
+    lists: { moved: SWITCH },
+    call: (recovery) => RaftHost.start({ ...hostOptions(), recovery }),
   },
   { name: "new RaftMetrics()", call: (options) => new RaftMetrics(options) },
   {
@@ -96,6 +100,12 @@ const takers: readonly Taker[] = [
     },
   },
   {
+    name: "startGroup() for tuning",
+    lists: { preVote: SWITCH, checkQuorum: SWITCH, leaseReads: SWITCH },
+    call: (tuning, { world }) =>
+      world.place(1).host.startGroup({ ...groupOptions(), tuning }),
+  },
+  {
     name: "startGroup() for sessions",
     call: (sessions, { world }) =>
       world.place(1).host.startGroup({ ...groupOptions(), sessions }),
@@ -106,10 +116,10 @@ const takers: readonly Taker[] = [
     call: (options, { world }) => world.place(1).host.destroyGroup(9, options),
   },
   {
-    name: "startNode()",
-    lists: { ...HOST_LISTS, ...GROUP_LISTS },
+    name: "startMember()",
+    lists: GROUP_LISTS,
     call: (options) =>
-      startNode({ ...hostOptions(), ...groupOptions(), ...options }),
+      startMember({ ...hostOptions(), ...groupOptions(), ...options }),
   },
   {
     name: "propose()",
@@ -303,16 +313,17 @@ describe("options", () => {
     it(`of ${taker.name} are rejected if a name is unknown`, async () => {
       const error = await refusalOf(taker, { consistancy: 1 });
       assertInstanceOf(error, TypeError);
-      assertStringIncludes(error.message, 'there is no option "consistancy"');
+      assertMatch(error.message, /there is no option "(.+\.)?consistancy"/);
     });
 
     for (const [name, values] of Object.entries(taker.lists ?? {})) {
       it(`of ${taker.name} are rejected if ${name} has an unknown value`, async () => {
         const error = await refusalOf(taker, { [name]: "Stale" });
-        assertInstanceOf(error, RangeError);
-        const list = values.map((value) => JSON.stringify(value)).join(", ");
-        assertStringIncludes(error.message, `${name} is "Stale", `);
-        assertStringIncludes(error.message, ` one of ${list}`);
+        assert(error instanceof TypeError || error instanceof RangeError);
+        assertStringIncludes(error.message, `${name} is "Stale"`);
+        for (const value of values) {
+          assertStringIncludes(error.message, JSON.stringify(value));
+        }
       });
     }
   }

@@ -33,7 +33,7 @@ class Deployment {
       address: `host-${id}:1`,
       storage,
       transport: this.#network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const machines = GROUPS.map(() => new Journal());
     const groups = await Promise.all(
@@ -43,8 +43,7 @@ class Deployment {
           id,
           members: IDS.map((node) => ({ id: node, address: `host-${node}:1` })),
           machine,
-          snapshotEntries: 12,
-          snapshotTrailing: 0,
+          snapshots: { entries: 12, trailing: 0 },
         })
       ),
     );

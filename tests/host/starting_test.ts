@@ -85,28 +85,28 @@ describe("RaftHost.startGroup() refuses", () => {
       ["an empty list of members", { members: [] }, "member 1 is missing from"],
       [
         "commands that are too large for the transport",
-        { maxEntryBytes: 17 << 20 },
+        { limits: { maxEntryBytes: 17 << 20 } },
         "the transport can only send commands of up to 16777216 bytes",
       ],
       [
         "appends that are too large for the transport",
-        { maxAppendBytes: 17 << 20 },
-        "the transport can only send appends of up to 16777216 bytes",
+        { tuning: { maxAppendBytes: 17 << 20 } },
+        "maxAppendBytes is 17825792",
       ],
       [
         "appends that can have more entries than a message",
-        { maxAppendBytes: 9 << 20 },
-        "maxAppendBytes is 9437184, expected at most 8388608",
+        { tuning: { maxAppendBytes: 9 << 20 } },
+        "maxAppendBytes is 9437184, expected a whole number from 0 to 8388608",
       ],
-      ["a timeout of 0", { timeoutMs: 0 }, "timeoutMs is 0"],
+      ["a timeout of 0", { limits: { timeoutMs: 0 } }, "timeoutMs is 0"],
       [
         "a limit of 0 proposals",
-        { maxPendingCount: 0 },
+        { limits: { maxPendingCount: 0 } },
         "maxPendingCount is 0",
       ],
       [
         "contradicting limits of the core",
-        { heartbeatTicks: 10, electionTicks: 10 },
+        { tuning: { heartbeatTicks: 10, electionTicks: 10 } },
         "heartbeatTicks is 10",
       ],
     ] satisfies [string, TestOptions, string][]
@@ -251,7 +251,7 @@ describe("RaftHost.startGroup()", () => {
     withWorld(1, async (world) => {
       world.clock.random = () => 0;
       const member = await world.member(1, new Journal(), {
-        electionTicks: 100,
+        tuning: { electionTicks: 100 },
       });
       await world.advance(99 * 50);
       assertEquals(member.status().term, 0);
@@ -289,7 +289,7 @@ describe("RaftHost.start() with an empty storage refuses", () => {
 
   it("the option `moved`, because a host that has moved must still have its groups", () =>
     withWorld(0, async (world) => {
-      const moved = { moved: true };
+      const moved = { recovery: { moved: true } };
       const error = await world.error(
         world.startHost(addressOf(1), new MemoryDisk(), [], moved),
       );
@@ -305,8 +305,12 @@ describe("RaftHost.start() refuses", () => {
       ["an empty address", { address: "" }, RangeError],
       ["a name that is too long", { deployment: "x".repeat(300) }, RangeError],
       ["an empty client address", { clientAddress: "" }, RangeError],
-      ["a tick of 0 ms", { tickMs: 0 }, RangeError],
-      ["a tick that is not an integer", { tickMs: 0.5 }, RangeError],
+      ["a tick of 0 ms", { tuning: { tickMs: 0 } }, RangeError],
+      [
+        "a tick that is not an integer",
+        { tuning: { tickMs: 0.5 } },
+        RangeError,
+      ],
     ] as const
   ) {
     it(what, async () => {
@@ -384,7 +388,7 @@ describe("RaftGroup.status()", () => {
     it(`says that a learner without a leader is not ready, with quiesceTicks ${quiesceTicks}`, () =>
       withWorld(3, async (world) => {
         const { follower: learner, leader } = await world.ledGroup({
-          quiesceTicks,
+          tuning: { quiesceTicks },
         });
         const { id } = learner;
         await world.value(leader.changeMembership({ demote: [id] }));

@@ -71,7 +71,7 @@ class Rig {
       workers: this.#disks.length,
       newWorker,
       transport: this.transport,
-      tickMs: 10,
+      tuning: { tickMs: 10 },
       ...options,
     });
   }
@@ -176,7 +176,10 @@ describe("WorkerHost with interrupted workers", () => {
   it("stops even if a state machine blocks a thread for ever", async () => {
     const rig = new Rig();
     const host = await rig.start();
-    const list = await host.startGroup({ ...group, electionTicks: 800 });
+    const list = await host.startGroup({
+      ...group,
+      tuning: { electionTicks: 800 },
+    });
     rig.threads[0]?.block();
     const { setTimeout } = globalThis;
     // The host waits for 15 seconds and four election timeouts of 8 seconds. Let
@@ -337,7 +340,7 @@ describe("WorkerHost with interrupted workers", () => {
 
   it("refuses a wrong address and a move without groups", async () => {
     const rig = new Rig();
-    const refused = await errorOf(rig.start({ moved: true }));
+    const refused = await errorOf(rig.start({ recovery: { moved: true } }));
     assert(isRaftError(refused, "identityMismatch"));
     const host = await rig.again().start();
     await (await host.startGroup(group)).ready;
@@ -348,7 +351,10 @@ describe("WorkerHost with interrupted workers", () => {
       RaftError,
       'this host has the address "127.0.0.1:1"',
     );
-    const next = await rig.again().start({ ...moved, moved: true });
+    const next = await rig.again().start({
+      ...moved,
+      recovery: { moved: true },
+    });
     assertEquals(next.groups(), [1]);
     await next.stop();
   });
@@ -419,7 +425,7 @@ describe("RaftGroup in a worker", () => {
       { maxPendingBytes: 3 },
     ];
     for (const limit of limits) {
-      const list = await host.startGroup({ ...group, ...limit });
+      const list = await host.startGroup({ ...group, limits: limit });
       await list.ready;
       for (const thread of rig.threads) thread.block();
       const waiting = [1, 2, 3].map(() => errorOf(list.propose(["a"])));
@@ -438,7 +444,10 @@ describe("RaftGroup in a worker", () => {
   it("counts aborted calls until the worker has received them", async () => {
     const rig = new Rig();
     const host = await rig.start();
-    const list = await host.startGroup({ ...group, maxPendingBytes: 3 });
+    const list = await host.startGroup({
+      ...group,
+      limits: { maxPendingBytes: 3 },
+    });
     await list.ready;
     for (const thread of rig.threads) thread.block();
     for (let count = 0; count < 3; count++) {
@@ -461,7 +470,10 @@ describe("RaftGroup in a worker", () => {
   it("limits the size of the commands that wait for the names of new clients", async () => {
     const rig = new Rig();
     const host = await rig.start();
-    const list = await host.startGroup({ ...group, maxPendingBytes: 3 });
+    const list = await host.startGroup({
+      ...group,
+      limits: { maxPendingBytes: 3 },
+    });
     await list.ready;
     for (const thread of rig.threads) thread.block();
     const waiting = [1, 2, 3].map(() => errorOf(list.session().propose(["a"])));

@@ -34,7 +34,7 @@ async function start(closeError?: Error) {
         transport: () => new SilentTransport(),
       }),
     transport: new SilentTransport(),
-    tickMs: 10,
+    tuning: { tickMs: 10 },
   });
   const group = await host.startGroup({
     group: 1,

@@ -8,7 +8,11 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
 
-const common = { deployment: "workers", address: "127.0.0.1:1", tickMs: 10 };
+const common = {
+  deployment: "workers",
+  address: "127.0.0.1:1",
+  tuning: { tickMs: 10 },
+};
 const members = [{ id: 1, address: common.address }];
 
 /**

@@ -25,7 +25,13 @@ function startHost(
       storage: () => new MemoryStorage(),
       transport: () => new TcpTransport({ listen: false }),
     });
-  const options = { deployment, address, transport, newWorker, tickMs };
+  const options = {
+    deployment,
+    address,
+    transport,
+    newWorker,
+    tuning: { tickMs },
+  };
   return WorkerHost.start({ ...options, workers: 1 });
 }
 
@@ -88,13 +94,13 @@ describe("WorkerHost", () => {
   it("continues an interrupted snapshot from a host without workers", async () => {
     const [address, other] = [await freeAddress(), await freeAddress()];
     const plain = await RaftHost.start({
-      ...{ deployment, address, tickMs },
+      ...{ deployment, address, tuning: { tickMs } },
       storage: new MemoryStorage(),
       transport: new TcpTransport(),
     });
     const offsets: number[] = [];
     const host = await startHost(other, breakingTransport(offsets));
-    const options = { group: 1, snapshotTrailing: 0 };
+    const options = { group: 1, snapshots: { trailing: 0 } };
     const first = await plain.startGroup({
       ...options,
       id: 1,

@@ -43,7 +43,7 @@ function startHost(
     address,
     workers,
     newWorker: () => thread(),
-    tickMs: 20,
+    tuning: { tickMs: 20 },
     transport: new TcpTransport(),
     data: join(directory, address.replace(":", "-")),
   });
@@ -60,7 +60,7 @@ function startPlain(
     address,
     storage,
     transport,
-    tickMs: 20,
+    tuning: { tickMs: 20 },
   });
 }
 
@@ -309,7 +309,7 @@ describe("WorkerHost with one member", () => {
         const options = {
           group: 1,
           machine: "journal",
-          snapshotTrailing: 0,
+          snapshots: { trailing: 0 },
         } as const;
         const members = [{ id: 1, address }];
         const first = await host.startGroup({ ...options, id: 1, members });
@@ -458,9 +458,14 @@ describe("WorkerHost with one member", () => {
       const end = thread.terminate.bind(thread);
       const host = await startHost(own, () => thread, 1);
       const plain = await Promise.all(others.map((one) => startPlain(one)));
-      const options = { group: 1, members, quiesceTicks: 10 };
+      const options = { group: 1, members, tuning: { quiesceTicks: 10 } };
       const machine = "journal";
-      await host.startGroup({ ...options, id: 1, machine, priority: 1 });
+      await host.startGroup({
+        ...options,
+        id: 1,
+        machine,
+        tuning: { priority: 1 },
+      });
       const groups = await Promise.all(plain.map((one, at) => {
         const machine = machines.journal();
         return one.startGroup({ ...options, id: at + 2, machine });

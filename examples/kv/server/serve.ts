@@ -357,9 +357,11 @@ async function startHost(
   try {
     return await RaftHost.start({
       deployment: config.deployment,
-      tickMs: Math.round(config.electionMs / DEFAULT_CONFIG.electionTicks),
+      tuning: {
+        tickMs: Math.round(config.electionMs / DEFAULT_CONFIG.electionTicks),
+      },
       address: config.raft ?? undefined,
-      moved: config.moved,
+      recovery: { moved: config.moved },
       ...parts,
     });
   } catch (error) {
@@ -423,13 +425,17 @@ async function startKvGroup(
     id: config.id,
     ...(hasMoved ? { members: config.members } : founders),
     machine,
-    timeoutMs: config.timeoutMs,
+    limits: { timeoutMs: config.timeoutMs },
     // Clients may create thousands of groups, so let the idle ones sleep.
-    quiesceTicks: number === FIRST_GROUP ? 0 : SLEEP_TICKS,
-    leaseReads: config.leaseReads,
-    snapshotEntries: config.snapshotEntries,
-    snapshotTrailing: config.snapshotTrailing,
-    recheck: config.recheck?.[number],
+    tuning: {
+      quiesceTicks: number === FIRST_GROUP ? 0 : SLEEP_TICKS,
+      leaseReads: config.leaseReads,
+    },
+    snapshots: {
+      entries: config.snapshotEntries,
+      trailing: config.snapshotTrailing,
+    },
+    recovery: { recheck: config.recheck?.[number] },
   }).catch((error) => {
     if (!isRaftError(error, "diverged")) throw error;
     const { code, index, message } = error;

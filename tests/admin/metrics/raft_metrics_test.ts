@@ -43,7 +43,7 @@ async function startHosts(
       address: `host-${id}:1`,
       storage: new MemoryStorage(),
       transport: network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
       metrics,
       ...options,
     });
@@ -230,7 +230,7 @@ describe("RaftMetrics", () => {
   });
 
   it("shows the lag and the state of each follower on the leader only", async () => {
-    const places = await startHosts(3, { tickMs: 50 });
+    const places = await startHosts(3, { tuning: { tickMs: 50 } });
     const groups = await startGroup(places);
     await groups[0]?.propose(1);
     const leader = groups.findIndex((one) => one.status().role === "leader");
@@ -262,7 +262,9 @@ describe("RaftMetrics", () => {
     const places = await startHosts(2);
     const [place, lost] = places;
     assert(place !== undefined && lost !== undefined);
-    const [group] = await startGroup(places, { maxPendingCount: 1 });
+    const [group] = await startGroup(places, {
+      limits: { maxPendingCount: 1 },
+    });
     assert(group !== undefined);
     await lost.host.stop();
     const short = { timeoutMs: 100 };

@@ -32,7 +32,7 @@ describe("RaftMetrics with a tracer of OpenTelemetry", () => {
       address: "host-1:1",
       storage: new MemoryStorage(),
       transport: new MemoryNetwork().transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
       metrics: new RaftMetrics({ tracer }),
     });
     const group = await host.startGroup({
@@ -40,7 +40,7 @@ describe("RaftMetrics with a tracer of OpenTelemetry", () => {
       id: 1,
       members: [{ id: 1, address: host.address }],
       machine: newCounter(),
-      maxPendingCount: 1,
+      limits: { maxPendingCount: 1 },
     });
     await group.ready;
     await tracer.startActiveSpan("request", async (parent: Span) => {

@@ -143,7 +143,7 @@ describe("the program in docs/service.md", () => {
       members: raftAddresses(),
       directory: `${directory}/data-1`,
       machine: new KvMachine(),
-      secret: [SECRET],
+      tcp: { secret: [SECRET] },
     });
     try {
       for (const id of [2, 3]) await ready(id);

@@ -283,7 +283,10 @@ describe("a stopped cluster", () => {
       ...["--http", "127.0.0.1:0", "--data", join(directory, "empty")],
     ).end();
     assertEquals(code, 3, err);
-    assertStringIncludes(err, "Cannot start a host with the option `moved`");
+    assertStringIncludes(
+      err,
+      "Cannot start a host with the option `recovery.moved`",
+    );
   });
 });
 

@@ -96,7 +96,12 @@ async function diverge(data: string, id = 1): Promise<number | undefined> {
   });
   const start = (sum: number) => {
     const machine = Object.assign(new KvMachine(), { checksum: () => sum });
-    return host.startGroup({ group: id, id: 1, machine, stateCheckMs: 1 });
+    return host.startGroup({
+      group: id,
+      id: 1,
+      machine,
+      tuning: { stateCheckMs: 1 },
+    });
   };
   const group = await start(1);
   const { index } = await group.propose({ type: "delete", key: "none" });

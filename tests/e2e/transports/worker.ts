@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { startNode } from "../../../src/member/start_node.ts";
+import { startMember } from "../../../src/member/start_member.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { helloToArray } from "../../../src/codec/schema.ts";
 import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
@@ -32,17 +32,17 @@ interface Environment {
   };
 }
 
-function startMember(
+function start(
   addresses: readonly string[],
   storage: DurableObjectStorage,
   transport: HttpTransport,
 ) {
-  return startNode({
+  return startMember({
     deployment: "edge",
     address: addresses[1] ?? "",
     storage: new KvStorage({ open: () => useDurableObjectKv(storage) }),
     transport,
-    tickMs: 100,
+    tuning: { tickMs: 100 },
     group: 1,
     id: 2,
     members: addresses.map((address, at) => ({ id: at + 1, address })),
@@ -146,7 +146,7 @@ export class Member {
       fetch,
       ...SECRET === "" ? { insecure: true } : { secret: SECRET },
     });
-    this.#group = startMember(ADDRESSES, storage, this.#transport);
+    this.#group = start(ADDRESSES, storage, this.#transport);
   }
 
   /** `/put` writes a value, and the other paths belong to the transport. */

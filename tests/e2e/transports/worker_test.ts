@@ -5,7 +5,7 @@
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Miniflare } from "miniflare";
-import { startNode } from "../../../src/member/start_node.ts";
+import { startMember } from "../../../src/member/start_member.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
@@ -35,8 +35,8 @@ function startWorker(
   });
 }
 
-function startMember(id: number, addresses: string[], secret: string) {
-  return startNode({
+function start(id: number, addresses: string[], secret: string) {
+  return startMember({
     deployment: "edge",
     address: addresses[id - 1] ?? "",
     storage: new MemoryStorage(),
@@ -44,12 +44,12 @@ function startMember(id: number, addresses: string[], secret: string) {
       fetch,
       ...secret !== "" && { secret },
     }),
-    tickMs: 100,
+    tuning: { tickMs: 100 },
     group: 1,
     id,
     members: [1, 3].map((id) => ({ id, address: addresses[id - 1] ?? "" })),
     machine: new KvMachine(),
-    snapshotTrailing: 1,
+    snapshots: { trailing: 1 },
   });
 }
 
@@ -60,7 +60,7 @@ async function serveWithWorker(secret: string): Promise<void> {
     await freeAddress(),
   ];
   const [first, third] = await Promise.all(
-    [1, 3].map((id) => startMember(id, addresses, secret)),
+    [1, 3].map((id) => start(id, addresses, secret)),
   );
   assert(first !== undefined && third !== undefined);
   let worker: Miniflare | undefined;

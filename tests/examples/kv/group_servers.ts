@@ -124,7 +124,7 @@ export class GroupServers {
       clientAddress: options.advertise?.(address) ?? address,
       storage,
       transport: this.#network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const start: GroupsOptions["start"] = async (
       { raftGroup: group },

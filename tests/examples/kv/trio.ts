@@ -90,7 +90,7 @@ export class Trio {
         clientAddress: clientAddress(id),
         storage: new MemoryStorage(),
         transport: network.transport(),
-        tickMs: 10,
+        tuning: { tickMs: 10 },
         metrics: app.metrics.raft,
       });
       const machine = new KvMachine({ history, maxBytes, shareValues: true });
@@ -99,8 +99,7 @@ export class Trio {
         id,
         members,
         machine,
-        snapshotEntries,
-        snapshotTrailing,
+        snapshots: { entries: snapshotEntries, trailing: snapshotTrailing },
       });
       app.attach(group, machine);
       started.push({ id, app, group, host, machine });

@@ -1,6 +1,10 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { groupSettings } from "../../../src/host/settings.ts";
+import {
+  groupSettings,
+  parseGroupOptions,
+} from "../../../src/host/settings.ts";
+import { FakeNetwork } from "../support/fake_network.ts";
 import { Journal } from "../support/machines.ts";
 import { isolate } from "../support/outcomes.ts";
 import {
@@ -14,7 +18,7 @@ import {
   type World,
 } from "../support/world.ts";
 
-const LEASES = { leaseReads: true } as const;
+const LEASES = { tuning: { leaseReads: true } } as const;
 const LEASE = { consistency: "lease" } as const;
 
 /** Returns true if a read is answered without any messages. */
@@ -185,17 +189,23 @@ describe("a lease read (thesis §6.4.1)", () => {
     }));
 
   it("requires checkQuorum and an election timeout of more than two ticks", () => {
-    const options = {
-      group: 1,
-      id: 1,
-      members: [{ id: 1, address: "a:1" }],
-      machine: new Journal(),
-      leaseReads: true,
-    };
-    assertEquals(groupSettings(options, 50).core.leaseMs, 360);
+    const settingsWith = (tuning: object) =>
+      groupSettings(
+        parseGroupOptions({
+          group: 1,
+          id: 1,
+          machine: new Journal(),
+          tuning: { leaseReads: true, ...tuning },
+        }),
+        {
+          transport: new FakeNetwork().transport(),
+          tuning: { tickMs: 50 },
+        },
+      );
+    assertEquals(settingsWith({}).core.leaseMs, 360);
     for (const wrong of [{ checkQuorum: false }, { electionTicks: 2 }]) {
       assertThrows(
-        () => groupSettings({ ...options, ...wrong }, 50),
+        () => settingsWith(wrong),
         RangeError,
         "leaseReads",
       );

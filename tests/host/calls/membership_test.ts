@@ -53,7 +53,7 @@ async function holds(
 describe("changeMembership()", () => {
   it("notices that a new voter has started, even if the group quiesces meanwhile (H107)", () =>
     withWorld(4, async (world) => {
-      const options = { members: FOUNDERS, quiesceTicks: 20 };
+      const options = { members: FOUNDERS, tuning: { quiesceTicks: 20 } };
       const { leader } = await world.ledGroup(options);
       const changing = watch(
         leader.changeMembership({ add: [memberAt(4)] }, { timeoutMs: 600_000 }),
@@ -305,7 +305,7 @@ describe("changeMembership()", () => {
       const place = world.place(id);
       const spare = world.place(4);
       await world.value(spare.host.stop());
-      const moved = { moved: true };
+      const moved = { recovery: { moved: true } };
       place.host = await world.startHost(addressOf(4), place.disk, [], moved);
       const again = await world.member(id);
       await write(world, leader, ["there"]);

@@ -32,7 +32,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
   it("tooLarge: the command exceeds the maximum entry size", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1, new Journal(), {
-        maxEntryBytes: 100,
+        limits: { maxEntryBytes: 100 },
       });
       const error = await world.error(member.propose("x".repeat(200)));
       assertEquals(tell(error), ["tooLarge", "notAppended"]);
@@ -45,7 +45,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
   it("overloaded: too many proposals are waiting (H36)", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1, new Journal(), {
-        maxPendingCount: 3,
+        limits: { maxPendingCount: 3 },
       });
       const taken = ["a", "b", "c"].map((line) => member.propose(line));
       const error = await world.error(member.propose("d"));
@@ -57,7 +57,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
   it("overloaded: too many bytes are waiting (H36)", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1, new Journal(), {
-        maxPendingBytes: 150,
+        limits: { maxPendingBytes: 150 },
       });
       const taken = member.propose("x".repeat(100));
       const error = await world.error(member.propose("y".repeat(100)));
@@ -84,17 +84,6 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       const error = await world.error(
         follower.propose("a", { forward: false }),
       );
-      assertEquals(tell(error), ["notLeader", "notAppended"]);
-      assertInstanceOf(error, RaftError);
-      assertEquals(error.leader, leader.id);
-    }));
-
-  it("notLeader: the group has `forwardProposals: false`, and the error names the leader", () =>
-    withWorld(3, async (world) => {
-      const { leader, follower } = await world.ledGroup({
-        forwardProposals: false,
-      });
-      const error = await world.error(follower.propose("a"));
       assertEquals(tell(error), ["notLeader", "notAppended"]);
       assertInstanceOf(error, RaftError);
       assertEquals(error.leader, leader.id);
@@ -168,7 +157,9 @@ describe("propose()", () => {
 describe("propose() errors with the outcome unknown (H104)", () => {
   it("timeout: the leader has appended the command but reaches no other member", () =>
     withWorld(3, async (world) => {
-      const { leader } = await world.ledGroup({ checkQuorum: false });
+      const { leader } = await world.ledGroup({
+        tuning: { checkQuorum: false },
+      });
       isolate(world, leader);
       const error = await world.error(
         leader.propose("maybe", { timeoutMs: 300 }),
@@ -179,7 +170,9 @@ describe("propose() errors with the outcome unknown (H104)", () => {
 
   it("timeout: the command is applied after the call was rejected", () =>
     withWorld(3, async (world) => {
-      const { leader } = await world.ledGroup({ checkQuorum: false });
+      const { leader } = await world.ledGroup({
+        tuning: { checkQuorum: false },
+      });
       isolate(world, leader);
       await world.error(leader.propose("maybe", { timeoutMs: 300 }));
       world.network.heal();
@@ -342,7 +335,9 @@ describe("a forwarded proposal", () => {
 describe("AbortSignal", () => {
   it("ends the wait with the signal's reason, but does not cancel the proposal", () =>
     withWorld(3, async (world) => {
-      const { leader } = await world.ledGroup({ checkQuorum: false });
+      const { leader } = await world.ledGroup({
+        tuning: { checkQuorum: false },
+      });
       isolate(world, leader);
       const controller = new AbortController();
       const proposal = watch(

@@ -17,7 +17,9 @@ describe("read()", () => {
 
   it("rejects with timeout on a leader that reaches no other member (H94)", () =>
     withWorld(3, async (world) => {
-      const { leader } = await world.ledGroup({ checkQuorum: false });
+      const { leader } = await world.ledGroup({
+        tuning: { checkQuorum: false },
+      });
       isolate(world, leader);
       const error = await world.error(leader.read(null, { timeoutMs: 300 }));
       assertEquals(tell(error), ["timeout", undefined]);
@@ -83,7 +85,7 @@ describe("read()", () => {
   it("rejects with overloaded if too many reads are waiting", () =>
     withWorld(3, async (world) => {
       const member = await world.member(1, new Journal(), {
-        maxPendingReads: 2,
+        limits: { maxPendingReads: 2 },
       });
       const reads = [member.read(null), member.read(null)].map(watch);
       const error = await world.error(member.read(null));

@@ -195,7 +195,7 @@ describe("a session", () => {
     withWorld(1, async (world) => {
       const member = await world.member(1, new Journal(), {
         sessions: { maxResultsPerClient: 1 },
-        maxPendingCount: 3,
+        limits: { maxPendingCount: 3 },
       });
       const session = member.session();
       await world.value(session.propose("first"));

@@ -52,7 +52,7 @@ describe("a read with a slow query (H124)", () => {
 
     it(`rejects at its deadline in a quiesced group: ${consistency}`, () =>
       withWorld(1, async (world) => {
-        const member = await stuck(world, { quiesceTicks: 20 });
+        const member = await stuck(world, { tuning: { quiesceTicks: 20 } });
         await world.advance(100 * TICK_MS);
         assertEquals(world.clock.timerCount, 0);
         const fate = watch(member.read(null, { consistency, timeoutMs: 500 }));
@@ -100,7 +100,7 @@ describe("many slow queries", () => {
         const machine = Object.assign(new Journal(), { query });
         const member = await world.member(1, machine, {
           group,
-          quiesceTicks: 20,
+          tuning: { quiesceTicks: 20 },
         });
         members.push(await world.leader([member]));
       }

@@ -63,7 +63,7 @@ class Trio {
         fileSystem: place?.fileSystem,
       }),
       transport: this.#network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     recordEvents(host, events);
     const group = await host.startGroup({

@@ -70,7 +70,7 @@ async function start(
   const member = await startReal(node, addresses, {
     storage: new MemoryStorage(),
     transport: new TcpTransport({ listen }),
-    tickMs: 50,
+    tuning: { tickMs: 50 },
   });
   return { ...member, address, filter };
 }

@@ -395,7 +395,9 @@ describe("Relaying", () => {
     const kind = quiesceTicks === 0 ? "an awake" : "a quiesced";
     it(`costs ${kind} group less than one frame a second if a host is down`, () =>
       withWorld(3, async (world) => {
-        const { members, leader } = await world.ledGroup({ quiesceTicks });
+        const { members, leader } = await world.ledGroup({
+          tuning: { quiesceTicks },
+        });
         const [follower, third] = members.filter((one) => one !== leader);
         assert(follower !== undefined && third !== undefined);
         const gone = addressOf(follower.id);

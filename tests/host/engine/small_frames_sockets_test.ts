@@ -18,7 +18,7 @@ async function withSmallFrames(
       startReal(node, addresses, {
         storage: new MemoryStorage(),
         transport: new TcpTransport({ maxFrameBytes }),
-        tickMs: 50,
+        tuning: { tickMs: 50 },
       })
     ),
   );

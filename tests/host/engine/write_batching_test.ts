@@ -202,7 +202,9 @@ describe("ticks", () => {
 
   it("do not start a campaign after a suspension if heartbeats wait in the host's buffer (H116)", () =>
     withWorld(3, async (world) => {
-      const { members, leader } = await world.ledGroup({ preVote: false });
+      const { members, leader } = await world.ledGroup({
+        tuning: { preVote: false },
+      });
       const { term } = leader.status();
       for (let count = 0; count < 20; count++) {
         world.clock.skip(30 * TICK_MS);
@@ -217,7 +219,9 @@ describe("ticks", () => {
   it("are processed after the messages of the same turn (H116)", () =>
     withWorld(3, async (world) => {
       world.clock.random = () => 0;
-      const member = await world.member(1, new Journal(), { preVote: false });
+      const member = await world.member(1, new Journal(), {
+        tuning: { preVote: false },
+      });
       const heartbeat = {
         type: "heartbeat",
         from: 2,

@@ -102,7 +102,7 @@ async function compared(
 ): Promise<readonly TestGroup[]> {
   const { leader, members } = await world.ledGroup({
     machines,
-    stateCheckMs: CHECK_MS,
+    tuning: { stateCheckMs: CHECK_MS },
   });
   await world.value(leader.propose("fill"));
   onFilled(members);

@@ -201,7 +201,7 @@ describe("the data directory of a member", () => {
       );
       await world.crash(id);
       const place = world.place(id);
-      const moved = { moved: true };
+      const moved = { recovery: { moved: true } };
       place.host = await world.startHost(address, place.disk, [], moved);
       const again = await world.member(id);
       await write(world, leader, ["there"]);

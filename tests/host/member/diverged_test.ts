@@ -20,7 +20,10 @@ import {
 } from "../support/world.ts";
 
 const CHECK_MS = 1_000;
-const OPTIONS = { stateCheckMs: CHECK_MS, snapshotTrailing: 0 } as const;
+const OPTIONS = {
+  tuning: { stateCheckMs: CHECK_MS },
+  snapshots: { trailing: 0 },
+} as const;
 
 /** A journal that appends `flaw` to every command. */
 class Flawed extends Journal {
@@ -132,7 +135,7 @@ describe("a state that was copied through a snapshot", () => {
   it("stays a copy in later snapshots, after a restart and on further members", () =>
     withWorld(5, async (world) => {
       // No check takes place until the members restart with `OPTIONS`.
-      const quiet = { ...OPTIONS, stateCheckMs: 0 };
+      const quiet = { ...OPTIONS, tuning: { stateCheckMs: 0 } };
       const machines = ["!", "", "?", "", ""].map((flaw) => new Flawed(flaw));
       const { leader, members } = await world.ledGroup({ machines, ...quiet });
       const [first = leader] = members;
@@ -321,7 +324,12 @@ describe("members that have stopped with different states", () => {
 
   /** Returns the code and the index of the error of a start. */
   async function refusal(world: World, id: number, recheck?: number) {
-    const options = { group: 1, id, machine: new Flawed(), recheck };
+    const options = {
+      group: 1,
+      id,
+      machine: new Flawed(),
+      recovery: { recheck },
+    };
     const error = await world.error(world.place(id).host.startGroup(options));
     assert(isRaftError(error));
     return [error.code, error.index];
@@ -342,7 +350,7 @@ describe("members that have stopped with different states", () => {
   it("serve with `recheck` and a corrected machine, and later without the option", () =>
     withWorld(3, async (world) => {
       const recheck = await diverge(world);
-      for (const options of [{ recheck }, {}]) {
+      for (const options of [{ recovery: { recheck } }, {}]) {
         const members = await restartAll(world, ["", "", ""], options);
         await world.leader(members);
         await world.advance(3 * CHECK_MS);
@@ -356,7 +364,7 @@ describe("members that have stopped with different states", () => {
   it("answer nothing with `recheck` while their states still differ", () =>
     withWorld(3, async (world) => {
       const recheck = await diverge(world);
-      const options = { ...OPTIONS, recheck };
+      const options = { ...OPTIONS, recovery: { recheck } };
       const first = await world.restart(1, new Flawed("p"), options);
       const second = await world.restart(2, new Flawed("q"), options);
       await world.advance(5 * CHECK_MS);
@@ -394,7 +402,11 @@ describe("members that have stopped with different states", () => {
         const recheck = await diverge(world);
         for (const id of [1, 2, 3]) await world.restartHost(id);
         const machines = [1, 2, 3].map(newMachine);
-        const members = await world.group({ machines, ...OPTIONS, recheck });
+        const members = await world.group({
+          machines,
+          ...OPTIONS,
+          recovery: { recheck },
+        });
         await world.advance(10 * CHECK_MS);
         for (const member of members) {
           const { reasons, serving } = member.explain();

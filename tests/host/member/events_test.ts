@@ -162,7 +162,9 @@ describe("RaftGroup.events()", () => {
 
   it("reports every campaign with its term", () =>
     withWorld(3, async (world) => {
-      const { follower, members } = await world.ledGroup({ preVote: false });
+      const { follower, members } = await world.ledGroup({
+        tuning: { preVote: false },
+      });
       const { term } = follower.status();
       const collected = collectEvents(follower);
       for (const other of members) {

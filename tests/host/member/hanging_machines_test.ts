@@ -122,7 +122,7 @@ describe("a leader whose apply() never returns (H20)", () => {
     withMachines(3, async (scene) => {
       await scene.world.until("quiesced", () => scene.leader.status().quiesced);
       await hangLeader(scene);
-    }, { quiesceTicks: 10 }));
+    }, { tuning: { quiesceTicks: 10 } }));
 
   it("ends its calls at their deadlines, and explains why", () =>
     withMachines(3, async (scene) => {
@@ -216,7 +216,7 @@ describe("a group whose apply() hangs on all members", () => {
 });
 
 describe("a leader whose apply() is slow", () => {
-  const PATIENT = { timeoutMs: 600_000 };
+  const PATIENT = { limits: { timeoutMs: 600_000 } };
 
   it("continues to lead during a call of several seconds", () =>
     withMachines(3, async ({ leader, machines, world }) => {

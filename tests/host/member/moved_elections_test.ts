@@ -117,7 +117,7 @@ async function start(
   const place = world.place(id);
   const isMoved = moved.includes(id);
   const address = isMoved ? newAddress(id) : addressOf(id);
-  const host = { moved: isMoved };
+  const host = { recovery: { moved: isMoved } };
   place.host = await world.startHost(address, place.disk, place.events, host);
   return await world.member(id, new Journal(), { ...options, members: [] });
 }
@@ -216,7 +216,7 @@ describe("a running quorum with moved members", () => {
       moved: [1],
       one: { last: 3, commit: 2, term: 2 },
       two: { last: 2, commit: 2, term: 9 },
-      options: { preVote: false },
+      options: { tuning: { preVote: false } },
     }));
 
   it("elects a leader after a group was stopped and started again on its host", () =>
@@ -235,7 +235,7 @@ describe("a running quorum with moved members", () => {
   it("commits with a moved follower that starts after the election and does not know the leader's address, without check-quorum", () =>
     withDisks(async (world) => {
       const moved = [1, 2];
-      const options = { checkQuorum: false };
+      const options = { tuning: { checkQuorum: false } };
       await store(world, 1, { moved }, { last: 3, commit: 2 });
       await store(world, 2, { moved }, { last: 5, commit: 2 });
       await store(world, 3, { moved }, { last: 4, commit: 2 });
@@ -261,7 +261,7 @@ describe("a running quorum with moved members", () => {
       assertEquals(one.status().leader, 2);
     }));
 
-  const slow = { preVote: false };
+  const slow = { tuning: { preVote: false } };
   const groups = [
     { name: "one has moved", moved: [1], terms: [2, 2] },
     { name: "a witness has moved", moved: [1], witness: 1, terms: [2, 2] },

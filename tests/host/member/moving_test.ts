@@ -14,9 +14,9 @@ import {
   write,
 } from "../support/world.ts";
 
-type HostOptions = Pick<RaftHostOptions, "moved">;
+type HostOptions = Pick<RaftHostOptions, "recovery">;
 
-const MOVED = { moved: true } as const;
+const MOVED = { recovery: { moved: true } } as const;
 
 function newAddress(id: number): string {
   return `new-${id}:1`;

@@ -14,7 +14,7 @@ import {
   type World,
 } from "../support/world.ts";
 
-const QUIET = { quiesceTicks: 20 } as const;
+const QUIET = { tuning: { quiesceTicks: 20 } } as const;
 const GONE = {
   type: "unreachable",
   reason: "refused",

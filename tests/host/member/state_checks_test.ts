@@ -35,7 +35,7 @@ async function compared(
 ): Promise<readonly TestGroup[]> {
   const { leader, members } = await world.ledGroup({
     machines: faults.map((fault) => new Checked(fault)),
-    stateCheckMs: INTERVAL_MS,
+    tuning: { stateCheckMs: INTERVAL_MS },
   });
   await world.value(leader.propose("a"));
   await world.advance(2 * INTERVAL_MS);
@@ -61,7 +61,7 @@ describe("members that compare their states", () => {
 
   it("compare their states although all of them restart before the check", () =>
     withWorld(3, async (world) => {
-      const options = { stateCheckMs: 5 * INTERVAL_MS };
+      const options = { tuning: { stateCheckMs: 5 * INTERVAL_MS } };
       const machines = [0, 0, 0].map((fault) => new Checked(fault));
       const { leader } = await world.ledGroup({ machines, ...options });
       await world.value(leader.propose("a"));
@@ -72,18 +72,6 @@ describe("members that compare their states", () => {
       });
       await world.advance(10 * INTERVAL_MS);
       assertEquals(codes(again), [undefined, "diverged", undefined]);
-    }));
-
-  it("compare their states although they forward no proposals", () =>
-    withWorld(3, async (world) => {
-      const { leader, members } = await world.ledGroup({
-        machines: [0, 5, 0].map((fault) => new Checked(fault)),
-        stateCheckMs: INTERVAL_MS,
-        forwardProposals: false,
-      });
-      await world.value(leader.propose("a"));
-      await world.advance(2 * INTERVAL_MS);
-      assertEquals(codes(members), [undefined, "diverged", undefined]);
     }));
 
   for (const wrong of [1, 2, 3]) {

@@ -175,7 +175,7 @@ describe("The commands that StateMachine.dueCommands returns", () => {
 
   it("are proposed although clients have reached the limit of waiting proposals", () =>
     withWorld(1, async (world) => {
-      const [leader] = await start(world, { maxPendingCount: 1 });
+      const [leader] = await start(world, { limits: { maxPendingCount: 1 } });
       assert(leader !== undefined);
       await world.value(leader.member.propose("set a 500"));
       const { disk } = world.place(1);
@@ -287,7 +287,7 @@ describe("StateMachine.dueCommands", () => {
 
   it("wakes a quiesced group, even if its leader is gone", () =>
     withWorld(3, async (world) => {
-      const players = await start(world, { quiesceTicks: 20 });
+      const players = await start(world, { tuning: { quiesceTicks: 20 } });
       const [leader, ...others] = players;
       assert(leader !== undefined);
       await world.value(

@@ -85,8 +85,7 @@ for (const step of ["snapshot", "chunks"] as const) {
       withWorld(1, async (world) => {
         const machine = new Fragile(step);
         const member = await world.member(1, machine, {
-          ...NOTHING_TRAILS,
-          snapshotEntries: 10,
+          snapshots: { entries: 10, trailing: 0 },
         });
         await world.leader([member]);
         const { events, stop, ended } = collectEvents(member);
@@ -128,7 +127,9 @@ for (const step of ["snapshot", "chunks"] as const) {
     it("is called again at increasing intervals", () =>
       withWorld(1, async (world) => {
         const machine = new Fragile(step);
-        const member = await world.member(1, machine, { snapshotEntries: 10 });
+        const member = await world.member(1, machine, {
+          snapshots: { entries: 10 },
+        });
         await world.leader([member]);
         await write(world, member, lines("a", 10));
         const counts: number[] = [];
@@ -145,7 +146,10 @@ for (const step of ["snapshot", "chunks"] as const) {
     it("is called again while the group is quiesced, but not after the member has stopped", () =>
       withWorld(1, async (world) => {
         const machine = new Fragile(step);
-        const options = { snapshotEntries: 10, quiesceTicks: 20 };
+        const options = {
+          snapshots: { entries: 10 },
+          tuning: { quiesceTicks: 20 },
+        };
         const member = await world.member(1, machine, options);
         await world.leader([member]);
         await write(world, member, lines("a", 10));
@@ -314,7 +318,10 @@ describe("a snapshot source", () => {
 describe("a snapshot that hangs", () => {
   it("is reported every minute while the group is quiesced, but not after the member has stopped", () =>
     withWorld(1, async (world) => {
-      const options = { snapshotEntries: 10, quiesceTicks: 20 };
+      const options = {
+        snapshots: { entries: 10 },
+        tuning: { quiesceTicks: 20 },
+      };
       const member = await world.member(1, new Journal(), options);
       await world.leader([member]);
       const { events } = collectEvents(member);

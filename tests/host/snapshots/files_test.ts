@@ -41,7 +41,7 @@ class Trio {
         segmentBytes: SEGMENT_BYTES,
       }),
       transport: this.#network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const groups = new Map<number, TestGroup>();
     for (const group of [BUSY, QUIET]) {
@@ -50,8 +50,7 @@ class Trio {
         id,
         members: IDS.map((node) => ({ id: node, address: `host-${node}:1` })),
         machine: new Journal(),
-        snapshotTrailing: 3,
-        ...group === BUSY ? { snapshotEntries: 20 } : {},
+        snapshots: { trailing: 3, entries: group === BUSY ? 20 : undefined },
       });
       groups.set(group, member);
     }

@@ -64,7 +64,7 @@ describe("status().logBytes", () => {
 
   it("is known again after a restart, together with snapshotBytes", () =>
     withWorld(1, async (world) => {
-      const options = { snapshotTrailing: 5 };
+      const options = { snapshots: { trailing: 5 } };
       const member = await world.member(1, new Journal(), options);
       await world.leader([member]);
       await write(world, member, lines("a", 20, 1_000));

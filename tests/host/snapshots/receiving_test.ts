@@ -13,13 +13,7 @@ import {
   inject,
   transferOf,
 } from "../support/behind.ts";
-import {
-  lines,
-  NOTHING_TRAILS,
-  watch,
-  withWorld,
-  write,
-} from "../support/world.ts";
+import { lines, watch, withWorld, write } from "../support/world.ts";
 import { isolate } from "../support/outcomes.ts";
 
 describe("a received snapshot", () => {
@@ -232,8 +226,7 @@ describe("a received snapshot", () => {
   it("lets the member take its own snapshot after the transfer has failed (H72)", () =>
     withWorld(3, async (world) => {
       const { leader, follower, members } = await world.ledGroup({
-        ...NOTHING_TRAILS,
-        snapshotEntries: 10,
+        snapshots: { entries: 10, trailing: 0 },
       });
       const disk = world.disk(follower.id);
       disk.holdsChunks = true;

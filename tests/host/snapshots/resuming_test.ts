@@ -247,7 +247,7 @@ describe("a stored snapshot that is found damaged when it is sent", () => {
 describe("a member without disk space for a snapshot", () => {
   it("continues, reports the problem, and takes a snapshot when there is space again (H56)", () =>
     withWorld(1, async (world) => {
-      const options = { ...NOTHING_TRAILS, snapshotEntries: 5 };
+      const options = { snapshots: { entries: 5, trailing: 0 } };
       const member = await world.member(1, new Mortal(), options);
       await world.leader([member]);
       const disk = world.disk(1);

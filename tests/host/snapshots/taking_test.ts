@@ -7,7 +7,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { SnapshotSlots } from "../../../src/host/engine/snapshot_slots.ts";
-import { groupSettings } from "../../../src/host/settings.ts";
+import { parseGroupOptions } from "../../../src/host/settings.ts";
 import type { SnapshotSource } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { ManualClock } from "../support/manual_clock.ts";
@@ -190,7 +190,7 @@ describe("group.snapshot()", () => {
       const disk = world.disk(1);
       disk.refusesSnapshots = true;
       const member = await world.member(1, new Journal(), {
-        snapshotEntries: 5,
+        snapshots: { entries: 5 },
       });
       await world.leader([member]);
       await write(world, member, lines("a", 30));
@@ -232,8 +232,7 @@ describe("automatic snapshots", () => {
   it("start after a number of applied entries, and leave the newest entries in the log", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1, new Journal(), {
-        snapshotEntries: 10,
-        snapshotTrailing: 3,
+        snapshots: { entries: 10, trailing: 3 },
       });
       await world.leader([member]);
       await write(world, member, lines("a", 8));
@@ -259,7 +258,7 @@ describe("automatic snapshots", () => {
     ];
     for (const { machine, kept } of cases) {
       await withWorld(1, async (world) => {
-        const options = { snapshotBytes: 50_000 };
+        const options = { snapshots: { bytes: 50_000 } };
         const member = await world.member(1, machine, options);
         await world.leader([member]);
         await write(world, member, lines("a", 20, 10_000));
@@ -276,7 +275,7 @@ describe("automatic snapshots", () => {
   it("start after a number of applied bytes", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1, new Journal(), {
-        snapshotBytes: 50_000,
+        snapshots: { bytes: 50_000 },
       });
       await world.leader([member]);
       await write(world, member, lines("a", 4, 10_000));
@@ -291,7 +290,7 @@ describe("automatic snapshots", () => {
 
   it("replace a large snapshot only after entries of the same size", () =>
     withWorld(1, async (world) => {
-      const options = { snapshotEntries: 5 };
+      const options = { snapshots: { entries: 5 } };
       const member = await world.member(1, new Journal(), options);
       await world.leader([member]);
       await write(world, member, lines("a", 8, 700_000));
@@ -308,7 +307,9 @@ describe("automatic snapshots", () => {
 
   it("are also taken on followers (H74)", () =>
     withWorld(3, async (world) => {
-      const { members, leader } = await world.ledGroup({ snapshotEntries: 10 });
+      const { members, leader } = await world.ledGroup({
+        snapshots: { entries: 10 },
+      });
       await write(world, leader, lines("a", 10));
       await world.until(
         "all members have a snapshot",
@@ -320,7 +321,7 @@ describe("automatic snapshots", () => {
   it("are taken later if they become due during another snapshot (H72)", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1, new Journal(), {
-        snapshotEntries: 10,
+        snapshots: { entries: 10 },
       });
       await world.leader([member]);
       const disk = world.disk(1);
@@ -371,7 +372,7 @@ describe("automatic snapshots", () => {
 
   it("count the entries since the last snapshot, even across a restart", () =>
     withWorld(1, async (world) => {
-      const options = { snapshotEntries: 20 };
+      const options = { snapshots: { entries: 20 } };
       let member: TestGroup = await world.member(1, new Journal(), options);
       await world.leader([member]);
       await write(world, member, lines("a", 10));
@@ -477,7 +478,7 @@ describe("snapshot options", () => {
   };
 
   it("have defaults", () => {
-    assertEquals(groupSettings(options, 50).snapshots, {
+    assertEquals(parseGroupOptions(options).snapshots, {
       entries: 100_000,
       bytes: 64 << 20,
       trailing: 10_000,
@@ -487,14 +488,14 @@ describe("snapshot options", () => {
   it("are refused if they are out of range", () => {
     for (
       const wrong of [
-        { snapshotEntries: 0 },
-        { snapshotBytes: 1.5 },
-        { snapshotTrailing: -1 },
-        { snapshotTrailing: Infinity },
+        { entries: 0 },
+        { bytes: 1.5 },
+        { trailing: -1 },
+        { trailing: Infinity },
       ]
     ) {
       assertThrows(
-        () => groupSettings({ ...options, ...wrong }, 50),
+        () => parseGroupOptions({ ...options, snapshots: wrong }),
         RangeError,
         Object.keys(wrong)[0],
       );

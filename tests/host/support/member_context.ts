@@ -11,7 +11,10 @@ import type { MemberContext } from "../../../src/host/member/context.ts";
 import { Member } from "../../../src/host/member/member.ts";
 import { ReceivedRequests } from "../../../src/host/member/received_requests.ts";
 import type { GroupSettings } from "../../../src/host/options.ts";
-import { groupSettings } from "../../../src/host/settings.ts";
+import {
+  groupSettings,
+  parseGroupOptions,
+} from "../../../src/host/settings.ts";
 import { LogSize } from "../../../src/host/snapshots/log_size.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
 import { noop } from "../../../src/util/tasks.ts";
@@ -99,8 +102,11 @@ function newMember(clock: ManualClock): Member<string, number, null, string[]> {
   const [address, tickMs] = ["host-1:1", 50];
   const machine = new Journal();
   const options = { group: 1, id: 1, members: [{ id: 1, address }], machine };
-  const settings = groupSettings(options, tickMs);
-  const stored = firstState(options, {
+  const settings = groupSettings(parseGroupOptions(options), {
+    transport: new FakeNetwork().transport(),
+    tuning: { tickMs },
+  });
+  const stored = firstState(settings, {
     deployment: "tests",
     group: 1,
     serial: 1,

@@ -24,10 +24,10 @@ export interface RealMember {
 export async function startReal(
   id: number,
   addresses: readonly string[],
-  options: Pick<RaftHostOptions, "storage" | "transport" | "tickMs">,
+  options: Pick<RaftHostOptions, "storage" | "transport" | "tuning">,
 ): Promise<RealMember> {
   const host = await RaftHost.start({
-    tickMs: 20,
+    tuning: { tickMs: 20 },
     ...options,
     deployment: "real",
     address: addresses[id - 1] ?? "",
@@ -37,7 +37,7 @@ export async function startReal(
     id,
     members: addresses.map((address, at) => ({ id: at + 1, address })),
     machine: new Journal(),
-    snapshotTrailing: 0,
+    snapshots: { trailing: 0 },
   });
   return { host, group };
 }

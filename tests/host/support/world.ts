@@ -25,7 +25,7 @@ export type TestOptions = Partial<GroupOptions<string, number, null, string[]>>;
 export const TICK_MS = 50;
 
 /** With these options a snapshot compacts the log immediately. */
-export const NOTHING_TRAILS = { snapshotTrailing: 0 } as const;
+export const NOTHING_TRAILS = { snapshots: { trailing: 0 } } as const;
 
 /** One host with its disk and its events. */
 export interface Place {
@@ -99,7 +99,7 @@ export class World {
     address: string | undefined,
     disk: MemoryDisk,
     events: HostEvent[],
-    options: Pick<RaftHostOptions, "features" | "moved"> = {},
+    options: Pick<RaftHostOptions, "features" | "recovery"> = {},
   ): Promise<RaftHost> {
     const host = await RaftHost.start({
       ...options,
@@ -109,7 +109,7 @@ export class World {
       storage: disk.storage(),
       transport: this.network.transport(),
       clock: this.clock,
-      tickMs: TICK_MS,
+      tuning: { tickMs: TICK_MS },
     });
     recordEvents(host, events);
     return host;
@@ -164,7 +164,7 @@ export class World {
     absent: readonly TestGroup[],
     others: readonly TestGroup[],
   ): Promise<void> {
-    const isAbsent = (id: number) => absent.some(({ id: node }) => node === id);
+    const isAbsent = (id: number) => absent.some((member) => member.id === id);
     this.network.drop = ({ envelopes }) =>
       envelopes.some(({ message: { from, to, type } }) =>
         isAbsent(from) && !type.endsWith("VoteResponse") ||

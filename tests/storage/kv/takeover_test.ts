@@ -57,13 +57,20 @@ class Cluster {
       storage: new KvStorage({ open: () => Promise.resolve(engine) }),
       transport: this.#transport(own),
       clock: this.#world.clock,
-      tickMs: TICK_MS,
-      spreadLeaders: false,
+      tuning: { tickMs: TICK_MS, spreadLeaders: false },
     }));
     this.#hosts.push(host);
     const [members, machine] = [this.#members, new Journal()];
-    const options = { group: 1, id, members, machine, timeoutMs: 500 };
-    return await this.run(host.startGroup({ ...options, leaseReads: true }));
+    const options = {
+      group: 1,
+      id,
+      members,
+      machine,
+      limits: { timeoutMs: 500 },
+    };
+    return await this.run(
+      host.startGroup({ ...options, tuning: { leaseReads: true } }),
+    );
   }
 
   /** Runs the clock until the promise settles. */

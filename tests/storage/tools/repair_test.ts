@@ -471,7 +471,7 @@ describe("repair", () => {
       const only = await site.start("member", "orders", {
         id: 1,
         members: founders(1),
-        snapshotTrailing: 0,
+        snapshots: { trailing: 0 },
       });
       await fill(only.group, "key", 5);
       await only.group.snapshot();

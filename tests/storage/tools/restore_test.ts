@@ -286,7 +286,7 @@ describe("force-new-cluster", () => {
           await site.start(`${id}`, "orders", {
             id,
             members,
-            snapshotTrailing: 0,
+            snapshots: { trailing: 0 },
           }),
         );
       }
@@ -316,7 +316,7 @@ describe("force-new-cluster", () => {
         id: 4,
         address,
         members: [{ id: 4, address }],
-        snapshotTrailing: 0,
+        snapshots: { trailing: 0 },
       });
       assertEquals((await contents(alone.group)).size, 15);
       // This snapshot compacts the log. So the new member receives the snapshot

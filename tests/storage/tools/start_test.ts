@@ -17,7 +17,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { type MemberOptions, startMember } from "@balsa/raft/member";
+import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
 import { forceNewCluster, inspect, ToolError } from "@balsa/raft/tools";
 import type {
   KvAnswer,
@@ -36,7 +36,9 @@ import {
   withSite,
 } from "./support.ts";
 
-type Options = Partial<MemberOptions<KvCommand, KvResult, KvQuery, KvAnswer>>;
+type Options = Partial<
+  ServerMemberOptions<KvCommand, KvResult, KvQuery, KvAnswer>
+>;
 
 /** Starts member 4 of the deployment "orders-2" in the directory "data". */
 function start(site: Site, options: Options): Promise<KvGroup> {
@@ -47,8 +49,8 @@ function start(site: Site, options: Options): Promise<KvGroup> {
     deployment: "orders-2",
     machine: new KvMachine(),
     transport: site.network.transport(),
-    tickMs: 10,
-    timeoutMs: 20_000,
+    tuning: { tickMs: 10 },
+    limits: { timeoutMs: 20_000 },
     ...options,
   });
 }
@@ -83,7 +85,7 @@ async function makeBackup(site: Site): Promise<Options> {
   for await (const chunk of chunks()) parts.push(chunk);
   writeFileSync(site.path("backup"), Buffer.concat(parts));
   await site.stop(old);
-  return { restore: { file: site.path("backup") } };
+  return { recovery: { restore: { file: site.path("backup") } } };
 }
 
 /**
@@ -97,7 +99,7 @@ async function makeSurvivor(site: Site): Promise<Options> {
   await fill(one.group, "old", 3);
   await site.stop(two, one);
   const { incarnation } = await inspect(site.path("data"));
-  return { forceNewCluster: { incarnation } };
+  return { recovery: { forceNewCluster: { incarnation } } };
 }
 
 /** Returns the names of the site's files that begin with "data". */
@@ -231,14 +233,20 @@ describe("startMember() with restore", () => {
   it("writes nothing if another option is wrong", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
-      const { restore } = options;
+      const { restore } = { ...options.recovery };
       const wrong: readonly (readonly [object, string])[] = [
-        [{ electionTicks: "10" }, "electionTicks"],
+        [{ tuning: { electionTicks: "10" } }, "electionTicks"],
         [{ join: true }, "`join` is true"],
         [{ members: undefined }, "`members` does not contain member 4"],
-        [{ members: [{ id: 4, address: "" }] }, "a member's address"],
-        [{ forceNewCluster: { incarnation: "" } }, "`forceNewCluster` is set"],
-        [{ restore: { ...restore, files: 1 } }, 'there is no option "files"'],
+        [{ members: [{ id: 4, address: "" }] }, "members[0].address"],
+        [
+          { recovery: { restore, forceNewCluster: { incarnation: "" } } },
+          "`forceNewCluster` is set",
+        ],
+        [
+          { recovery: { restore: { ...restore, files: 1 } } },
+          'there is no option "files"',
+        ],
       ];
       for (const [more, message] of wrong) {
         const error = await assertRejects(
@@ -258,7 +266,10 @@ describe("startMember() with forceNewCluster", () => {
       assertEquals(await run(site, options, "new", 2), 5);
       const { deployment, incarnation } = await inspect(site.path("data"));
       assertEquals(deployment, "orders-2");
-      assertNotEquals(incarnation, options.forceNewCluster?.incarnation);
+      assertNotEquals(
+        incarnation,
+        options.recovery?.forceNewCluster?.incarnation,
+      );
       assertEquals(await run(site, options), 5);
       assertEquals((await inspect(site.path("data"))).incarnation, incarnation);
       assertEquals(dataNames(site).length, 2, "the old directory is kept once");
@@ -270,7 +281,7 @@ describe("startMember() with forceNewCluster", () => {
       const before = fingerprint(site.path("data"));
       const incarnation = "0".repeat(32);
       const error = await assertRejects(
-        () => start(site, { forceNewCluster: { incarnation } }),
+        () => start(site, { recovery: { forceNewCluster: { incarnation } } }),
         ToolError,
       );
       assertStringIncludes(error.message, `expected ${incarnation}`);

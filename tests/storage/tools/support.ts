@@ -94,14 +94,14 @@ export class Site {
       address,
       storage: new WalStorage({ directory: this.path(name) }),
       transport: this.network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     recordEvents(host, events);
     this.#running.add(host);
     const starting = host.startGroup({
       group: 1,
       machine: new KvMachine(),
-      timeoutMs: 20_000,
+      limits: { timeoutMs: 20_000 },
       ...group,
     });
     try {

@@ -7,7 +7,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { type GroupOptions, RaftHost } from "../../../mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { startNode } from "../../../src/member/start_node.ts";
+import { startMember } from "../../../src/member/start_member.ts";
 import {
   append,
   commands,
@@ -34,7 +34,7 @@ function hostOptions(disk: FakeFileSystem) {
     address: ADDRESS,
     storage: walOn(disk),
     transport: new MemoryNetwork().transport(),
-    tickMs: 10,
+    tuning: { tickMs: 10 },
   };
 }
 
@@ -46,7 +46,7 @@ function groupOptions(
     id: 1,
     members: [{ id: 1, address: ADDRESS }],
     machine: new Journal(),
-    timeoutMs: 60_000,
+    limits: { timeoutMs: 60_000 },
   };
 }
 
@@ -142,9 +142,10 @@ describe("A host whose log contains a damaged entry of one group", () => {
     assertEquals(await assertRejects(start, RaftError), damage);
   });
 
-  it("does not start with startNode()", async () => {
+  it("does not start with startMember()", async () => {
     const { disk, path } = await damagedDisk(1);
-    const start = () => startNode({ ...hostOptions(disk), ...groupOptions(1) });
+    const start = () =>
+      startMember({ ...hostOptions(disk), ...groupOptions(1) });
     const error = await assertRejects(start, RaftError);
     assertEquals([error.code, error.file], ["corrupt", path]);
   });

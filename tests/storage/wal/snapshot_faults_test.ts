@@ -341,7 +341,7 @@ describe("A destroyed group whose files cannot be removed", () => {
         address,
         storage: walOn(disk, { segmentBytes: 1 << 20 }),
         transport: new MemoryNetwork().transport(),
-        tickMs: 10,
+        tuning: { tickMs: 10 },
       });
     const start = (host: RaftHost, group: number) => {
       const members = [{ id: 1, address }];
@@ -387,7 +387,7 @@ describe("A destroyed group whose files cannot be removed", () => {
       address,
       storage: walOn(disk, { segmentBytes: 1 << 20 }),
       transport: new MemoryNetwork().transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const start = (group: number) => {
       const members = [{ id: 1, address }];
@@ -414,7 +414,7 @@ describe("A destroyed group whose files cannot be removed", () => {
         address,
         storage,
         transport: new MemoryNetwork().transport(),
-        tickMs: 10,
+        tuning: { tickMs: 10 },
       });
     const interrupted = walOn(disk, { segmentBytes: 1 << 20 });
     interrupted.destroyGroup = () => Promise.resolve();

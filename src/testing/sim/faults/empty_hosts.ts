@@ -136,7 +136,7 @@ export class EmptyHosts {
       storage: disk.open(process),
       transport: wiring.transport(id, process),
       clock: process,
-      tickMs: options.clock.tickMs,
+      tuning: { tickMs: options.clock.tickMs },
     });
     for (const { group } of groups) {
       const machine = workload.machine(new Map(), { group, node: id });

@@ -257,7 +257,8 @@ export class SimClients {
       return;
     }
     const counts = commands.map((command) => this.writes.sent(command));
-    const forward = !this.#random.chance(DIRECT_PERMILLE);
+    const forward = !this.#random.chance(DIRECT_PERMILLE) &&
+      member.config.forwardProposals !== false;
     const reply = await this.connections.call(
       member,
       "propose",
@@ -358,7 +359,11 @@ export class SimClients {
         "propose",
         (handle, signal) =>
           this.#sessionAt(client, handle, name)
-            .propose(command, { ...numbered, signal }),
+            .propose(command, {
+              ...numbered,
+              forward: target.config.forwardProposals !== false,
+              signal,
+            }),
       );
     let target = member;
     let mayBeThere = false;

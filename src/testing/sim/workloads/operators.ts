@@ -135,7 +135,7 @@ export class Operators {
         return this.#transfer(member);
       case "forgetLeader":
         marks.hit("leaderForgotten");
-        return member.handle?.forgetLeader();
+        return member.act((core) => core.forgetLeader());
       case "campaign":
         return member.act((core) => core.campaign());
       case "snapshot":
@@ -234,7 +234,8 @@ export class Operators {
       // Another change could come first. Together, they could cost the quorum.
       ...(this.#group.hasHurtMember() ? { expect: conf.version } : {}),
       force: this.#random.chance(FORCED_PERMILLE),
-      forward: !this.#details.chance(DIRECT_PERMILLE),
+      forward: !this.#details.chance(DIRECT_PERMILLE) &&
+        asked.config.forwardProposals !== false,
       leave,
       signal: this.#stopping.signal,
       timeoutMs,

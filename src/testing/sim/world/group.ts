@@ -418,6 +418,10 @@ export class SimGroup {
       node: member.id,
     });
     member.config = { ...options.core, ...flags };
+    // The clients apply `forwardProposals` to their calls.
+    const { forwardProposals: _, maxEntryBytes, maxPendingReads, ...tuning } =
+      member.config;
+    const { snapshotBytes, ...pending } = options.limits;
     const random = this.#random.fork("machine");
     member.machine = new WatchedMachine(machine, this, member, random);
     return {
@@ -425,15 +429,23 @@ export class SimGroup {
       id: member.id,
       ...(isFounder ? { members: founders } : { join: true }),
       machine: member.machine,
-      timeoutMs: options.clients.timeoutMs,
-      stateCheckMs: STATE_CHECK_MS,
-      recheck: this.states.recheckOf(member.id),
-      ...options.core,
-      ...flags,
-      leaseReads: leaseReads && flags?.checkQuorum !== false,
-      snapshotEntries: snapshots.everyCount || undefined,
-      snapshotTrailing: snapshots.trailingCount,
-      ...options.limits,
+      limits: {
+        timeoutMs: options.clients.timeoutMs,
+        maxEntryBytes,
+        maxPendingReads,
+        ...pending,
+      },
+      snapshots: {
+        entries: snapshots.everyCount || undefined,
+        bytes: snapshotBytes,
+        trailing: snapshots.trailingCount,
+      },
+      tuning: {
+        ...tuning,
+        leaseReads: leaseReads && flags?.checkQuorum !== false,
+        stateCheckMs: STATE_CHECK_MS,
+      },
+      recovery: { recheck: this.states.recheckOf(member.id) },
       sessions: this.sessions?.limits,
     };
   }

@@ -8,7 +8,8 @@ import type { GroupId, MemberId } from "../../../core/types.ts";
 import { isRaftError, messageOf } from "../../../contracts/errors.ts";
 import { MACHINE_LIMIT_MS } from "../../../host/member/shutdown.ts";
 import type { GroupOptions } from "../../../host/options.ts";
-import { RaftHost } from "../../../host/raft_host.ts";
+import { LocalHost, type RaftHost } from "../../../host/raft_host.ts";
+import { parseHostOptions } from "../../../host/settings.ts";
 import { MachineRunner } from "../../../rsm/machine_runner.ts";
 import { expectSettled } from "../workloads/connections.ts";
 import { SimDisk } from "./disk.ts";
@@ -333,15 +334,16 @@ export class SimHost {
     const { options, wiring } = this.#world;
     this.#listensAt = this.address;
     this.#isMoved = this.hasMoved;
-    const raft = await RaftHost.startWith({
+    const settings = parseHostOptions({
       deployment: "simulation",
       address: this.address,
-      moved: this.#isMoved,
+      recovery: { moved: this.#isMoved },
       storage: this.disk.open(process),
       transport: wiring.transport(this.id, process),
       clock: process,
-      tickMs: options.clock.tickMs,
-    }, {
+      tuning: { tickMs: options.clock.tickMs },
+    });
+    const raft = await LocalHost.start(settings, {}, {
       newNode: (group, nodeOptions, wake) => {
         const member = this.members.get(group);
         if (member === undefined) throw new Error(`Unknown group ${group}`);
@@ -383,7 +385,7 @@ export class SimHost {
       return;
     }
     if (process.isOver) return;
-    states.started(member, options.recheck);
+    states.started(member, options.recovery?.recheck);
     member.handle = handle;
     member.team.autopilots.run(member, handle);
     this.#watch(member, handle, process);

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { startNode } from "../../../../src/member/start_node.ts";
+import { startMember } from "../../../../src/member/start_member.ts";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import {
   storageCases,
@@ -117,12 +117,12 @@ export class Member {
    * stops the member.
    */
   async #serve(key: string, value: string | null): Promise<unknown> {
-    const group = await startNode({
+    const group = await startMember({
       deployment: "edge",
       address: "edge:1",
       storage: new KvStorage({ open: () => useDurableObjectKv(this.#storage) }),
       transport: new MemoryNetwork().transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
       group: 1,
       id: 1,
       members: [{ id: 1, address: "edge:1" }],

@@ -289,7 +289,7 @@ async function startWitness({ members: [first], network }: Trio) {
     address,
     storage: new MemoryStorage(),
     transport: network.transport(),
-    tickMs: 10,
+    tuning: { tickMs: 10 },
   });
   const machine = new KvMachine();
   const group = await host.startGroup({

@@ -82,7 +82,7 @@ class Server {
       address,
       storage,
       transport: network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const start = async (group: number, founders: Founders) => {
       const machine = new KvMachine();

@@ -156,7 +156,7 @@ describe("POST /members", () => {
       address,
       storage: new MemoryStorage(),
       transport: trio.network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const machine = new KvMachine();
     await host.startGroup({ group: 1, id: 4, join: true, machine });

@@ -107,7 +107,7 @@ describe("groups that clients create", () => {
       address,
       storage: new MemoryStorage(),
       transport: trio.network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const machine = new KvMachine();
     // This member knows the leader, but it has not installed the first snapshot.

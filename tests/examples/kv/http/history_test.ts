@@ -244,8 +244,8 @@ describe("a read before the history", () => {
         members: ["only:1"],
         storage,
         transport: network.transport(),
-        tickMs: 10,
-        snapshotTrailing: 0,
+        tuning: { tickMs: 10 },
+        snapshots: { trailing: 0 },
         machine,
       });
       const app = new KvApp({ timeoutMs: 20_000 });

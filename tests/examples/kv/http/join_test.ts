@@ -49,7 +49,7 @@ describe("POST /join", () => {
       address,
       storage: new MemoryStorage(),
       transport: trio.network.transport(),
-      tickMs: 10,
+      tuning: { tickMs: 10 },
     });
     const machine = new KvMachine();
     const options = { group: 1, id, join: true, machine };

@@ -1,0 +1,154 @@
+/**
+ * Starts a host and its only group with one call. This module imports no storage
+ * and no transport, so a bundle contains only those that the caller brings.
+ *
+ * @module
+ */
+import * as z from "zod";
+import type { MemberAddress } from "../core/types.ts";
+import type { StateMachine } from "../contracts/state_machine.ts";
+import { type OptionShape, parseOptions } from "../codec/options.ts";
+import { startReloadable } from "../host/hot_reload.ts";
+import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
+import type { RaftGroup } from "../host/raft_group.ts";
+import { LocalHost } from "../host/raft_host.ts";
+import {
+  type CheckedGroupOptions,
+  GROUP_ID,
+  GROUP_OPTIONS,
+  GROUP_RECOVERY,
+  GROUP_TUNING,
+  groupSettings,
+  HOST_OPTIONS,
+  HOST_RECOVERY,
+  HOST_TUNING,
+  type HostSettings,
+  MACHINE,
+  MEMBERS,
+  NAME,
+} from "../host/settings.ts";
+
+/**
+ * Options of {@linkcode startMember}: those of a host and those of a group.
+ *
+ * @typeParam C Commands of the machine
+ * @typeParam R Results of commands
+ * @typeParam Q Queries
+ * @typeParam A Answers to queries
+ */
+export interface MemberOptions<C, R, Q, A>
+  extends
+    Omit<RaftHostOptions, "deployment" | "recovery" | "tuning">,
+    Omit<
+      GroupOptions<C, R, Q, A>,
+      "group" | "members" | "recovery" | "tuning"
+    > {
+  /**
+   * Addresses (`host:port`) of the initial members of the group. The list is
+   * the same on every member. The first address is that of member 1, and so on.
+   * If this member joins a running group with `join`, omit the list and set
+   * `address` to this member's own address.
+   */
+  readonly members?: readonly (string | MemberAddress)[] | undefined;
+  /** Number of the group. It is the same on all its members. @default {1} */
+  readonly group?: number | undefined;
+  /**
+   * Name of the deployment. Members of other deployments are refused.
+   * @default {"balsa"}
+   */
+  readonly deployment?: string | undefined;
+  /** Timing, elections, replication and background work. */
+  readonly tuning?:
+    & RaftHostOptions["tuning"]
+    & GroupOptions<C, R, Q, A>["tuning"];
+  /** Options for a start after a move or an incident. */
+  readonly recovery?:
+    & RaftHostOptions["recovery"]
+    & GroupOptions<C, R, Q, A>["recovery"];
+}
+
+type AnyMemberOptions = MemberOptions<unknown, unknown, unknown, unknown>;
+
+/** The checked options of a member. */
+type MemberSettings = HostSettings & CheckedGroupOptions;
+
+export const MEMBER_RECOVERY: typeof HOST_RECOVERY & typeof GROUP_RECOVERY = {
+  ...HOST_RECOVERY,
+  ...GROUP_RECOVERY,
+};
+
+export const MEMBER_OPTIONS: OptionShape<
+  AnyMemberOptions,
+  MemberSettings & Pick<AnyMemberOptions, "machine">
+> = {
+  ...HOST_OPTIONS,
+  ...GROUP_OPTIONS,
+  machine: MACHINE,
+  members: z
+    .array(z.custom<string | MemberAddress>(), {
+      error: 'a list of "host:port"',
+    })
+    .transform((members) =>
+      members.map((member, at) =>
+        typeof member === "string" ? { id: at + 1, address: member } : member
+      )
+    )
+    .pipe(MEMBERS)
+    .optional(),
+  group: GROUP_ID.default(1),
+  deployment: NAME.default("balsa"),
+  tuning: z.strictObject({ ...HOST_TUNING, ...GROUP_TUNING }).prefault({}),
+  recovery: z.strictObject(MEMBER_RECOVERY).prefault({}),
+};
+
+const OPTIONS = z.strictObject(MEMBER_OPTIONS);
+
+/**
+ * Starts a member of a group with a storage and a transport of your choice.
+ * `startMember` of `@balsa/raft/member` has the same options, and also offers a
+ * write-ahead log and TCP as defaults.
+ *
+ * If the member has stored data, it continues from there. Resolves once the
+ * member takes part in the group. `group.ready` resolves once it has caught up.
+ * `group.stop()` also closes the transport and the storage.
+ *
+ * @throws {TypeError | RangeError} If an option is missing or wrong.
+ * @throws {RaftError} The same codes as `RaftHost.start` and
+ * `RaftHost.startGroup`.
+ */
+export async function startMember<C, R, Q = void, A = unknown>(
+  options: MemberOptions<C, R, Q, A>,
+): Promise<RaftGroup<C, R, Q, A>> {
+  const settings = parseOptions("Cannot start a member", OPTIONS, options, {
+    owner: 'startMember() of "@balsa/raft/member"',
+    names: ["directory", "tcp", "restore", "forceNewCluster"],
+  });
+  return await startWithParts(settings, options.machine);
+}
+
+/** Returns the option `address`, or else the member's entry in `members`. */
+export function addressIn(
+  { address, id, members }: Pick<MemberSettings, "address" | "id" | "members">,
+): string | undefined {
+  return address ?? members?.find((member) => member.id === id)?.address;
+}
+
+/** Starts a member whose options are checked and complete. */
+export function startWithParts<C, R, Q, A>(
+  options: MemberSettings,
+  machine: StateMachine<C, R, Q, A>,
+): Promise<RaftGroup<C, R, Q, A>> {
+  const hostSettings = { ...options, address: addressIn(options) };
+  // This comes first, so that contradicting options create no files.
+  const onlyGroup = groupSettings(options, hostSettings);
+  return startReloadable(hostSettings, async () => {
+    const host = await LocalHost.start(hostSettings, { onlyGroup });
+    try {
+      return await host.startWithSettings(onlyGroup, machine);
+    } catch (error) {
+      // Ignore a failure of `stop`. The caller must get the original error.
+      await host.stop().catch(() => {});
+      throw error;
+    }
+  });
+}
