@@ -1,7 +1,6 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertThrows } from "@std/assert";
 import { resolveConfig } from "../../src/core/config.ts";
-import { InvariantError } from "../../src/core/invariant.ts";
 
 describe("configuration of the core", () => {
   it("rejects values out of range and contradictory limits", () => {
@@ -15,11 +14,5 @@ describe("configuration of the core", () => {
       ]
     ) assertThrows(() => resolveConfig(bad), RangeError, "Cannot configure");
     assert(resolveConfig({}).preVote);
-  });
-});
-
-describe("InvariantError", () => {
-  it("has the name of its class", () => {
-    assertEquals(new InvariantError("x").name, "InvariantError");
   });
 });

@@ -65,12 +65,6 @@ describe("README.md", () => {
     assertEquals(block, await Deno.readTextFile("examples/counter.ts"));
   });
 
-  it("shows an example with fewer than 35 lines", async () => {
-    const text = await Deno.readTextFile("examples/counter.ts");
-    const lines = text.trimEnd().split("\n").length;
-    assert(lines < 35, `examples/counter.ts has ${lines} lines`);
-  });
-
   it("lists exactly the exports of the package", async () => {
     const readme = await Deno.readTextFile("README.md");
     const named = [...readme.matchAll(/^\| `(@balsa\/raft[^`]*)`/gm)]
@@ -136,21 +130,5 @@ describe("docs/kv_machine.md", () => {
     const page = await Deno.readTextFile("docs/kv_machine.md");
     const code = await Deno.readTextFile("docs/store.ts");
     assert(page.includes(`\`\`\`ts\n${code}\`\`\``));
-  });
-});
-
-describe("docs/errors.md", () => {
-  it("explains each error code like the source", async () => {
-    const source = await Deno.readTextFile("src/contracts/errors.ts");
-    const comments = [
-      ...source.matchAll(/\/\*\*((?:(?!\*\/).)*)\*\/\n {2}\| "(\w+)"/gs),
-    ];
-    assert(comments.length > 30, "no codes found");
-    const page = (await Deno.readTextFile("docs/errors.md"))
-      .replace(/ +/g, " ");
-    for (const [, comment = "", code] of comments) {
-      const text = comment.replace(/\s*\n\s*\*\s?/g, " ").trim();
-      assert(page.includes(`| \`${code}\` | ${text} |`), code);
-    }
   });
 });

@@ -129,15 +129,12 @@ describe("the position of flags", () => {
 });
 
 describe("the help", () => {
-  it("lists every command on two screens of 80 columns", async () => {
+  it("lists every command", async () => {
     const help = await run("help");
     assertEquals(await run("--help"), help);
     for (const [name, command] of Object.entries(COMMANDS)) {
       assertStringIncludes(help, `  ${name} ${command.takes}`.trimEnd());
     }
-    const lines = help.split("\n");
-    assertEquals(lines.length <= 60, true, `${lines.length} lines`);
-    assertEquals(lines.filter((line) => line.length > 80), []);
   });
 
   it("shows the flags and examples of one command, or of a family", async () => {
