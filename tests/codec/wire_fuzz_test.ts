@@ -5,8 +5,9 @@ import { isRaftError } from "../../src/contracts/errors.ts";
 import { decodeFrame, encodeFrame } from "../../src/codec/wire.ts";
 import { damagedFrame, usedBytes } from "./wire_fuzz.ts";
 import { drawFrom } from "../support/random.ts";
+import { scaled } from "../support/effort.ts";
 
-const FRAMES = 20_000;
+const FRAMES = scaled(20_000);
 const MAX_GROWTH_BYTES = 256 << 20;
 
 it("decodeFrame() returns messages or a typed error for 20 000 damaged frames, with limited memory", () => {
@@ -30,6 +31,6 @@ it("decodeFrame() returns messages or a typed error for 20 000 damaged frames, w
   assert(growth < MAX_GROWTH_BYTES, `the memory grew by ${growth} bytes`);
   // Check that enough damaged frames led to each of the three outcomes.
   assert(counts.taken > 200, JSON.stringify(counts));
-  assert(counts.malformedFrame > 10_000, JSON.stringify(counts));
+  assert(counts.malformedFrame > FRAMES / 2, JSON.stringify(counts));
   assert(counts.frameTooLarge > 200, JSON.stringify(counts));
 });

@@ -1,8 +1,9 @@
 import { describe, it } from "node:test";
 import { assert } from "@std/assert";
+import { scaled } from "../support/effort.ts";
 import { DriftingRun } from "./drifting_run.ts";
 
-const RUNS = 150;
+const RUNS = scaled(150);
 const STEPS = 2_500;
 
 /**

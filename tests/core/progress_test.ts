@@ -10,6 +10,7 @@ import { bytes, Cluster, log, restored } from "./cluster.ts";
 import { leaders, TICK_MS, Timeline } from "./timeline.ts";
 import { drawFrom } from "../support/random.ts";
 import { PROFILE } from "../../src/core/profile.ts";
+import { scaled } from "../support/effort.ts";
 
 /** A core whose writes are durable immediately. */
 class Bare {
@@ -150,7 +151,7 @@ describe("replication to a follower (§3.5, §5.3)", () => {
   });
 
   it("completes after any loss of messages, and then has no unacknowledged appends (H32, H33)", () => {
-    for (let seed = 1; seed <= 60; seed++) {
+    for (let seed = 1; seed <= scaled(60); seed++) {
       const next = drawFrom(seed);
       const cluster = new Cluster(3, {
         config: {

@@ -167,7 +167,7 @@ export function sampleFrames(): readonly (readonly Envelope[])[] {
     relay: RELAYS[at],
     message,
   }));
-  const data = Uint8Array.from({ length: 3_000_000 }, (_, at) => at * 31);
+  const data = new Uint8Array(3_000_000).map((_, at) => at * 31);
   return [...alone, together, relayed, [appendOf(8, data)]];
 }
 
@@ -187,7 +187,7 @@ export function sampleSnapshot(): {
   readonly transfer: SnapshotTransfer;
   readonly bytes: Uint8Array;
 } {
-  const bytes = Uint8Array.from({ length: 2_500_000 }, (_, at) => at * 7);
+  const bytes = new Uint8Array(2_500_000).map((_, at) => at * 7);
   const transfer = {
     group: 3,
     from: 4,

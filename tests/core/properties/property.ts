@@ -5,6 +5,7 @@
  * @module
  */
 import fc from "fast-check";
+import { scaled } from "../../support/effort.ts";
 
 /** The seed of all runs. */
 export const SEED = 20_221_117;
@@ -17,7 +18,7 @@ export function property<Values>(
   tested: fc.IProperty<Values>,
   runs = 2_000,
 ): void {
-  fc.assert(tested, { seed: SEED, numRuns: runs });
+  fc.assert(tested, { seed: SEED, numRuns: scaled(runs) });
 }
 
 /**

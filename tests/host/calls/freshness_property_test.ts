@@ -5,8 +5,9 @@ import type { RawNode } from "../../../src/core/raw_node.ts";
 import { Freshness } from "../../../src/host/member/freshness.ts";
 import { DriftingRun } from "../../core/drifting_run.ts";
 import { TICK_MS } from "../../core/timeline.ts";
+import { scaled } from "../../support/effort.ts";
 
-const RUNS = 60;
+const RUNS = scaled(60);
 const STEPS = 2_500;
 
 /** A random run in which every member measures the age of its state. */

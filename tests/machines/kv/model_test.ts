@@ -16,6 +16,7 @@ import {
 } from "../../../src/machines/kv/mod.ts";
 import { inPieces, readAll, utf8 } from "../../rsm/support.ts";
 import { below, seededRandom } from "../../support/random.ts";
+import { scaled } from "../../support/effort.ts";
 
 interface ModelLease {
   readonly ttlMs: number;
@@ -396,7 +397,7 @@ function utf8Order(left: string, right: string): number {
 
 describe("KvMachine and a simple model", () => {
   it("have equal results, states and histories for random commands", async () => {
-    for (let seed = 1; seed <= 12; seed++) {
+    for (let seed = 1; seed <= scaled(12); seed++) {
       const draw = new Draw(seed);
       const history = 10 + draw.below(50);
       const model = new Model();

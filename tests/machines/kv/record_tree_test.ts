@@ -10,6 +10,7 @@ import { toSortKey } from "../../../src/machines/kv/key_order.ts";
 import { RecordTree } from "../../../src/machines/kv/record_tree.ts";
 import type { KeyData, StoredValue } from "../../../src/machines/kv/records.ts";
 import { below, seededRandom } from "../../support/random.ts";
+import { scaled } from "../../support/effort.ts";
 
 type Item = KeyData & { readonly value: Uint8Array };
 
@@ -155,7 +156,7 @@ function compareWithNaive(plan: KeyPlan, seed: number): void {
 describe("RecordTree", () => {
   for (const plan of plans) {
     it(`agrees with a sorted list for ${plan.name}`, () => {
-      for (let seed = 1; seed <= 3; seed++) {
+      for (let seed = 1; seed <= scaled(3); seed++) {
         compareWithNaive(plan, seed);
       }
     });

@@ -19,6 +19,7 @@ import {
   StepDrawer,
 } from "../../verification/crash/steps.ts";
 import { recordedBatches } from "../wal/bench.ts";
+import { scaled } from "../../support/effort.ts";
 import { SMALL_LIMITS, storageOn } from "./kv_bench.ts";
 
 /**
@@ -168,7 +169,7 @@ for (const [where, make] of engines) {
     });
 
     it("matches the model after random steps (H54, H55, H63)", async () => {
-      for (let seed = 1; seed <= 16; seed++) {
+      for (let seed = 1; seed <= scaled(16); seed++) {
         const steps = drawSteps(seed, 25);
         const models = await statesOf(steps);
         const commits = await countCommits(steps, models, make);

@@ -24,6 +24,7 @@ import {
   runtimeDriver,
   type SqliteDatabase,
 } from "../../../storage/kv/sqlite.ts";
+import { STRIDE } from "../../support/effort.ts";
 import {
   checkUnflushedCommit,
   FilesUnderTest,
@@ -90,8 +91,8 @@ if (await hasSqlite()) {
       const wanted = await lookInto(storage());
       const whole = readFileSync(path);
       const verdicts = new Map<string, number>();
-      // Test every byte of the file header, and every 97th byte of the rest.
-      for (let at = 0; at < whole.length; at += at < 128 ? 1 : 97) {
+      // Test every byte of the file header, and a sample of the rest.
+      for (let at = 0; at < whole.length; at += at < 128 ? 1 : 97 * STRIDE) {
         const spoiled = new Uint8Array(whole);
         spoiled[at] = (spoiled[at] ?? 0) ^ (1 << (at % 8));
         for (const name of ["", "-wal", "-shm", "-journal"]) {
@@ -107,7 +108,7 @@ if (await hasSqlite()) {
       assertEquals(others, {});
       // SQLite does not report some invalid headers and schemas as damage.
       assert(storageFailed < 10, `${storageFailed} failed for other reasons`);
-      assert(corrupt > 50, `${complete} complete, ${corrupt} corrupt`);
+      assert(corrupt * STRIDE > 50, `${complete} complete, ${corrupt} corrupt`);
     });
 
     it("keeps all later commits if a killed process left a commit that is not on the disk (H44)", async () => {

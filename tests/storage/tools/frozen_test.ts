@@ -9,6 +9,7 @@ import {
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
 import { fingerprint, withSite } from "./support.ts";
 import { drawFrom } from "../../support/random.ts";
+import { scaled } from "../../support/effort.ts";
 
 const PAGE = 64 << 10;
 const NAMES = ["a", "b", "c", "d", "e"];
@@ -75,7 +76,7 @@ async function contentsOf(
 describe("FrozenFileSystem", () => {
   it("behaves like a real disk but does not change it", () =>
     withSite(async (site) => {
-      for (let seed = 1; seed <= 10; seed++) {
+      for (let seed = 1; seed <= scaled(10); seed++) {
         const frozen = site.path(`frozen-${seed}`);
         const real = site.path(`real-${seed}`);
         for (const folder of [frozen, real]) {

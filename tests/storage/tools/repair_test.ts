@@ -29,6 +29,7 @@ import {
 } from "../../../src/codec/host_records.ts";
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
 import { breathe } from "../wal/steps.ts";
+import { STRIDE } from "../../support/effort.ts";
 import {
   CONF,
   ENTRY_COUNT,
@@ -152,7 +153,7 @@ describe("verify", () => {
       const middle = await closedLog(directory);
       const bytes = readFileSync(middle);
       const end = bytes.findLastIndex((byte) => byte !== 0);
-      for (let offset = 0; offset <= end; offset += 97) {
+      for (let offset = 0; offset <= end; offset += 97 * STRIDE) {
         flip(middle, offset);
         const { problems } = await verify(directory);
         const damage = problems.filter(({ type }) => type === "damage");

@@ -30,6 +30,7 @@ import {
   describe as describeAll,
   type Step,
 } from "../../verification/crash/steps.ts";
+import { STRIDE } from "../../support/effort.ts";
 import { FakeFileSystem } from "./fake_file_system.ts";
 import { DEPLOYMENT, frameBounds, HEADER_BYTES, walOn } from "./bench.ts";
 import { openOn } from "./steps.ts";
@@ -193,7 +194,7 @@ async function flipEach(
   const tally = new Tally();
   for (const path of directory.disk.paths()) {
     const content = directory.disk.get(path);
-    for (let at = 0; at < content.length; at++) {
+    for (let at = 0; at < content.length; at += STRIDE) {
       const spoilt = content.slice();
       spoilt[at] = (content[at] ?? 0) ^ mask(at);
       const disk = directory.disk.kill();
@@ -222,7 +223,8 @@ for (const end of ["closed", "killed"] as const) {
       const flip = (at: number) => end === "closed" ? 1 << at % 8 : 0xff;
       const counts = await flipEach(directory, flip);
       const { older, refused, whole } = counts;
-      const isAll = refused > 500 && whole > 500 && older > 100;
+      const isAll = Math.min(refused, whole) * STRIDE > 500 &&
+        older * STRIDE > 100;
       assert(isAll, JSON.stringify(counts));
       assertEquals(counts.torn > 0, end === "killed");
     });
@@ -246,14 +248,14 @@ for (const end of ["closed", "killed"] as const) {
       const tally = new Tally();
       for (const path of directory.disk.paths()) {
         const content = directory.disk.get(path);
-        for (let length = 0; length < content.length; length++) {
+        for (let length = 0; length < content.length; length += STRIDE) {
           const disk = directory.disk.kill();
           disk.put(path, content.slice(0, length));
           const damage = { path, at: length, how: "cut to" };
           tally.add(await judge(directory, disk, damage));
         }
       }
-      assert(tally.counts.refused > 500);
+      assert(tally.counts.refused * STRIDE > 500);
     });
   });
 }

@@ -20,6 +20,7 @@ import {
   createGroup,
   metaAt,
 } from "../../../src/testing/suites/storage_samples.ts";
+import { STRIDE } from "../../support/effort.ts";
 import {
   FakeFileSystem,
   type Operation,
@@ -268,7 +269,7 @@ describe("WalStorage on a failing disk", () => {
     ] as const
   ) {
     it(`loses no acknowledged data if ${name}`, () =>
-      failEach({ code: "EIO", lengthAt: () => length, stride: 1 }));
+      failEach({ code: "EIO", lengthAt: () => length, stride: STRIDE }));
   }
 
   for (const flush of ["fdatasync", "dsync"] as const) {

@@ -1,9 +1,8 @@
 /**
  * Fuzz test of connections with a shared secret (H130-H132, H136). Each
  * attacker damages one frame: its proof, its record with the hello, or its
- * record with a message. `BALSA_FUZZ_COUNT` sets the number of attackers.
+ * record with a message.
  */
-import process from "node:process";
 import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Host } from "../../../src/testing/suites/transport_host.ts";
@@ -16,8 +15,9 @@ import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
 import type { Draw } from "../../support/random.ts";
 import { drawFrom } from "../../support/random.ts";
+import { scaled } from "../../support/effort.ts";
 
-const ATTACKERS = Number(process.env["BALSA_FUZZ_COUNT"] ?? 3_000);
+const ATTACKERS = scaled(3_000);
 const PARALLEL = 20;
 /**
  * Deno frees the buffers of closed connections late, up to 250 MiB at once. The

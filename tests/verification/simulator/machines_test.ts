@@ -24,12 +24,8 @@ import {
   RegisterMachine,
   registerWorkload,
 } from "../../../src/testing/sim/workloads/register_workload.ts";
-import {
-  Adder,
-  type AdderHistory,
-  adding,
-} from "../../verification/simulator/adder.ts";
-import { findFailure } from "../../verification/simulator/bench.ts";
+import { Adder, type AdderHistory, adding } from "./adder.ts";
+import { findFailure } from "./bench.ts";
 
 /** Options for runs with restarts, restored snapshots and sent snapshots. */
 const BUSY: SimOverrides = {

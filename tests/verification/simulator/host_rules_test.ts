@@ -4,8 +4,8 @@ import { LocalGroup } from "../../../src/host/local_group.ts";
 import { Tombstones } from "../../../src/host/tombstones.ts";
 import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
 import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
-import { findFailure } from "../../verification/simulator/bench.ts";
-import { replace } from "../../verification/simulator/bugs.ts";
+import { findFailure } from "./bench.ts";
+import { replace } from "./bugs.ts";
 
 /**
  * Operators that use the public API. The only faults are pauses and isolated

@@ -28,14 +28,8 @@ import {
   SessionChecks,
   SessionModel,
 } from "../../../src/testing/sim/checks/session_checks.ts";
-import {
-  type AdderHistory,
-  adding,
-} from "../../verification/simulator/adder.ts";
-import {
-  assertViolation,
-  reachMarks,
-} from "../../verification/simulator/bench.ts";
+import { type AdderHistory, adding } from "./adder.ts";
+import { assertViolation, reachMarks } from "./bench.ts";
 
 const OPTIONS: SessionOptions = {
   clientPermille: 1000,

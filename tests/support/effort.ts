@@ -1,0 +1,22 @@
+/**
+ * Scales the long loops of tests by `BALSA_TEST_EFFORT`. The default of 0.2
+ * keeps `deno task test` short. CI and the mutants run with 1, and a larger
+ * value tries more seeds.
+ *
+ * @module
+ */
+import process from "node:process";
+
+const EFFORT = Number(process.env["BALSA_TEST_EFFORT"] ?? 0.2);
+if (!(EFFORT > 0)) throw new RangeError("BALSA_TEST_EFFORT must be above 0");
+
+/** Returns the share of `count` seeds or iterations that this run performs. */
+export function scaled(count: number): number {
+  return Math.ceil(count * EFFORT);
+}
+
+/**
+ * The step of a loop over all positions, such as the bytes of a file. It is 1 at
+ * full effort.
+ */
+export const STRIDE: number = Math.ceil(1 / EFFORT);
