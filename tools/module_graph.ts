@@ -131,35 +131,6 @@ export function loadedBy(graph: ModuleGraph, entry: string): Set<string> {
   return loaded;
 }
 
-/**
- * Built-in modules without I/O. All other built-in modules access something
- * outside of the process.
- */
-const computingModules: readonly string[] = [
-  "node:assert",
-  "node:buffer",
-  "node:path",
-  "node:path/posix",
-  "node:test",
-  "node:timers",
-  "node:util",
-  "node:zlib",
-];
-
-/**
- * Returns true if a test uses files, sockets, processes or other I/O, which can
- * differ between runtimes. Such a test imports a `node:` module, directly or
- * through a helper or an example. Imports by the library do not count, because
- * the test may replace the I/O of the library by a model.
- */
-export function reachesOut(graph: ModuleGraph, test: string): boolean {
-  const loaded = loadedBy(graph, test);
-  return graph.imports.some(({ from, to, isTypeOnly }) =>
-    /^(?:tests|examples)\//.test(from) && loaded.has(from) && !isTypeOnly &&
-    to.startsWith("node:") && !computingModules.includes(to)
-  );
-}
-
 async function* walk(folder: string): AsyncIterable<string> {
   for await (const entry of Deno.readDir(folder)) {
     const path = `${folder}/${entry.name}`;

@@ -1,11 +1,32 @@
 /**
- * Builds programs for other runtimes. The caller must run on Deno in the root of
- * the repository.
+ * Builds programs for other runtimes. The caller must run in the root of the
+ * repository.
  *
  * @module
  */
 import { spawnSync } from "node:child_process";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
+import { basename, dirname, join, resolve } from "node:path";
 import process from "node:process";
+
+/** Everything that a bundled program may import, apart from its own folder. */
+const SOURCES: readonly string[] = [
+  "deno.json",
+  "deno.lock",
+  "mod.ts",
+  "src",
+  "storage",
+  "transports",
+];
 
 /**
  * Returns the path of the Bun executable. If npx started Bun, killing npx would
@@ -18,7 +39,51 @@ export function findBun(): string {
 
 /** Runs `deno bundle` with these arguments. */
 export function bundle(...args: readonly string[]): void {
-  run(process.execPath, ["bundle", "--quiet", "--platform=deno", ...args]);
+  const words = ["bundle", "--quiet", "--platform=deno", ...args];
+  if ("Deno" in globalThis) run(process.execPath, words);
+  else if (spawnSync("deno", ["--version"]).status === 0) run("deno", words);
+  else run("npx", ["-y", "deno@2.9.6", ...words]);
+}
+
+/**
+ * Returns the absolute path of a program's bundle, which runs on every runtime
+ * and starts faster than the sources. All test processes share the bundle until
+ * a source file changes.
+ */
+export function bundleOf(source: string): string {
+  const versions = resolve("dist/programs", source);
+  const version = `${lastChangeMs([...SOURCES, dirname(source)])}`;
+  const file = join(versions, version, `${basename(source, ".ts")}.js`);
+  if (existsSync(file)) return file;
+  mkdirSync(versions, { recursive: true });
+  const temporary = mkdtempSync(`${versions}-`);
+  try {
+    writeFileSync(join(temporary, "package.json"), `{ "type": "module" }\n`);
+    // With code splitting, a command loads only the parts that it needs.
+    bundle("--code-splitting", `--outdir=${temporary}`, source);
+    renameSync(temporary, dirname(file));
+  } catch (error) {
+    rmSync(temporary, { recursive: true });
+    // The rename fails if another process has built the same bundle meanwhile.
+    if (!existsSync(file)) throw error;
+  }
+  for (const old of readdirSync(versions).filter((name) => name !== version)) {
+    rmSync(join(versions, old), { recursive: true, force: true });
+  }
+  return file;
+}
+
+/** Returns the latest modification time at or below the paths. */
+function lastChangeMs(paths: readonly string[]): number {
+  const times = paths.map((path) => {
+    const info = statSync(path);
+    const children = info.isDirectory() ? readdirSync(path) : [];
+    return Math.max(
+      Math.floor(info.mtimeMs),
+      lastChangeMs(children.map((name) => join(path, name))),
+    );
+  });
+  return Math.max(0, ...times);
 }
 
 /** Compiles a bundle into an executable, like `deno task build:bun`. */

@@ -1,1 +1,2 @@
-import "@std/assert";
+/** Loads `@std/assert`, to probe JSR and to bundle the package for Bun. */
+export * from "@std/assert";

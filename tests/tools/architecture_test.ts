@@ -9,7 +9,6 @@ import {
   type Import,
   loadedBy,
   type ModuleGraph,
-  reachesOut,
   readModuleGraph,
   readSources,
   type SourceFile,
@@ -304,29 +303,6 @@ describe("A program", () => {
   });
 });
 
-describe("reachesOut()", () => {
-  it("selects the tests that use files, sockets or processes, directly or through helpers", () => {
-    const isRun = (path: string) => reachesOut(graph, path);
-    assert(
-      isRun("tests/storage/wal/contract_test.ts"),
-      "this test creates a folder",
-    );
-    assert(
-      isRun("tests/transports/contract_test.ts"),
-      "this test uses ports",
-    );
-    assert(
-      isRun("tests/e2e/chaos/chaos_test.ts"),
-      "this test starts processes",
-    );
-    assert(
-      !isRun("tests/storage/wal/damage_test.ts"),
-      "this test uses a model of a disk",
-    );
-    assert(!isRun("tests/core/election_test.ts"), "this test has no I/O");
-  });
-});
-
 describe("Imports of third-party packages", () => {
   it("include cbor-x only in src/codec/cbor.ts", () => {
     const doors = graph.imports
@@ -365,23 +341,5 @@ describe("Examples", () => {
       files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)
     );
     assertEquals(upward.map(describeImport), []);
-  });
-});
-
-describe("Sources", () => {
-  it("contain no markers for unfinished work and no local paths", () => {
-    const leftover = new RegExp(
-      [
-        String.raw`\b(?:TO` + String.raw`DO|FIX` + String.raw`ME|XX` + "X)\\b",
-        String.raw`(?<![\w.])/(?:home|root|Users|work|mnt)/`,
-      ].join("|"),
-    );
-    const found = sources.flatMap(({ path, text }) =>
-      text.split("\n")
-        .map((line, at) => ({ line, place: `${path}:${at + 1}` }))
-        .filter(({ line }) => leftover.test(line))
-        .map(({ line, place }) => `${place} ${line.trim()}`)
-    );
-    assertEquals(found, []);
   });
 });

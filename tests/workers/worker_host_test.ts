@@ -1,6 +1,6 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import process from "node:process";
 import { after, before, describe, it } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -14,19 +14,19 @@ import { WorkerHost } from "../../src/workers/mod.ts";
 import type { WorkerThread } from "../../src/workers/threads.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
+import { bundleOf } from "../../tools/programs.ts";
 import { freeAddress } from "../support/ports.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
 
 type Machines = typeof machines;
 
-const entry = process.env["BALSA_TEST_WORKER"];
-const file = entry === undefined
-  ? new URL("./journal_worker.ts", import.meta.url)
-  : pathToFileURL(resolve(entry));
+const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
+const file = isNode
+  ? pathToFileURL(bundleOf("tests/workers/journal_worker.ts"))
+  : new URL("./journal_worker.ts", import.meta.url);
 
 function newWorker(from: URL = file): WorkerThread {
-  const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
   return isNode ? new NodeWorker(from) : new Worker(from, { type: "module" });
 }
 

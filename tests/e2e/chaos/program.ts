@@ -3,11 +3,17 @@
  *
  * @module
  */
-import { existsSync, mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
-import { bundle, compile, findBun, run } from "../../../tools/programs.ts";
+import {
+  bundle,
+  bundleOf,
+  compile,
+  findBun,
+  run,
+} from "../../../tools/programs.ts";
 
 /**
  * How the server runs: from source on Deno, as a bundle on Bun or Node, or
@@ -61,22 +67,9 @@ export function buildRelease(form: Form, commit: string): Program {
   return buildProgram(form, root);
 }
 
-/**
- * Returns the program on the current runtime: the bundle in `BALSA_KV_ENTRY`,
- * or on Deno the source if there is no bundle. `BALSA_KV_EXEC` selects another
- * executable than the current one.
- *
- * @throws {Error} If the bundle does not exist on Node or Bun.
- */
+/** Returns the program on the current runtime. */
 export function ownProgram(): Program {
-  const entry = process.env["BALSA_KV_ENTRY"];
-  const executable = process.env["BALSA_KV_EXEC"] ?? process.execPath;
-  const bundle = entry !== undefined && existsSync(entry) ? entry : undefined;
-  if ("Deno" in globalThis) {
-    return { executable, args: ["run", "-A", bundle ?? SOURCE] };
-  }
-  if (bundle !== undefined) return { executable, args: [bundle] };
-  throw new Error(
-    `Cannot start the server: BALSA_KV_ENTRY is ${entry}, expected the path of the server's bundle`,
-  );
+  const entry = bundleOf(SOURCE);
+  const args = "Deno" in globalThis ? ["run", "-A", entry] : [entry];
+  return { executable: process.execPath, args };
 }

@@ -2,8 +2,8 @@
  * Runs the commands of docs/operations.md on real members, and compares their
  * output with the output on the page. operator.sh has the shell functions.
  *
- * `BALSA_UPDATE=1 deno task test:deno operations_document` writes the real
- * output into the page where it differs.
+ * `BALSA_UPDATE=1 deno task test tests/e2e/docs/operations_test.ts` writes the
+ * real output into the page where it differs.
  */
 import { after, before, describe, it } from "node:test";
 import { assertEquals, fail } from "@std/assert";

@@ -1,0 +1,42 @@
+/**
+ * Writes the tables of `docs/errors.md` from the comments of `RaftErrorCode`.
+ * Each `//` comment in the type starts the next table. With `--check`, writes
+ * nothing and fails if the page is out of date.
+ *
+ * @module
+ */
+import { spawnSync } from "node:child_process";
+
+const PAGE = "docs/errors.md";
+const SOURCE = "src/contracts/errors.ts";
+
+function tableOf(section: string): string {
+  const rows = [...section.matchAll(/\/\*\*(.*?)\*\/\s*\| "(\w+)"/gs)].map(
+    ([, comment = "", code]) =>
+      `| \`${code}\` | ${comment.replace(/\s*\n\s*\*\s?/g, " ").trim()} |\n`,
+  );
+  return `| \`code\` | meaning, and what to do |\n| - | - |\n${rows.join("")}`;
+}
+
+const [, union = ""] =
+  /type RaftErrorCode =(.*?";)$/ms.exec(Deno.readTextFileSync(SOURCE)) ?? [];
+const tables = union.split(/(?:^ *\/\/ .*\n)+/m).slice(1).map(tableOf);
+const page = Deno.readTextFileSync(PAGE);
+const oldTables = /^\| `code` .*\n(?:\|.*\n)+/gm;
+if (page.match(oldTables)?.length !== tables.length) {
+  throw new Error(`Cannot write ${PAGE}: it needs ${tables.length} tables`);
+}
+const { stdout: wanted, status } = spawnSync(
+  Deno.execPath(),
+  ["fmt", "--ext=md", "-"],
+  {
+    input: page.replace(oldTables, () => tables.shift() ?? ""),
+    encoding: "utf8",
+  },
+);
+if (status !== 0) throw new Error(`Cannot format ${PAGE}`);
+if (!Deno.args.includes("--check")) {
+  Deno.writeTextFileSync(PAGE, wanted);
+} else if (wanted !== page) {
+  throw new Error(`${PAGE} is out of date: run \`deno task doc:errors\``);
+}

@@ -1,0 +1,56 @@
+/**
+ * Fills `node_modules`, so that `bun test FILE` resolves the same imports as
+ * Deno. Everything in it is derived from `deno.json` and `deno.lock`. Deno
+ * itself ignores the folder.
+ *
+ * @module
+ */
+import {
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import process from "node:process";
+import { chooseConfig } from "./choose_config.ts";
+import { bundle, run } from "./programs.ts";
+
+interface Manifest {
+  readonly name: string;
+  readonly exports?: string | Readonly<Record<string, string>>;
+  readonly workspace?: readonly string[];
+}
+
+/** The caller must run on Deno in the root of the repository. */
+export function setUpBun(): void {
+  const config = `--config=${chooseConfig()}`;
+  run(process.execPath, ["install", "--node-modules-dir=auto", config]);
+  // Deno does not install packages from JSR into node_modules.
+  const assert = "node_modules/@std/assert/index.js";
+  bundle(config, `--output=${assert}`, "tools/std_assert_probe.ts");
+  linkPackage(".");
+}
+
+/** Makes a package and the members of its workspace importable by name. */
+function linkPackage(source: string): void {
+  const { name, exports = {}, workspace = [] }: Manifest = JSON.parse(
+    readFileSync(join(source, "deno.json"), "utf8"),
+  );
+  const entries = typeof exports === "string" ? { ".": exports } : exports;
+  const folder = join("node_modules", name);
+  rmSync(folder, { recursive: true, force: true });
+  // Each entry point gets a link, because a link to the whole repository would
+  // make node_modules contain itself.
+  mkdirSync(folder, { recursive: true });
+  for (const path of new Set(Object.values(entries))) {
+    mkdirSync(dirname(join(folder, path)), { recursive: true });
+    symlinkSync(resolve(source, path), join(folder, path));
+  }
+  const manifest = { name, type: "module", exports: entries };
+  writeFileSync(join(folder, "package.json"), JSON.stringify(manifest));
+  for (const member of workspace) linkPackage(member);
+}
+
+if (import.meta.main) setUpBun();
