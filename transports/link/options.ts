@@ -27,10 +27,10 @@ export interface LinkOptions {
   /**
    * Maximum number of bytes that wait for one peer, including the current
    * write. If a frame would exceed this limit, `send` returns `false`, unless
-   * nothing else waits. While the peer is disconnected, the transport instead
-   * drops the oldest frames. If a connection is
-   * stalled, heartbeats and small frames use a second connection, which has its
-   * own limit of 1 MiB. Must be at least `maxFrameBytes`. Default 32 MiB.
+   * nothing else waits. While the peer is known to be unreachable, the transport
+   * instead drops the oldest frames. If a connection is stalled, heartbeats and
+   * small frames use a second connection, which has its own limit of 1 MiB. Must
+   * be at least `maxFrameBytes`. Default 32 MiB.
    */
   readonly maxQueueBytes?: number | undefined;
   /**

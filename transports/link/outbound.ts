@@ -310,7 +310,8 @@ export class OutboundLink {
     this.#want();
     const isFull = this.#waiting.length >= MAX_FIRST_FRAMES ||
       this.#waitingBytes + bytes > this.#maxQueueBytes;
-    if (this.#isUntried && isFull) return false;
+    // Frames for a peer that is known to be down may be dropped unnoticed.
+    if (this.#isUntried ? isFull : hasOrdered(envelopes)) return false;
     // An empty frame only asks for a connection, so it must not replace another
     // frame.
     if (envelopes.length > 0 || this.#waiting.length === 0) {
@@ -579,5 +580,9 @@ export class OutboundLink {
 /** Returns true if a frame need not wait for a stalled connection. */
 function mayOvertake(envelopes: readonly Envelope[]): boolean {
   return envelopesBytes(envelopes) <= MAX_OVERTAKING_BYTES &&
-    !envelopes.some(({ isOrdered }) => isOrdered);
+    !hasOrdered(envelopes);
+}
+
+function hasOrdered(envelopes: readonly Envelope[]): boolean {
+  return envelopes.some(({ isOrdered }) => isOrdered === true);
 }

@@ -308,8 +308,8 @@ export class Proposals<R> {
   }
 
   /** Called when the connection to another member was lost. */
-  peerLost(node: MemberId, now: number, hasEnded: boolean): void {
-    this.#forwarded.peerLost(node, now, hasEnded);
+  peerLost(peer: MemberId, now: number, hasEnded: boolean): void {
+    this.#forwarded.peerLost(peer, now, hasEnded);
     this.expire(now);
   }
 
@@ -445,7 +445,7 @@ export class Proposals<R> {
           this.#unstored.push(proposal);
           this.#uncommitted.push(proposal);
         }
-        // Only a snapshot can have passed the index of an unknown entry.
+        // The member has skipped this entry, usually by installing a snapshot.
         if (index <= this.#appliedIndex) {
           this.#lost(proposal, resultGone(proposal));
         } else if (term < this.#appliedTerm) this.#replaced(proposal);

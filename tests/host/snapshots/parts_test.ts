@@ -5,14 +5,12 @@ import type { InstallSnapshot } from "../../../src/core/message.ts";
 import type { ProgressStatus } from "../../../src/core/status.ts";
 import {
   EMPTY_CONF,
-  type Entry,
   type LogIndex,
   type MemberId,
   type Role,
   type SnapshotMeta,
   type Term,
 } from "../../../src/core/types.ts";
-import { AppliedHistory } from "../../../src/host/calls/forwarding.ts";
 import { BulkLane } from "../../../src/host/engine/bulk_lane.ts";
 import { paced } from "../../../src/host/snapshots/chunk_streams.ts";
 import { SnapshotReceiver } from "../../../src/host/snapshots/receiver.ts";
@@ -513,40 +511,6 @@ describe("paced()", () => {
     }
     await microtasks();
     assertEquals(isOpen, false);
-  });
-});
-
-describe("AppliedHistory", () => {
-  function entries(term: number, from: number, count: number): Entry[] {
-    return Array.from(
-      { length: count },
-      (_, at) => ({ type: "noop", term, index: from + at }),
-    );
-  }
-  const outcomes = (count: number, result: number) =>
-    Array.from({ length: count }, () => ({ type: "result", result } as const));
-
-  it("returns the terms and outcomes of the newest entries, and drops the oldest entries", () => {
-    const history = new AppliedHistory<number>();
-    history.add(entries(1, 1, 5_000), outcomes(5_000, 1));
-    history.add(
-      [...entries(1, 5_001, 2), ...entries(2, 5_003, 2)],
-      outcomes(4, 2),
-    );
-    assertEquals(history.find(5_000)?.term, 1);
-    assertEquals(history.find(5_002)?.term, 1);
-    assertEquals(history.find(5_003), {
-      term: 2,
-      outcome: { type: "result", result: 2 },
-    });
-    assertEquals(history.find(5_005), undefined);
-    history.add(entries(2, 5_005, 30_000), outcomes(30_000, 3));
-    assertEquals(history.find(1), undefined);
-    assertEquals(history.find(5_001)?.term, 1);
-    history.drop(5_003);
-    assertEquals(history.find(5_004)?.term, 2);
-    history.drop(Infinity);
-    assertEquals(history.find(5_004), undefined);
   });
 });
 

@@ -331,6 +331,29 @@ describe("a peer", () => {
     assertEquals(answers.length, requestId);
   });
 
+  it("gets no ordered message on the second connection", async () => {
+    const { network, from, to } = await pair();
+    await network.run(200, () => from.transport.send(to.address, BEAT));
+    for (const end of network.dials) end.weather = "lost";
+    await network.run(400, () => from.transport.send(to.address, BEAT));
+    const ordered = { group: 2, isOrdered: true, message: SAMPLES.heartbeat };
+    const unordered = { group: 3, message: SAMPLES.heartbeat };
+    assert(from.transport.send(to.address, [ordered, unordered]));
+    await network.run(10);
+    assertEquals(to.received.at(-1)?.envelopes, [unordered]);
+  });
+
+  it("does not get the messages that waited for a failed first attempt to connect", async () => {
+    const network = new Network();
+    const from = await network.host("a:1");
+    assert(from.transport.send("b:1", entryOf(1)));
+    await network.run(10);
+    const to = await network.host("b:1");
+    from.transport.send(to.address, BEAT);
+    await network.run(500);
+    assertEquals(to.received.flatMap(({ envelopes }) => envelopes), BEAT);
+  });
+
   it("at a great distance gets all messages on one connection", async () => {
     const { network, from, to } = await pair();
     network.weather = "distant";

@@ -188,6 +188,8 @@ describe("LinkTransport", () => {
     // The attempt to connect fails. From now on, old frames make room.
     await microtasks();
     assertEquals(countAccepted(), 2_000);
+    const ordered = [{ group: 1, isOrdered: true, message }];
+    assertEquals(transport.send("b:1", ordered), false);
   });
 
   it("dials an address at most 12 times for one message (H126)", async () => {

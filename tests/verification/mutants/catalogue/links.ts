@@ -155,6 +155,29 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
+    id: "ordered-message-overtakes",
+    hazard: "H104",
+    what: "a proposal uses the second connection, whose loss nobody reports",
+    tests: ["tests/transports/link/faults_test.ts"],
+    patches: [{
+      file: OUTBOUND,
+      find: `!hasOrdered(envelopes)`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "first-frames-dropped",
+    hazard: "H104",
+    what:
+      "a link drops accepted frames while the host believes that the peer is up",
+    tests: ["tests/transports/link/faults_test.ts"],
+    patches: [{
+      file: OUTBOUND,
+      find: `this.#isUntried ? MAX_FIRST_FRAMES : MAX_WAITING_FRAMES`,
+      replace: `MAX_WAITING_FRAMES`,
+    }],
+  },
+  {
     id: "dead-connection-kept",
     hazard: "H33",
     what: "a connection stays open although the peer answers no pings",
