@@ -130,22 +130,21 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * a session exactly once, even if the client sends it again.
    *
    * @param client Name of the client, 1 to 128 printable ASCII characters. Use
-   * the same name after a restart of the client. Do not choose a name of the
-   * form `~…~123`, because generated names have this form.
+   * the same name after a restart of the client.
    * @throws {TypeError} If `client` is not a string. With `undefined`, each
    * session would get a new name, and repeated commands would take effect twice.
    */
   session(client: string): Session<C, R>;
 
   /**
-   * Makes the group forget a session client now. The group drops the results of
-   * the client, which frees memory on all members. It refuses all further
-   * commands of the client with `sessionExpired`, also repeated ones. So no
-   * command is ever applied twice. Use this for a client that is gone. To
-   * continue, a client needs a new name.
+   * Ends all sessions of a client. The group drops the results of the client,
+   * which frees memory on all members. It refuses further commands with this
+   * name, also retries, with `sessionExpired`, for as long as it remembers the
+   * name (see `maxRetiredClients`). No command is ever applied twice. Use this
+   * for a client that is gone. To continue, a client needs a new name.
    *
-   * Resolves when this member has forgotten the client. You can safely repeat
-   * the call.
+   * Resolves when this member has cleared the client. You can safely retry the
+   * call.
    *
    * @param client Name of the client, see {@linkcode RaftGroup.session}.
    * @throws {RaftError} The same codes as {@linkcode RaftGroup.propose}.

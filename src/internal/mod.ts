@@ -27,7 +27,6 @@ export {
 export type { KvWatcher } from "../machines/kv/queries.ts";
 export { parseKvCommand, parseKvQuery } from "../machines/kv/schema.ts";
 export { KeptLease, type LockGroup } from "../machines/kv/with_lock.ts";
-export { nameWithBeginning } from "../rsm/forgotten_clients.ts";
 export {
   addOnAbort,
   interruptible,

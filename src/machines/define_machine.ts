@@ -8,7 +8,7 @@ import { decodeOwnCbor } from "../codec/cbor.ts";
 import type { LogIndex, Term } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { Schema, StateMachine } from "../contracts/state_machine.ts";
-import { hashState } from "../codec/state_hash.ts";
+import { hashState } from "../codec/value_hash.ts";
 
 /** The result of a command together with the new state. */
 export interface NextState<State, Result> {

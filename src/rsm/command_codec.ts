@@ -3,9 +3,8 @@
  * determines its form:
  *
  * - `[command]`: applied whenever it is committed.
- * - `[client, sequence, origin, command]`: applied once per client and
- *   sequence. `origin` is 0 if the caller chose the sequence.
- * - `[client, sequence, command]`: the same, as written by earlier versions.
+ * - `[client, nonce, sequence, afterIndex, command]`: applied only once, see
+ *   {@linkcode SessionRef}.
  * - `[type, content]`: a {@linkcode ControlEntry}, which is not a command.
  *
  * In a forwarded entry, the header of `src/codec/request_header.ts` may precede
@@ -37,7 +36,9 @@ import {
   isClientId,
   isSequence,
   MAX_CLIENT_LENGTH,
+  sessionFromTuple,
   type SessionRef,
+  sessionToTuple,
 } from "./session_ref.ts";
 
 /** The content of an entry: a command or a control entry. */
@@ -145,28 +146,19 @@ export function decodeEntry(data: Uint8Array): DecodedEntry {
 
 /** Splits the decoded array of an entry into its parts. */
 function partsOf(array: unknown): DecodedEntry {
-  if (!Array.isArray(array)) {
-    throw new Error("Cannot decode a command: it is not a CBOR array");
+  if (!Array.isArray(array) || array.length === 0) {
+    throw new Error(
+      "Cannot decode a command: it is not a CBOR array with items",
+    );
   }
   if (array.length === 1) {
     return { session: undefined, command: array[0] };
   }
   if (array.length === 2) return { control: controlEntryFrom(array) };
-  if (array.length > 4) {
-    throw writtenLater(`its array has ${array.length} items`);
+  if (array.length === 5) {
+    return { session: sessionFromTuple(array), command: array[4] };
   }
-  const [client, sequence] = array;
-  if (!isClientId(client) || !isSequence(sequence)) {
-    throw new Error("Cannot decode a command: its session is malformed");
-  }
-  if (array.length === 3) {
-    return { session: { client, sequence }, command: array[2] };
-  }
-  const [, , origin, command] = array;
-  if (!isSequence(origin)) {
-    throw new Error("Cannot decode a command: its origin is malformed");
-  }
-  return { session: { client, sequence, origin }, command };
+  throw writtenLater(`its array has ${array.length} items`);
 }
 
 /**
@@ -204,8 +196,7 @@ export function withSession(
   session: SessionRef,
 ): Uint8Array {
   assertSession(session);
-  const { client, sequence, origin = 0 } = session;
-  const start = encodeCborBriefly([client, sequence, origin]);
+  const start = encodeCborBriefly(sessionToTuple(session));
   // Both arrays have fewer than 24 items, so their head is a single byte that
   // contains the length.
   const entry = new Uint8Array(start.length + data.length - 1);
@@ -228,11 +219,16 @@ export function assertClientId(client: string): void {
   );
 }
 
-function assertSession({ client, sequence }: SessionRef): void {
+function assertSession({ afterIndex, client, sequence }: SessionRef): void {
   assertClientId(client);
   if (!isSequence(sequence)) {
     throw invalidCommand(
       `the sequence must be a safe integer ≥ 0, not ${describeFound(sequence)}`,
+    );
+  }
+  if (afterIndex !== null && !isSequence(afterIndex)) {
+    throw invalidCommand(
+      `afterIndex must be a safe integer ≥ 0, not ${describeFound(afterIndex)}`,
     );
   }
 }

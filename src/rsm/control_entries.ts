@@ -15,7 +15,12 @@ import {
   limitsToArray,
   type SessionLimits,
 } from "./limits.ts";
-import { isClientId } from "./session_ref.ts";
+import {
+  isClientId,
+  sessionFromTuple,
+  type SessionRef,
+  sessionToTuple,
+} from "./session_ref.ts";
 
 /**
  * The control entries that change the session table or its results.
@@ -29,12 +34,13 @@ export type SessionControlEntry =
   | {
     /** The result of an earlier command, see `MachineRunner.resultEntry`. */
     readonly type: "result";
-    readonly client: string;
-    readonly sequence: number;
+    readonly session: SessionRef;
     readonly result: Uint8Array;
   }
   | {
-    /** The group forgets this client, see `RaftGroup.clearClient`. */
+    /**
+     * The group refuses this client from now on, see `RaftGroup.clearClient`.
+     */
     readonly type: "clear";
     readonly client: string;
   };
@@ -153,11 +159,10 @@ const CONTENTS: Readonly<Record<number, z.ZodType<ControlEntry>>> = {
       type: "limits" as const,
       limits: limitsFromArray(values),
     })),
-  [CODES.result]: z.tuple([client, count, z.instanceof(Uint8Array)])
-    .transform(([client, sequence, result]) => ({
+  [CODES.result]: z.tuple([z.array(z.unknown()), z.instanceof(Uint8Array)])
+    .transform(([session, result]) => ({
       type: "result" as const,
-      client,
-      sequence,
+      session: sessionFromTuple(session),
       result: copyBytes(result),
     })),
   [CODES.skip]: count.transform((count) => ({ type: "skip" as const, count })),
@@ -236,7 +241,7 @@ function contentOf(entry: ControlEntry): unknown {
     case "limits":
       return limitsToArray(entry.limits);
     case "result":
-      return [entry.client, entry.sequence, entry.result];
+      return [sessionToTuple(entry.session), entry.result];
     case "skip":
       return entry.count;
     case "check":

@@ -22,7 +22,7 @@ export interface SessionLimitOptions {
   /**
    * Maximum number of clients whose results are stored, at least 1. Beyond this
    * limit, the group retires the least recently active client and drops its
-   * results. If this client repeats an earlier command, the group refuses the
+   * results. If this client retries an earlier command, the group refuses the
    * command. New commands of the client are still applied.
    *
    * @default {10_000}
@@ -30,9 +30,12 @@ export interface SessionLimitOptions {
   readonly maxClients?: number | undefined;
   /**
    * Maximum number of retired clients, at least 0. The group stores the highest
-   * sequence number of each, which takes about 100 bytes. Beyond this limit the
-   * group forgets the client that retired first, and refuses all its commands,
-   * including new ones. Such a client needs a new name.
+   * sequence number of each, which takes about 200 bytes. Beyond this limit it
+   * forgets the client that retired first. It then refuses every command that
+   * could be a retry by this client, see `docs/sessions.md`.
+   *
+   * The limit applies twice: to the clients that choose their sequences and
+   * pass no `afterIndex`, and to all others.
    *
    * @default {ten times maxClients}
    */
@@ -58,31 +61,12 @@ export interface SessionLimitOptions {
    * Total size of the stored results of all clients in bytes, at least 1.
    * Beyond this limit, the group removes the oldest results, whichever client
    * they belong to. It does not store a result that is larger than the limit.
-   * If a command is repeated and its result is not stored, the group refuses
+   * If a command is retried and its result is not stored, the group refuses
    * the command. New commands of the client are still applied.
-   *
-   * If the state machine has its own disk, a member stores the newest results
-   * separately. This limit applies to them separately too, so the member can
-   * store up to twice as many bytes.
    *
    * @default {67_108_864}
    */
   readonly maxResultBytes?: number | undefined;
-  /**
-   * Number of forgotten clients that the group can distinguish from new ones, 1
-   * to 67 108 864. Each takes about 4 bytes.
-   *
-   * Up to this number of forgotten clients, the group refuses about one new
-   * client in 100 000 by mistake. With twice as many forgotten clients, it
-   * refuses one in 1 000, and with four times as many, one in six. Raising the
-   * limit afterwards does not reduce this rate.
-   *
-   * Use one name per client, not per command. Or let `session()` choose the
-   * names: these clients do not count towards the limit.
-   *
-   * @default {5_000_000}
-   */
-  readonly maxForgottenClients?: number | undefined;
 }
 
 /** The limits with all defaults filled in. */
@@ -95,12 +79,8 @@ const OPTIONS: OptionTable<SessionLimitOptions> = {
   maxRetiredClients: null,
   maxResultsPerClient: null,
   maxResults: null,
-  maxForgottenClients: null,
   maxResultBytes: null,
 };
-
-/** Filters for more clients would need hashes of more than 32 bits. */
-const MAX_FORGOTTEN_CLIENTS = 2 ** 26;
 
 /**
  * Fills in the defaults. Every group uses the defaults until its log contains
@@ -119,20 +99,13 @@ export function parseLimits(options: SessionLimitOptions): SessionLimits {
     maxRetiredClients: options.maxRetiredClients ?? 10 * maxClients,
     maxResultsPerClient,
     maxResults: options.maxResults ?? Math.max(262_144, maxResultsPerClient),
-    maxForgottenClients: options.maxForgottenClients ?? 5_000_000,
     maxResultBytes: options.maxResultBytes ?? 64 * 1024 * 1024,
   };
   checkCount(action, "maxClients", maxClients);
   checkCount(action, "maxRetiredClients", limits.maxRetiredClients, 0);
   checkCount(action, "maxResultsPerClient", maxResultsPerClient);
   checkCount(action, "maxResults", limits.maxResults, maxResultsPerClient);
-  checkCount(action, "maxForgottenClients", limits.maxForgottenClients);
   checkCount(action, "maxResultBytes", limits.maxResultBytes);
-  if (limits.maxForgottenClients > MAX_FORGOTTEN_CLIENTS) {
-    throw new RangeError(
-      `Cannot limit sessions: maxForgottenClients is ${limits.maxForgottenClients}, expected at most ${MAX_FORGOTTEN_CLIENTS}`,
-    );
-  }
   return limits;
 }
 
@@ -143,24 +116,33 @@ export function limitsToArray(limits: SessionLimits): number[] {
     limits.maxRetiredClients,
     limits.maxResultsPerClient,
     limits.maxResults,
-    limits.maxForgottenClients,
     limits.maxResultBytes,
   ];
 }
 
 /**
- * The inverse of {@linkcode limitsToArray}. Arrays of earlier versions have
- * only the first four or five limits. The other limits get their defaults.
+ * The inverse of {@linkcode limitsToArray}.
  *
- * @throws {RangeError} If a limit is out of range.
+ * @throws {RangeError} If a limit is missing or out of range.
  */
 export function limitsFromArray(values: readonly number[]): SessionLimits {
+  if (values.length !== 5) {
+    throw new RangeError(
+      `Cannot read session limits: found ${values.length}, expected 5`,
+    );
+  }
+  const [
+    maxClients,
+    maxRetiredClients,
+    maxResultsPerClient,
+    maxResults,
+    maxResultBytes,
+  ] = values;
   return parseLimits({
-    maxClients: values[0],
-    maxRetiredClients: values[1],
-    maxResultsPerClient: values[2],
-    maxResults: values[3],
-    maxForgottenClients: values[4],
-    maxResultBytes: values[5],
+    maxClients,
+    maxRetiredClients,
+    maxResultsPerClient,
+    maxResults,
+    maxResultBytes,
   });
 }

@@ -11,7 +11,7 @@ import { FrameReader } from "../codec/snapshot_frames.ts";
 import { CommandCodec } from "./command_codec.ts";
 import type { ControlEntry, SessionControlEntry } from "./control_entries.ts";
 import type { SessionRef } from "./session_ref.ts";
-import { digestOf } from "./digest.ts";
+import { digestOf } from "../codec/value_hash.ts";
 import { describeFound } from "../util/option_checks.ts";
 import {
   parseLimits,
@@ -30,12 +30,8 @@ import {
   type Step,
   stepOf,
 } from "./outcomes.ts";
-import {
-  assertKnown,
-  assertRestorable,
-  readSessions,
-  sessionFrames,
-} from "./session_snapshot.ts";
+import { readSessions, sessionFrames } from "./session_snapshot.ts";
+import { StoredResults } from "./stored_results.ts";
 import { Sessions } from "./sessions.ts";
 import type {
   Entry,
@@ -51,13 +47,11 @@ import type {
 } from "../contracts/state_machine.ts";
 import { noop } from "../util/tasks.ts";
 
-export type { SessionControlEntry } from "./control_entries.ts";
-export type { SessionRef } from "./session_ref.ts";
 export { type ApplyOutcome, MAX_RESULT_BYTES } from "./outcomes.ts";
 
 const NONE_STEP: Step = { type: "none" };
 const CONTROL_STEP: Step = { type: "control" };
-const APPLY_STEP: Step = { type: "apply", slot: undefined };
+const APPLY_STEP: Step = { type: "apply" };
 
 /**
  * Runs one state machine with the entries of one log.
@@ -81,6 +75,9 @@ export class MachineRunner<C, R, Q, A> {
   knownFeatures: readonly string[] | undefined;
   /** The session table at `#appliedIndex`. */
   #sessions: Sessions;
+  /** The results of the commands in `#sessions`. */
+  #results: StoredResults;
+  #features: readonly string[] = [];
   /** See {@linkcode appliedIndex}. */
   #appliedIndex: LogIndex = 0;
   /**
@@ -116,6 +113,7 @@ export class MachineRunner<C, R, Q, A> {
     this.#machine = machine;
     this.#codec = new CommandCodec(machine.command, machine.copiesBytes);
     this.#sessions = new Sessions(parseLimits(limits));
+    this.#results = new StoredResults(this.sessionLimits.maxResultBytes);
   }
 
   /**
@@ -129,7 +127,7 @@ export class MachineRunner<C, R, Q, A> {
 
   /** The features that the group has activated. */
   get features(): readonly string[] {
-    return this.#sessions.features;
+    return this.#features;
   }
 
   /** The limits on the data about session clients. */
@@ -224,33 +222,22 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Returns the highest applied sequence of a client, or -1 for a new client.
-   * Returns `undefined` if the client was forgotten or cannot be distinguished
-   * from a forgotten one.
-   */
-  lastSequence(client: string): number | undefined {
-    return this.#sessions.lastSequence(client, this.#appliedIndex);
-  }
-
-  /**
    * Returns a control entry that stores the result of a command in the log, so
    * that the result survives a restart. Returns `undefined` if no control entry
    * is needed. Only a machine with its own disk needs control entries: a replay
    * of the log does not apply its commands again, so it does not reproduce
    * their results.
    */
-  resultEntry(
-    { client, sequence }: SessionRef,
-  ): SessionControlEntry | undefined {
+  resultEntry(session: SessionRef): SessionControlEntry | undefined {
     if (this.#machine.appliedIndex === undefined) return undefined;
-    const result = this.#sessions.slotOf(client, sequence)?.bytes;
-    if (result === undefined || result === null) return undefined;
-    return { type: "result", client, sequence, result };
+    const index = this.#sessions.firstIndexOf(session);
+    const result = index === undefined ? undefined : this.#results.get(index);
+    return result && { type: "result", session, result };
   }
 
   /**
    * Applies the entries after `appliedIndex` in order, and returns one outcome
-   * for each. A repeated command of a session gets its first result again, even
+   * for each. A retried command of a session gets its first result again, even
    * if both copies are in the same batch.
    *
    * The machine usually gets all commands in one call of `apply`. But some
@@ -392,11 +379,16 @@ export class MachineRunner<C, R, Q, A> {
           `${this.#machine.appliedIndex}, and the log is still being replayed`,
       );
     }
-    const sessions = this.#sessions.capture();
     const hasDisk = this.#machine.appliedIndex !== undefined;
-    const changedIndex = hasDisk ? this.#changedIndex : undefined;
-    const about = { changedIndex, computedBy: this.computedBy };
-    return { [Symbol.iterator]: () => sessionFrames(sessions, index, about) };
+    const section = {
+      index,
+      changedIndex: hasDisk ? this.#changedIndex : index,
+      computedBy: this.computedBy,
+      features: this.#features,
+      sessions: this.#sessions.fork(),
+      results: this.#results.capture(),
+    };
+    return { [Symbol.iterator]: () => sessionFrames(section) };
   }
 
   /**
@@ -457,8 +449,7 @@ export class MachineRunner<C, R, Q, A> {
     try {
       const { command, control, session } = this.#codec.decode(entry.data);
       if (control !== undefined) {
-        this.#take(control, entry, held ? undefined : batch);
-        return CONTROL_STEP;
+        return this.#take(control, entry, held ? undefined : batch);
       }
       const step = session === undefined
         ? APPLY_STEP
@@ -466,8 +457,8 @@ export class MachineRunner<C, R, Q, A> {
       if (step.type !== "apply") return step;
       this.#changedIndex = entry.index;
       if (held) {
-        if (step.slot !== undefined) step.slot.bytes = null;
-        return NONE_STEP;
+        const dropped = step.admitted?.dropped ?? [];
+        return { type: "none", update: (results) => results.drop(dropped) };
       }
       batch.commands.push({
         index: entry.index,
@@ -489,32 +480,59 @@ export class MachineRunner<C, R, Q, A> {
     control: ControlEntry,
     entry: Entry,
     batch: MachineBatch<C, R> | undefined,
-  ): void {
+  ): Step {
     const machine = this.#machine;
     switch (control.type) {
+      case "limits":
+      case "result":
+      case "clear":
+        return { type: "control", update: this.#changeSessions(control) };
       case "skip":
         if (machine.skipRevisions !== undefined) {
           this.#changedIndex = entry.index;
         }
-        return batch?.after(() =>
-          machine.skipRevisions?.(control.count, entry.index)
-        );
+        batch?.after(() => machine.skipRevisions?.(control.count, entry.index));
+        return CONTROL_STEP;
       case "features":
-        assertKnown(control.names, this.knownFeatures);
-        return this.#sessions.take(control, entry.index);
-      case "limits":
-      case "result":
-      case "clear":
-        return this.#sessions.take(control, entry.index);
+        this.#assertKnown(control.names);
+        this.#features = [...new Set([...this.#features, ...control.names])];
+        return CONTROL_STEP;
       default:
-        if (machine.checksum === undefined || this.checks === undefined) return;
-        batch?.after(() => this.checks?.reached(control, entry, machine));
+        if (machine.checksum !== undefined && this.checks !== undefined) {
+          batch?.after(() => this.checks?.reached(control, entry, machine));
+        }
+        return CONTROL_STEP;
+    }
+  }
+
+  /** Changes the session table, and returns the matching change of results. */
+  #changeSessions(
+    control: SessionControlEntry,
+  ): (results: StoredResults) => void {
+    switch (control.type) {
+      case "limits": {
+        const dropped = this.#sessions.setLimits(control.limits);
+        return (results) => {
+          results.drop(dropped);
+          results.setLimit(control.limits.maxResultBytes);
+        };
+      }
+      case "clear": {
+        const dropped = this.#sessions.clear(control.client);
+        return (results) => results.drop(dropped);
+      }
+      case "result": {
+        const index = this.#sessions.firstIndexOf(control.session);
+        return (results) => {
+          if (index !== undefined) results.add(index, control.result);
+        };
+      }
     }
   }
 
   #admit(session: SessionRef, index: LogIndex, command: unknown): Step {
-    const numbered = { ...session, index, digest: digestOf(command) };
-    return stepOf(this.#sessions.admit(numbered), session);
+    const admission = this.#sessions.admit(session, index, digestOf(command));
+    return stepOf(admission, session, index);
   }
 
   /** Stores the results and returns the outcomes. */
@@ -523,7 +541,7 @@ export class MachineRunner<C, R, Q, A> {
     steps: readonly Step[],
     results: readonly R[],
   ): ApplyOutcome<R>[] {
-    const outcomes = outcomesOf(steps, results, this.#sessions, this.#machine);
+    const outcomes = outcomesOf(steps, results, this.#results);
     this.#appliedIndex = entries.at(-1)?.index ?? this.#appliedIndex;
     return outcomes;
   }
@@ -536,7 +554,13 @@ export class MachineRunner<C, R, Q, A> {
     try {
       const restored = await readSessions(reader);
       this.#assertOpen();
-      assertRestorable(restored, meta.index, this.knownFeatures);
+      this.#assertKnown(restored.features);
+      if (restored.index !== meta.index) {
+        throw new RaftError(
+          "corrupt",
+          `Cannot restore a snapshot at index ${meta.index}: its content is from index ${restored.index}`,
+        );
+      }
       try {
         if (!this.#holds(restored.changedIndex)) {
           await this.#machine.restore(reader.rest());
@@ -545,6 +569,11 @@ export class MachineRunner<C, R, Q, A> {
         throw this.#fail(`restore a snapshot at index ${meta.index}`, cause);
       }
       this.#sessions = restored.sessions;
+      this.#results = new StoredResults(
+        this.sessionLimits.maxResultBytes,
+        restored.results,
+      );
+      this.#features = restored.features;
       this.computedBy = restored.computedBy;
       this.#appliedIndex = meta.index;
       this.#changedIndex = restored.changedIndex;
@@ -556,7 +585,8 @@ export class MachineRunner<C, R, Q, A> {
 
   /**
    * Returns true if the state on the machine's own disk includes entry `index`.
-   * An unconfirmed copy is not kept, because the snapshot names another origin.
+   * An unconfirmed copy is not kept, because the snapshot was computed by other
+   * members.
    */
   #holds(index: LogIndex): boolean {
     const { appliedIndex } = this.#machine;
@@ -593,6 +623,19 @@ export class MachineRunner<C, R, Q, A> {
   #fail(action: string, cause: unknown, index?: LogIndex): RaftError {
     this.#failure = fatalError(action, cause, index);
     return this.#failure;
+  }
+
+  /** Checks that this program knows the features that the group uses. */
+  #assertKnown(features: readonly string[]): void {
+    const known = this.knownFeatures;
+    const unknown = features.filter((name) => known?.includes(name) === false);
+    if (unknown.length === 0) return;
+    throw new RaftError(
+      "unsupportedFormat",
+      `The group uses ${unknown.join(", ")}, which the option \`features\` ` +
+        "does not contain. Add the name to the option if this program knows " +
+        "the feature. Otherwise, start a later release",
+    );
   }
 
   #assertIdle(action: string): void {

@@ -12,8 +12,8 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
 import type { SessionRef } from "./session_ref.ts";
 import type { StateControlEntry } from "./control_entries.ts";
-import type { Admission, Sessions } from "./sessions.ts";
-import type { ResultSlot, StoredResults } from "./stored_results.ts";
+import type { Admission } from "./sessions.ts";
+import type { StoredResults } from "./stored_results.ts";
 import type {
   CommittedCommand,
   StateMachine,
@@ -34,14 +34,16 @@ export type ApplyOutcome<R> =
 
 /**
  * Maximum size in bytes of one stored result. The group does not store a larger
- * result, or a result that is not plain data. If a client then repeats the
- * command, the group refuses the repeated command.
+ * result, or a result that is not plain data. If a client then retries the
+ * command, the group refuses the retry.
  *
  * The limit allows a value of 1 MiB and some more data. Such a result still
  * fits into one frame of a snapshot. `maxResultBytes` of the session limits is
  * the maximum size of all results together.
  */
 export const MAX_RESULT_BYTES: number = 1536 * 1024;
+
+const NO_OUTCOME = { type: "none" } as const;
 
 const RESULT_NOT_KEPT =
   "the command was already applied, but its result is not stored";
@@ -66,15 +68,28 @@ export interface StateObserver {
   ): void;
 }
 
-/** What to do with one entry of a batch. */
+/**
+ * What to do with one entry of a batch. The session table decides about all
+ * entries before the machine returns the first result. So the steps also carry
+ * the changes to the stored results, which then happen in log order and do not
+ * depend on the size of the batch (H103).
+ */
 export type Step =
-  | { readonly type: "none" }
-  /** The entry is a `ControlEntry`, not a command. It needs no further work. */
-  | { readonly type: "control" }
-  /** A command without a session. */
-  | { readonly type: "apply"; readonly slot: undefined }
-  | Extract<Admission, { readonly slot: ResultSlot }>
+  /** The machine applies the command. */
+  | { readonly type: "apply"; readonly admitted?: Admitted }
+  /** The machine has nothing to apply. */
+  | {
+    readonly type: "none" | "control";
+    readonly update?: (results: StoredResults) => void;
+  }
+  | Extract<Admission, { readonly type: "retry" }>
   | { readonly type: "refused"; readonly error: RaftError };
+
+/** A new command of a session, with the commands that made room for it. */
+interface Admitted {
+  readonly index: LogIndex;
+  readonly dropped: readonly LogIndex[];
+}
 
 type Target<C, R> = Pick<StateMachine<C, R, unknown, unknown>, "apply">;
 
@@ -140,8 +155,7 @@ export class MachineBatch<C, R> {
 export function outcomesOf<R>(
   steps: readonly Step[],
   results: readonly R[],
-  { results: stored }: Pick<Sessions, "results">,
-  machine: Pick<StateMachine<never, R, never, unknown>, "appliedIndex">,
+  stored: StoredResults,
 ): ApplyOutcome<R>[] {
   // A machine in plain JavaScript may return anything.
   if (!Array.isArray(results)) {
@@ -151,9 +165,6 @@ export function outcomesOf<R>(
       }, expected an array with one result for each command`,
     );
   }
-  // After a restart, a machine with its own disk does not apply its old
-  // commands again. So it does not return their results again.
-  const isReplayable = machine.appliedIndex === undefined;
   const outcomes: ApplyOutcome<R>[] = [];
   let used = 0;
   for (const step of steps) {
@@ -163,30 +174,28 @@ export function outcomesOf<R>(
       }
       const result = results[used] as R; // A result may be `undefined`.
       used += 1;
-      if (step.slot !== undefined) {
-        const { index, slot } = step;
-        stored.store(slot, encodeResult(result), { index, isReplayable });
-      }
+      if (step.admitted !== undefined) store(stored, step.admitted, result);
       outcomes.push({ type: "result", result });
     } else {
-      outcomes.push(answerFromTable(step, stored));
+      outcomes.push(outcomeWithoutMachine(step, stored));
     }
   }
-  stored.settle(Infinity);
   if (used !== results.length) {
     throw wrongCount(results.length, used);
   }
   return outcomes;
 }
 
-/** Returns what to do with a command after the session table's decision. */
+/** Returns what to do with the command at `index` after the table's decision. */
 export function stepOf(
   admission: Admission,
-  { client, sequence }: SessionRef,
+  { afterIndex, client, sequence }: SessionRef,
+  index: LogIndex,
 ): Step {
   switch (admission.type) {
     case "apply":
-    case "repeat":
+      return { type: "apply", admitted: { index, dropped: admission.dropped } };
+    case "retry":
       return admission;
     case "reused":
       return {
@@ -198,66 +207,61 @@ export function stepOf(
         ),
       };
     case "expired":
-      return {
-        type: "refused",
-        error: sessionExpired(
-          `the results of client ${client} up to sequence ${admission.floor} are no longer stored, and the command has sequence ${sequence}`,
-        ),
-      };
-    case "forgotten":
-      return { type: "refused", error: clientForgotten(client, "unknown") };
+      return sessionExpired(
+        `the group no longer knows which sequences up to ${admission.lowWaterMark} client ${client} has used, and the command has sequence ${sequence}`,
+      );
+    case "unanchored":
+      return sessionExpired(
+        `the group does not know all commands since index ${afterIndex}, at which client ${client} began this one`,
+      );
+    case "cleared":
+      return sessionExpired(`client ${client} was cleared. Use a new name`);
   }
 }
 
-/** Returns the error for a client that the group has forgotten. */
-export function clientForgotten(
-  client: string,
-  outcome: "notAppended" | "unknown",
-): RaftError {
-  return sessionExpired(
-    `client ${client} was forgotten, or its name cannot be distinguished from a forgotten one. Use a new name`,
-    outcome,
-  );
-}
-
-/**
- * The default outcome is `unknown`, because an earlier copy of the command may
- * have been applied.
- */
+/** The outcome is `unknown`, because an earlier copy may have been applied. */
 function sessionExpired(
   what: string,
-  outcome: "notAppended" | "unknown" = "unknown",
-): RaftError {
-  return new RaftError(
-    "sessionExpired",
-    `Cannot apply a command of a session: ${what}`,
-    { outcome },
-  );
+): Extract<Step, { readonly type: "refused" }> {
+  const message = `Cannot apply a command of a session: ${what}`;
+  const error = new RaftError("sessionExpired", message, {
+    outcome: "unknown",
+  });
+  return { type: "refused", error };
+}
+
+function store(
+  stored: StoredResults,
+  { index, dropped }: Admitted,
+  result: unknown,
+): void {
+  stored.drop(dropped);
+  // The command itself is dropped if its client has too many higher sequences.
+  const bytes = dropped.includes(index) ? null : encodeResult(result);
+  if (bytes !== null) stored.add(index, bytes);
 }
 
 /** Returns the outcome of an entry that the machine did not receive. */
-function answerFromTable<R>(
+function outcomeWithoutMachine<R>(
   step: Exclude<Step, { readonly type: "apply" }>,
   stored: StoredResults,
 ): ApplyOutcome<R> {
-  // A `ControlEntry` has no result, but the member that proposed it needs an
-  // outcome.
-  if (step.type === "control") {
-    return { type: "result", result: undefined as R };
+  if (step.type === "refused") return step;
+  if (step.type === "retry") {
+    const bytes = stored.get(step.firstIndex);
+    if (bytes === undefined) return sessionExpired(RESULT_NOT_KEPT);
+    // Copy, so that the caller cannot change the stored result (H121).
+    return { type: "result", result: decodeCbor(copyBytes(bytes)) as R };
   }
-  if (step.type !== "repeat") {
-    return step;
-  }
-  const bytes = stored.read(step.slot, step.index);
-  if (bytes === null) {
-    return { type: "refused", error: sessionExpired(RESULT_NOT_KEPT) };
-  }
-  // Copy, so that the caller cannot change the stored result (H121).
-  return { type: "result", result: decodeCbor(copyBytes(bytes)) as R };
+  step.update?.(stored);
+  // A control entry has no result, but its proposer needs an outcome.
+  return step.type === "control"
+    ? { type: "result", result: undefined as R }
+    : NO_OUTCOME;
 }
 
 /**
- * Encodes a result for the session table. The bytes have their own buffer.
+ * Encodes a result to store it. The bytes have their own buffer.
  * Returns `null` if the result is too large or not plain data.
  */
 function encodeResult(result: unknown): Uint8Array | null {

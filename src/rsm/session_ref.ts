@@ -3,22 +3,37 @@
  *
  * @module
  */
+import type { LogIndex } from "../core/types.ts";
 
-/** Identifies one command of one client. */
+/**
+ * Identifies one command of one client. All copies of it have the same values.
+ */
 export interface SessionRef {
   /** 1 to 128 printable ASCII characters. */
   readonly client: string;
+  /**
+   * A random number that identifies the `Session` object that chose the
+   * sequence, or 0 if the caller chose it. Each nonce has sequences of its own,
+   * so a `Session` object need not know which ones others have used.
+   */
+  readonly nonce: number;
   /** A safe integer ≥ 0. Every new command of the client has a new sequence. */
   readonly sequence: number;
   /**
-   * A safe integer that identifies the `Session` object that chose the
-   * sequence, or 0 if the caller chose it. Two `Session` objects may choose the
-   * same sequence for two equal commands. Only the origin shows that both
-   * commands must be applied. `undefined` only in entries of earlier versions,
-   * which did not compare commands.
+   * An index that was committed before the first attempt, so every copy of the
+   * command has a higher one. A command with such an index is *anchored*.
+   * `null` if the client knows none.
    */
-  readonly origin?: number | undefined;
+  readonly afterIndex: LogIndex | null;
 }
+
+/** The form of a {@linkcode SessionRef} in the log. */
+export type SessionTuple = readonly [
+  client: string,
+  nonce: number,
+  sequence: number,
+  afterIndex: LogIndex | null,
+];
 
 /** Maximum length of a client id. */
 export const MAX_CLIENT_LENGTH: number = 128;
@@ -34,4 +49,26 @@ export function isClientId(client: unknown): client is string {
 export function isSequence(sequence: unknown): sequence is number {
   return typeof sequence === "number" && Number.isSafeInteger(sequence) &&
     sequence >= 0;
+}
+
+/** Converts a reference to its form in the log. */
+export function sessionToTuple(ref: SessionRef): SessionTuple {
+  return [ref.client, ref.nonce, ref.sequence, ref.afterIndex];
+}
+
+/**
+ * Reads a reference from the first four items of a decoded array. It does
+ * without zod, because every member calls it for every command of a session.
+ *
+ * @throws {Error} If the items are malformed.
+ */
+export function sessionFromTuple(
+  [client, nonce, sequence, afterIndex]: readonly unknown[],
+): SessionRef {
+  if (isClientId(client) && isSequence(nonce) && isSequence(sequence)) {
+    if (isSequence(afterIndex) || afterIndex === null && nonce === 0) {
+      return { client, nonce, sequence, afterIndex };
+    }
+  }
+  throw new Error("Cannot decode a command: its session is malformed");
 }

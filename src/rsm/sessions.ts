@@ -1,162 +1,120 @@
 /**
- * The session table. It stores which commands of which client were applied,
- * with their results (thesis §6.3). The table is replicated state: it changes
- * only through log entries, never because of a clock, a role or a batch size
- * (H103, H106).
+ * The session table decides whether a committed command is new (thesis §6.3).
+ * It is replicated state: it changes only through log entries, never because of
+ * a clock, a role or a batch size (H103, H106). It contains no results, see
+ * `stored_results.ts`.
  *
- * A client is in one of four states:
+ * The table is bounded, so it knows less and less about an idle client:
  *
- * - *Active*: the table has its newest results.
- * - *Retired*: the table has only its highest sequence. A command above that
- *   sequence was certainly never applied. All other commands are refused.
- * - *Forgotten*: all commands are refused, see `forgotten_clients.ts`. A client
- *   that a control entry in the log has cleared is also forgotten, but is still
- *   listed among the retired clients, with the highest possible sequence.
- * - *New*: none of the above, so none of its commands was ever applied.
+ * - *Active*: the table lists its newest commands.
+ * - *Retired*: the table has only its highest sequence.
+ * - *Forgotten*: the table has raised a low-water mark that all clients share.
  *
- * Earlier versions did not notice when a client reused a sequence for another
- * command, and they did not refuse forgotten clients. All members must agree on
- * the outcome of the entries of those versions. Therefore the table follows the
- * old rules until the first command of a later version.
+ * A command is applied only if the table can prove that it is new. For a
+ * forgotten client, the proof depends on the kind of the command:
+ *
+ * - An *anchored* command says after which index all its copies are. It is new
+ *   if no forgotten command is after that index.
+ * - A *plain* command has only a name and a sequence. It is new if no forgotten
+ *   command has that sequence or a higher one.
+ *
+ * The two kinds have separate records and separate queues of retired clients,
+ * so any number of anchored clients can come and go without a plain client
+ * being forgotten.
  *
  * @module
  */
 import { hashInteger, hashText } from "../codec/hash.ts";
 import type { LogIndex } from "../core/types.ts";
-import type { FeaturesEntry, SessionControlEntry } from "./control_entries.ts";
-import type { SessionRef } from "./session_ref.ts";
-import {
-  type ForgottenCapture,
-  ForgottenClients,
-} from "./forgotten_clients.ts";
+import { FifoMap } from "./fifo_map.ts";
 import { limitsToArray, type SessionLimits } from "./limits.ts";
-import { emptySlot, type ResultSlot, StoredResults } from "./stored_results.ts";
+import type { SessionRef } from "./session_ref.ts";
 
-/** A committed command of a session. */
-export interface SessionCommand extends SessionRef {
-  /** Index of the command in the log. */
-  readonly index: LogIndex;
-  /** Digest of the command. */
+/** A command that the group has applied. */
+export interface AppliedCommand {
+  readonly sequence: number;
+  /** Tells a retry from another command with the same sequence. */
   readonly digest: number;
-}
-
-/** A committed command with its slot in the table. */
-interface CommandSlot {
-  /** Index of the command in the log, not of an earlier copy. */
+  /** Index of the copy that was applied. */
   readonly index: LogIndex;
-  readonly slot: ResultSlot;
 }
 
-/** The table's decision about a committed command. */
+/** What the table knows about one client. */
+export interface ClientRecord {
+  /** The name of a plain client, or the name and nonce of an anchored one. */
+  readonly key: string;
+  /** Commands up to this sequence are refused. -1 if there are none. */
+  readonly lowWaterMark: number;
+  /** Index of the last command that was applied. */
+  readonly lastIndex: LogIndex;
+  /** Above `lowWaterMark`, by ascending sequence. Empty if it is retired. */
+  readonly commands: readonly AppliedCommand[];
+  /** True if all commands with this name are refused. */
+  readonly isCleared: boolean;
+}
+
+/** The low-water marks that stand for all forgotten clients. */
+export interface ForgottenMarks {
+  /** Highest index of a forgotten anchored command, or 0. */
+  readonly index: LogIndex;
+  /** Highest sequence of a forgotten plain command, or -1. */
+  readonly sequence: number;
+}
+
+/** The decision about a committed command. */
 export type Admission =
-  | { readonly type: "apply" } & CommandSlot
-  | { readonly type: "repeat" } & CommandSlot
+  /** `dropped` are the indexes of the commands that made room for this one. */
+  | { readonly type: "apply"; readonly dropped: readonly LogIndex[] }
+  | { readonly type: "retry"; readonly firstIndex: LogIndex }
   /** Another command was applied with this sequence. */
   | { readonly type: "reused" }
-  /** The sequence is not above `floor`, and the table has no result for it. */
-  | { readonly type: "expired"; readonly floor: number }
   /**
-   * The client was forgotten, or cannot be distinguished from a forgotten one.
+   * The sequence is not above the mark, so the command may have been applied.
    */
-  | { readonly type: "forgotten" };
+  | { readonly type: "expired"; readonly lowWaterMark: number }
+  /** The `afterIndex` does not prove that the command is new. */
+  | { readonly type: "unanchored" }
+  | { readonly type: "cleared" };
 
-/** An active client. */
-export interface ClientSession {
-  readonly client: string;
-  /**
-   * New commands with this sequence or a lower one are refused. -1 if no
-   * sequence is refused. All items of `sequences` are higher.
-   */
-  floor: number;
-  /** Ascending and unique. Empty only in a new record. */
-  readonly sequences: number[];
-  /** `slots[i]` belongs to `sequences[i]`. */
-  readonly slots: ResultSlot[];
-  /**
-   * The table's `#generation` when this record was created. If it has increased
-   * since then, a capture may share the record, so change only a copy.
-   */
-  generation: number;
+/** An active client. Only the table that is its `owner` may change it. */
+interface ActiveRecord extends ClientRecord {
+  lowWaterMark: number;
+  lastIndex: LogIndex;
+  readonly commands: AppliedCommand[];
+  readonly owner: symbol;
 }
 
-/** The table at one instant. Later commands do not change it. */
-export interface SessionCapture {
-  readonly limits: SessionLimits;
-  /** The active features of the group. */
-  readonly features: readonly string[];
-  /**
-   * Least recently used first. Later commands can remove the results from the
-   * `slots`, so use `results` instead.
-   */
-  readonly clients: readonly ClientSession[];
-  /** `bytes` of all `slots` of all `clients`, in this order. */
-  readonly results: readonly (Uint8Array | null)[];
-  /** `storedAt` of the same slots. */
-  readonly storedAt: readonly LogIndex[];
-  /** See `bytes` of {@linkcode StoredResults}. */
-  readonly resultBytes: number;
-  /** Retired clients with their highest sequence, in order of retirement. */
-  readonly retired: readonly (readonly [client: string, floor: number])[];
-  /** `undefined` while the table follows the rules of earlier versions. */
-  readonly forgotten: ForgottenCapture | undefined;
-}
-
-/** One command of a client in a snapshot. */
-export interface RestoredResult {
-  readonly sequence: number;
-  readonly bytes: Uint8Array | null;
-  readonly storedAt: LogIndex;
-  readonly digest: number | undefined;
-  readonly origin: number;
-}
-
-/** {@linkcode OldestFirst} gets a new iterator after this many commands. */
-const RESTART_COUNT = 1_024;
-
-/** The `floor` of a client without applied commands. */
-export const NO_FLOOR = -1;
-
-/**
- * The `floor` of a cleared client: no command has a higher sequence. The table
- * stores such a client as a retired one. `ForgottenClients` is not suitable,
- * because it would also refuse new clients with a lower start index.
- */
-const CLEARED_FLOOR = Number.MAX_SAFE_INTEGER;
+/** Separates name and nonce in a key. No name contains it. */
+const SEPARATOR = "\n";
+const NO_COMMANDS: readonly AppliedCommand[] = [];
 
 /** The replicated session table of one group. */
 export class Sessions {
-  /** The results of the commands in this table. */
-  readonly results: StoredResults;
-  /** The active features of the group. */
-  features: readonly string[] = [];
   #limits: SessionLimits;
-  /** Least recently used first: each use moves a client to the end. */
-  readonly #clients = new Map<string, ClientSession>();
-  /**
-   * Retired clients with their highest sequence, in order of retirement. None
-   * of them is in `#clients`.
-   */
-  readonly #retired = new Map<string, number>();
-  readonly #oldestClients = new OldestFirst(this.#clients);
-  readonly #oldestRetired = new OldestFirst(this.#retired);
-  /** `undefined` while the table follows the rules of earlier versions. */
-  #forgotten: ForgottenClients | undefined;
-  /** Total length of all `sequences`. */
-  #resultCount = 0;
-  /** Number of captures. */
-  #generation = 0;
-  /** Number of calls of `admit`. */
-  #admitCount = 0;
+  #forgotten: ForgottenMarks;
+  /** Least recently used first. */
+  #active = new FifoMap<string, ActiveRecord>();
+  /** In order of retirement. */
+  #retiredPlain = new FifoMap<string, ClientRecord>();
+  #retiredAnchored = new FifoMap<string, ClientRecord>();
+  /** Total length of all `commands`. */
+  #commandCount = 0;
+  /** Marks the records that no fork shares. */
+  #owner = Symbol();
 
-  /**
-   * Creates a table without clients. `forgotten` is given only when a snapshot
-   * is restored.
-   */
-  constructor(limits: SessionLimits, forgotten?: ForgottenCapture) {
+  /** Creates an empty table, or one with the content of a snapshot. */
+  constructor(
+    limits: SessionLimits,
+    forgotten: ForgottenMarks = { index: 0, sequence: -1 },
+    records: Iterable<ClientRecord> = [],
+  ) {
     this.#limits = limits;
-    this.results = new StoredResults(limits.maxResultBytes);
-    if (forgotten !== undefined) {
-      this.#forgotten = new ForgottenClients(forgotten);
+    this.#forgotten = forgotten;
+    for (const record of records) {
+      const { key, commands } = record;
+      if (commands.length === 0) this.#retiredLike(key).push(key, record);
+      else this.#active.push(key, this.#ownCopy(record));
+      this.#commandCount += commands.length;
     }
   }
 
@@ -165,439 +123,248 @@ export class Sessions {
     return this.#limits;
   }
 
-  /** Number of active clients. */
-  get clientCount(): number {
-    return this.#clients.size;
+  /** What the table knows about the clients without a record. */
+  get forgotten(): ForgottenMarks {
+    return this.#forgotten;
   }
 
-  /** Number of retired clients. */
-  get retiredCount(): number {
-    return this.#retired.size;
-  }
-
-  /** Number of commands of active clients in the table. */
-  get resultCount(): number {
-    return this.#resultCount;
+  /** Yields all records. Each queue is in the order of eviction. */
+  *records(): Generator<ClientRecord, void, undefined> {
+    yield* this.#active.values();
+    yield* this.#retiredPlain.values();
+    yield* this.#retiredAnchored.values();
   }
 
   /**
-   * Decides about a committed command. The client's session, if any, becomes
-   * the most recently used one. If the decision is `apply`, the caller applies
-   * the command and stores its result in `results` before the next batch.
+   * Returns an independent copy. It takes O(clients), because both tables share
+   * each record until one of them changes it.
    */
-  admit(command: SessionCommand): Admission {
-    const { client, sequence, origin, index } = command;
-    if (++this.#admitCount % RESTART_COUNT === 0) {
-      this.#oldestClients.restart();
-      this.#oldestRetired.restart();
-    }
-    // Commands of earlier versions have no origin. The table follows the rules
-    // of those versions until the first command with an origin.
-    if (origin !== undefined) this.#forgotten ??= new ForgottenClients();
-    const known = this.#clients.get(client);
-    if (known !== undefined) {
-      this.#clients.delete(client);
-      this.#clients.set(client, known);
-      const at = position(known.sequences, sequence);
-      const slot = known.slots[at];
-      if (slot !== undefined && known.sequences[at] === sequence) {
-        return isSame(slot, command)
-          ? { type: "repeat", slot, index }
-          : { type: "reused" };
-      }
-    }
-    const floor = known?.floor ?? this.#retired.get(client);
-    if (floor === undefined) {
-      if (this.#forgotten?.mayInclude(client, index) === true) {
-        return { type: "forgotten" };
-      }
-    } else if (floor === CLEARED_FLOOR) {
-      return { type: "forgotten" };
-    } else if (sequence <= floor) {
-      return { type: "expired", floor };
-    }
-    const digest = this.#forgotten === undefined ? undefined : command.digest;
-    const slot = emptySlot(digest, origin ?? 0);
-    const session = known === undefined
-      ? this.#create(client, floor)
-      : this.#owned(known);
-    insert(session, sequence, slot);
-    this.#resultCount += 1;
-    this.#trim(session, index);
-    this.#shrink(index);
-    return { type: "apply", slot, index };
+  fork(): Sessions {
+    const fork = new Sessions(this.#limits, this.#forgotten);
+    fork.#active = new FifoMap(this.#active);
+    fork.#retiredPlain = new FifoMap(this.#retiredPlain);
+    fork.#retiredAnchored = new FifoMap(this.#retiredAnchored);
+    fork.#commandCount = this.#commandCount;
+    this.#owner = Symbol();
+    return fork;
   }
 
   /**
-   * Returns the highest applied sequence of a client, or -1 for a new client.
-   * Returns `undefined` if the client was forgotten or cannot be distinguished
-   * from a forgotten one.
-   *
-   * @param index The last applied index.
+   * Decides about the command at `index`, and records it if it is new. An
+   * active client becomes the most recently used one.
    */
-  lastSequence(client: string, index: LogIndex): number | undefined {
-    const known = this.#clients.get(client);
-    const last = known?.sequences.at(-1) ?? this.#retired.get(client);
-    if (last === CLEARED_FLOOR) return undefined;
-    if (last !== undefined) return last;
-    return this.#forgotten?.mayInclude(client, index + 1) === true
-      ? undefined
-      : NO_FLOOR;
+  admit(ref: SessionRef, index: LogIndex, digest: number): Admission {
+    const { afterIndex, client, sequence } = ref;
+    const key = keyOf(ref);
+    const active = this.#active.get(key);
+    if (active !== undefined) this.#active.push(key, active);
+    const first = commandOf(active, sequence);
+    if (first !== undefined) {
+      return first.digest === digest
+        ? { type: "retry", firstIndex: first.index }
+        : { type: "reused" };
+    }
+    if (this.#retiredPlain.get(client)?.isCleared) return { type: "cleared" };
+    // Having a record proves nothing, because the client may have been
+    // forgotten before it got this record. An index that the log has not passed
+    // comes from another log, for example from before a restore.
+    if (
+      afterIndex !== null &&
+      (afterIndex < this.#forgotten.index || afterIndex >= index)
+    ) return { type: "unanchored" };
+    const known = active ?? this.#retiredLike(key).get(key) ??
+      this.#newRecord(key);
+    const { lowWaterMark } = known;
+    if (sequence <= lowWaterMark) return { type: "expired", lowWaterMark };
+
+    const record = this.#activate(known);
+    const at = positionOf(record.commands, sequence);
+    record.commands.splice(at, 0, { sequence, digest, index });
+    record.lastIndex = index;
+    this.#commandCount += 1;
+    const dropped: LogIndex[] = [];
+    this.#trim(record, dropped);
+    this.#evict(dropped);
+    return { type: "apply", dropped };
   }
 
-  /** Returns the stored data of a command, or `undefined` if there is none. */
-  slotOf(client: string, sequence: number): ResultSlot | undefined {
-    const known = this.#clients.get(client);
-    if (known === undefined) return undefined;
-    const at = position(known.sequences, sequence);
-    return known.sequences[at] === sequence ? known.slots[at] : undefined;
+  /** Returns the index at which a command was applied, if the table lists it. */
+  firstIndexOf(ref: SessionRef): LogIndex | undefined {
+    return commandOf(this.#active.get(keyOf(ref)), ref.sequence)?.index;
+  }
+
+  /** Changes the limits. Returns the indexes of the commands that it drops. */
+  setLimits(limits: SessionLimits): LogIndex[] {
+    this.#limits = limits;
+    const dropped: LogIndex[] = [];
+    for (const record of this.#active.values()) {
+      if (record.commands.length <= limits.maxResultsPerClient) continue;
+      this.#trim(this.#activate(record), dropped);
+    }
+    this.#evict(dropped);
+    return dropped;
   }
 
   /**
-   * Applies the committed control entry at `index`. O(clients) if the control
-   * entry contains new limits.
+   * Retires all clients with a name, and refuses the name until it is
+   * forgotten. Returns the indexes of the commands that it drops.
    */
-  take(control: SessionControlEntry | FeaturesEntry, index: LogIndex): void {
-    if (control.type === "limits") {
-      return this.#setLimits(control.limits, index);
+  clear(client: string): LogIndex[] {
+    const dropped: LogIndex[] = [];
+    for (const [key, record] of this.#active) {
+      if (key !== client && !key.startsWith(client + SEPARATOR)) continue;
+      this.#active.delete(key);
+      this.#retire(record, dropped);
     }
-    if (control.type === "clear") return this.#clear(control.client, index);
-    if (control.type === "features") {
-      this.features = [...new Set([...this.features, ...control.names])];
-      return;
-    }
-    const slot = this.slotOf(control.client, control.sequence);
-    if (slot !== undefined) this.results.log(slot, control.result, index);
+    const record = this.#retiredPlain.get(client) ?? this.#newRecord(client);
+    this.#retiredPlain.push(client, { ...record, isCleared: true });
+    this.#evict(dropped);
+    return dropped;
   }
 
-  /** Captures the current table. Takes O(results). */
-  capture(): SessionCapture {
-    this.#generation += 1;
-    const results: (Uint8Array | null)[] = [];
-    const storedAt: LogIndex[] = [];
-    for (const { slots } of this.#clients.values()) {
-      for (const slot of slots) {
-        results.push(slot.bytes ?? null);
-        storedAt.push(slot.storedAt);
+  /**
+   * Returns a hash of the whole table. If two members have different ones at
+   * the same index, their states have diverged. Takes O(commands).
+   */
+  checksum(): number {
+    let hash = 0;
+    // Some of the numbers are -1.
+    const add = (value: number) => hash = hashInteger(value + 1, hash);
+    limitsToArray(this.#limits).forEach(add);
+    add(this.#forgotten.index);
+    add(this.#forgotten.sequence);
+    for (const record of this.records()) {
+      hash = hashText(record.key, hash);
+      add(record.lowWaterMark);
+      add(record.lastIndex);
+      add(Number(record.isCleared));
+      for (const { sequence, digest, index } of record.commands) {
+        add(sequence);
+        add(digest);
+        add(index);
       }
     }
+    return hash;
+  }
+
+  /** Returns the record of a client that is either new or forgotten. */
+  #newRecord(key: string): ClientRecord {
+    const lowWaterMark = isAnchored(key) ? -1 : this.#forgotten.sequence;
     return {
-      limits: this.#limits,
-      features: this.features,
-      clients: Array.from(this.#clients.values()),
-      results,
-      storedAt,
-      resultBytes: this.results.bytes,
-      retired: Array.from(this.#retired),
-      forgotten: this.#forgotten?.capture(),
+      key,
+      lowWaterMark,
+      lastIndex: 0,
+      commands: NO_COMMANDS,
+      isCleared: false,
     };
   }
 
-  /**
-   * Adds an active client as the most recently used one. For restoring a
-   * snapshot. Afterwards, call {@linkcode restoreResults}.
-   *
-   * @throws {Error} If the client violates an invariant of the table.
-   */
-  addClient(
-    client: string,
-    floor: number,
-    results: readonly RestoredResult[],
-  ): void {
-    const session = this.#clients.get(client) ?? this.#create(client);
-    session.floor = floor;
-    for (const { sequence, bytes, storedAt, digest, origin } of results) {
-      if (sequence <= (session.sequences.at(-1) ?? NO_FLOOR)) {
-        throw new Error(
-          `Cannot restore client ${client}: sequence ${sequence} follows ` +
-            `${session.sequences.at(-1)}`,
-        );
-      }
-      session.sequences.push(sequence);
-      const slot = emptySlot(digest, origin);
-      slot.bytes = bytes;
-      slot.storedAt = storedAt;
-      session.slots.push(slot);
-      this.#resultCount += 1;
-    }
-    this.#assertBounded(session);
+  #retiredLike(key: string): FifoMap<string, ClientRecord> {
+    return isAnchored(key) ? this.#retiredAnchored : this.#retiredPlain;
   }
 
-  /**
-   * Adds a retired client as the most recently retired one. For restoring a
-   * snapshot.
-   *
-   * @throws {Error} If the client violates an invariant of the table.
-   */
-  addRetired(client: string, floor: number): void {
-    if (this.#clients.has(client) || this.#retired.has(client)) {
-      throw new Error(`Cannot restore client ${client}: it is listed twice`);
-    }
-    this.#retired.set(client, floor);
-    if (this.#retired.size > this.#limits.maxRetiredClients) {
-      throw new Error(
-        `Cannot restore sessions: more than ` +
-          `${this.#limits.maxRetiredClients} retired clients`,
-      );
+  /** Returns an active record of the client that this table may change. */
+  #activate(known: ClientRecord): ActiveRecord {
+    const { key } = known;
+    const active = this.#active.get(key);
+    if (active?.owner === this.#owner) return active;
+    const record = this.#ownCopy(known);
+    this.#retiredLike(key).delete(key);
+    // `set` leaves an active client in its place.
+    this.#active.set(key, record);
+    return record;
+  }
+
+  #ownCopy(
+    { key, lowWaterMark, lastIndex, commands }: ClientRecord,
+  ): ActiveRecord {
+    return {
+      key,
+      lowWaterMark,
+      lastIndex,
+      commands: [...commands],
+      isCleared: false,
+      owner: this.#owner,
+    };
+  }
+
+  /** Drops the lowest sequences of a client that has too many commands. */
+  #trim(record: ActiveRecord, dropped: LogIndex[]): void {
+    while (record.commands.length > this.#limits.maxResultsPerClient) {
+      const lowest = record.commands.shift();
+      if (lowest === undefined) return;
+      record.lowWaterMark = lowest.sequence;
+      dropped.push(lowest.index);
+      this.#commandCount -= 1;
     }
   }
 
-  /** Passes the results of all added clients to `results`. */
-  restoreResults(): void {
-    this.results.restore(
-      Array.from(this.#clients.values()).flatMap(({ slots }) => slots),
-    );
+  /** Retires and forgets the oldest clients until all limits are met. */
+  #evict(dropped: LogIndex[]): void {
+    const { maxClients, maxResults, maxRetiredClients } = this.#limits;
+    while (this.#active.size > maxClients || this.#commandCount > maxResults) {
+      const [, oldest] = this.#active.shift();
+      this.#retire(oldest, dropped);
+    }
+    while (this.#retiredAnchored.size > maxRetiredClients) {
+      const [, { lastIndex }] = this.#retiredAnchored.shift();
+      const index = Math.max(this.#forgotten.index, lastIndex);
+      this.#forgotten = { ...this.#forgotten, index };
+    }
+    while (this.#retiredPlain.size > maxRetiredClients) {
+      const [, { lowWaterMark }] = this.#retiredPlain.shift();
+      const sequence = Math.max(this.#forgotten.sequence, lowWaterMark);
+      this.#forgotten = { ...this.#forgotten, sequence };
+    }
   }
 
-  /**
-   * Returns the digest of this table, see {@linkcode checksumOf}.
-   *
-   * @param isEarlier True for the digest in snapshots of earlier versions.
-   */
-  checksum(
-    { isEarlier = false }: { readonly isEarlier?: boolean } = {},
-  ): number {
-    return checksumOf({
-      limits: this.#limits,
-      resultBytes: isEarlier ? undefined : this.results.bytes,
-      clients: this.#clients.values(),
-      retired: this.#retired,
-      forgotten: this.#forgotten,
+  /** Adds a client that was just removed from `#active` to the retired ones. */
+  #retire(record: ClientRecord, dropped: LogIndex[]): void {
+    const { key, lastIndex, commands } = record;
+    for (const { index } of commands) dropped.push(index);
+    this.#commandCount -= commands.length;
+    const lowWaterMark = commands.at(-1)?.sequence ?? record.lowWaterMark;
+    this.#retiredLike(key).push(key, {
+      key,
+      lowWaterMark,
+      lastIndex,
+      commands: NO_COMMANDS,
+      isCleared: false,
     });
   }
-
-  /**
-   * Creates the record of a client.
-   *
-   * @param floor The client's highest sequence if the client is retired.
-   */
-  #create(client: string, floor?: number): ClientSession {
-    if (floor !== undefined) this.#retired.delete(client);
-    const session: ClientSession = {
-      client,
-      floor: floor ?? NO_FLOOR,
-      sequences: [],
-      slots: [],
-      generation: this.#generation,
-    };
-    this.#clients.set(client, session);
-    return session;
-  }
-
-  /** Returns the client's record, or a copy if a capture may share it. */
-  #owned(known: ClientSession): ClientSession {
-    if (known.generation === this.#generation) return known;
-    const session: ClientSession = {
-      ...known,
-      sequences: known.sequences.slice(),
-      slots: known.slots.slice(),
-      generation: this.#generation,
-    };
-    this.#clients.set(known.client, session);
-    return session;
-  }
-
-  #setLimits(limits: SessionLimits, index: LogIndex): void {
-    // Only versions that record forgotten clients write limits to the log. So
-    // all members record forgotten clients from this entry on.
-    this.#forgotten ??= new ForgottenClients();
-    this.#limits = limits;
-    for (const known of this.#clients.values()) {
-      if (known.sequences.length > limits.maxResultsPerClient) {
-        this.#trim(this.#owned(known), index);
-      }
-    }
-    this.#shrink(index);
-    this.results.setLimit(limits.maxResultBytes, index);
-  }
-
-  /** Drops the results of a client and refuses all its further commands. */
-  #clear(client: string, index: LogIndex): void {
-    // Only versions that record forgotten clients write `clear` control
-    // entries. So all members record forgotten clients from this entry on.
-    this.#forgotten ??= new ForgottenClients();
-    const { slots } = this.#clients.get(client) ?? { slots: [] };
-    this.#resultCount -= slots.length;
-    this.results.drop(slots, index);
-    this.#clients.delete(client);
-    // Delete an old item first. Then `set` adds the client at the end, as the
-    // most recently retired one.
-    this.#retired.delete(client);
-    this.#retired.set(client, CLEARED_FLOOR);
-    this.#shrink(index);
-  }
-
-  /**
-   * Enforces the limit of results per client. Removes the results with the
-   * lowest sequences.
-   */
-  #trim(session: ClientSession, index: LogIndex): void {
-    const { maxResultsPerClient } = this.#limits;
-    while (session.sequences.length > maxResultsPerClient) {
-      session.floor = session.sequences.shift() ?? session.floor;
-      const dropped = session.slots.shift();
-      if (dropped !== undefined) this.results.drop([dropped], index);
-      this.#resultCount -= 1;
-    }
-  }
-
-  /** Retires the least recently used clients until the limits are met. */
-  #shrink(index: LogIndex): void {
-    const { maxClients, maxForgottenClients, maxResults, maxRetiredClients } =
-      this.#limits;
-    while (
-      this.#clients.size > maxClients || this.#resultCount > maxResults
-    ) {
-      const [, oldest] = this.#oldestClients.take() ?? [];
-      if (oldest === undefined) {
-        return;
-      }
-      this.#resultCount -= oldest.sequences.length;
-      this.results.drop(oldest.slots, index);
-      this.#retired.set(oldest.client, oldest.sequences.at(-1) ?? oldest.floor);
-    }
-    while (this.#retired.size > maxRetiredClients) {
-      const [client] = this.#oldestRetired.take() ?? [""];
-      this.#forgotten?.add(client, maxForgottenClients);
-    }
-  }
-
-  #assertBounded(session: ClientSession): void {
-    const { maxClients, maxResults, maxResultsPerClient } = this.#limits;
-    if (
-      this.#clients.size > maxClients || this.#resultCount > maxResults ||
-      session.sequences.length > maxResultsPerClient
-    ) {
-      throw new Error(
-        `Cannot restore client ${session.client}: the table is full`,
-      );
-    }
-    const lowest = session.sequences[0];
-    if (lowest === undefined || lowest <= session.floor) {
-      throw new Error(
-        `Cannot restore client ${session.client}: its lowest sequence ` +
-          `${lowest} is not above its floor ${session.floor}`,
-      );
-    }
-  }
 }
 
-/**
- * Returns a digest of the clients with their order, sequences, `floor` values
- * and commands. If two members have different digests at the same index, their
- * states have diverged. The digest includes only the total size of the results,
- * because a machine with its own disk cannot reproduce all results from before
- * its restart. Takes O(results).
- */
-export function checksumOf(table: {
-  readonly limits: SessionLimits;
-  /** `undefined` for the digest in snapshots of earlier versions. */
-  readonly resultBytes: number | undefined;
-  readonly clients: Iterable<ClientSession>;
-  readonly retired: Iterable<readonly [client: string, floor: number]>;
-  readonly forgotten: { readonly digest: number } | undefined;
-}): number {
-  const limits = limitsToArray(table.limits);
-  // Earlier versions did not have the later limits.
-  if (table.resultBytes !== undefined) limits.push(table.resultBytes);
-  else limits.length = table.forgotten === undefined ? 4 : 5;
-  let hash = limits.reduce((seed, limit) => hashInteger(limit, seed), 0);
-  for (const { client, floor, sequences, slots } of table.clients) {
-    hash = hashInteger(floor + 1, hashText(client, hash));
-    for (const sequence of sequences) {
-      hash = hashInteger(sequence, hash);
-    }
-    for (const { digest, origin } of slots) {
-      if (digest === undefined) continue;
-      hash = hashInteger(origin, hashInteger(digest, hash));
-    }
-  }
-  for (const [client, floor] of table.retired) {
-    hash = hashInteger(floor + 1, hashText(client, hash));
-  }
-  return table.forgotten === undefined
-    ? hash
-    : hashInteger(table.forgotten.digest, hash);
+function keyOf({ afterIndex, client, nonce }: SessionRef): string {
+  return afterIndex === null ? client : client + SEPARATOR + nonce;
 }
 
-/**
- * Returns true if the slot belongs to this command. A slot from an earlier
- * version has no digest and matches every command.
- */
-function isSame(
-  slot: ResultSlot,
-  { digest, origin = 0 }: SessionCommand,
-): boolean {
-  if (slot.digest === undefined) return true;
-  return slot.digest === digest && (origin === 0 || origin === slot.origin);
+function isAnchored(key: string): boolean {
+  return key.includes(SEPARATOR);
 }
 
-function insert(
-  { sequences, slots }: ClientSession,
+function commandOf(
+  record: ClientRecord | undefined,
   sequence: number,
-  slot: ResultSlot,
-): void {
-  const at = position(sequences, sequence);
-  if (at === sequences.length) {
-    sequences.push(sequence);
-    slots.push(slot);
-  } else {
-    sequences.splice(at, 0, sequence);
-    slots.splice(at, 0, slot);
-  }
+): AppliedCommand | undefined {
+  const command = record?.commands[positionOf(record.commands, sequence)];
+  return command?.sequence === sequence ? command : undefined;
 }
 
 /**
  * Returns the position of `sequence` in an ascending list, or where to insert
  * it. Takes O(1) at the end of the list.
  */
-function position(sequences: readonly number[], sequence: number): number {
+function positionOf(
+  commands: readonly AppliedCommand[],
+  sequence: number,
+): number {
   let low = 0;
-  let high = sequences.length;
-  if (high > 0 && sequence > (sequences[high - 1] ?? NO_FLOOR)) {
-    return high;
-  }
+  let high = commands.length;
+  if (sequence > (commands.at(-1)?.sequence ?? -1)) return high;
   while (low < high) {
     const middle = (low + high) >>> 1;
-    if ((sequences[middle] ?? NO_FLOOR) < sequence) {
-      low = middle + 1;
-    } else {
-      high = middle;
-    }
+    if ((commands[middle]?.sequence ?? -1) < sequence) low = middle + 1;
+    else high = middle;
   }
   return low;
-}
-
-/**
- * Removes the entries of a map, oldest first. A new iterator first skips the
- * places of deleted entries, which takes long in a large map. Therefore one
- * iterator is reused for many entries. It is replaced from time to time,
- * because an old iterator keeps outdated internal tables of the map in memory.
- */
-class OldestFirst<K, V> {
-  readonly #map: Map<K, V>;
-  #entries: MapIterator<[K, V]> | undefined;
-
-  constructor(map: Map<K, V>) {
-    this.#map = map;
-  }
-
-  /** Removes and returns the oldest entry, if there is one. */
-  take(): [K, V] | undefined {
-    this.#entries ??= this.#map.entries();
-    const { done, value } = this.#entries.next();
-    if (done === true) {
-      // An iterator that has ended returns no entries that are added later. So
-      // the next call creates a new one.
-      this.#entries = undefined;
-      return this.#map.size === 0 ? undefined : this.take();
-    }
-    this.#map.delete(value[0]);
-    return value;
-  }
-
-  /** Makes the next call of `take` use a new iterator. */
-  restart(): void {
-    this.#entries = undefined;
-  }
 }

@@ -52,7 +52,6 @@ import {
   FREQUENT,
   type GroupCall,
   type GroupView,
-  type NewClient,
   type SentBackup,
 } from "./served_group.ts";
 
@@ -72,7 +71,6 @@ export interface RemoteGroupOptions {
 const PROPOSALS: ReadonlySet<string> = new Set([
   "propose",
   "proposeAll",
-  "newClient",
   "clearClient",
   "changeMembership",
   "admit",
@@ -274,14 +272,12 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
    *
    * @param options The last argument of the method.
    * @param client If set, calls the method of the session of this client.
-   * @param held The commands that stay in memory until the call has a result.
    */
   async call<T>(
     method: string,
     args: readonly unknown[],
     options?: ProposeOptions,
     client?: string,
-    held: unknown = args,
   ): Promise<T> {
     const { line, number } = this.#options;
     const { status } = this.#view;
@@ -290,7 +286,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     if (status.stopped !== null) {
       throw stopError(status, status.stopped, outcome("notAppended"));
     }
-    const bytes = PROPOSALS.has(method) ? sizeOf(held) : 0;
+    const bytes = PROPOSALS.has(method) ? sizeOf(args) : 0;
     if (FREQUENT.has(method) && this.#isFull(bytes)) {
       throw new RaftError(
         "overloaded",
@@ -409,43 +405,21 @@ function sumOf(value: unknown): number {
 /** A session of a group whose member runs in a worker thread. */
 class RemoteSession<C, R> implements Session<C, R> {
   readonly #group: RemoteGroup<C, R, never, unknown>;
-  #client: string | undefined;
+  readonly client: string;
 
   constructor(
     client: string | undefined,
     group: RemoteGroup<C, R, never, unknown>,
   ) {
-    this.#client = client;
+    this.client = client ?? newClientName(Math);
     this.#group = group;
   }
 
-  get client(): string {
-    this.#client ??= newClientName(Math, this.#group.status().commitIndex);
-    return this.#client;
-  }
-
-  async propose(
+  propose(
     command: C,
     options: SessionProposeOptions = {},
   ): Promise<Committed<R>> {
-    const group = this.#group;
-    if (this.#client !== undefined) {
-      return await group.call("propose", [command], options, this.#client);
-    }
-    // The caller may change its objects while the worker chooses a name.
-    const [sent, own] = [copyOf(command), { ...options }];
-    const { signal, timeoutMs } = own;
-    const wait = { signal, timeoutMs };
-    const created = await group.call<NewClient>(
-      "newClient",
-      [],
-      wait,
-      undefined,
-      sent,
-    );
-    this.#client ??= created.name;
-    own.timeoutMs = created.timeoutMs;
-    return await group.call("propose", [sent], own, this.#client);
+    return this.#group.call("propose", [command], options, this.client);
   }
 }
 

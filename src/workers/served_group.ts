@@ -3,11 +3,8 @@
  *
  * @module
  */
-import { joinSignals, unlessAborted } from "../util/aborts.ts";
-import { RaftError } from "../contracts/errors.ts";
-import { deadlineOf } from "../host/calls/pending_call.ts";
-import { beforeProposal, type Session } from "../host/calls/session.ts";
-import type { BackupOptions, WaitOptions } from "../host/options.ts";
+import type { Session } from "../host/calls/session.ts";
+import type { BackupOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
 import type {
@@ -56,20 +53,12 @@ export interface SentBackup {
   readonly source: number;
 }
 
-/** The name of a new client. */
-export interface NewClient {
-  readonly name: string;
-  /** Time that is left for the first command, in milliseconds. */
-  readonly timeoutMs: number;
-}
-
 /**
  * Methods that programs call very often. After these calls, the other thread
  * gets the new state of the group later. The other thread limits the number of
  * these calls.
  */
 export const FREQUENT: ReadonlySet<string> = new Set([
-  "newClient",
   "propose",
   "proposeAll",
   "read",
@@ -77,26 +66,22 @@ export const FREQUENT: ReadonlySet<string> = new Set([
 
 /**
  * Maximum number of open sessions of a group. If a session was closed because
- * of this limit, its next command opens it again and takes longer.
+ * of this limit, its next command opens it again.
  */
 const MAX_SESSIONS = 1_024;
-/** Longest delay of a timer. */
-const MAX_TIMER_MS = 2 ** 31 - 1;
 
 /** Dependencies of {@linkcode ServedGroup}. */
 export interface ServedGroupOptions {
   readonly line: Line;
   /** Returns the time on the clock of the other thread. */
   readonly now: () => number;
-  /** Default timeout of a call in milliseconds. */
-  readonly timeoutMs: number;
   /** Sends the state of the group to the other thread. */
   readonly notify: (view: GroupView) => void;
 }
 
 /**
  * Handles calls from another thread to a group of this worker. This class
- * implements `backup` and `newClient` itself. It passes all other calls on to
+ * implements `backup` itself. It passes all other calls on to
  * the group or to a session.
  */
 export class ServedGroup {
@@ -140,10 +125,9 @@ export class ServedGroup {
   ): Promise<unknown> {
     if (signal !== undefined) Object.assign(Object(options), { signal });
     if (isObserved) Object.assign(Object(options), { onAppended: notify });
-    const own = method === "backup" || method === "newClient";
     const target: object = client !== undefined
       ? this.#session(client)
-      : own
+      : method === "backup"
       ? this
       : this.group;
     try {
@@ -159,34 +143,6 @@ export class ServedGroup {
     const backup = await this.group.backup(options);
     const source = this.#options.line.sources.add(backup);
     return { manifest: backup.manifest, source };
-  }
-
-  /**
-   * Returns a name for a new client. The name contains the commit index, which
-   * is too low before the member is ready. So this method first waits until the
-   * member is ready.
-   */
-  async newClient({ signal, timeoutMs }: WaitOptions): Promise<NewClient> {
-    const { group, id, ready } = this.group;
-    const begin = performance.now();
-    const waitMs = deadlineOf(0, timeoutMs, this.#options.timeoutMs);
-    const late = AbortSignal.timeout(Math.min(waitMs, MAX_TIMER_MS));
-    const ending = joinSignals(late, signal);
-    try {
-      await beforeProposal(unlessAborted(ready, ending.signal));
-    } catch (error) {
-      if (!late.aborted) throw error;
-      throw new RaftError(
-        "timeout",
-        `Cannot propose: member ${id} of group ${group} was not ready before the deadline`,
-        { outcome: "notAppended" },
-      );
-    } finally {
-      ending.release();
-    }
-    const leftMs = waitMs - (performance.now() - begin);
-    const name = this.group.session().client;
-    return { name, timeoutMs: Math.max(1, leftMs) };
   }
 
   #session(client: string): Session<unknown, unknown> {

@@ -194,7 +194,6 @@ class GroupRunner<D> {
     const served = new ServedGroup(group, {
       line: this.#line,
       now: () => this.#clock.now() + this.#shift,
-      timeoutMs: options.limits.timeoutMs,
       notify,
     });
     this.#groups.set(number, served);

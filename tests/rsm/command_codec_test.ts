@@ -15,8 +15,8 @@ import {
   type ControlEntry,
   encodeControlEntry,
 } from "../../src/rsm/control_entries.ts";
-import { parseLimits } from "../../src/rsm/limits.ts";
-import { unhex } from "./support.ts";
+import { limitsToArray, parseLimits } from "../../src/rsm/limits.ts";
+import { refOf } from "./runner_support.ts";
 
 interface Append {
   readonly text: string;
@@ -47,33 +47,32 @@ describe("CommandCodec.encode()", () => {
     );
   });
 
-  it("writes the exact bytes of [client, sequence, origin, command]", () => {
+  it("writes the exact bytes of [client, nonce, sequence, afterIndex, command]", () => {
     const bytes = "a2" + "6474657874" + "6161" + "656279746573" + "420102";
     assertEquals(
-      toHex(codec.encode(command, { client: "c", sequence: 258 })),
-      "84" + "6163" + "190102" + "00" + bytes,
+      toHex(codec.encode(command, refOf("c/258"))),
+      "85" + "6163" + "00" + "190102" + "f6" + bytes,
     );
     assertEquals(
-      toHex(codec.encode(command, { client: "c", sequence: 0, origin: 7 })),
-      "84" + "6163" + "00" + "07" + bytes,
+      toHex(codec.encode(command, { ...refOf("c/0/9"), nonce: 7 })),
+      "85" + "6163" + "07" + "00" + "09" + bytes,
     );
   });
 
   it("encodes control entries as the golden bytes, and decodes them", () => {
     const limits = parseLimits({
       maxClients: 1,
-      maxForgottenClients: 9,
       maxResultBytes: 258,
     });
     const result = new Uint8Array([1]);
     const controls: [ControlEntry, string][] = [
       [
         { type: "limits", limits },
-        "8201" + "86" + "010a1904001a0004000009" + "190102",
+        "8201" + "85" + "010a1904001a00040000" + "190102",
       ],
       [
-        { type: "result", client: "c", sequence: 3, result },
-        "8202" + "83" + "6163" + "03" + "4101",
+        { type: "result", session: refOf("c/3"), result },
+        "8202" + "82" + "84" + "6163" + "00" + "03" + "f6" + "4101",
       ],
       [{ type: "skip", count: 10 ** 12 }, "8203" + "1b000000e8d4a51000"],
       [{ type: "check" }, "8204f6"],
@@ -117,18 +116,14 @@ describe("CommandCodec.encode()", () => {
     }
   });
 
-  it("reads the session limits that earlier versions wrote, and uses the defaults of later limits", () => {
-    const written = ["8201" + "84" + "010a1904001a00040000"];
-    written.push("8201" + "85" + "010a1904001a00040000" + "09");
-    const controls = written.map((bytes) => codec.decode(unhex(bytes)).control);
-    assertEquals(controls, [
-      { type: "limits", limits: parseLimits({ maxClients: 1 }) },
-      {
-        type: "limits",
-        limits: parseLimits({ maxClients: 1, maxForgottenClients: 9 }),
-      },
+  it("never changes the default limits, on which all members must agree", () => {
+    assertEquals(limitsToArray(parseLimits({})), [
+      10_000,
+      100_000,
+      1_024,
+      262_144,
+      67_108_864,
     ]);
-    assertEquals(parseLimits({}).maxResultBytes, 67_108_864);
   });
 
   it("never changes the bytes that it has returned", () => {
@@ -197,23 +192,24 @@ describe("CommandCodec.encode()", () => {
 
   it("accepts only client ids of 1 to 128 printable ASCII characters", () => {
     for (const client of ["a", "~ !", "x".repeat(128)]) {
-      codec.encode(command, { client, sequence: 0 });
+      codec.encode(command, { ...refOf("c/0"), client });
     }
     for (
       const client of ["", "x".repeat(129), "a\n", "\u0000", "é", "\u007f"]
     ) {
-      assertRefused(() => codec.encode(command, { client, sequence: 0 }));
+      assertRefused(() => codec.encode(command, { ...refOf("c/0"), client }));
     }
   });
 
-  it("accepts only safe integers ≥ 0 as sequence numbers", () => {
+  it("accepts only safe integers ≥ 0 as sequence numbers and indexes", () => {
     for (const sequence of [0, 1, 2 ** 32, Number.MAX_SAFE_INTEGER]) {
-      const data = codec.encode(command, { client: "c", sequence });
-      const session = { client: "c", sequence, origin: 0 };
+      const session = refOf(`c/${sequence}/${sequence}`);
+      const data = codec.encode(command, session);
       assertEquals(codec.decode(data).session, session);
     }
     for (const sequence of [-1, 0.5, NaN, Infinity, 2 ** 53]) {
-      assertRefused(() => codec.encode(command, { client: "c", sequence }));
+      assertRefused(() => codec.encode(command, refOf(`c/${sequence}`)));
+      assertRefused(() => codec.encode(command, refOf(`c/0/${sequence}`)));
     }
   });
 });
@@ -224,20 +220,10 @@ describe("CommandCodec.decode()", () => {
       session: undefined,
       command,
     });
-    const session = { client: "client-7", sequence: 12, origin: 3 };
+    const session = { ...refOf("client-7/12/5"), nonce: 3 };
     assertEquals(codec.decode(codec.encode(command, session)), {
       session,
       command,
-    });
-  });
-
-  it("reads the form of earlier versions: [client, sequence, command]", () => {
-    const bytes = unhex(
-      "83" + "6163" + "190102" + "a1" + "6474657874" + "6161",
-    );
-    assertEquals(codec.decode(bytes), {
-      session: { client: "c", sequence: 258 },
-      command: { text: "a" },
     });
   });
 
@@ -274,20 +260,23 @@ describe("CommandCodec.decode()", () => {
       [],
       [1, 2],
       [1, 2, 3, 4],
-      ["c", 0, -1, command],
-      ["c", 0, 0, command, 5],
+      ["c", 0, 0, null, command, 5],
+      [1, [1, 0, 1, 1]],
       [1, [0, 0, 0, 0, 0]],
-      [2, ["c", 0, "no bytes"]],
+      [2, [["c", 0, 0, null], "no bytes"]],
       [3, []],
       [7, [2]],
       [8, [9, [1, -1]]],
       [9, [9, 0, [["a"]]]],
       [9, [9, 0, [[1, 1]]]],
-      ["", 0, command],
-      ["c", -1, command],
-      ["c", 0.5, command],
-      ["c", "0", command],
-      [7, 0, command],
+      ["", 0, 0, null, command],
+      [7, 0, 0, null, command],
+      ["c", -1, 0, 0, command],
+      ["c", 1, 0, null, command],
+      ["c", 0, -1, null, command],
+      ["c", 0, 0.5, null, command],
+      ["c", 0, "0", null, command],
+      ["c", 0, 0, -1, command],
     ];
     for (const form of forms) {
       assertThrows(() => codec.decode(encodeCbor(form)), Error);

@@ -5,14 +5,13 @@ import {
   MAX_RESULT_BYTES,
 } from "../../src/rsm/machine_runner.ts";
 import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
-import { encodeCbor } from "../../src/codec/cbor.ts";
-import { copyBytes } from "../../src/util/bytes.ts";
 import { parseLimits, type SessionLimitOptions } from "../../src/rsm/limits.ts";
 import { Journal } from "./journal.ts";
 import {
   applyNow,
   brief,
   entriesFor,
+  refOf,
   snapshotOf,
   type Spec,
   start,
@@ -68,73 +67,40 @@ describe("MachineRunner sessions", () => {
     const refused = outcomes[1];
     assert(refused?.type === "refused");
     assertEquals(refused.error.outcome, "notAppended");
-    assertEquals(
-      refused.error.message,
-      "Cannot apply a command of a session: client c has already used " +
-        "sequence 1 for another command",
-    );
   });
 
-  it("refuse a command if another session object has used its sequence number for an equal command", () => {
+  it("apply equal commands with equal sequence numbers if their nonces differ", async () => {
     const runner = start();
-    const specs: [number, number][] = [[1, 7], [1, 7], [1, 8], [1, 0], [2, 0]];
-    const entries = specs.map(([sequence, origin], at) =>
+    const entries = [7, 7, 8, 0].map((nonce, at) =>
       commandEntry(
         at + 1,
-        runner.encode({ text: "a" }, { client: "c", sequence, origin }),
+        runner.encode({ text: "a" }, { ...refOf("c/1/0"), nonce }),
       )
     );
-    const outcomes = runner.apply(entries);
-    assert(Array.isArray(outcomes));
-    assertEquals(brief(outcomes), [
-      { line: "1:a", count: 1 },
-      { line: "1:a", count: 1 },
-      "sequenceReused",
-      { line: "1:a", count: 1 }, // origin 0: the caller chose the sequence
-      { line: "5:a", count: 2 },
-    ]);
+    await runner.apply(entries);
+    assertEquals(runner.query("lines"), ["1:a", "3:a", "4:a"]);
   });
 
-  it("refuse the commands of forgotten clients, and accept new clients", () => {
-    const runner = start(new Journal(), {
-      maxClients: 1,
-      maxRetiredClients: 1,
-    });
-    applyNow(runner, ["a", "a/0"], ["b", "b/0"], ["c", "c/0"], ["d", "d/0"]);
-    const outcomes = applyNow(runner, ["a", "a/0"], ["x", "a/1"], ["e", "e/0"]);
-    assertEquals(brief(outcomes), [
-      "sessionExpired",
-      "sessionExpired",
-      { line: "7:e", count: 5 },
-    ]);
-  });
-
-  it("follow the rules of earlier versions until the log contains a command in the current format", () => {
+  it("refuse the retries of forgotten clients, also after a snapshot is restored", async () => {
     const runner = start(new Journal(), {
       maxClients: 1,
       maxRetiredClients: 0,
     });
-    const first = (at: number, text: string, client: string) =>
-      commandEntry(at, copyBytes(encodeCbor([client, 0, { text }])));
-    const outcomes = runner.apply([
-      first(1, "a", "a"),
-      first(2, "b", "a"), // earlier versions do not compare commands
-      first(3, "c", "c"),
-      first(4, "a", "a"), // earlier versions treat forgotten clients as new
-    ]);
-    assert(Array.isArray(outcomes));
-    assertEquals(brief(outcomes), [
-      { line: "1:a", count: 1 },
-      { line: "1:a", count: 1 },
-      { line: "3:c", count: 2 },
-      { line: "4:a", count: 3 },
-    ]);
-    // Command "d" has the current format. So the current rules apply from now
-    // on: the table refuses the commands of forgotten clients, such as "a".
-    applyNow(runner, ["d", "d/0"]);
-    const later = runner.apply([first(6, "a", "a"), first(7, "x", "d")]);
-    assert(Array.isArray(later));
-    assertEquals(brief(later), ["sessionExpired", "sequenceReused"]);
+    applyNow(runner, ["a", "a/5"], ["b", "b/0/1"], ["c", "c/0/2"]);
+    const copy = start();
+    await copy.restore(metaAt(3), inPieces(await snapshotOf(runner)));
+    for (const each of [runner, copy]) {
+      const later: Spec[] = [["a", "a/5"], ["b", "b/0/1"], ["d", "a/6"], [
+        "e",
+        "b/1/3",
+      ]];
+      assertEquals(brief(applyNow(each, ...later)), [
+        "sessionExpired",
+        "sessionExpired",
+        { line: "6:d", count: 4 },
+        { line: "7:e", count: 5 },
+      ]);
+    }
   });
 
   it("follow the limits in the log instead of a member's own limits", async () => {
@@ -164,7 +130,7 @@ describe("MachineRunner sessions", () => {
     assertEquals(copy.sessionChecksum(), runner.sessionChecksum());
   });
 
-  it("are forgotten when the log clears them, and stay forgotten after a snapshot is restored", async () => {
+  it("end when the log clears them, and stay so after a snapshot is restored", async () => {
     const runner = start();
     applyNow(runner, ["a", "c/0"], ["b", "d/0"]);
     const control = encodeControlEntry({ type: "clear", client: "c" });
@@ -232,11 +198,6 @@ describe("MachineRunner sessions", () => {
     const refused = outcomes[3];
     assert(refused?.type === "refused");
     assertEquals(refused.error.outcome, "unknown");
-    assertEquals(
-      refused.error.message,
-      "Cannot apply a command of a session: the results of client c up to " +
-        "sequence 1 are no longer stored, and the command has sequence 1",
-    );
     assertEquals(runner.query("lines"), ["1:a", "2:b", "3:c"]);
   });
 
@@ -265,8 +226,6 @@ describe("MachineRunner sessions", () => {
       { maxResultsPerClient: 0 },
       { maxResultsPerClient: 10, maxResults: 9 },
       { maxResults: NaN },
-      { maxForgottenClients: 0 },
-      { maxForgottenClients: 2 ** 26 + 1 },
       { maxResultBytes: 0 },
       { maxResultBytes: Infinity },
     ];

@@ -12,7 +12,8 @@ import { hashBytes } from "../../src/codec/hash.ts";
 import { encodeCbor } from "../../src/codec/cbor.ts";
 import { copyBytes, joinBytes, toHex } from "../../src/util/bytes.ts";
 import { parseLimits } from "../../src/rsm/limits.ts";
-import { readSessions } from "../../src/rsm/session_snapshot.ts";
+import { Sessions } from "../../src/rsm/sessions.ts";
+import { readSessions, sessionFrames } from "../../src/rsm/session_snapshot.ts";
 import { FrameReader, FrameWriter } from "../../src/codec/snapshot_frames.ts";
 import { Journal } from "./journal.ts";
 import {
@@ -20,37 +21,12 @@ import {
   assertCode,
   brief,
   entriesFor,
+  refOf,
   snapshotOf,
   type Spec,
   start,
 } from "./runner_support.ts";
-import { commandEntry, inPieces, metaAt, unhex } from "./support.ts";
-
-/**
- * A snapshot in format version 1 with a limit of one client. It contains three
- * commands: `a` (client c, sequence 1), `b` (client d, sequence 2) and `b`
- * (client d, sequence 3).
- */
-const FIRST_VERSION =
-  "0000001defde6c78846e62616c73612e73657373696f6e73010384010a1904001a" +
-  "000400000000002f981818cf820181846164208202038251a2646c696e6563323a" +
-  "6265636f756e740251a2646c696e6563333a6265636f756e740300000007e3a6da" +
-  "f0820281826163010000000a1695361e85030101021a3e472c4082038363313a61" +
-  "63323a6263333a62";
-
-/**
- * A snapshot in format version 2 with a limit of two clients. The commands were
- * `a/1`, `b/1`, `c/1`, `b/2`, `c/2` and `b/2` again, in this order.
- */
-const SECOND_VERSION =
-  "0000002699dda1cf856e62616c73612e73657373696f6e7302068502011904001a00" +
-  "0400001a004c4b408320008000000087ec219b458201828661632082010282" +
-  "51a2646c696e6563333a6365636f756e740351a2646c696e6563353a6565636f756e" +
-  "7405821b00023e44f34df1251b000dc34c6a4e429e820000866162208201028251a2" +
-  "646c696e6563323a6265636f756e740251a2646c696e6563343a6465636f756e7404" +
-  "821b0005cbe6a994b97d1b0012511248af045282000000000007d190b87282028182" +
-  "6161010000000a2390b80485030201041a6831ff4982058563313a6163323a626333" +
-  "3a6363343a6463353a65";
+import { commandEntry, inPieces, metaAt } from "./support.ts";
 
 describe("MachineRunner snapshots", () => {
   it("contain the machine's state, the sessions and the applied index, and can be restored from pieces of any size (H70)", async () => {
@@ -158,11 +134,10 @@ describe("MachineRunner snapshots", () => {
       ]);
     }
     const reader = new FrameReader(runner.snapshot().chunks());
-    const { sessions } = await readSessions(reader);
-    const [client] = sessions.capture().clients;
-    assertEquals(client?.slots.length, 500);
-    for (const { bytes } of client?.slots ?? []) {
-      assertEquals(bytes?.buffer.byteLength, bytes?.length);
+    const { results } = await readSessions(reader);
+    assertEquals(results.length, 500);
+    for (const [, bytes] of results) {
+      assertEquals(bytes.buffer.byteLength, bytes.length);
     }
   });
 
@@ -205,6 +180,36 @@ describe("MachineRunner snapshots", () => {
       RaftError,
     );
     assertCode(error, "corrupt");
+  });
+
+  it("are refused if the commands of a client are not above its low-water mark and in order", async () => {
+    for (const sequences of [[5], [7, 6], [6, 6]]) {
+      const limits = parseLimits({});
+      const commands = sequences.map((sequence) => ({
+        sequence,
+        digest: 1,
+        index: 1,
+      }));
+      const record = {
+        key: "a",
+        lowWaterMark: 5,
+        lastIndex: 1,
+        commands,
+        isCleared: false,
+      };
+      const sessions = new Sessions(limits, undefined, [record]);
+      const frames = sessionFrames({
+        index: 1,
+        changedIndex: 1,
+        computedBy: [],
+        features: [],
+        sessions,
+        results: [],
+      });
+      const restore = () =>
+        start().restore(metaAt(1), inPieces(joinBytes([...frames])));
+      assertCode(await assertRejects(restore, RaftError), "corrupt");
+    }
   });
 
   it("are refused if their content and their metadata have different indexes (H68)", async () => {
@@ -270,89 +275,42 @@ describe("MachineRunner snapshots", () => {
   it("are written with exactly the expected bytes", async () => {
     const limits = { maxClients: 1, maxRetiredClients: 1 };
     const runner = start(new Journal(), limits);
-    applyNow(runner, ["a", "a/0"], ["b", "~b~1/0"], ["c", "c/1"], ["d", "d/2"]);
+    applyNow(
+      runner,
+      ["a", "a/0"],
+      ["b", "b/0/1"],
+      ["c", "c/1/2"],
+      ["c", "e/1"],
+      ["d", "d/2"],
+    );
     applyNow(runner, ["d", "d/3"]);
     const writer = new FrameWriter();
     const result = (line: string, count: number) =>
       copyBytes(encodeCbor({ line, count }));
     const digest = 5_155_688_551_482_450;
-    // The filter of 4,096 bytes contains the forgotten client "a". For the
-    // forgotten client "~b~1", the snapshot stores only the index 1.
-    const bits = new Uint8Array(4_096);
-    const places =
-      "2315 2544 5905 6134 9495 9724 13314 16904 17133 20494 20723 24084 " +
-      "24313 27903 31493 31722";
-    for (const at of places.split(" ").map(Number)) {
-      bits[at >> 3] = (bits[at >> 3] ?? 0) | (1 << (at & 7));
-    }
     const frames = [
-      [
-        "balsa.sessions",
+      ["balsa.sessions", 1, 6, 6, [], [], [1, 1, 1024, 262144, 67108864], 2, 0],
+      [1, [["d", -1, 6, false, 2], ["e", 1, 4, false, 0], [
+        "c\n0",
+        1,
         3,
-        5,
-        [1, 1, 1024, 262144, 5000000, 67108864],
-        [1, 3_155_156_897, [1]],
-      ],
-      [4, bits],
-      [1, [[
-        "d",
-        -1,
-        [2, 3],
-        [result("4:d", 4), result("5:d", 5)],
-        [digest, digest],
-        [0, 0],
-        [4, 5],
+        false,
+        0,
       ]]],
-      [2, [["c", 1]]],
-      [3, 1, 1, 2, runner.sessionChecksum()],
+      [2, [[2, digest, 5], [3, digest, 6]]],
+      [3, [[5, result("5:d", 5)], [6, result("6:d", 6)]]],
+      [4, runner.sessionChecksum(), 2],
     ].map((content) => writer.frame(content));
-    const lines = ["1:a", "2:b", "3:c", "4:d", "5:d"];
+    const lines = ["1:a", "2:b", "3:c", "4:c", "5:d", "6:d"];
     assertEquals(
       toHex(await snapshotOf(runner)),
-      toHex(joinBytes([...frames, encodeCbor([5, lines])])),
+      toHex(joinBytes([...frames, encodeCbor([6, lines])])),
     );
-    assertEquals(runner.sessionChecksum(), 3_965_066_782);
-  });
-
-  it("can have format version 1, and sessions then follow the rules of that version", async () => {
-    const runner = start();
-    await runner.restore(metaAt(3), inPieces(unhex(FIRST_VERSION)));
-    assertEquals(runner.sessionChecksum(), 2_248_405_406);
-    const outcomes = applyNow(runner, ["b", "d/2"], ["b", "d/3"], ["a", "c/1"]);
-    assertEquals(brief(outcomes), [
-      { line: "2:b", count: 2 },
-      { line: "3:b", count: 3 },
-      "sessionExpired",
-    ]);
-    assertEquals(runner.query("lines"), ["1:a", "2:b", "3:b"]);
-  });
-
-  it("can have format version 2, and the results are then removed in the order of the snapshot", async () => {
-    const runner = start();
-    await runner.restore(metaAt(6), inPieces(unhex(SECOND_VERSION)));
-    const limits = parseLimits({ maxResultBytes: 2 * 17 });
-    const control = encodeControlEntry({ type: "limits", limits });
-    await runner.apply([commandEntry(7, control)]);
-    // The snapshot lists client c before client b.
-    const specs: Spec[] = [["c", "c/1"], ["e", "c/2"], ["b", "b/1"], [
-      "d",
-      "b/2",
-    ]];
-    const wanted = [
-      "sessionExpired",
-      "sessionExpired",
-      { line: "2:b", count: 2 },
-      { line: "4:d", count: 4 },
-    ];
-    const copy = start();
-    await copy.restore(metaAt(7), inPieces(await snapshotOf(runner)));
-    for (const each of [runner, copy]) {
-      assertEquals(brief(applyNow(each, ...specs)), wanted);
-    }
+    assertEquals(runner.sessionChecksum(), 4_086_508_621);
   });
 
   it("are refused if they have a later format version", async () => {
-    const frame = new FrameWriter().frame(["balsa.sessions", 6, "whatever"]);
+    const frame = new FrameWriter().frame(["balsa.sessions", 2, "whatever"]);
     assertCode(
       await assertRejects(
         () => start().restore(metaAt(0), inPieces(frame)),
@@ -413,7 +371,7 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
     const first = start(disk);
     const log = entriesFor(first, [["a", "c/1"], ["b", "c/2"], ["b", "c/2"]]);
     await first.apply(log.slice(0, 2));
-    const control = first.resultEntry({ client: "c", sequence: 1 });
+    const control = first.resultEntry(refOf("c/1"));
     assertEquals(control?.type, "result");
     assert(control !== undefined);
     const stored = commandEntry(3, encodeControlEntry(control));
@@ -432,7 +390,7 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
   it("is the only kind of runner that stores command results in the log", () => {
     const runner = start();
     applyNow(runner, ["a", "c/1"]);
-    assertEquals(runner.resultEntry({ client: "c", sequence: 1 }), undefined);
+    assertEquals(runner.resultEntry(refOf("c/1")), undefined);
   });
 
   it("takes no snapshot while the machine is ahead of the log (H68)", async () => {

@@ -9,6 +9,7 @@ import {
   type ApplyOutcome,
   MachineRunner,
 } from "../../src/rsm/machine_runner.ts";
+import type { SessionRef } from "../../src/rsm/session_ref.ts";
 import { Journal, type Line } from "./journal.ts";
 import { commandEntry, readAll } from "./support.ts";
 import type { CommandEntry } from "../../src/core/types.ts";
@@ -19,9 +20,16 @@ export type Runner = MachineRunner<Line, unknown, "lines", readonly string[]>;
 
 /**
  * Describes an entry to create: the text of its command, and optionally the
- * session as `client/sequence`.
+ * session as `client/sequence` or `client/sequence/afterIndex`.
  */
 export type Spec = readonly [text: string, session?: string];
+
+/** Parses `client/sequence` or `client/sequence/afterIndex`. */
+export function refOf(session: string): SessionRef {
+  const [client = "", sequence, after] = session.split("/");
+  const afterIndex = after === undefined ? null : Number(after);
+  return { client, nonce: 0, sequence: Number(sequence), afterIndex };
+}
 
 /** Returns a runner with a new journal. */
 export function start(
@@ -42,17 +50,8 @@ export function entriesFor(
 ): CommandEntry[] {
   const base = after ?? runner.appliedIndex;
   return specs.map(([text, session], at) => {
-    const [client = "", sequence] = session?.split("/") ?? [];
-    return commandEntry(
-      base + at + 1,
-      runner.encode(
-        { text },
-        session === undefined ? undefined : {
-          client,
-          sequence: Number(sequence),
-        },
-      ),
-    );
+    const ref = session === undefined ? undefined : refOf(session);
+    return commandEntry(base + at + 1, runner.encode({ text }, ref));
   });
 }
 

@@ -9,12 +9,13 @@ import {
   type SessionControlEntry,
 } from "../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../src/rsm/limits.ts";
-import { Sessions } from "../../src/rsm/sessions.ts";
+import { StoredResults } from "../../src/rsm/stored_results.ts";
 import { Journal } from "./journal.ts";
 import {
   applyNow,
   brief,
   entriesFor,
+  refOf,
   type Runner,
   snapshotOf,
   type Spec,
@@ -63,11 +64,6 @@ describe("The size limit of session results", () => {
     );
     assert(repeat?.type === "refused" && next?.type === "result");
     assertEquals(repeat.error.outcome, "unknown");
-    assertEquals(
-      repeat.error.message,
-      "Cannot apply a command of a session: the command was already applied, " +
-        "but its result is not stored",
-    );
     assertEquals(linesOf(runner).length, 3);
   });
 
@@ -133,12 +129,15 @@ describe("The size limit of session results", () => {
     assert(removedCount > 100, `only ${removedCount} results were removed`);
   });
 
-  it("removes the same results after a restart if the state machine has its own disk (H57, H103)", async () => {
-    let refusedCount = 0;
+  it("does not change the table or a result if a machine with its own disk restarts (H57, H103)", async () => {
+    let restoredCount = 0;
     for (let seed = 1; seed <= 10; seed++) {
-      refusedCount += await compareRestarts(seed);
+      restoredCount += await compareRestarts(seed);
     }
-    assert(refusedCount > 20, `only ${refusedCount} results were removed`);
+    assert(
+      restoredCount > 20,
+      `only ${restoredCount} results were returned again`,
+    );
   });
 });
 
@@ -147,24 +146,24 @@ class Model {
   maxBytes = 600;
   /** The stored results, oldest first. */
   #stored: { readonly session: string; readonly size: number }[] = [];
-  readonly #clients = new Map<string, { floor: number; sequences: number[] }>();
+  readonly #clients = new Map<string, { mark: number; sequences: number[] }>();
 
   /** Returns true if the group refuses the command. */
   refuses(client: string, sequence: number, size: number): boolean {
-    const known = this.#clients.get(client) ?? { floor: -1, sequences: [] };
+    const known = this.#clients.get(client) ?? { mark: -1, sequences: [] };
     const session = `${client}/${sequence}`;
     if (known.sequences.includes(sequence)) {
       return this.#stored.every((each) => each.session !== session);
     }
-    if (sequence <= known.floor) return true;
+    if (sequence <= known.mark) return true;
     this.#clients.set(client, known);
     known.sequences.push(sequence);
     known.sequences.sort((left, right) => left - right);
     if (known.sequences.length > LIMITS.maxResultsPerClient) {
-      known.floor = known.sequences.shift() ?? known.floor;
-      this.#remove(`${client}/${known.floor}`);
+      known.mark = known.sequences.shift() ?? known.mark;
+      this.#remove(`${client}/${known.mark}`);
     }
-    if (size <= this.maxBytes && sequence > known.floor) {
+    if (size <= this.maxBytes && sequence > known.mark) {
       this.#stored.push({ session, size });
       this.shrink();
     }
@@ -174,7 +173,7 @@ class Model {
   clear(client: string): void {
     const { sequences } = this.#clients.get(client) ?? { sequences: [] };
     for (const sequence of sequences) this.#remove(`${client}/${sequence}`);
-    this.#clients.set(client, { floor: Infinity, sequences: [] });
+    this.#clients.set(client, { mark: Infinity, sequences: [] });
   }
 
   shrink(): void {
@@ -257,8 +256,7 @@ async function compareWithModel(seed: number): Promise<number> {
 
 /**
  * Compares two members whose machines have their own disks. Only one of them
- * restarts. Returns the number of refused commands whose results were in the
- * log.
+ * restarts. Returns the number of retries to which both had the result.
  */
 async function compareRestarts(seed: number): Promise<number> {
   const random = seededRandom(seed);
@@ -266,8 +264,8 @@ async function compareRestarts(seed: number): Promise<number> {
   const disk = new Journal({ durable: true });
   let restarting = start(disk, LIMITS);
   const log: CommandEntry[] = [];
-  const logged = new Set<string>();
-  let refusedCount = 0;
+  const applied = new Set<string>();
+  let restoredCount = 0;
   for (let step = 0; step < 200; step++) {
     const client = `${below(random, 5)}`;
     const sequence = Math.floor(step / 20) + below(random, 6);
@@ -276,11 +274,12 @@ async function compareRestarts(seed: number): Promise<number> {
     const added = entriesFor(steady, [spec]);
     const [wanted] = brief(await steady.apply(added));
     const [found] = brief(await restarting.apply(added));
-    if (logged.has(session)) {
+    if (found !== "sessionExpired" && wanted !== "sessionExpired") {
       assertEquals(found, wanted, `seed ${seed}, step ${step}`);
-      if (wanted === "sessionExpired") refusedCount += 1;
+      if (applied.has(session)) restoredCount += 1;
     }
-    const control = steady.resultEntry({ client, sequence });
+    applied.add(session);
+    const control = steady.resultEntry(refOf(session));
     if (control !== undefined && below(random, 5) > 0) {
       const entry = commandEntry(
         steady.appliedIndex + 1,
@@ -289,7 +288,6 @@ async function compareRestarts(seed: number): Promise<number> {
       added.push(entry);
       await steady.apply([entry]);
       await restarting.apply([entry]);
-      logged.add(session);
     }
     log.push(...added);
     if (below(random, 10) === 0) {
@@ -298,7 +296,8 @@ async function compareRestarts(seed: number): Promise<number> {
     }
     assertEquals(restarting.sessionChecksum(), steady.sessionChecksum());
   }
-  return refusedCount;
+  assertEquals(linesOf(restarting), linesOf(steady));
+  return restoredCount;
 }
 
 describe("StoredResults", () => {
@@ -306,37 +305,16 @@ describe("StoredResults", () => {
   const COUNT = 10;
 
   it("keeps no reference to a removed result", async () => {
-    const limits = parseLimits({
-      maxClients: 4,
-      maxResultsPerClient: 8,
-      maxResultBytes: COUNT * SIZE,
-    });
-    const table = new Sessions(limits);
-    const stored: WeakRef<Uint8Array>[] = [];
-    const clients = ["a", "b", "c", "d", "e", "f"];
-    let index = 0;
-    const add = (client: string) => {
-      index += 1;
-      const command = { client, sequence: index, origin: 0, index, digest: 1 };
-      const admission = table.admit(command);
-      assert(admission.type === "apply");
+    const results = new StoredResults(COUNT * SIZE);
+    const stored = Array.from({ length: 300 }, (_, index) => {
       const bytes = new Uint8Array(SIZE);
-      stored.push(new WeakRef(bytes));
-      table.results.store(admission.slot, bytes, { index, isReplayable: true });
-      table.results.settle(Infinity);
-      // Copies the records of the clients.
-      if (index % 7 === 0) table.capture();
-    };
-    for (let at = 0; at < 300; at++) {
-      add(clients[Math.floor(at / 30) % clients.length] ?? "");
-      add("a");
-    }
-    assertEquals(table.results.bytes, COUNT * SIZE);
+      results.add(index, bytes);
+      return new WeakRef(bytes);
+    });
     await assertAlive(stored, COUNT);
-    for (const client of clients) table.take({ type: "clear", client }, index);
-    table.results.settle(Infinity);
-    assertEquals(table.results.bytes, 0);
+    results.drop(stored.map((_, index) => index));
     await assertAlive(stored, 0);
+    assertEquals(results.capture(), []);
   });
 });
 

@@ -376,28 +376,6 @@ describe("RaftGroup in a worker", () => {
     await host.stop();
   });
 
-  it("uses one deadline for the first command of a new client", async () => {
-    const rig = new Rig();
-    const host = await rig.start();
-    const list = await host.startGroup(group);
-    const timeouts: unknown[] = [];
-    for (const thread of rig.threads) {
-      const post = thread.postMessage.bind(thread);
-      thread.postMessage = (messages) => {
-        for (const message of messages) {
-          if (message.type !== "call" || message.method !== "invoke") continue;
-          const { method, options } = Object(message.args[0]);
-          timeouts.push([method, options.timeoutMs < 5_000]);
-        }
-        post(messages);
-      };
-    }
-    // The first call ends when the member is ready, which takes some time.
-    await list.session().propose(["a"], { timeoutMs: 5_000 });
-    assertEquals(timeouts, [["newClient", false], ["propose", true]]);
-    await host.stop();
-  });
-
   it("shows the current status after each event, and after snapshot() and stop()", async () => {
     const rig = new Rig();
     const host = await rig.start();
@@ -467,7 +445,7 @@ describe("RaftGroup in a worker", () => {
     await host.stop();
   });
 
-  it("limits the size of the commands that wait for the names of new clients", async () => {
+  it("limits the size of the commands of sessions that wait for a worker", async () => {
     const rig = new Rig();
     const host = await rig.start();
     const list = await host.startGroup({

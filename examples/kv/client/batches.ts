@@ -1,15 +1,10 @@
 /**
- * Combines calls into requests. Repeats each request until it succeeds or its
+ * Combines calls into requests. Retries each request until it succeeds or its
  * calls time out.
  *
  * @module
  */
-import {
-  addOnAbort,
-  messageOf,
-  nameWithBeginning,
-  removeOnAbort,
-} from "@balsa/raft/internal";
+import { addOnAbort, messageOf, removeOnAbort } from "@balsa/raft/internal";
 import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import {
   BATCH_TYPE,
@@ -62,7 +57,7 @@ const UPLOAD_BYTES_PER_MS = 128;
 const MAX_AHEAD = 1_000;
 /**
  * After this time without a successful write, the client opens a new session,
- * because the group may have forgotten the old one.
+ * because the index of the old one may be too old for the group.
  */
 const MAX_IDLE_MS = 5 * 60_000;
 
@@ -89,8 +84,11 @@ interface Call {
 /** Identifies this client in its writes. */
 interface Session {
   readonly name: string;
-  /** The log had at least this index when the session began. */
-  readonly index: number;
+  /**
+   * The highest log index in the responses of this session. A new request names
+   * it, so that the group can tell the request from those it has forgotten.
+   */
+  index: number;
 }
 
 /** The next attempt of a request. */
@@ -330,29 +328,32 @@ export class Batches {
       timeouts: 0,
       isNeeded: () => calls.some(isWaiting),
     };
-    /** See `index` of {@linkcode Session}. */
-    let beginning = 0;
+    let session: Session | null = null;
+    /** The `index` of the session before the first attempt. */
+    let afterIndex = 0;
     let body: Uint8Array<ArrayBuffer> | undefined;
     for (let attempts = 0; attempt.isNeeded();) {
       const url = this.#members.current;
       try {
         if (body === undefined) {
-          const session = this.#isWrite
+          session = this.#isWrite
             ? await this.#currentSession(url, attempt)
             : null;
-          beginning = session?.index ?? 0;
-          const once = session && { client: session.name, sequence };
+          afterIndex = session?.index ?? 0;
+          const once = session &&
+            { client: session.name, sequence, afterIndex };
           // Leave out calls that have ended. The server has not executed them,
           // so they have no effect.
           calls = calls.filter(isWaiting);
           if (calls.length === 0) break;
           // Send the same content in all attempts. Otherwise the group would
-          // not recognise a repetition.
+          // not recognise a retry.
           const operations = calls.map(({ bytes }) => bytes);
           body = encode({ once, operations });
         }
         for (const call of calls) call.sentCount++;
-        const { outcomes } = await this.#post(url, body, attempt);
+        const { index, outcomes } = await this.#post(url, body, attempt);
+        if (session !== null) session.index = Math.max(session.index, index);
         this.#succeededAt = Date.now();
         this.#failure = "";
         this.#finish(calls, outcomes);
@@ -365,7 +366,7 @@ export class Batches {
           const isFirst = calls.every(({ sentCount }) => sentCount === 1);
           if (
             calls.every(({ isRead }) => isRead) ||
-            (isFirst && await this.#wasReset(beginning, url, attempt))
+            (isFirst && await this.#wasReset(afterIndex, url, attempt))
           ) {
             for (const call of calls) call.sentCount = 0;
             body = undefined;
@@ -489,34 +490,29 @@ export class Batches {
   }
 
   /**
-   * Returns true if the log is shorter now than at the start of the old
-   * session. The log of a cluster never becomes shorter. A shorter log
-   * therefore belongs to a new cluster, which has applied no write of the old
-   * session.
+   * Returns true if the log is shorter now than before a request. The log of a
+   * cluster never becomes shorter. A shorter log therefore belongs to a new
+   * cluster, which has not applied the request.
    */
   async #wasReset(
-    beginning: number,
+    afterIndex: number,
     url: string,
     attempt: Attempt,
   ): Promise<boolean> {
     return await this.#currentSession(url, attempt).then(
-      ({ index }) => index < beginning,
+      ({ index }) => index < afterIndex,
       () => false,
     );
   }
 
-  /**
-   * Chooses a name for a session. The name contains an index of the log, so
-   * that the group can distinguish this client from the clients that it has
-   * forgotten.
-   */
+  /** Chooses a name for a session, and reads the index of the log. */
   async #open(url: string, attempt: Attempt): Promise<Session> {
     const query = encodeOperation({ type: "get", key: "/" });
     const body = encode({ once: null, operations: [query] });
     const { index } = await this.#post(url, body, attempt);
     const random = crypto.getRandomValues(new Uint32Array(4));
     const name = Array.from(random, (part) => part.toString(36)).join("");
-    return { name: nameWithBeginning(name, index), index };
+    return { name, index };
   }
 
   /** Ends the calls that have reached their deadline. */

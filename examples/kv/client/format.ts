@@ -53,10 +53,15 @@ export const BATCH_TYPE: string = "application/cbor";
 /** A request with many queries or many commands. */
 export interface BatchRequest {
   /**
-   * Identifies a request with commands, so that a repetition has no effect.
+   * Identifies a request with commands, so that a retry has no effect.
    * `null` if the request contains queries.
    */
-  readonly once: { readonly client: string; readonly sequence: number } | null;
+  readonly once: {
+    readonly client: string;
+    readonly sequence: number;
+    /** The `index` of a response that preceded the first attempt. */
+    readonly afterIndex?: number | undefined;
+  } | null;
   /** At most `KV_LIMITS.maxBatchCount` results of {@linkcode encodeOperation}. */
   readonly operations: readonly Uint8Array[];
 }
@@ -96,10 +101,10 @@ export interface BatchAnswer {
 
 const integer = z.int().min(0);
 const requestSchema = z.tuple(
-  [z.string().nullable(), integer],
+  [z.string().nullable(), integer, integer.nullable()],
   z.instanceof(Uint8Array),
 );
-const REQUEST_LIMITS = { maxDepth: 1, maxItems: KV_LIMITS.maxBatchCount + 3 };
+const REQUEST_LIMITS = { maxDepth: 1, maxItems: KV_LIMITS.maxBatchCount + 4 };
 /** Enough for the longest transaction. */
 const OPERATION_LIMITS = { maxDepth: 3, maxItems: 4_096, objects: true };
 
@@ -190,7 +195,12 @@ export function encodeOperation(
 
 /** Encodes a request. */
 export function encodeRequest({ once, operations }: BatchRequest): Uint8Array {
-  return encodeCbor([once?.client ?? null, once?.sequence ?? 0, ...operations]);
+  return encodeCbor([
+    once?.client ?? null,
+    once?.sequence ?? 0,
+    once?.afterIndex ?? null,
+    ...operations,
+  ]);
 }
 
 /**
@@ -199,10 +209,14 @@ export function encodeRequest({ once, operations }: BatchRequest): Uint8Array {
  * @throws {Error} If it is malformed or has too many operations.
  */
 export function decodeRequest(bytes: Uint8Array): BatchRequest {
-  const [client, sequence, ...operations] = requestSchema.parse(
+  const [client, sequence, index, ...operations] = requestSchema.parse(
     decodeStrictCbor(bytes, REQUEST_LIMITS),
   );
-  return { once: client === null ? null : { client, sequence }, operations };
+  const afterIndex = index ?? undefined;
+  return {
+    once: client === null ? null : { client, sequence, afterIndex },
+    operations,
+  };
 }
 
 /**

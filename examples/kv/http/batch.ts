@@ -69,7 +69,7 @@ export async function runBatch(store: KvStore, call: Call): Promise<Reply> {
     : await writeAll(
       store,
       part,
-      idempotencyKeyOf(`${once.client}/${once.sequence}`) ?? null,
+      { ...once, ...idempotencyKeyOf(`${once.client}/${once.sequence}`) },
       operations,
     );
   const index = store.group.status().appliedIndex;
@@ -92,7 +92,7 @@ export async function runBatch(store: KvStore, call: Call): Promise<Reply> {
 async function writeAll(
   store: KvStore,
   call: Call,
-  once: IdempotencyKey | null,
+  once: IdempotencyKey,
   operations: BatchRequest["operations"],
 ): Promise<(KvOutcome | null)[]> {
   const commands: KvSingleCommand[] = [];

@@ -234,11 +234,15 @@ async function take(
 /**
  * Returns the key for another attempt after a lease has ended. It is the same
  * for all requests with the same `Idempotency-Key`. A client cannot choose it,
- * because it contains a slash.
+ * because it contains a slash. It keeps the sequence, which the client has
+ * chosen high enough for a name that the store does not know.
  */
-function keyAfter({ client }: IdempotencyKey, lease: number): IdempotencyKey {
+function keyAfter(
+  { client, sequence }: IdempotencyKey,
+  lease: number,
+): IdempotencyKey {
   const [name = ""] = client.split("/");
-  return { client: `${name.slice(0, 120)}/again`, sequence: lease };
+  return { client: `${name.slice(0, 100)}/${lease}`, sequence };
 }
 
 /**

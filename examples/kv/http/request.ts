@@ -18,10 +18,12 @@ import type { RequestEnv } from "./listen.ts";
 /** The body of requests without options. It can also be empty. */
 export const nothing: z.ZodType<object> = z.strictObject({});
 
-/** Identifies a write, so that the store can detect a repeat. */
+/** Identifies a write, so that the store can detect a retry. */
 export interface IdempotencyKey {
   readonly client: string;
   readonly sequence: number;
+  /** See the option of `Session.propose`. Only `POST /batch` carries it. */
+  readonly afterIndex?: number | undefined;
 }
 
 const DEFAULT_LIST_LIMIT = 100;

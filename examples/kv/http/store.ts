@@ -225,7 +225,12 @@ export class KvStore {
     const committed = once === null
       ? group.propose(command, { forward, timeoutMs })
       : group.session(once.client)
-        .propose(command, { forward, timeoutMs, sequence: once.sequence });
+        .propose(command, {
+          forward,
+          timeoutMs,
+          sequence: once.sequence,
+          afterIndex: once.afterIndex,
+        });
     return committed.then(({ result }) => result);
   }
 

@@ -10,12 +10,10 @@ import type { LogIndex } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { describeFound, type OptionTable } from "../../util/option_checks.ts";
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
-import { isSequence } from "../../rsm/session_ref.ts";
+import type { SessionRef } from "../../rsm/session_ref.ts";
 import { withSession } from "../../rsm/command_codec.ts";
-import { nameWithBeginning } from "../../rsm/forgotten_clients.ts";
 import type { SessionLimits } from "../../rsm/limits.ts";
-import type { MachineRunner, SessionRef } from "../../rsm/machine_runner.ts";
-import { clientForgotten } from "../../rsm/outcomes.ts";
+import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import type { Clock } from "../../util/clock.ts";
 import { uniqueInteger } from "../../util/random.ts";
@@ -40,16 +38,28 @@ export interface SessionProposeOptions extends WaitOptions {
    * Two commands are the same only if all their values are equal. So when you
    * propose a command again, keep its timestamps and random numbers.
    *
-   * If a client must be able to repeat its commands after a crash, it chooses
+   * If a client must be able to retry its commands after a crash, it chooses
    * the sequences itself. It stores each command with its sequence before it
    * calls `propose`.
    *
    * An explicit `undefined` is a `TypeError`. It usually comes from a request
    * that lacks its number, and a retry of that request would be applied twice.
    *
-   * @default {one more than the highest sequence of this client in the log}
+   * Without this option, every call is a new command. The session numbers it in
+   * a range of its own, which never collides with the sequences of callers.
    */
   readonly sequence?: number;
+  /**
+   * A log index that was committed before the first attempt of this command,
+   * such as the `index` of an earlier result, or `status().commitIndex`. Choose
+   * a recent one. It requires `sequence`, and is part of the command's
+   * identity: every retry must pass the same value.
+   *
+   * With this index, the group can tell a new command from the commands that it
+   * has forgotten, however many clients it has seen. Pass it if your clients
+   * are short-lived or choose random names.
+   */
+  readonly afterIndex?: LogIndex | undefined;
   /**
    * If `true`, a member that is not the leader forwards the command to the
    * leader. If `false`, it rejects the command with `notLeader`, and the error
@@ -71,13 +81,8 @@ export interface SessionProposeOptions extends WaitOptions {
 const SESSION_OPTIONS: OptionTable<SessionProposeOptions> = {
   ...PROPOSE_OPTIONS,
   sequence: null,
+  afterIndex: null,
 };
-
-/**
- * Largest number of sequences that a command skips because other sessions use
- * them.
- */
-const MAX_SKIPPED_COUNT = 1 << 20;
 
 /**
  * A client of a group. Its commands carry the client's name and a sequence
@@ -85,22 +90,16 @@ const MAX_SKIPPED_COUNT = 1 << 20;
  * The session sends a command again until its outcome is known. The group
  * applies it only once.
  *
- * A session can be opened again, also in another process. It then continues
- * after the highest sequence in the log. Several sessions with the same name
- * may run at the same time, but only if the callers do not choose sequences.
+ * Opening a session needs no message and no log entry. It can be opened again
+ * under the same name, also in another process or several times at once.
  *
- * If the state machine has its own disk, each command needs two log entries.
- * The second one stores the result, which then survives restarts.
+ * If the state machine has its own disk, a command with a `sequence` needs two
+ * log entries. The second one stores the result, which then survives restarts.
  */
 export interface Session<C, R> {
   /**
    * Name of the client. After a restart of the client, open a session with the
-   * same name.
-   *
-   * If you did not choose a name, the session creates one when you read this
-   * property or propose the first command. If the member is not ready, propose
-   * a command before you read this property. Otherwise, the group could mistake
-   * the new client for a forgotten one and refuse its commands.
+   * same name. If you did not choose a name, it is a random one.
    */
   readonly client: string;
   /**
@@ -125,10 +124,10 @@ export interface Session<C, R> {
    * earlier attempt with slightly different values. So read the state before you
    * propose the command with a new `sequence`.
    *
-   * `sessionExpired` if the group no longer has the result or no longer knows
-   * the client. This happens after too many later commands of this client,
-   * after too many other clients, or if the later results are too large (see
-   * the option `sessions` of the group). A forgotten client needs a new name.
+   * `sessionExpired` if the group no longer has the result, or cannot prove that
+   * the command is new. This happens after too many later commands of this
+   * client, after too many other clients, or if the later results are too large
+   * (see the option `sessions` of the group), and after `clearClient`.
    *
    * If the state machine has its own disk, `sessionExpired` has one more cause:
    * this member stopped after it had applied the command, but before the result
@@ -153,10 +152,10 @@ export interface SessionContext<C, R> {
   isAnnounced: boolean;
   readonly runner: Pick<
     MachineRunner<C, R, unknown, unknown>,
-    "lastSequence" | "resultEntry" | "sessionLimits"
+    "resultEntry" | "sessionLimits"
   >;
   /** Returns the current progress of the member. */
-  readonly status: () => Pick<GroupStatus, "commitIndex" | "ready" | "role">;
+  readonly status: () => Pick<GroupStatus, "commitIndex" | "ready">;
   /** Validates a command and encodes it. */
   readonly encode: (command: C) => Uint8Array;
   /** Counts a command toward the member's limits before it is proposed. */
@@ -175,24 +174,16 @@ export interface SessionContext<C, R> {
   readonly catchUp: (options: ProposeOptions) => Promise<void>;
 }
 
-/**
- * Returns a name for a new client.
- *
- * @param commitIndex The member's current commit index.
- */
-export function newClientName(
-  clock: Pick<Clock, "random">,
-  commitIndex: LogIndex,
-): string {
-  const part = () => uniqueInteger(() => clock.random()).toString(36);
-  return nameWithBeginning(part() + part(), commitIndex);
+/** Returns a random name for a new client. */
+export function newClientName(clock: Pick<Clock, "random">): string {
+  return uniqueInteger(() => clock.random()).toString(36);
 }
 
 /**
  * Checks the arguments of `session`, and returns the name of the client, or
  * `undefined` if there is no argument. Without this check, a missing header
  * (`null` or `undefined`) would give each command a session of its own, and
- * repeats would take effect twice.
+ * retries would take effect twice.
  *
  * @throws {TypeError} If there is an argument that is not a string.
  */
@@ -209,18 +200,11 @@ export function clientNameIn(given: readonly unknown[]): string | undefined {
 
 /** A session of a member in this process. */
 export class MemberSession<C, R> implements Session<C, R> {
-  /** `undefined` for a new client until its name is needed. */
-  #client: string | undefined;
+  readonly client: string;
   readonly #context: SessionContext<C, R>;
-  /** Identifies this session object in the log entries of its commands. */
-  readonly #origin: number;
-  /** Highest sequence that this object has used. */
-  #lastSequence = -1;
-  /**
-   * False if another session of this client may have used higher sequence
-   * numbers.
-   */
-  #isCurrent: boolean;
+  /** Separates the sequences of this object from all others of the client. */
+  readonly #nonce: number;
+  #nextSequence = 0;
   /** The chosen sequences of all commands in progress, in ascending order. */
   readonly #inProgress = new Set<number>();
   /** No command in progress has a lower sequence. */
@@ -230,118 +214,57 @@ export class MemberSession<C, R> implements Session<C, R> {
 
   /** Creates a session. If `client` is `undefined`, the client is new. */
   constructor(client: string | undefined, context: SessionContext<C, R>) {
-    this.#client = client;
+    this.client = client ?? newClientName(context.clock);
     this.#context = context;
-    this.#origin = uniqueInteger(() => context.clock.random());
-    this.#isCurrent = client === undefined;
-  }
-
-  get client(): string {
-    const { clock, status } = this.#context;
-    return this.#client ??= newClientName(clock, status().commitIndex);
+    this.#nonce = uniqueInteger(() => context.clock.random());
   }
 
   async propose(
     command: C,
     options: SessionProposeOptions = {},
   ): Promise<Committed<R>> {
-    checkProposeOptions(options, SESSION_OPTIONS);
-    checkSignal(options.signal);
-    if ("sequence" in options && options.sequence === undefined) {
-      throw new TypeError(
-        "Cannot propose: sequence is undefined, expected a whole number. To let the session choose it, omit the option",
-      );
-    }
-    const { catchUp, clock, encode, hold, status, timeoutMs } = this.#context;
+    checkSessionOptions(options);
+    const { clock, encode, hold, status, timeoutMs } = this.#context;
     const deadline = deadlineOf(clock.now(), options.timeoutMs, timeoutMs);
     // Later changes to the command object have no effect.
     const encoded = encode(command);
-    const { ready, role } = status();
-    if (this.#client === undefined && !(ready && role === "leader")) {
-      // A new name contains the member's commit index. If this index is too
-      // low, the group may mistake the new client for a forgotten one. Even a
-      // follower that is ready can be slightly behind, so it catches up first.
-      const wait = this.#wait(options, deadline);
-      await hold(
-        encoded.length,
-        () => beforeProposal(catchUp(wait), options.signal),
-      );
-    }
     const { client } = this;
     if (options.sequence !== undefined) {
-      const { sequence } = options;
-      if (isSequence(sequence) && sequence > this.#lastSequence) {
-        this.#lastSequence = sequence;
-      }
-      const session = { client, sequence };
-      return await this.#settle(encoded, session, options, deadline);
+      const { sequence, afterIndex = null } = options;
+      const session = { client, nonce: 0, sequence, afterIndex };
+      const committed = await this.#send(encoded, session, options, deadline);
+      // Only the caller's own sequences can be retried after a restart.
+      await this.#keepResult(session, this.#wait(options, deadline));
+      return committed;
     }
-    for (let reuseCount = 0;; reuseCount++) {
-      const sequence = await hold(
-        encoded.length,
-        () => this.#nextSequence(options, deadline, reuseCount),
-      );
-      const session = { client, sequence, origin: this.#origin };
-      try {
-        return await this.#settle(encoded, session, options, deadline);
-      } catch (error) {
-        // The reason of the signal may have one of these codes too.
-        options.signal?.throwIfAborted();
-        const isReused = isRaftError(error, "sequenceReused");
-        if (isReused || isRaftError(error, "sessionExpired")) {
-          this.#isCurrent = false;
-        }
-        // Another session with this name has used the sequence. This command
-        // was not applied, so try a higher sequence.
-        if (!isReused) throw error;
-      } finally {
-        this.#settled(sequence);
-      }
+    const sequence = await hold(
+      encoded.length,
+      () => this.#prepare(options, deadline),
+    );
+    try {
+      const afterIndex = status().commitIndex;
+      const session = { client, nonce: this.#nonce, sequence, afterIndex };
+      return await this.#send(encoded, session, options, deadline);
+    } finally {
+      this.#settled(sequence);
     }
   }
 
-  /**
-   * Returns the sequence of the next command.
-   *
-   * @param reuseCount Number of earlier attempts that failed with
-   * `sequenceReused`.
-   */
-  async #nextSequence(
+  /** Waits until a command can be sent, and returns its sequence. */
+  async #prepare(
     options: SessionProposeOptions,
     deadline: number,
-    reuseCount: number,
   ): Promise<number> {
-    const { catchUp, clock } = this.#context;
-    if (!this.#isCurrent) {
-      const wait = this.#wait(options, deadline);
-      await beforeProposal(catchUp(wait), options.signal);
-      if (this.#appliedSequence === undefined) {
-        throw clientForgotten(this.client, "notAppended");
-      }
-      this.#isCurrent = true;
-    }
-    if (reuseCount > 0) {
-      // Other sessions may have many commands in progress. This member does not
-      // know their sequences, so skip more of them after each attempt. The
-      // number is random, because the other sessions may skip some as well.
-      const maxCount = Math.min(8 ** reuseCount, MAX_SKIPPED_COUNT);
-      this.#lastSequence = this.#highestSequence +
-        Math.floor(clock.random() * maxCount);
+    const { catchUp, status } = this.#context;
+    // The commit index of a member that is behind may be too old to prove that
+    // the command is new.
+    if (!status().ready) {
+      await beforeProposal(
+        catchUp(this.#wait(options, deadline)),
+        options.signal,
+      );
     }
     return this.#takeSequence() ?? await this.#untilFree(options, deadline);
-  }
-
-  /**
-   * Highest sequence of this client that the member has applied. `undefined` if
-   * the group may have forgotten the client.
-   */
-  get #appliedSequence(): number | undefined {
-    return this.#context.runner.lastSequence(this.client);
-  }
-
-  /** Highest sequence that this client is known to have used. */
-  get #highestSequence(): number {
-    return Math.max(this.#lastSequence, this.#appliedSequence ?? -1);
   }
 
   /**
@@ -357,12 +280,12 @@ export class MemberSession<C, R> implements Session<C, R> {
       runner.sessionLimits.maxResultsPerClient,
       limits?.maxResultsPerClient ?? Infinity,
     );
-    const sequence = this.#highestSequence + 1;
+    const sequence = this.#nextSequence;
     if (sequence - this.#lowest >= maxCount) {
       [this.#lowest = sequence] = this.#inProgress;
       if (sequence - this.#lowest >= maxCount) return undefined;
     }
-    this.#lastSequence = sequence;
+    this.#nextSequence += 1;
     this.#inProgress.add(sequence);
     return sequence;
   }
@@ -407,8 +330,8 @@ export class MemberSession<C, R> implements Session<C, R> {
     }
   }
 
-  /** Proposes an encoded command, and the control entries that it needs. */
-  async #settle(
+  /** Proposes an encoded command, after this member's limits if necessary. */
+  #send(
     command: Uint8Array,
     session: SessionRef,
     options: SessionProposeOptions,
@@ -423,9 +346,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     // during the wait.
     if (limits !== undefined && !isAnnounced) this.#announce(limits, wait());
     const { onAppended } = options;
-    const committed = await propose(entry, { ...wait(), onAppended });
-    await this.#keepResult(session, wait());
-    return committed;
+    return propose(entry, { ...wait(), onAppended });
   }
 
   /**
@@ -466,6 +387,22 @@ export class MemberSession<C, R> implements Session<C, R> {
   }
 }
 
+function checkSessionOptions(options: SessionProposeOptions): void {
+  checkProposeOptions(options, SESSION_OPTIONS);
+  checkSignal(options.signal);
+  if (options.sequence !== undefined) return;
+  if ("sequence" in options) {
+    throw new TypeError(
+      "Cannot propose: sequence is undefined, expected a whole number. To let the session choose it, omit the option",
+    );
+  }
+  if (options.afterIndex !== undefined) {
+    throw new TypeError(
+      "Cannot propose: afterIndex requires the option sequence",
+    );
+  }
+}
+
 function tooManyInProgress(): RaftError {
   return new RaftError(
     "timeout",
@@ -479,7 +416,7 @@ function tooManyInProgress(): RaftError {
  * fails, the command is not in any log, so the outcome is `notAppended`. If the
  * signal has aborted, rejects with its reason.
  */
-export async function beforeProposal<T>(
+async function beforeProposal<T>(
   work: Promise<T>,
   signal?: AbortSignal,
 ): Promise<T> {

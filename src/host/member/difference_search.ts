@@ -15,7 +15,7 @@ import type {
   CompareEntry,
   ItemsEntry,
 } from "../../rsm/control_entries.ts";
-import { hashValue } from "../../rsm/digest.ts";
+import { hashValue } from "../../codec/value_hash.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import type { MemberContext } from "./context.ts";
 import type { OwnCalls } from "../calls/calls.ts";

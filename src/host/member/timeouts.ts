@@ -4,7 +4,7 @@
  * @module
  */
 import type { LogIndex, Term } from "../../core/types.ts";
-import { digestOf } from "../../rsm/digest.ts";
+import { digestOf } from "../../codec/value_hash.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { MemberContext } from "./context.ts";
 

@@ -1,5 +1,5 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertStrictEquals } from "@std/assert";
+import { assertEquals, assertRejects, assertStrictEquals } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import {
   MemberSession,
@@ -23,10 +23,9 @@ function contextWith(
     isAnnounced: false,
     runner: {
       sessionLimits,
-      lastSequence: () => -1,
       resultEntry: () => undefined,
     },
-    status: () => ({ commitIndex: 1, ready: true, role: "leader" }),
+    status: () => ({ commitIndex: 1, ready: true }),
     encode: (command) => codec.encode(command),
     hold: (_, prepare) => prepare(),
     propose: () => Promise.resolve({ index: 1, term: 1, result: null }),
@@ -45,9 +44,8 @@ describe("MemberSession.propose()", () => {
       limits,
       runner: {
         sessionLimits: limits,
-        lastSequence: () => -1,
         resultEntry: (session) => ({
-          ...session,
+          session,
           type: "result",
           result: new Uint8Array(1),
         }),
@@ -63,30 +61,31 @@ describe("MemberSession.propose()", () => {
     assertEquals(timeouts, [1_000, 600, 200]);
   });
 
-  it("finds a free sequence while another session of the client always has 100 commands in progress", async () => {
-    let applied = 0;
-    let attemptCount = 0;
+  it("sends its first command without a read, and anchors each one at the commit index", async () => {
+    let commitIndex = 4;
+    const sent: unknown[] = [];
     const context = contextWith({
-      runner: {
-        sessionLimits: parseLimits({}),
-        lastSequence: () => applied,
-        resultEntry: () => undefined,
-      },
+      status: () => ({ commitIndex, ready: true }),
+      catchUp: () => Promise.reject(new Error("no read is needed")),
       propose: (data) => {
-        const entry = codec.decode(data);
-        assert("session" in entry && entry.session !== undefined);
-        const { sequence } = entry.session;
-        if (sequence > applied + 100) {
-          return Promise.resolve({ index: 1, term: 1, result: null });
-        }
-        applied += 100;
-        const code = ++attemptCount < 50 ? "sequenceReused" : "timeout";
-        const message = `Sequence ${sequence} is used`;
-        return Promise.reject(new RaftError(code, message));
+        const { session } = codec.decode(data);
+        sent.push([session?.sequence, session?.afterIndex]);
+        commitIndex += 3;
+        return Promise.resolve({ index: commitIndex, term: 1, result: null });
       },
     });
-    await new MemberSession("a", context).propose("command");
-    assert(attemptCount > 0);
+    const session = new MemberSession("a", context);
+    await session.propose("command");
+    await session.propose("command");
+    assertEquals(sent, [[0, 4], [1, 7]]);
+  });
+
+  it("refuses afterIndex without a sequence", async () => {
+    const session = new MemberSession("a", contextWith({}));
+    await assertRejects(
+      () => session.propose("command", { afterIndex: 1 }),
+      TypeError,
+    );
   });
 
   it("rejects with the reason of the signal, even if that is a RaftError", async () => {
@@ -98,7 +97,12 @@ describe("MemberSession.propose()", () => {
       if (++calls > 100) throw new Error("the proposals do not end");
       return Promise.reject(reason);
     };
-    for (const changes of [{ catchUp: reject }, { propose: reject }]) {
+    for (
+      const changes of [{
+        catchUp: reject,
+        status: () => ({ commitIndex: 0, ready: false }),
+      }, { propose: reject }]
+    ) {
       const session = new MemberSession("a", contextWith(changes));
       const error = await session.propose("command", { signal })
         .catch((error) => error);

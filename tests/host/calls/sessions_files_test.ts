@@ -98,7 +98,7 @@ describe("sessions of a member with a log in files", () => {
   it("continue after a restart, and never return the result of another command", () =>
     inLives(() => new Sum(), [
       async (node) => {
-        const first = await node.session("till").propose(100);
+        const first = await node.session("till").propose(100, { sequence: 0 });
         const second = await node.session("till").propose(7);
         assertEquals([first.result, second.result], [100, 107]);
       },

@@ -25,7 +25,7 @@ describe("Session.propose()", () => {
   it("returns the first result again for a repeated sequence number", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       const session = leader.session("client");
-      const first = await world.value(session.propose("a"));
+      const first = await world.value(session.propose("a", { sequence: 0 }));
       const again = await world.value(
         follower.session("client").propose("a", { sequence: 0 }),
       );
@@ -258,14 +258,12 @@ describe("a session", () => {
 });
 
 describe("a session that is opened again", () => {
-  it("continues after the last sequence number, on any member", () =>
+  it("never confuses the numbers that it chooses with those of others", () =>
     withGroup(3, async ({ world, leader, follower }) => {
-      for (const [line, member] of [["a", leader], ["b", follower]] as const) {
-        await world.value(member.session("till").propose(line));
-      }
-      assertEquals(await world.value(leader.read(null)), ["a", "b"]);
-      const again = leader.session("till").propose("b", { sequence: 1 });
-      assertEquals((await world.value(again)).result, 2);
+      await world.value(leader.session("till").propose("a"));
+      await world.value(follower.session("till").propose("a"));
+      await world.value(leader.session("till").propose("a", { sequence: 0 }));
+      assertEquals(await world.value(leader.read(null)), ["a", "a", "a"]);
     }));
 
   it("continues after a restart of the whole group", () =>
@@ -306,7 +304,7 @@ describe("a session that is opened again", () => {
   it("refuses another command with a used sequence number", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1);
-      await world.value(member.session("till").propose("a"));
+      await world.value(member.session("till").propose("a", { sequence: 0 }));
       const reused = member.session("till").propose("b", { sequence: 0 });
       assertEquals(tell(await world.error(reused)), [
         "sequenceReused",
@@ -315,13 +313,23 @@ describe("a session that is opened again", () => {
       assertEquals(await world.value(member.read(null)), ["a"]);
     }));
 
-  it("appends nothing before it has learned its last sequence number", () =>
-    withGroup(3, async ({ world, leader }) => {
-      const { lastIndex } = leader.status();
-      isolate(world, leader);
-      const proposal = leader.session("till").propose("a", { timeoutMs: 900 });
-      assertEquals(tell(await world.error(proposal))[1], "notAppended");
-      assertEquals(leader.status().lastIndex, lastIndex);
+  it("continues after the group has forgotten it, but applies no retry", () =>
+    withWorld(1, async (world) => {
+      const sessions = { maxClients: 1, maxRetiredClients: 0 };
+      const member = await world.member(1, new Journal(), { sessions });
+      const idle = member.session("idle");
+      const { index } = await world.value(idle.propose("a"));
+      const first = { sequence: 0, afterIndex: index };
+      await world.value(member.session("till").propose("b", first));
+      const other = await world.value(idle.propose("c"));
+      const retry = member.session("till").propose("b", first);
+      assertEquals(tell(await world.error(retry)), [
+        "sessionExpired",
+        "unknown",
+      ]);
+      const next = { sequence: 1, afterIndex: other.index };
+      await world.value(member.session("till").propose("d", next));
+      assertEquals(await world.value(member.read(null)), ["a", "b", "c", "d"]);
     }));
 });
 
@@ -369,8 +377,8 @@ describe("session limits", () => {
       await world.leader(members);
       const [first] = members;
       assert(first !== undefined);
-      for (const client of ["a", "b", "c"]) {
-        const options = { sequence: 0 };
+      for (const [sequence, client] of ["a", "b", "c"].entries()) {
+        const options = { sequence };
         await world.value(first.session(client).propose(client, options));
       }
       for (const member of members) {
@@ -379,13 +387,8 @@ describe("session limits", () => {
           "sessionExpired",
           "unknown",
         ]);
-        const reopened = member.session("a").propose("a");
-        assertEquals(tell(await world.error(reopened)), [
-          "sessionExpired",
-          "notAppended",
-        ]);
       }
-      await world.value(first.session("d").propose("d", { sequence: 0 }));
+      await world.value(first.session("d").propose("d", { sequence: 2 }));
       await world.value(first.session().propose("e"));
       assertEquals(
         await world.value(first.read(null)),

@@ -25,6 +25,7 @@ import {
   readAll,
   utf8,
 } from "../../rsm/support.ts";
+import { refOf } from "../../rsm/runner_support.ts";
 import { below, seededRandom } from "../../support/random.ts";
 
 const any: KvExpectation = { type: "any" };
@@ -559,7 +560,7 @@ describe("KvMachine under a MachineRunner", () => {
         ? remove(key)
         : put(key, `${index}`);
       const session = below(random, 2) === 0
-        ? { client: `c${below(random, 40)}`, sequence: below(random, 50) }
+        ? refOf(`c${below(random, 40)}/${below(random, 50)}`)
         : undefined;
       return commandEntry(index + 1, replayed.encode(command, session));
     });

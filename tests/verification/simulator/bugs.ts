@@ -14,7 +14,6 @@ import { RawNode, type RawNodeOptions } from "../../../src/core/raw_node.ts";
 import type { Ready } from "../../../src/core/ready.ts";
 import type { Entry, EntryId, LogIndex } from "../../../src/core/types.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
-import { emptySlot } from "../../../src/rsm/stored_results.ts";
 import type { FailureKind } from "../../../src/testing/sim/base/violation.ts";
 import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
 import { type SimResult, simulate } from "../../../src/testing/mod.ts";
@@ -128,16 +127,10 @@ export const BUGS: Readonly<Record<string, Bug>> = {
   sessionsNotInSnapshots: {
     description: "a snapshot does not contain the sessions (H70)",
     breaks: "safety",
-    patch: () => {
-      const original = Sessions.prototype.capture;
-      return replace(
-        Sessions.prototype,
-        "capture",
-        function (this: Sessions) {
-          return original.call(new Sessions(this.limits));
-        },
-      );
-    },
+    patch: () =>
+      replace(Sessions.prototype, "fork", function (this: Sessions) {
+        return new Sessions(this.limits);
+      }),
   },
   retryAppliedAgain: {
     description: "a repeated command of a session is applied again (H102)",
@@ -147,15 +140,11 @@ export const BUGS: Readonly<Record<string, Bug>> = {
       return replace(
         Sessions.prototype,
         "admit",
-        function (this: Sessions, ref) {
-          const admission = original.call(this, ref);
-          if (admission.type !== "repeat") return admission;
-          const { digest, origin } = admission.slot;
-          return {
-            ...admission,
-            type: "apply",
-            slot: emptySlot(digest, origin),
-          };
+        function (this: Sessions, ...command) {
+          const admission = original.apply(this, command);
+          return admission.type === "retry"
+            ? { type: "apply", dropped: [] }
+            : admission;
         },
       );
     },
@@ -209,12 +198,12 @@ export function startBug(name?: string): ActiveBug {
 function admitEachFewTimes(): Sessions["admit"] {
   const original = Sessions.prototype.admit;
   const counts = new WeakMap<Sessions, number>();
-  return function (this: Sessions, ref) {
+  return function (this: Sessions, ref, ...rest) {
     const count = (counts.get(this) ?? 0) + 1;
     counts.set(this, count);
     return count % 10 === 0
-      ? { type: "expired", floor: ref.sequence }
-      : original.call(this, ref);
+      ? { type: "expired", lowWaterMark: ref.sequence }
+      : original.call(this, ref, ...rest);
   };
 }
 

@@ -3,7 +3,6 @@ import { assert, assertEquals } from "@std/assert";
 import type { Entry, LogIndex } from "../../../src/core/types.ts";
 import { defineMachine } from "../../../src/machines/define_machine.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { nameWithBeginning } from "../../../src/rsm/forgotten_clients.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
 import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
@@ -30,6 +29,7 @@ import {
 } from "../../../src/testing/sim/checks/session_checks.ts";
 import { type AdderHistory, adding } from "./adder.ts";
 import { assertViolation, reachMarks } from "./bench.ts";
+import { refOf } from "../../rsm/runner_support.ts";
 
 const OPTIONS: SessionOptions = {
   clientPermille: 1000,
@@ -64,34 +64,31 @@ describe("SessionModel", () => {
         maxResults: maxResultsPerClient + random.below(6),
       };
       const model = new SessionModel(limits);
-      const table = new Sessions(
-        parseLimits({ ...limits, maxForgottenClients: 1 }),
-      );
-      const indexOf = new Map<object, LogIndex>();
+      const table = new Sessions(parseLimits(limits));
       for (let index = 1; index <= 60; index++) {
-        const client = random.pick([
-          `${random.below(6) + Math.floor(index / 10)}`,
-          nameWithBeginning("a", Math.max(0, index - random.between(1, 20))),
+        const client = `${random.below(6) + Math.floor(index / 10)}`;
+        const afterIndex = random.pick([
+          null,
+          Math.max(0, index - random.below(20)),
         ]);
-        const origin = random.between(1, 2);
-        const ref = { client, sequence: random.below(8), origin };
+        const nonce = afterIndex === null ? 0 : random.below(2);
+        const ref = { client, nonce, sequence: random.below(8), afterIndex };
         const digest = random.chance(100) ? 2 : 1;
-        const admission = table.admit({ ...ref, index, digest });
+        const admission = table.admit(ref, index, digest);
         const verdict = model.next(ref, index, digest);
         assertEquals(verdict.type, admission.type);
         seen.add(verdict.type);
-        if (admission.type === "apply") indexOf.set(admission.slot, index);
-        if (admission.type === "repeat" && verdict.type === "repeat") {
-          assertEquals(verdict.first, indexOf.get(admission.slot));
+        if (admission.type === "retry" && verdict.type === "retry") {
+          assertEquals(verdict.first, admission.firstIndex);
         }
       }
     }
     assertEquals([...seen].sort(), [
       "apply",
       "expired",
-      "forgotten",
-      "repeat",
+      "retry",
       "reused",
+      "unanchored",
     ]);
   });
 });
@@ -114,10 +111,9 @@ describe("SessionChecks", () => {
   }
 
   function command(index: LogIndex, name?: string): Entry {
-    const [client = "", sequence] = name?.split("/") ?? [];
     const data = codec.encode(
       name ?? index,
-      name === undefined ? undefined : { client, sequence: Number(sequence) },
+      name === undefined ? undefined : refOf(name),
     );
     return { type: "command", term: 1, index, data };
   }
@@ -154,7 +150,7 @@ describe("SessionChecks", () => {
           type: "refused",
           error: expired,
         }),
-      "expected repeat",
+      "expected retry",
     );
   });
 
@@ -190,7 +186,7 @@ describe("SessionChecks", () => {
           error: expired,
         });
       if (isOk) repeat();
-      else assertFails(repeat, "expected repeat");
+      else assertFails(repeat, "expected retry");
     }
   });
 
@@ -350,7 +346,7 @@ describe("Simulated clients with sessions", () => {
           members: 3,
           groups: 1,
           host: { durableMachine: false },
-          sessions: OPTIONS,
+          sessions: { ...OPTIONS, ...AMPLE, forgetPermille: 1000 },
         },
       }));
   });
@@ -363,9 +359,13 @@ describe("Simulated clients with sessions", () => {
     ]);
   });
 
-  it("are refused if the session table no longer contains their sessions", async () => {
+  it("can continue, but not retry, after the session table has forgotten them", async () => {
     const limits = { maxClients: 1, maxRetiredClients: 0, renewPermille: 200 };
-    await marksOf(limits, ["sessionForgotten"]);
+    await marksOf(limits, [
+      "sessionForgotten",
+      "sessionUnanchored",
+      "sessionResumed",
+    ]);
   });
 
   it("never receive another command's result if they reuse a sequence number", async () => {

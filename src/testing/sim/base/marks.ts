@@ -276,6 +276,8 @@ const OTHER_MARKS = [
   "sessionReturned",
   "sessionExpired",
   "sessionForgotten",
+  "sessionUnanchored",
+  "sessionResumed",
   "sessionSequenceReused",
   "writeUnanswered",
   "writesJoined",

@@ -11,9 +11,10 @@ import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
 import { isRaftError } from "../../../contracts/errors.ts";
 import { CommandCodec } from "../../../rsm/command_codec.ts";
 import type { SessionRef } from "../../../rsm/session_ref.ts";
-import { digestOf } from "../../../rsm/digest.ts";
+import { digestOf } from "../../../codec/value_hash.ts";
 import { parseLimits, type SessionLimits } from "../../../rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../rsm/outcomes.ts";
+import type { AppliedCommand } from "../../../rsm/sessions.ts";
 import type { EntryEffect } from "../world/machine.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import type { SimOptions } from "../options/options.ts";
@@ -182,8 +183,14 @@ export class SessionChecks {
     const before = this.#model.retiredCount;
     const verdict = this.#model.next(ref, index, digestOf(command));
     if (this.#model.retiredCount > before) this.#marks.hit("sessionRetired");
-    if (verdict.type === "repeat") this.#marks.hit("sessionCopyCommitted");
-    if (verdict.type === "forgotten") this.#marks.hit("sessionForgotten");
+    if (verdict.type === "retry") this.#marks.hit("sessionCopyCommitted");
+    if (verdict.type === "unanchored") this.#marks.hit("sessionUnanchored");
+    if (verdict.type === "expired" && verdict.isForgotten) {
+      this.#marks.hit("sessionForgotten");
+    }
+    if (verdict.type === "apply" && verdict.isForgotten) {
+      this.#marks.hit("sessionResumed");
+    }
     if (verdict.type === "apply" && verdict.isBack) {
       this.#marks.hit("sessionReturned");
     }
@@ -249,7 +256,7 @@ export class SessionChecks {
       case "apply":
         return effect.type === "applied" ||
           effect.type === "held" && this.isDurable;
-      case "repeat":
+      case "retry":
         if (effect.type === "repeated") return true;
         if (effect.type !== "refused") return false;
         if (!this.isDurable && !this.#isTooLarge(verdict.first)) return false;
@@ -257,7 +264,7 @@ export class SessionChecks {
         return true;
       case "reused":
       case "expired":
-      case "forgotten":
+      case "unanchored":
         return effect.type === "refused";
     }
   }
@@ -280,38 +287,41 @@ export class SessionChecks {
   }
 }
 
-/** The expected outcome of a committed command, on every member. */
+/**
+ * The expected outcome of a committed command, on every member. `isBack` means
+ * that its client was retired, and `isForgotten` that the table had no record
+ * of it any more.
+ */
 export type Verdict =
-  | { readonly type: "apply"; readonly isBack: boolean }
-  | { readonly type: "repeat"; readonly first: LogIndex }
-  | { readonly type: "reused" | "expired" | "forgotten" };
+  | {
+    readonly type: "apply";
+    readonly isBack: boolean;
+    readonly isForgotten: boolean;
+  }
+  | { readonly type: "retry"; readonly first: LogIndex }
+  | { readonly type: "expired"; readonly isForgotten: boolean }
+  | { readonly type: "reused" | "unanchored" };
 
 interface ModelClient {
   readonly name: string;
+  readonly isAnchored: boolean;
   /** Sequence numbers up to this one are no longer applied. */
-  floor: number;
+  lowWaterMark: number;
+  lastIndex: LogIndex;
   /** Sorted by sequence number; empty for a retired client. */
-  kept: readonly KeptCommand[];
-}
-
-interface KeptCommand {
-  readonly sequence: number;
-  readonly origin: number;
-  /** Two commands are equal if their digests are equal. */
-  readonly digest: number;
-  readonly index: LogIndex;
+  kept: readonly AppliedCommand[];
 }
 
 /** The limits that decide which sessions expire. */
-export type ModelLimits = Omit<
-  SessionLimits,
-  "maxForgottenClients" | "maxResultBytes"
->;
+export type ModelLimits = Omit<SessionLimits, "maxResultBytes">;
+
+function clientOf({ afterIndex, client, nonce }: SessionRef): string {
+  return afterIndex === null ? client : `${client} (nonce ${nonce})`;
+}
 
 /** A unique name of a numbered command. */
-export function nameOf({ client, sequence, origin = 0 }: SessionRef): string {
-  const name = `${client}/${sequence}`;
-  return origin === 0 ? name : `${name} of origin ${origin}`;
+export function nameOf(ref: SessionRef): string {
+  return `${clientOf(ref)}/${ref.sequence}`;
 }
 
 /** A model of the session table, computed from the log alone (H103). */
@@ -319,13 +329,8 @@ export class SessionModel {
   #limits: ModelLimits;
   /** Least recently used first. A client that retires moves to the end. */
   #clients: ModelClient[] = [];
-  readonly #forgotten = new Set<string>();
-  /**
-   * The highest start index of a forgotten client, or -1 if there is none.
-   * Clients with this or a lower start index count as forgotten. The start
-   * index is part of the client's name, see `beginningOf`.
-   */
-  #lastBeginning = -1;
+  /** Unlike the real table, the model keeps the clients that it forgets. */
+  readonly #forgotten: ModelClient[] = [];
   retiredCount = 0;
 
   constructor(limits: ModelLimits) {
@@ -341,35 +346,48 @@ export class SessionModel {
 
   /** Processes the next numbered command of the log. */
   next(ref: SessionRef, index: LogIndex, digest: number): Verdict {
-    const { client: name, sequence, origin = 0 } = ref;
+    const { afterIndex, sequence } = ref;
+    const name = clientOf(ref);
     const known = this.#clients.find((client) => client.name === name);
-    if (known === undefined && this.#isForgotten(name)) {
-      return { type: "forgotten" };
-    }
-    const client = known ?? { name, floor: -1, kept: [] };
+    const client = known ?? this.#newClient(name, afterIndex !== null);
     if (client.kept.length > 0) this.#use(client);
     const first = client.kept.find((one) => one.sequence === sequence);
     if (first !== undefined) {
-      const isSame = first.digest === digest &&
-        (origin === 0 || origin === first.origin);
-      return isSame
-        ? { type: "repeat", first: first.index }
+      return first.digest === digest
+        ? { type: "retry", first: first.index }
         : { type: "reused" };
     }
-    if (sequence <= client.floor) return { type: "expired" };
+    if (afterIndex !== null && !this.#isAnchor(afterIndex, index)) {
+      return { type: "unanchored" };
+    }
+    const isForgotten = known === undefined &&
+      this.#forgotten.some((one) => one.name === name);
+    if (sequence <= client.lowWaterMark) {
+      return { type: "expired", isForgotten };
+    }
     const isBack = known !== undefined && client.kept.length === 0;
-    client.kept = [...client.kept, { sequence, origin, digest, index }]
+    client.kept = [...client.kept, { sequence, digest, index }]
       .sort((left, right) => left.sequence - right.sequence);
+    client.lastIndex = index;
     this.#use(client);
     this.#trim(client);
     this.#retire();
     this.#forget();
-    return { type: "apply", isBack };
+    return { type: "apply", isBack, isForgotten };
   }
 
-  #isForgotten(name: string): boolean {
-    return this.#forgotten.has(name) ||
-      beginningOf(name) <= this.#lastBeginning;
+  #isAnchor(afterIndex: LogIndex, index: LogIndex): boolean {
+    return afterIndex < index &&
+      this.#forgotten.every((one) =>
+        !one.isAnchored || one.lastIndex <= afterIndex
+      );
+  }
+
+  #newClient(name: string, isAnchored: boolean): ModelClient {
+    const lowWaterMark = this.#forgotten
+      .filter((one) => !one.isAnchored && !isAnchored)
+      .reduce((highest, one) => Math.max(highest, one.lowWaterMark), -1);
+    return { name, isAnchored, lowWaterMark, lastIndex: 0, kept: [] };
   }
 
   #use(client: ModelClient): void {
@@ -379,7 +397,7 @@ export class SessionModel {
 
   #trim(client: ModelClient): void {
     while (client.kept.length > this.#limits.maxResultsPerClient) {
-      client.floor = client.kept[0]?.sequence ?? client.floor;
+      client.lowWaterMark = client.kept[0]?.sequence ?? client.lowWaterMark;
       client.kept = client.kept.slice(1);
     }
   }
@@ -392,7 +410,7 @@ export class SessionModel {
       if (active.length <= maxClients && results <= maxResults) return;
       const [oldest] = active;
       if (oldest === undefined) return;
-      oldest.floor = oldest.kept.at(-1)?.sequence ?? oldest.floor;
+      oldest.lowWaterMark = oldest.kept.at(-1)?.sequence ?? oldest.lowWaterMark;
       oldest.kept = [];
       this.#use(oldest);
       this.retiredCount++;
@@ -400,24 +418,15 @@ export class SessionModel {
   }
 
   #forget(): void {
-    const retired = this.#clients.filter(({ kept }) => kept.length === 0);
-    const surplus = retired.length - this.#limits.maxRetiredClients;
-    for (const client of retired.slice(0, Math.max(0, surplus))) {
-      this.#clients = this.#clients.filter((other) => other !== client);
-      this.#forgotten.add(client.name);
-      const beginning = beginningOf(client.name);
-      if (beginning < Infinity) {
-        this.#lastBeginning = Math.max(this.#lastBeginning, beginning);
+    for (const isAnchored of [false, true]) {
+      const retired = this.#clients.filter((one) =>
+        one.kept.length === 0 && one.isAnchored === isAnchored
+      );
+      const surplus = retired.length - this.#limits.maxRetiredClients;
+      for (const client of retired.slice(0, Math.max(0, surplus))) {
+        this.#clients = this.#clients.filter((other) => other !== client);
+        this.#forgotten.push(client);
       }
     }
   }
-}
-
-/**
- * Returns the start index from a client name of the form `~name~index`, or
- * `Infinity` for any other name.
- */
-function beginningOf(name: string): LogIndex {
-  const [before, , index] = name.split("~");
-  return before === "" && index !== undefined ? Number(index) : Infinity;
 }

@@ -53,6 +53,8 @@ interface Client {
   readonly isNumbered: boolean;
   /** Whether the client chooses the sequence numbers itself. */
   readonly isCounting: boolean;
+  /** Whether the client passes `afterIndex` with its own sequence numbers. */
+  readonly isAnchoring: boolean;
   /** The latest results of commands and answers to queries. */
   readonly seen: unknown[];
   /** Name of the client; `undefined` if the member chooses the name. */
@@ -101,11 +103,13 @@ export class SimClients {
     for (let client = 0; client < clients.count; client++) {
       const isNumbered = random.chance(sessions.clientPermille);
       const isCounting = random.chance(500);
-      this.#clients.push(newClient({ isCounting, isNumbered }));
+      const isAnchoring = client % 3 === 1;
+      this.#clients.push(newClient({ isAnchoring, isCounting, isNumbered }));
     }
     this.#prober = newClient({
       isNumbered: random.chance(sessions.clientPermille),
       isCounting: false,
+      isAnchoring: false,
     });
   }
 
@@ -352,7 +356,8 @@ export class SimClients {
     const key = `${sequence} ${this.writes.digestOf(command)}`;
     const isRepeated = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
-    const numbered = sequence === undefined ? {} : { sequence };
+    const afterIndex = client.isAnchoring ? this.seenIndex : undefined;
+    const numbered = sequence === undefined ? {} : { sequence, afterIndex };
     const ask = (target: SimMember) =>
       this.connections.call(
         target,
@@ -434,13 +439,17 @@ export class SimClients {
     if (isNew || this.#random.chance(renewPermille)) {
       const hasName = client.isCounting || this.#random.chance(500);
       client.name = hasName ? `client ${++this.#names}` : undefined;
-      client.nextSequence = 0;
+      // The group refuses low sequences once it has forgotten such a client.
+      client.nextSequence = this.#names % 2 === 0 ? 0 : this.#serial;
       client.numbered.clear();
       client.open = undefined;
     } else if (
       client.name !== undefined && this.#random.chance(reopenPermille)
     ) {
-      client.nextSequence = this.#random.below(client.nextSequence + 1);
+      // With a later `afterIndex`, an old sequence can name a new command.
+      if (!client.isAnchoring) {
+        client.nextSequence = this.#random.below(client.nextSequence + 1);
+      }
       client.open = undefined;
     }
     return client.isCounting ? client.nextSequence++ : undefined;
@@ -539,7 +548,7 @@ export class SimClients {
 }
 
 function newClient(
-  kind: Pick<Client, "isCounting" | "isNumbered">,
+  kind: Pick<Client, "isAnchoring" | "isCounting" | "isNumbered">,
 ): Client {
   return {
     ...kind,

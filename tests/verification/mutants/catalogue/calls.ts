@@ -255,9 +255,31 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/calls/sessions_test.ts"],
     patches: [{
       file: SESSION,
-      find: `    this.#lastSequence = sequence;
+      find: `    this.#nextSequence += 1;
     this.#inProgress.add(sequence);`,
       replace: `    this.#inProgress.add(sequence);`,
+    }],
+  },
+  {
+    id: "sessions-share-their-sequences",
+    hazard: "H102, H105",
+    what: "two sessions with one name take each other's commands for retries",
+    tests: ["tests/host/calls/sessions_test.ts"],
+    patches: [{
+      file: SESSION,
+      find: `nonce: this.#nonce,`,
+      replace: `nonce: 1,`,
+    }],
+  },
+  {
+    id: "anchored-before-catching-up",
+    hazard: "H103",
+    what: "a member that is behind anchors a command at its old commit index",
+    tests: ["tests/host/calls/sessions_test.ts"],
+    patches: [{
+      file: SESSION,
+      find: `if (!status().ready) {`,
+      replace: `if (status().commitIndex < 0) {`,
     }],
   },
 ];

@@ -86,9 +86,9 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     id: "digest-by-order-of-fields",
     hazard: "H102, H127",
     what: "the digest of a command depends on the order of its fields",
-    tests: ["tests/rsm/command_digest_test.ts"],
+    tests: ["tests/codec/value_hash_test.ts"],
     patches: [{
-      file: "src/rsm/digest.ts",
+      file: "src/codec/value_hash.ts",
       find: `lowSum = (lowSum + own.low) | 0;`,
       replace: `lowSum = (31 * lowSum + own.low) | 0;`,
     }],

@@ -7,7 +7,6 @@ import type { Mutant } from "../mutant.ts";
 
 const RUNNER = "src/rsm/machine_runner.ts";
 const TABLE = "src/rsm/sessions.ts";
-const FORGOTTEN = "src/rsm/forgotten_clients.ts";
 
 /** Bugs in the session table and its limits. */
 const TABLE_MUTANTS: readonly Mutant[] = [
@@ -17,18 +16,18 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what: "a retried command is applied a second time",
     patches: [{
       file: TABLE,
-      find: `if (slot !== undefined && known.sequences[at] === sequence) {`,
-      replace: `if (slot !== undefined && known.sequences[at] === -1) {`,
+      find: `if (first !== undefined) {`,
+      replace: `if (first !== undefined && sequence < 0) {`,
     }],
   },
   {
     id: "retry-answered-by-the-newest",
     hazard: "H105",
-    what: "a retry is matched with the client's newest command, not its own",
+    what: "a retry gets the result of the client's newest command, not its own",
     patches: [{
       file: TABLE,
-      find: `const slot = known.slots[at];`,
-      replace: `const slot = known.slots.at(-1);`,
+      find: `firstIndex: first.index }`,
+      replace: `firstIndex: active?.lastIndex ?? 0 }`,
     }],
   },
   {
@@ -37,12 +36,9 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what: "the limit of stored clients depends on a member's own snapshots",
     patches: [{
       file: TABLE,
-      find:
-        `const { maxClients, maxForgottenClients, maxResults, maxRetiredClients } =
-      this.#limits;`,
-      replace:
-        `const { maxForgottenClients, maxResults, maxRetiredClients } = this.#limits;
-    const maxClients = this.#limits.maxClients - this.#generation % 2;`,
+      find: `    this.#owner = Symbol();`,
+      replace: `    this.#owner = Symbol();
+    this.#commandCount += 1;`,
     }],
   },
   {
@@ -51,8 +47,7 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what: "the client that was added first retires, even if it is active",
     patches: [{
       file: TABLE,
-      find: `      this.#clients.delete(client);
-      this.#clients.set(client, known);`,
+      find: `if (active !== undefined) this.#active.push(key, active);`,
       replace: ``,
     }],
   },
@@ -63,8 +58,8 @@ const TABLE_MUTANTS: readonly Mutant[] = [
       "a retired client counts as new, so its old commands are applied again",
     patches: [{
       file: TABLE,
-      find: `const floor = known?.floor ?? this.#retired.get(client);`,
-      replace: `const floor = known?.floor;`,
+      find: `active ?? this.#retiredLike(key).get(key) ??`,
+      replace: `active ??`,
     }],
   },
   {
@@ -73,8 +68,8 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what: "a command is applied again after its result was deleted",
     patches: [{
       file: TABLE,
-      find: `session.floor = session.sequences.shift() ?? session.floor;`,
-      replace: `session.sequences.shift();`,
+      find: `record.lowWaterMark = lowest.sequence;`,
+      replace: ``,
     }],
   },
   {
@@ -83,9 +78,8 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what: "the last commands of a client are applied again after it retires",
     patches: [{
       file: TABLE,
-      find:
-        `this.#retired.set(oldest.client, oldest.sequences.at(-1) ?? oldest.floor);`,
-      replace: `this.#retired.set(oldest.client, oldest.floor);`,
+      find: `commands.at(-1)?.sequence ?? record.lowWaterMark;`,
+      replace: `record.lowWaterMark;`,
     }],
   },
   {
@@ -94,28 +88,82 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what: "a command gets the result of another command with the same sequence",
     patches: [{
       file: TABLE,
-      find: `return slot.digest === digest && `,
-      replace: `return slot.digest !== undefined || `,
+      find: `return first.digest === digest`,
+      replace: `return first.digest >= 0`,
     }],
   },
   {
-    id: "forgotten-client-begins-anew",
-    hazard: "H102, H103",
-    what: "old commands of a forgotten client are applied again",
+    id: "fork-shares-changes",
+    hazard: "H68",
+    what: "later commands change a table that a snapshot is still writing",
     patches: [{
       file: TABLE,
-      find: `this.#forgotten?.add(client, maxForgottenClients);`,
+      find: `    this.#owner = Symbol();`,
+      replace: ``,
+    }],
+  },
+];
+
+/** Bugs in the low-water marks that stand for forgotten clients. */
+const FORGETTING_MUTANTS: readonly Mutant[] = [
+  {
+    id: "forgotten-client-begins-anew",
+    hazard: "H102, H103",
+    what: "old plain commands of a forgotten client are applied again",
+    patches: [{
+      file: TABLE,
+      find: `isAnchored(key) ? -1 : this.#forgotten.sequence;`,
+      replace: `-1;`,
+    }],
+  },
+  {
+    id: "forgotten-sequence-goes-back",
+    hazard: "H102, H103",
+    what: "the highest forgotten sequence can decrease",
+    patches: [{
+      file: TABLE,
+      find: `Math.max(this.#forgotten.sequence, lowWaterMark);`,
+      replace: `lowWaterMark;`,
+    }],
+  },
+  {
+    id: "forgotten-index-goes-back",
+    hazard: "H102, H103",
+    what: "the highest forgotten index can decrease",
+    patches: [{
+      file: TABLE,
+      find: `Math.max(this.#forgotten.index, lastIndex);`,
+      replace: `lastIndex;`,
+    }],
+  },
+  {
+    id: "anchor-ignored",
+    hazard: "H102, H103",
+    what: "old anchored commands of a forgotten client are applied again",
+    patches: [{
+      file: TABLE,
+      find: `afterIndex < this.#forgotten.index ||`,
       replace: ``,
     }],
   },
   {
-    id: "forgotten-beginning-goes-back",
-    hazard: "H102, H103",
-    what: "the stored highest start index of forgotten clients can decrease",
+    id: "anchor-ignored-after-return",
+    hazard: "H102",
+    what: "a forgotten client's old commands are applied again once it is back",
     patches: [{
-      file: FORGOTTEN,
-      find: `this.#latestStart = Math.max(this.#latestStart, start);`,
-      replace: `this.#latestStart = start;`,
+      file: TABLE,
+      find: `afterIndex < this.#forgotten.index ||`,
+      replace: `active === undefined && afterIndex < this.#forgotten.index ||`,
+    }],
+  },
+  {
+    id: "anchor-in-the-future",
+    hazard: "H102",
+    what: "a command is applied before the index that it claims to follow",
+    patches: [{
+      file: TABLE,
+      find: ` || afterIndex >= index`,
+      replace: ``,
     }],
   },
 ];
@@ -128,8 +176,8 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     what: "a snapshot does not contain the active clients",
     patches: [{
       file: TABLE,
-      find: `clients: Array.from(this.#clients.values()),`,
-      replace: `clients: [],`,
+      find: `fork.#active = new FifoMap(this.#active);`,
+      replace: ``,
     }],
   },
   {
@@ -138,19 +186,28 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     what: "a snapshot does not contain the retired clients",
     patches: [{
       file: TABLE,
-      find: `retired: Array.from(this.#retired),`,
-      replace: `retired: [],`,
+      find: `fork.#retiredPlain = new FifoMap(this.#retiredPlain);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "retired-anchored-not-in-snapshots",
+    hazard: "H70, H103",
+    what: "a snapshot does not contain the retired anchored clients",
+    patches: [{
+      file: TABLE,
+      find: `fork.#retiredAnchored = new FifoMap(this.#retiredAnchored);`,
+      replace: ``,
     }],
   },
   {
     id: "forgotten-not-in-snapshots",
     hazard: "H70, H103",
-    what: "a snapshot does not contain the forgotten clients",
+    what: "a snapshot does not contain the marks of the forgotten clients",
     patches: [{
       file: TABLE,
-      find: `forgotten: this.#forgotten?.capture(),`,
-      replace:
-        `forgotten: this.#forgotten && new ForgottenClients().capture(),`,
+      find: `new Sessions(this.#limits, this.#forgotten);`,
+      replace: `new Sessions(this.#limits);`,
     }],
   },
   {
@@ -192,5 +249,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
 /** All mutants of this file. */
 export const SESSIONS: readonly Mutant[] = [
   ...TABLE_MUTANTS,
+  ...FORGETTING_MUTANTS,
   ...RESTORE_MUTANTS,
 ];
