@@ -207,8 +207,7 @@ const status = inWords(
     applied: z.number(),
     firstIndex: z.number(),
     lastIndex: z.number(),
-    // Missing in the answers of earlier versions.
-    logBytes: z.number().optional(),
+    logBytes: z.number(),
   }),
   (status) =>
     tableOf([
@@ -217,9 +216,7 @@ const status = inWords(
       ["term", `${status.term}`],
       ["leader", `${status.leader ?? "none"}`],
       ["log", `entries ${status.firstIndex} to ${status.lastIndex}`],
-      ...status.logBytes === undefined
-        ? []
-        : [["log size", formatBytes(status.logBytes)]],
+      ["log size", formatBytes(status.logBytes)],
       ["committed", `up to entry ${status.commit}`],
       ["applied", `up to entry ${status.applied}`],
     ]),

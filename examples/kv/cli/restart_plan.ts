@@ -45,8 +45,8 @@ export interface MemberState {
 /** The state of a group, as reported by a ready member. */
 export interface GroupState {
   readonly group: number;
-  /** Ids of the voters except witnesses. Missing in earlier releases. */
-  readonly voters?: readonly number[] | undefined;
+  /** Ids of the voters except witnesses. */
+  readonly voters: readonly number[];
 }
 
 /** A member with the decision whether it may stop. */
@@ -70,7 +70,7 @@ const ANSWER_MS = 10_000;
 const groupsSchema = z.object({
   groups: z.array(z.object({
     group: z.number(),
-    voters: z.array(z.number()).optional(),
+    voters: z.array(z.number()),
   })),
 });
 const membersSchema = z.object({
@@ -182,7 +182,7 @@ function describeChange(
 ): string | null {
   const expected = dataVoters.map(({ id }) => id).join(", ");
   for (const { group, voters } of groups) {
-    const found = voters?.join(", ") ?? expected;
+    const found = voters.join(", ");
     if (found !== expected) return `group ${group} still has voters ${found}`;
   }
   return null;

@@ -338,7 +338,7 @@ export class Groups {
     // not create the group again.
     const { origin } = group.status().conf;
     const isFounder = members.some(({ id }) => id === group.id) &&
-      (listed.origin ?? origin) === origin;
+      listed.origin === origin;
     return await this.#attempt(`start group ${number}`, async () => {
       const founders = isFounder ? { members } : { join: true } as const;
       const running = await start(listed, founders);

@@ -111,7 +111,7 @@ export class GroupMembers {
  * change after the removal, because two members cannot share an address.
  *
  * The change leaves out witnesses. A witness does not know the list of groups, so
- * it runs only the first group. Earlier versions added witnesses to all groups.
+ * it runs only the first group.
  *
  * A staging member of `to` is also added as a staging member. The change does
  * not wait for it, because its machine may never return.
@@ -133,9 +133,9 @@ export function changeBetween(
     add: pairs.filter(({ address, own }) =>
       own === undefined && isFree(address)
     ).map(({ address, id, role }) => ({ id, address, role })),
-    remove: from.members.filter(({ id, role }) =>
-      role === "witness" || to.conf.removed.includes(id)
-    ).map(({ id }) => id),
+    remove: from.members.filter(({ id }) => to.conf.removed.includes(id)).map((
+      { id },
+    ) => id),
     promote: idsOf(
       known.filter(({ own, role }) =>
         (own?.role === "learner" || own?.role === "staging") &&

@@ -29,7 +29,7 @@ const GROUP_PATH = /^\/groups\/([1-9]\d{0,14})(?=\/)/;
 
 const entrySchema = z.object({
   members: z.array(z.object({ id: z.int(), address: z.string() })),
-  origin: z.int().optional(),
+  origin: z.int(),
 });
 
 /** A group in the list. */
@@ -47,10 +47,9 @@ export interface Listed {
   readonly members: readonly MemberAddress[];
   /**
    * The `origin` that the first group had when this group was created. A
-   * restore gives the first group a new `origin`. Entries of earlier versions
-   * do not have this field.
+   * restore gives the first group a new `origin`.
    */
-  readonly origin?: number | undefined;
+  readonly origin: number;
 }
 
 /** Returns all groups but the first, as this member knows them. */
@@ -72,8 +71,8 @@ export function listGroups(machine: KvMachine): Listed[] {
 }
 
 /**
- * Returns the group that an entry describes. Returns nothing for other entries:
- * an earlier version let clients write these keys.
+ * Returns the group that an entry describes. Returns nothing for other entries,
+ * which a store can contain if it was restored from another program's backup.
  */
 function toListed({ created, key, revision, value }: KvItem): Listed[] {
   if (key >= FLOOR_PREFIX) return [];

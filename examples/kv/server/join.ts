@@ -56,7 +56,7 @@ const requestSchema = z.strictObject({
     { error: WANTED_REACHABLE },
   ).pipe(peerSchema),
   incarnation: z.string().regex(/^[0-9a-f]{32}$/).optional(),
-  // Machines of earlier versions do not send it.
+  // Optional, because an operator can also send this request by hand.
   deployment: nameSchema.optional(),
 });
 const joinedSchema: z.ZodType<Joined> = z.object({

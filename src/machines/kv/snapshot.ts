@@ -2,12 +2,11 @@
  * The snapshot format of the key-value store. A snapshot consists of frames:
  *
  * ```text
- * ["balsa.kv", 2, oldest revision, last lease id]
+ * ["balsa.kv", 1, oldest revision, last lease id, true if it is full]
  * [1, [key, value, revision, created, version, lease, key…]]   keys ascending
  * [2, [revision, key, value or null, lease, revision…]]        the history
  * [3, [lease, ttlMs, renewals, lease…]]                        ascending
  * [4, name, token, [lease, owner, lease…]]                     one lock
- * [6]                                                          if it is full
  * [5, revision, keys, digest of the store, digest of leases]   the end
  * ```
  *
@@ -35,14 +34,13 @@ import { KV_LIMITS } from "./types.ts";
 /** Number of clients of a lock in a frame. A frame has a maximum size. */
 const CLIENTS_PER_FRAME = 1_000;
 const NAME = "balsa.kv";
-const VERSION = 2;
+const VERSION = 1;
 const KIND = {
   items: 1,
   changes: 2,
   leases: 3,
   lock: 4,
   end: 5,
-  full: 6,
 } as const;
 /** Later versions use higher numbers for new frames. */
 const LAST_KIND = Math.max(...Object.values(KIND));
@@ -57,13 +55,18 @@ const key = z.string().refine(isKvKey);
 const value = z.instanceof(Uint8Array).refine(({ length }) =>
   length <= KV_LIMITS.maxValueBytes
 );
-const header = z.tuple([z.literal(NAME), z.literal(VERSION), count, count]);
+const header = z.tuple([
+  z.literal(NAME),
+  z.literal(VERSION),
+  count,
+  count,
+  z.boolean(),
+]);
 const bodyFrame = z.union([
   z.tuple([z.literal(KIND.items), rows]),
   z.tuple([z.literal(KIND.changes), rows]),
   z.tuple([z.literal(KIND.leases), rows]),
   z.tuple([z.literal(KIND.lock), key, id, rows]),
-  z.tuple([z.literal(KIND.full)]),
   z.tuple([z.literal(KIND.end), count, count, count, count]),
 ]);
 const item = z.tuple([key, value, id, id, id, count]);
@@ -90,7 +93,7 @@ function* snapshotFrames(
   isFull: boolean,
 ): Generator<Uint8Array, void, undefined> {
   const writer = new FrameWriter();
-  yield writer.frame([NAME, VERSION, store.oldest, leases.lastId]);
+  yield writer.frame([NAME, VERSION, store.oldest, leases.lastId, isFull]);
   yield* rowFrames(writer, ITEM_ROWS, store.entries());
   yield* rowFrames(writer, CHANGE_ROWS, store.changes);
   yield* rowFrames(writer, LEASE_ROWS, leases.leases);
@@ -100,8 +103,6 @@ function* snapshotFrames(
       yield writer.frame([KIND.lock, name, token, some.flat()]);
     }
   }
-  // Earlier versions cannot read this frame, so only a full store has it.
-  if (isFull) yield writer.frame([KIND.full]);
   const { digest, revision, size } = store;
   yield writer.frame([KIND.end, revision, size, digest, leases.digest]);
 }
@@ -191,10 +192,11 @@ export async function readSnapshot(
 ): Promise<Content> {
   const reader = new FrameReader(chunks);
   try {
-    const [, , oldest, lastId] = parseHeader(await reader.next());
+    const [, , oldest, lastId, isFull] = parseHeader(await reader.next());
     const store = new Store(oldest);
     const leases = new Leases(lastId);
     const content = new Content(store, leases);
+    content.isFull = isFull;
     let last = "";
     for (;;) {
       const frame = parseBody(await reader.next());
@@ -210,9 +212,6 @@ export async function readSnapshot(
           break;
         case KIND.lock:
           restoreLock(leases, frame[1], frame[2], frame[3]);
-          break;
-        case KIND.full:
-          content.isFull = true;
           break;
         case KIND.end:
           assertComplete(content, frame);

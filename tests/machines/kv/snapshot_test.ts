@@ -112,7 +112,7 @@ describe("KvMachine.snapshot()", () => {
     assertEquals(
       toHex(bytes),
       toHex(framed([
-        ["balsa.kv", 2, 3, 3],
+        ["balsa.kv", 1, 3, 3, false],
         [1, [
           ...["/locks/l", utf8("me"), 3, 3, 1, 2],
           ...["a", utf8("one"), 2, 2, 1, 1],
@@ -197,7 +197,7 @@ describe("KvMachine.restore()", () => {
   });
 
   it("rejects frames with valid checksums and wrong content", async () => {
-    const header = ["balsa.kv", 2, 5, 0];
+    const header = ["balsa.kv", 1, 5, 0, false];
     const value = utf8("v");
     const shape = "a frame has an unexpected structure";
     const numbers = "its end frame has the numbers";
@@ -210,8 +210,8 @@ describe("KvMachine.restore()", () => {
     const long = new Uint8Array(KV_LIMITS.maxValueBytes + 1);
     const wrong: [contents: (readonly unknown[])[], message: string][] = [
       [[["balsa.sessions", 2, 5, 0], end], "the header is missing"],
-      [[["balsa.kv", 2, -1, 0], end], shape],
-      [[["balsa.kv", 2, 5], end], shape],
+      [[["balsa.kv", 1, -1, 0, false], end], shape],
+      [[["balsa.kv", 1, 5, 0], end], shape],
       [[header, [0, []], end], shape],
       [[header, [1, ["a", value]], end], shape],
       [[header, [1, row("a", 0)], end], shape],
@@ -247,7 +247,7 @@ describe("KvMachine.restore()", () => {
   });
 
   it("rejects other formats with unsupportedFormat", async () => {
-    for (const version of [1, 3]) {
+    for (const version of [0, 2]) {
       await assertRefused(
         framed([["balsa.kv", version, "and more"]]),
         "unsupportedFormat",
@@ -257,7 +257,7 @@ describe("KvMachine.restore()", () => {
 
   it("rejects the new frames of a later release with unsupportedFormat", async () => {
     const error = await assertRefused(
-      framed([["balsa.kv", 2, 5, 0], [7, "and more"]]),
+      framed([["balsa.kv", 1, 5, 0, false], [7, "and more"]]),
       "unsupportedFormat",
     );
     assertStringIncludes(error.message, "a later version of Balsa wrote it");

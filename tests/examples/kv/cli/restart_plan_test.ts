@@ -123,7 +123,7 @@ describe("kv restart-plan", () => {
         if (url === "/groups") {
           // A member that is behind does not know the newest voters.
           const known = id === behind ? [] : voters;
-          const groups = [{ group: 1 }, { group: 7, voters: known }];
+          const groups = [{ group: 7, voters: known }];
           return response.end(JSON.stringify({ groups }));
         }
         response.statusCode = id === behind ? 503 : 200;

@@ -148,12 +148,14 @@ async function startServers(
   const [one] = servers;
   if (one === undefined) throw new Error("no server");
   const { group } = one.first;
+  await group.ready;
+  const { origin } = group.status().conf;
   prepare?.(servers);
   await group.propose({
     type: "put",
     key: "/groups/7",
     value: new TextEncoder().encode(
-      JSON.stringify({ members: MEMBERS, ...entry }),
+      JSON.stringify({ members: MEMBERS, origin, ...entry }),
     ),
   });
   const seventh = await one.seventh;
@@ -189,7 +191,7 @@ describe("the groups of a KV server", () => {
     await Promise.all(servers.map((server) => server.stop()));
   });
 
-  it("do not get witnesses, and remove those of earlier versions", async () => {
+  it("do not get witnesses", async () => {
     const network = new MemoryNetwork();
     const { group, servers, seventh } = await startServers(network);
     const added = { id: 4, address: "host-4:1", role: "witness" } as const;
@@ -197,9 +199,6 @@ describe("the groups of a KV server", () => {
     await group.changeMembership({ add: [added] });
     await group.changeMembership({ demote: [3] });
     await hasMembers(seventh, [1, 2], [3]);
-    await seventh.group.changeMembership({ add: [added] });
-    await group.changeMembership({ promote: [3] });
-    await hasMembers(seventh, [1, 2, 3], []);
     await Promise.all(servers.map((server) => server.stop()));
   });
 
@@ -252,7 +251,8 @@ describe("the groups of a KV server", () => {
       get: () =>
         Promise.reject(new Error(`no memory${tries++ < 3 ? "" : "!"}`)),
     });
-    const value = new TextEncoder().encode(JSON.stringify({ members }));
+    const { origin } = group.status().conf;
+    const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
     for (let number = 7; tries < 5; number++) {
       const key = `/groups/${number === 7 ? 7 : `change-${number}`}`;
       await server.first.group.propose({ type: "put", key, value });
@@ -302,7 +302,8 @@ describe("the groups of a KV server", () => {
       };
     });
     const key = "/groups/7";
-    const value = new TextEncoder().encode(JSON.stringify({ members }));
+    const { origin } = group.status().conf;
+    const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
     await group.propose({ type: "put", key, value });
     await server.seventh;
     assertEquals(await get("/kv"), 200);
@@ -358,7 +359,8 @@ describe("the groups of a KV server", () => {
     fourth.mayStart = new Promise((resolve) => release = resolve);
     const { group } = server.first;
     await group.changeMembership({ add: [{ id: 4, address: "host-4:1" }] });
-    const value = new TextEncoder().encode(JSON.stringify({ members }));
+    const { origin } = group.status().conf;
+    const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
     const create = (number: number) =>
       group.propose({ type: "put", key: `/groups/${number}`, value });
     for (let number = 10; number < 30; number++) await create(number);
