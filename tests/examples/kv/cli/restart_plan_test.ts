@@ -66,8 +66,12 @@ describe("planRestart()", () => {
 
 describe("planRestart() with a witness", () => {
   const reasonsOf = (text: string, groupCount: number) => {
+    const voters = membersOf(text).filter(({ role }) => role === "voter").map((
+      { id },
+    ) => id);
     const groups = Array.from({ length: groupCount }, (_, at) => ({
       group: at + 1,
+      voters,
     }));
     return planRestart(membersOf(text), groups).map(({ reason }) => reason);
   };
@@ -92,7 +96,7 @@ describe("kv restart-plan", () => {
   /** The response to `GET /members`. */
   let list = "";
   /** The voters of group 7. */
-  let voters: readonly number[] | undefined;
+  let voters: readonly number[] = [];
   /** The name with which member 3 answers. */
   let sender: string | null = null;
   let healthy = "";
@@ -123,7 +127,10 @@ describe("kv restart-plan", () => {
         if (url === "/groups") {
           // A member that is behind does not know the newest voters.
           const known = id === behind ? [] : voters;
-          const groups = [{ group: 7, voters: known }];
+          const groups = [{ group: 1, voters: [1, 2, 3] }, {
+            group: 7,
+            voters: known,
+          }];
           return response.end(JSON.stringify({ groups }));
         }
         response.statusCode = id === behind ? 503 : 200;
@@ -141,7 +148,7 @@ describe("kv restart-plan", () => {
   beforeEach(() => {
     behind = 0;
     sender = "3.7.kv";
-    voters = undefined;
+    voters = [1, 2, 3];
     list = healthy;
     out = [];
     err = [];
@@ -205,7 +212,6 @@ describe("kv restart-plan", () => {
   });
 
   it("lets a member stop if it is the only member that is not ready", async () => {
-    voters = [1, 2, 3];
     behind = 1;
     assertEquals(await run(1, 0), EXIT.ok);
   });

@@ -251,7 +251,8 @@ describe("the groups of a KV server", () => {
       get: () =>
         Promise.reject(new Error(`no memory${tries++ < 3 ? "" : "!"}`)),
     });
-    const { origin } = group.status().conf;
+    await server.first.group.ready;
+    const { origin } = server.first.group.status().conf;
     const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
     for (let number = 7; tries < 5; number++) {
       const key = `/groups/${number === 7 ? 7 : `change-${number}`}`;
@@ -302,6 +303,7 @@ describe("the groups of a KV server", () => {
       };
     });
     const key = "/groups/7";
+    await group.ready;
     const { origin } = group.status().conf;
     const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
     await group.propose({ type: "put", key, value });

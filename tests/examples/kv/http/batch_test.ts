@@ -214,7 +214,7 @@ describe("POST /batch", () => {
     const malformed = [
       new Uint8Array(),
       new Uint8Array([1]),
-      new Uint8Array([0x83, 0xf6, 0x00, 0x01]),
+      new Uint8Array([0x84, 0xf6, 0x00, 0xf6, 0x01]),
       new Uint8Array(encodeRequest({ once: null, operations })),
       new Uint8Array(
         encodeRequest({

@@ -19,9 +19,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/rsm/runner_snapshots_test.ts"],
     patches: [{
       file: RUNNER,
-      find: `assertRestorable(restored, meta.index, this.knownFeatures);
-      try {`,
-      replace: `try {`,
+      find: `if (restored.index !== meta.index) {`,
+      replace: `if (restored.index < 0) {`,
     }],
   },
   {
@@ -133,8 +132,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/rsm/runner_snapshots_test.ts"],
     patches: [{
       file: SECTION,
-      find: `found.some((value, at) => value !== frame[at])`,
-      replace: `found.slice(0, 4).some((value, at) => value !== frame[at])`,
+      find: `frame[1] !== sessions.checksum() || `,
+      replace: ``,
     }],
   },
   {
@@ -149,14 +148,14 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "origins-not-in-snapshots",
+    id: "results-not-in-snapshots",
     hazard: "H70, H102",
-    what: "a snapshot lacks the origins of commands and cannot be restored",
+    what: "a retry gets no result after a snapshot was restored",
     tests: ["tests/rsm/runner_snapshots_test.ts"],
     patches: [{
-      file: SECTION,
-      find: `part[5].push(slot?.origin ?? 0);`,
-      replace: `part[5].push(0);`,
+      file: RUNNER,
+      find: `results: this.#results.capture(),`,
+      replace: `results: [],`,
     }],
   },
 ];
