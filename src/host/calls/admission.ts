@@ -1,5 +1,5 @@
 /**
- * Adds machines to a group, and chooses their ids.
+ * Adds servers to a group, and chooses their ids.
  *
  * @module
  */
@@ -15,15 +15,15 @@ import { sleep } from "../../util/timers.ts";
 /** Milliseconds between two attempts while another change is in progress. */
 const BUSY_MS = 50;
 
-/** A machine that wants to join a group. */
+/** A server that wants to join a group. */
 export interface Newcomer {
-  /** The address at which other hosts will reach the machine. */
+  /** The address at which other hosts will reach the server. */
   readonly address: string;
   /**
-   * Id of the machine's data directory, if known. This is the `incarnation` of
-   * the opened storage. If the machine loses its data before it can vote, its
+   * Id of the server's data directory, if known. This is the `incarnation` of
+   * the opened storage. If the server loses its data before it can vote, its
    * new data directory has another `incarnation`. The group then gives the
-   * machine a new id.
+   * server a new id.
    */
   readonly incarnation?: string | undefined;
 }
@@ -75,10 +75,10 @@ export async function whileBusy<T>(
 }
 
 /**
- * Returns the id for a new machine, and the change that adds it. The change is
- * `undefined` if an earlier request has already added the machine.
+ * Returns the id for a new server, and the change that adds it. The change is
+ * `undefined` if an earlier request has already added the server.
  *
- * If the staging member at this address has another data directory, the machine
+ * If the staging member at this address has another data directory, the server
  * lost its data before it could vote. The change then replaces the old member
  * with a new member, which has a new id.
  *

@@ -4,16 +4,16 @@
  * @module
  */
 import type { ProposalOutcome } from "../../contracts/errors.ts";
+import {
+  type ControlEntry,
+  encodeControlEntry,
+} from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../member/context.ts";
 import { Memberships } from "./memberships.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
 import { Transfers } from "./transfers.ts";
-import {
-  type ControlEntry,
-  encodeControlEntry,
-} from "../../rsm/control_entries.ts";
 
 /** What the comparison of states needs of {@linkcode Calls}. */
 export type OwnCalls = Pick<

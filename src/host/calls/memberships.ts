@@ -3,8 +3,9 @@
  *
  * @module
  */
-import type { ProposeAnswer } from "../../core/ready.ts";
+import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { DropReason } from "../../core/message.ts";
+import type { ProposeAnswer } from "../../core/ready.ts";
 import type {
   ConfChange,
   ConfChangeEntry,
@@ -14,7 +15,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
+import type { MemberContext } from "../member/context.ts";
 import {
   addressOf,
   changeOf,
@@ -35,7 +36,6 @@ import {
   type StopError,
 } from "./pending_call.ts";
 import { isTransient } from "./proposal_errors.ts";
-import type { MemberContext } from "../member/context.ts";
 import type { Proposals } from "./proposals.ts";
 
 /**

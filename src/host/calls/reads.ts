@@ -4,18 +4,18 @@
  *
  * @module
  */
+import { RaftError } from "../../contracts/errors.ts";
 import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
-import { RaftError } from "../../contracts/errors.ts";
+import { requestNumberBase } from "../../util/random.ts";
+import type { MemberContext } from "../member/context.ts";
+import type { ReadOptions } from "../options.ts";
 import {
   type ForwardableWait,
   PendingCall,
   PendingCalls,
   type StopError,
 } from "./pending_call.ts";
-import type { MemberContext } from "../member/context.ts";
-import { requestNumberBase } from "../../util/random.ts";
-import type { ReadOptions } from "../options.ts";
 
 /**
  * Largest number of heartbeat rounds that run at the same time. Further reads

@@ -3,15 +3,15 @@
  *
  * @module
  */
-import type { MemberId } from "../../core/types.ts";
 import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
+import type { MemberId } from "../../core/types.ts";
+import type { MemberContext } from "../member/context.ts";
 import {
   PendingCall,
   PendingCalls,
   type StopError,
   type Wait,
 } from "./pending_call.ts";
-import type { MemberContext } from "../member/context.ts";
 
 /** A voter that could become the leader. */
 export interface Successor {

@@ -15,8 +15,8 @@ import { envelopesBytes } from "../../contracts/envelopes.ts";
 import type { OpenedStorage } from "../../contracts/storage.ts";
 import type { TransportHandler } from "../../contracts/transport.ts";
 import type { Clock } from "../../util/clock.ts";
-import { Ticker } from "../../util/timers.ts";
 import type { Tasks } from "../../util/tasks.ts";
+import { Ticker } from "../../util/timers.ts";
 
 /**
  * Largest size of the messages that wait for a confirmation, in bytes. Further

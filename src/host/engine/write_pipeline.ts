@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { entryBytes, type GroupId } from "../../core/types.ts";
 import type { HostMetrics } from "../../contracts/host_metrics.ts";
 import type { GroupWrite, Storage } from "../../contracts/storage.ts";
+import { entryBytes, type GroupId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Tasks } from "../../util/tasks.ts";
 

@@ -3,6 +3,8 @@
  *
  * @module
  */
+import type { RaftError } from "../../contracts/errors.ts";
+import type { GroupEvent, StopReason } from "../../contracts/status.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type {
   ConfState,
@@ -13,8 +15,6 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import type { RaftError } from "../../contracts/errors.ts";
-import type { GroupEvent, StopReason } from "../../contracts/status.ts";
 import { EventStream } from "../engine/event_stream.ts";
 
 /** The event that reports the progress of a snapshot. */

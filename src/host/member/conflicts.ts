@@ -4,10 +4,10 @@
  *
  * @module
  */
+import type { Envelope } from "../../contracts/transport.ts";
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
-import type { Envelope } from "../../contracts/transport.ts";
 
 /** Milliseconds for which a conflict is reported after its last message. */
 const CONFLICT_MS = 10_000;

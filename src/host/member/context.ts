@@ -12,8 +12,8 @@ import type { Clock } from "../../util/clock.ts";
 import { Tasks } from "../../util/tasks.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
 import type { GroupSettings } from "../options.ts";
-import { Applier } from "./applier.ts";
 import { Announcer } from "./announcer.ts";
+import { Applier } from "./applier.ts";
 import { MachineWatch } from "./machine_watch.ts";
 import type { Peers } from "./peers.ts";
 import { stopError } from "./stop_reasons.ts";
@@ -96,14 +96,16 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.wake();
   }
 
-  /**
-   * Runs the functions that were passed to {@linkcode inTurn}. After the stop,
-   * only discards them.
-   */
+  /** Runs the functions that were passed to {@linkcode inTurn}. */
   runWork(): void {
     const work = this.#work;
     if (work.length > 0) this.#work = [];
     for (const run of work) if (!this.isStopped) run();
+  }
+
+  /** Called at the stop, so that waiting functions keep nothing in memory. */
+  discardWork(): void {
+    this.#work = [];
   }
 
   /** Sends a message at the end of this turn. `Snapshots` sends snapshots. */

@@ -3,12 +3,12 @@
  *
  * @module
  */
+import type { GroupWrite } from "../../contracts/storage.ts";
 import type { Message } from "../../core/message.ts";
 import type { Ready } from "../../core/ready.ts";
 import type { AppliedConf, HardState, LogIndex } from "../../core/types.ts";
-import type { GroupWrite } from "../../contracts/storage.ts";
-import type { MemberContext } from "./context.ts";
 import type { WriteOwner } from "../engine/write_pipeline.ts";
+import type { MemberContext } from "./context.ts";
 
 /** A Ready that has not been reported to the core as durable yet. */
 interface Outstanding {

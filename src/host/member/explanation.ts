@@ -3,19 +3,19 @@
  *
  * @module
  */
-import type { MemberId } from "../../core/types.ts";
 import type {
   Explanation,
   GroupStatus,
   MemberStatus,
   StopReason,
 } from "../../contracts/status.ts";
+import type { MemberId } from "../../core/types.ts";
 import type { Connections } from "../engine/connections.ts";
 import type { Refusal } from "../engine/refusals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
+import type { SnapshotProgress } from "./announcer.ts";
 import { type Conflict, describeConflict } from "./conflicts.ts";
 import type { Peers } from "./peers.ts";
-import type { SnapshotProgress } from "./announcer.ts";
 
 /**
  * If a host is connected but its member has sent nothing for this many

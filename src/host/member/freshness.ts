@@ -54,13 +54,13 @@ export class Freshness {
    */
   #leader: Pick<Message, "from" | "term"> | null = null;
   /** Time of the start or of the last clock jump. Earlier times are ignored. */
-  #floor: number;
+  #lowWaterMark: number;
   /** The time T (see {@linkcode Freshness}), or `null` if it is unknown. */
   #currentAt: number | null = null;
 
   constructor({ now, firstStamp }: FreshnessOptions) {
     this.#startedAt = now;
-    this.#floor = now;
+    this.#lowWaterMark = now;
     this.#firstStamp = firstStamp;
   }
 
@@ -124,7 +124,9 @@ export class Freshness {
     this.#proofs.reach(appliedIndex);
     const { value } = this.#proofs;
     // Keep the latest time, because heartbeats may arrive out of order.
-    if (value > (this.#currentAt ?? this.#floor)) this.#currentAt = value;
+    if (value > (this.#currentAt ?? this.#lowWaterMark)) {
+      this.#currentAt = value;
+    }
   }
 
   /**
@@ -132,7 +134,7 @@ export class Freshness {
    * was suspended. The recorded times would then seem too recent (H117).
    */
   clockJumped(now: number): void {
-    this.#floor = now;
+    this.#lowWaterMark = now;
     this.#proofs = new Milestones();
     this.#currentAt = null;
   }
@@ -167,7 +169,7 @@ export class Freshness {
    * the index `committed`.
    */
   #prove(at: number, committed: LogIndex, appliedIndex: LogIndex): void {
-    if (at <= this.#floor) return;
+    if (at <= this.#lowWaterMark) return;
     // The new value may replace a pending one. So first check whether a pending
     // value has become valid.
     this.applied(appliedIndex);

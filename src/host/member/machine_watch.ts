@@ -4,9 +4,9 @@
  * @module
  */
 import type { LogIndex } from "../../core/types.ts";
-import type { Applier } from "./applier.ts";
-import type { GroupSettings } from "../options.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
+import type { GroupSettings } from "../options.ts";
+import type { Applier } from "./applier.ts";
 
 /**
  * One call of `apply` may take this many times `stallTicks`. It gets more time

@@ -4,16 +4,6 @@
  *
  * @module
  */
-import type { Message } from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
-import type { ProposeAnswer, Ready } from "../../core/ready.ts";
-import type {
-  Entry,
-  GroupId,
-  MemberId,
-  SnapshotMeta,
-} from "../../core/types.ts";
-import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type {
   GroupEvent,
   GroupStatus,
@@ -25,34 +15,44 @@ import type {
   PeerState,
   SnapshotTransfer,
 } from "../../contracts/transport.ts";
+import type { Message } from "../../core/message.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import type { ProposeAnswer, Ready } from "../../core/ready.ts";
+import type {
+  Entry,
+  GroupId,
+  MemberId,
+  SnapshotMeta,
+} from "../../core/types.ts";
+import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
+import { requestNumberBase } from "../../util/random.ts";
+import { noop } from "../../util/tasks.ts";
+import { Calls } from "../calls/calls.ts";
 import type { Memberships } from "../calls/memberships.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { Reads } from "../calls/reads.ts";
 import type { Transfers } from "../calls/transfers.ts";
-import { requestNumberBase } from "../../util/random.ts";
 import type { Sender } from "../engine/relay.ts";
-import { Durability } from "./durability.ts";
-import { startLoad } from "./loads.ts";
-import { noop } from "../../util/tasks.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
 import type { GroupSettings } from "../options.ts";
 import { type Restored, Snapshots } from "../snapshots/snapshots.ts";
 import { CommitNotices } from "./commit_notices.ts";
+import { MemberContext } from "./context.ts";
+import { Durability } from "./durability.ts";
+import { FeatureActivation } from "./feature_activation.ts";
+import { Freshness } from "./freshness.ts";
+import { startLoad } from "./loads.ts";
 import type { MemberLocations } from "./locations.ts";
+import { MessageGate } from "./message_gate.ts";
 import { Peers } from "./peers.ts";
-import { OrderlyStop, windUp } from "./shutdown.ts";
-import { removalReason, stopReasonOf } from "./stop_reasons.ts";
+import type { ReceivedRequests } from "./received_requests.ts";
+import { registerMembers } from "./registration.ts";
+import { GracefulShutdown, windUp } from "./shutdown.ts";
 import { StateChecks } from "./state_checks.ts";
 import { describeMember } from "./status.ts";
-import { Freshness } from "./freshness.ts";
-import type { ReceivedRequests } from "./received_requests.ts";
+import { removalReason, stopReasonOf } from "./stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
 import type { VerdictRecord } from "./verdict.ts";
-import { MemberContext } from "./context.ts";
-import { Calls } from "../calls/calls.ts";
-import { MessageGate } from "./message_gate.ts";
-import { registerMembers } from "./registration.ts";
-import { FeatureActivation } from "./feature_activation.ts";
 
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
 const MAX_READYS_PER_TURN = 8;
@@ -104,7 +104,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly #timeouts: Timeouts;
   /** Set by the first call of `stop`. After that, new calls are rejected. */
   #stopping: Promise<void> | null = null;
-  #orderlyStop: OrderlyStop | null = null;
+  #shutdown: GracefulShutdown | null = null;
   /** The work after the stop. Rejects if the machine cannot be closed. */
   #windingUp: Promise<void> | undefined;
   /** Resolves `ended`. */
@@ -182,8 +182,6 @@ export class Member<C, R, Q, A> implements Participant {
     return this.context.applier.hasWork || this.reads.canServe;
   }
 
-  // Used by `LocalGroup`.
-
   /** Returns the current status of the member. */
   status(): GroupStatus {
     // The clock may have stood still while the host was suspended. Check this
@@ -211,7 +209,7 @@ export class Member<C, R, Q, A> implements Participant {
    * leadership, but only for a limited time.
    */
   stop(): Promise<void> {
-    this.#stopping ??= this.#stopOrderly();
+    this.#stopping ??= this.#stopGracefully();
     return this.#stopping;
   }
 
@@ -253,16 +251,10 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   receiveSnapshot(sender: Sender, transfer: SnapshotTransfer): Promise<void> {
-    const received = this.snapshots.receive(transfer, (message) => {
-      const now = this.context.clock.now();
-      const { origin } = message.snapshot.conf;
-      const envelope = { group: this.group, origin, message };
-      const ignored = this.peers.admit(sender, envelope, now);
-      if (ignored !== null) {
-        this.context.engine.ignored(sender, this.group, message.from, ignored);
-      }
-      return ignored;
-    });
+    const received = this.snapshots.receive(
+      transfer,
+      (message) => this.#gate.admitSnapshot(sender, message),
+    );
     // The transport handles a failure, so ignore it here.
     this.context.tasks.start(received, noop);
     return received;
@@ -280,7 +272,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#durability.tick();
     this.#timeouts.tick(now);
     this.snapshots.tick(now);
-    this.#orderlyStop?.check(now);
+    this.#shutdown?.check(now);
   }
 
   checkAbsentMembers(): void {
@@ -306,7 +298,7 @@ export class Member<C, R, Q, A> implements Participant {
     if (!this.context.announcer.isReady && this.status().ready) {
       this.context.announcer.caughtUp();
     }
-    this.#orderlyStop?.check(now);
+    this.#shutdown?.check(now);
     if (core.removal !== null) {
       return this.#finish(removalReason(this.group, core.removal));
     }
@@ -321,7 +313,7 @@ export class Member<C, R, Q, A> implements Participant {
     if (this.reads.canServe) this.reads.serve();
     if (this.context.applier.hasWork) this.#applyNext();
     if (this.reads.canServe) this.reads.serve();
-    this.#orderlyStop?.check(now);
+    this.#shutdown?.check(now);
     const mayContinue = this.core.hasReady() || this.proposals.canFlush;
     if (mayContinue || !this.context.announcer.isReady) this.context.wake();
   }
@@ -481,11 +473,11 @@ export class Member<C, R, Q, A> implements Participant {
 
   // Stopping.
 
-  async #stopOrderly(): Promise<void> {
+  async #stopGracefully(): Promise<void> {
     if (!this.isStopped) {
       this.context.announcer.events.emit({ type: "stopping" });
-      this.#orderlyStop = new OrderlyStop(this.context, this.#calls);
-      await this.#orderlyStop.prepare();
+      this.#shutdown = new GracefulShutdown(this.context, this.#calls);
+      await this.#shutdown.prepare();
     }
     if (!this.isStopped) {
       this.#durability.flush();
@@ -503,8 +495,8 @@ export class Member<C, R, Q, A> implements Participant {
     this.checks.stop();
     this.#calls.rejectAll();
     this.snapshots.stop();
-    this.context.runWork();
-    this.#orderlyStop?.end();
+    this.context.discardWork();
+    this.#shutdown?.end();
     this.#windingUp = windUp(this.context);
     // `stop` reports a failure.
     this.context.engine.tasks.start(this.#windingUp.then(this.#end), this.#end);

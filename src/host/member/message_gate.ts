@@ -1,19 +1,19 @@
 /**
- * Decides which messages reach the core of a member. For example, the gate ignores
- * the votes and acknowledgements of a member that has returned with an empty or old
- * storage (H58, H80), and tells that member why.
+ * Decides which messages reach the core of a member. For example, the gate
+ * ignores the votes and acknowledgements of a member that has returned with an
+ * empty or old storage (H58, H80), and tells that member why.
  *
  * @module
  */
-import type { Message, Removed } from "../../core/message.ts";
-import type { GroupId, MemberId } from "../../core/types.ts";
-import { isForwardable } from "../../rsm/command_codec.ts";
+import { RaftError } from "../../contracts/errors.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
+import type { InstallSnapshot, Message, Removed } from "../../core/message.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
+import { isForwardable } from "../../rsm/command_codec.ts";
 import type { Sender } from "../engine/relay.ts";
 import { isVoteRequest } from "./conflicts.ts";
 import type { MemberContext } from "./context.ts";
-import { RaftError } from "../../contracts/errors.ts";
 
 /** Checks the messages to one member, and rejects their senders if necessary. */
 export class MessageGate {
@@ -64,6 +64,18 @@ export class MessageGate {
       (this.#isAppendable(message) ? null : "unsupported");
     if (ignored === "replacedDisk") this.#replacedAt.set(message.from, now);
     if (ignored !== null) this.#ignored(sender, envelope, ignored);
+    return ignored;
+  }
+
+  /** Like {@linkcode admit}, for a snapshot, which arrives on its own channel. */
+  admitSnapshot(
+    sender: Sender,
+    message: InstallSnapshot,
+  ): IgnoredReason | null {
+    const { clock, engine, group, peers } = this.#context;
+    const { origin } = message.snapshot.conf;
+    const ignored = peers.admit(sender, { origin, message }, clock.now());
+    if (ignored !== null) engine.ignored(sender, group, message.from, ignored);
     return ignored;
   }
 

@@ -4,6 +4,8 @@
  *
  * @module
  */
+import type { IgnoredReason } from "../../contracts/status.ts";
+import type { Envelope } from "../../contracts/transport.ts";
 import { isBootstrapping } from "../../core/election.ts";
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
@@ -14,8 +16,6 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
-import type { IgnoredReason } from "../../contracts/status.ts";
-import type { Envelope } from "../../contracts/transport.ts";
 import type { Sender } from "../engine/relay.ts";
 import { conflictOf, Conflicts, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";

@@ -3,12 +3,12 @@
  *
  * @module
  */
-import type { MemberId } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
-import type { Transfers } from "../calls/transfers.ts";
+import type { MemberId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { MemberContext } from "./context.ts";
 import type { Proposals } from "../calls/proposals.ts";
+import type { Transfers } from "../calls/transfers.ts";
+import type { MemberContext } from "./context.ts";
 
 /**
  * Milliseconds to wait for the running `apply` or `restore` of a machine. Its
@@ -28,7 +28,7 @@ interface StoppingCalls {
  * Prepares the stop of a member: waits for pending proposals and transfers the
  * leadership.
  */
-export class OrderlyStop {
+export class GracefulShutdown {
   readonly #context: MemberContext;
   readonly #calls: StoppingCalls;
   /** Ends the wait for pending proposals. `null` before this wait begins. */

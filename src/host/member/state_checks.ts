@@ -18,15 +18,17 @@
  *
  * @module
  */
-import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
+import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import type {
   ChecksumEntry,
   StateControlEntry,
 } from "../../rsm/control_entries.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import { noop } from "../../util/tasks.ts";
+import type { OwnCalls } from "../calls/calls.ts";
 import { DEFAULT_STATE_CHECK_MS } from "../options.ts";
+import type { MemberContext } from "./context.ts";
 import { DifferenceSearch } from "./difference_search.ts";
 import { type Report, tally } from "./opinions.ts";
 import {
@@ -34,8 +36,6 @@ import {
   describeConviction,
   type VerdictRecord,
 } from "./verdict.ts";
-import type { MemberContext } from "./context.ts";
-import type { OwnCalls } from "../calls/calls.ts";
 
 /** Largest number of checks that a member remembers. */
 const MAX_CHECKS = 8;

@@ -3,14 +3,14 @@
  *
  * @module
  */
+import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
 import type { MemberId } from "../../core/types.ts";
-import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { MemberContext } from "./context.ts";
-import type { StateChecks } from "./state_checks.ts";
-import type { MessageGate } from "./message_gate.ts";
 import type { Freshness } from "./freshness.ts";
+import type { MessageGate } from "./message_gate.ts";
+import type { StateChecks } from "./state_checks.ts";
 
 /** What the status of a member describes besides its context. */
 export interface StatusSources {

@@ -3,8 +3,6 @@
  *
  * @module
  */
-import type { Removal } from "../../core/state/removal.ts";
-import type { GroupId, MemberId } from "../../core/types.ts";
 import {
   isRaftError,
   messageOf,
@@ -12,6 +10,8 @@ import {
   RaftError,
 } from "../../contracts/errors.ts";
 import type { StopReason } from "../../contracts/status.ts";
+import type { Removal } from "../../core/state/removal.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 
 /** Returns the stop reason for an error that the member cannot recover from. */
 export function stopReasonOf(error: unknown): StopReason {
@@ -51,7 +51,7 @@ export function removalReason(
   return {
     code: reason,
     message: reason === "removed"
-      ? `It was removed from group ${group} by version ${version} of the configuration. To use this machine again, start a new member with an empty directory`
+      ? `It was removed from group ${group} by version ${version} of the configuration. To use this server again, start a new member with an empty directory`
       : `Group ${group} knows this member by another data directory: this one lacks votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
   };
 }

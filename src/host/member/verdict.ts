@@ -5,9 +5,9 @@
  *
  * @module
  */
-import type { LogIndex, MemberId } from "../../core/types.ts";
-import { RaftError } from "../../contracts/errors.ts";
 import type { Verdict } from "../../codec/host_records.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { GroupSettings } from "../options.ts";
 import { describeCamps, type Report, type Tally } from "./opinions.ts";
 

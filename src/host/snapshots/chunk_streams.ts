@@ -4,12 +4,12 @@
  *
  * @module
  */
-import { noop } from "../../util/tasks.ts";
 import { unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
+import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
-import type { MemberContext } from "../member/context.ts";
 import type { SnapshotProgress } from "../member/announcer.ts";
+import type { MemberContext } from "../member/context.ts";
 
 /** Bytes to process before other work gets its turn. */
 const SLICE_BYTES = 128 << 10;

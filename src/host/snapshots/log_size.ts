@@ -4,9 +4,9 @@
  *
  * @module
  */
-import { type Entry, entryBytes, type LogIndex } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
+import { type Entry, entryBytes, type LogIndex } from "../../core/types.ts";
 
 /**
  * Maximum size of the entries between two {@linkcode Mark}s, in bytes. If an

@@ -4,17 +4,17 @@
  *
  * @module
  */
-import { unlessAborted } from "../../util/aborts.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { IgnoredReason } from "../../contracts/status.ts";
+import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import { isValidSnapshot } from "../../core/membership.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import { isOfSecondLeader } from "../../core/step.ts";
 import type { SnapshotMeta } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { SnapshotTransfer } from "../../contracts/transport.ts";
-import type { IgnoredReason } from "../../contracts/status.ts";
+import { unlessAborted } from "../../util/aborts.ts";
+import type { MemberContext } from "../member/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
-import type { MemberContext } from "../member/context.ts";
 
 /** Returns the reason to ignore a message, or `null` to accept it. */
 export type Admission = (message: InstallSnapshot) => IgnoredReason | null;

@@ -5,6 +5,8 @@
  *
  * @module
  */
+import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
+import type { SnapshotReader } from "../../contracts/storage.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import type {
   LogIndex,
@@ -12,12 +14,10 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
-import type { SnapshotReader } from "../../contracts/storage.ts";
-import { measured, paced } from "./chunk_streams.ts";
-import type { MemberContext } from "../member/context.ts";
-import type { SnapshotTaker } from "./taker.ts";
 import type { Transfers } from "../calls/transfers.ts";
+import type { MemberContext } from "../member/context.ts";
+import { measured, paced } from "./chunk_streams.ts";
+import type { SnapshotTaker } from "./taker.ts";
 
 /**
  * When the leader sends a snapshot, it keeps the log entries after this
@@ -219,7 +219,7 @@ export class SnapshotSender {
   }
 
   async #run(transfer: Outgoing): Promise<void> {
-    const { core, engine: { bulk: lane }, group } = this.#context;
+    const { core, engine: { bulk }, group } = this.#context;
     const { controller, message } = transfer;
     const { from, snapshot, term, to } = message;
     const address = this.#context.peers.addressOf(to);
@@ -246,7 +246,7 @@ export class SnapshotSender {
         ),
     };
     const data = { group, from, to, term, meta, ...content };
-    await lane.send(address, data, controller);
+    await bulk.send(address, data, controller);
   }
 
   /**

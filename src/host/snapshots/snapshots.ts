@@ -4,7 +4,9 @@
  *
  * @module
  */
-import { unlessAborted } from "../../util/aborts.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { Storage, StoredGroup } from "../../contracts/storage.ts";
+import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import type {
   Entry,
@@ -12,16 +14,14 @@ import type {
   LogIndex,
   SnapshotMeta,
 } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { Storage, StoredGroup } from "../../contracts/storage.ts";
-import type { SnapshotTransfer } from "../../contracts/transport.ts";
+import { unlessAborted } from "../../util/aborts.ts";
+import type { Transfers } from "../calls/transfers.ts";
+import type { MemberContext } from "../member/context.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
 import { type Admission, SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSender } from "./sender.ts";
 import { SnapshotTaker } from "./taker.ts";
-import type { MemberContext } from "../member/context.ts";
-import type { Transfers } from "../calls/transfers.ts";
 
 /** What the storage contained when the member started. */
 export interface Restored {

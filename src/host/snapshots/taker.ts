@@ -4,15 +4,14 @@
  *
  * @module
  */
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import {
   type Entry,
   entryBytes,
   type LogIndex,
   type SnapshotMeta,
 } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { SnapshotSource } from "../../contracts/state_machine.ts";
-import { measured, paced } from "./chunk_streams.ts";
 import {
   PendingCall,
   PendingCalls,
@@ -20,6 +19,7 @@ import {
   type Wait,
 } from "../calls/pending_call.ts";
 import type { MemberContext } from "../member/context.ts";
+import { measured, paced } from "./chunk_streams.ts";
 
 /**
  * Delay after the first failed snapshot, in election timeouts. Each further
@@ -343,11 +343,11 @@ export class SnapshotTaker {
    * group has no ticks.
    */
   #watch(run: Run): void {
-    const { clock, engine: { bulk: lane } } = this.#context;
+    const { clock, engine: { bulk } } = this.#context;
     const now = clock.now();
     if (now - run.movedAt >= MAX_IDLE_MS) {
       // Other groups no longer wait for this snapshot.
-      lane.slots.end(this.#wake);
+      bulk.slots.end(this.#wake);
       // Report the problem again after the same time.
       run.movedAt = now;
       const { index } = run.capture.meta;

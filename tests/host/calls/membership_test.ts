@@ -236,7 +236,7 @@ describe("changeMembership()", () => {
       assertEquals(stopped?.code, "removed");
       assertStringIncludes(
         `${stopped?.message}`,
-        "To use this machine again, start a new member with an empty directory",
+        "To use this server again, start a new member with an empty directory",
       );
     }));
 

@@ -37,7 +37,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what:
       "each member of a shared write gets the write number of the last member",
     tests: [
-      "tests/host/parts_test.ts",
+      "tests/host/engine/write_pipeline_test.ts",
       "tests/host/engine/write_batching_test.ts",
     ],
     patches: [{
@@ -51,7 +51,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     hazard: "H45, H59",
     what: "a shared write is flushed only if its last member requires a flush",
     tests: [
-      "tests/host/parts_test.ts",
+      "tests/host/engine/write_pipeline_test.ts",
       "tests/host/engine/write_batching_test.ts",
     ],
     patches: [{
@@ -65,7 +65,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     hazard: "H61, H39",
     what: "writes that wait for a running write are lost when it ends",
     tests: [
-      "tests/host/parts_test.ts",
+      "tests/host/engine/write_pipeline_test.ts",
       "tests/host/engine/write_batching_test.ts",
     ],
     patches: [{
@@ -81,7 +81,10 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "write-after-a-failure",
     hazard: "H44",
     what: "a host continues to write after its storage has failed",
-    tests: ["tests/host/parts_test.ts", "tests/host/faults_test.ts"],
+    tests: [
+      "tests/host/engine/write_pipeline_test.ts",
+      "tests/host/faults_test.ts",
+    ],
     patches: [{
       file: PIPELINE,
       find: `    this.#failed = true;

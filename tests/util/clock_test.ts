@@ -1,0 +1,46 @@
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import { systemClock } from "../../src/util/clock.ts";
+
+describe("systemClock()", () => {
+  it("runs scheduled callbacks in order, after all microtasks", async () => {
+    const clock = systemClock();
+    const order: string[] = [];
+    const done = new Promise<void>((resolve) => {
+      clock.schedule(() => order.push("first"));
+      clock.schedule(() => {
+        order.push("second");
+        resolve();
+      });
+    });
+    for (let count = 0; count < 10; count++) await Promise.resolve();
+    order.push("microtasks");
+    await done;
+    assertEquals(order, ["microtasks", "first", "second"]);
+  });
+
+  it("fires timers once and in the order of their delays, and never fires cleared ones", async () => {
+    const clock = systemClock();
+    const fired: string[] = [];
+    const timer = clock.setTimer(() => fired.push("cleared"), 1);
+    clock.clearTimer(timer);
+    clock.clearTimer(timer);
+    await new Promise<void>((resolve) => {
+      clock.setTimer(() => {
+        fired.push("long");
+        resolve();
+      }, 20);
+      clock.setTimer(() => fired.push("short"), 1);
+    });
+    assertEquals(fired, ["short", "long"]);
+  });
+
+  it("does not fire immediately for delays above 2^31 ms (H119)", async () => {
+    const clock = systemClock();
+    let fired = 0;
+    const timer = clock.setTimer(() => fired++, 2 ** 40);
+    await new Promise<void>((resolve) => clock.setTimer(resolve, 5));
+    clock.clearTimer(timer);
+    assertEquals(fired, 0);
+  });
+});
