@@ -156,6 +156,20 @@ const kvOrder: readonly string[] = [
   "client/",
 ];
 
+/**
+ * The layers of the simulator, from the highest to the lowest. The files that
+ * are in none of these folders run and replay seeds, and are above all layers.
+ */
+const simulatorOrder: readonly string[] = [
+  "faults/",
+  "workloads/",
+  "world/",
+  "checks/",
+  "platform/",
+  "options/",
+  "base/",
+];
+
 /** Programs and tests, which no other part may import. */
 const outside: readonly string[] = [
   "bench",
@@ -203,13 +217,11 @@ function breaches(): string[] {
  *
  * @param nameOf Maps the path of a file to its node in the graph: the file
  * itself or its part of the project.
- * @param isMeant Selects the imports that count.
  */
 function findCycles(
   nameOf: (path: string) => string,
-  isMeant: (edge: Import) => boolean = () => true,
 ): string[] {
-  let edges = graph.imports.filter((edge) => edge.isLocal && isMeant(edge))
+  let edges = graph.imports.filter((edge) => edge.isLocal)
     .map(({ from, to }) => ({ from: nameOf(from), to: nameOf(to) }))
     .filter(({ from, to }) => from !== to);
   for (;;) {
@@ -255,12 +267,19 @@ describe("Module graph", () => {
     assertEquals(findCycles(unitOf), []);
   });
 
-  it("has no import cycle between files, except for types in the simulator", () => {
-    const cycles = findCycles(
-      (path) => path,
-      ({ from, isTypeOnly }) => !isTypeOnly || unitOf(from) !== "testing",
+  it("has no import cycle between files, also not of types", () => {
+    assertEquals(findCycles((path) => path), []);
+  });
+
+  it("has no imports from lower to higher layers in the simulator", () => {
+    const root = "src/testing/sim/";
+    const levelOf = (path: string) =>
+      simulatorOrder.findIndex((name) => path.startsWith(root + name));
+    const upward = graph.imports.filter(({ from, to }) =>
+      from.startsWith(root) && to.startsWith(root) &&
+      levelOf(to) < levelOf(from)
     );
-    assertEquals(cycles, []);
+    assertEquals(upward.map(describeImport), []);
   });
 });
 

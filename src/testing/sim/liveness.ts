@@ -7,21 +7,22 @@
 import { resolveConfig } from "../../core/config.ts";
 import type { MemberId } from "../../core/types.ts";
 import { MOST_FACTOR } from "../../host/member/machine_watch.ts";
-import type { Probe } from "./workloads/clients.ts";
-import { isWritten, votesIn } from "./checks/conf_model.ts";
-import { type SimGroup, STATE_CHECK_MS } from "./world/group.ts";
-import type { SimHost } from "./world/host.ts";
+import type { SimRandom } from "./base/prng.ts";
+import { type CheckName, fail } from "./base/violation.ts";
+import { votesIn } from "./checks/conf_model.ts";
+import { isWritten } from "./checks/confs_in_play.ts";
 import { MAX_WAIT_FACTOR } from "./checks/leader_checks.ts";
-import type { SimMember } from "./world/member.ts";
-import { allLinks, linksOf } from "./platform/network.ts";
 import type {
   NetworkOptions,
   SimOptions,
   TailShape,
 } from "./options/options.ts";
-import type { SimRandom } from "./base/prng.ts";
+import { allLinks, linksOf } from "./platform/network.ts";
 import type { Simulation } from "./simulation.ts";
-import { type CheckName, fail } from "./base/violation.ts";
+import type { Probe } from "./workloads/clients.ts";
+import { type SimGroup, STATE_CHECK_MS } from "./world/group.ts";
+import type { SimHost } from "./world/host.ts";
+import type { SimMember } from "./world/member.ts";
 
 export const CALM_NETWORK: NetworkOptions = {
   minDelayMs: 1,
@@ -54,7 +55,7 @@ export async function runLiveness(
   random: SimRandom,
 ): Promise<void> {
   const { groups, hosts, marks, network, options } = world;
-  for (const { clients } of groups) clients.stop();
+  for (const clients of world.clients) clients.stop();
   network.calm(CALM_NETWORK);
   for (const host of hosts) restore(world, host);
   await awaitBootstrap(world);
@@ -215,7 +216,8 @@ async function serveWithHungLeader(world: Simulation): Promise<void> {
   world.marks.hit("tailWithHungLeader");
   const hung: SimHost[] = [];
   for (const group of world.groups) {
-    const host = group.leader()?.host;
+    const leader = group.leader();
+    const host = leader && world.hostOf(leader.id);
     if (host === undefined || hung.includes(host)) continue;
     if (areQuorate(world, [...hung, host])) hung.push(host);
   }
@@ -230,7 +232,7 @@ async function serveWithHungLeader(world: Simulation): Promise<void> {
  */
 async function serveWithHungMachine(world: Simulation): Promise<void> {
   const { groups, marks, options: { clock } } = world;
-  const canSpare = ({ host }: SimMember) => areQuorate(world, [host]);
+  const canSpare = ({ id }: SimMember) => areQuorate(world, [world.hostOf(id)]);
   const member = groups.flatMap((group) => group.leader() ?? []).find(canSpare);
   const machine = member?.machine;
   if (member === undefined || machine === undefined) return;
@@ -242,12 +244,12 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
   await until(world, () => {
     // The leader may also have changed for another reason.
     if (member.core?.role !== "leader" || !canSpare(member)) return true;
-    return !machine.isHanging && !member.team.clients.probe(member).isSent;
+    return !machine.isHanging && !world.clientsOf(member).probe(member).isSent;
   }, {
     limitMs: patienceMs(world) + MOST_FACTOR * stallTicks * tickMs,
     describe: () =>
       `member ${member.id} still leads although its state machine hangs: ${
-        describe(member.team)
+        describe(world.groupOf(member))
       }`,
   });
   if (member.core?.status().machineStalled === true && canSpare(member)) {
@@ -324,8 +326,8 @@ async function serve(world: Simulation, situation: string): Promise<void> {
       if (member === undefined) continue;
       probes.push(
         what === "read"
-          ? group.clients.probeRead(member)
-          : group.clients.probe(member),
+          ? world.clientsOf(group).probeRead(member)
+          : world.clientsOf(group).probe(member),
       );
     }
     for (const group of world.groups) group.settleMembership();
@@ -434,7 +436,7 @@ async function awaitAnswers(world: Simulation): Promise<void> {
   await askAll(
     world,
     "read",
-    (member) => [member.team.clients.probeRead(member)],
+    (member) => [world.clientsOf(member).probeRead(member)],
   );
   world.marks.hit("tailReadEverywhere");
   // Send two writes at the same time if `maxPendingCount` allows it. If a
@@ -449,7 +451,7 @@ async function awaitAnswers(world: Simulation): Promise<void> {
       member.core?.role === "leader";
     return Array.from(
       { length: mayWrite ? count : 0 },
-      () => member.team.clients.probe(member),
+      () => world.clientsOf(member).probe(member),
     );
   });
   world.marks.hit("tailWroteEverywhere");
@@ -486,7 +488,7 @@ async function askAll(
   let deadline = time.now + limitMs;
   while (waiting.length > 0) {
     const current = groups.toReversed().flatMap((group) =>
-      waiting.find(({ member }) => member.team === group) ?? []
+      waiting.find(({ member }) => member.group === group.group) ?? []
     );
     if (time.now >= deadline) {
       const members = current.map(({ member: { group, id } }) =>
@@ -506,7 +508,7 @@ async function askAll(
     await time.runUntil(time.now + LOOK_MS);
     // A membership change from the phase with faults may still remove a member.
     const left = waiting.filter(({ attempts, member }) =>
-      member.team.settledMembers().includes(member) &&
+      world.groupOf(member).settledMembers().includes(member) &&
       !attempts.some((probes) => probes.every(isOk))
     );
     if (left.length < waiting.length) deadline = time.now + limitMs;
@@ -625,7 +627,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
         isRunning && id !== lost.id
       );
       const member = members[round % members.length];
-      if (member !== undefined) sent.push(group.clients.probe(member));
+      if (member !== undefined) sent.push(world.clientsOf(group).probe(member));
       return false;
     },
   );

@@ -3,9 +3,9 @@
  *
  * @module
  */
+import { messageOf } from "../../contracts/errors.ts";
 import { resolveConfig } from "../../core/config.ts";
 import { InvariantError } from "../../core/invariant.ts";
-import { messageOf } from "../../contracts/errors.ts";
 import { checkMachine } from "../../host/settings.ts";
 import {
   checkOptions,
@@ -13,6 +13,14 @@ import {
   type OptionTable,
 } from "../../util/option_checks.ts";
 import type { MarkCounts } from "./base/marks.ts";
+import { SimRandom } from "./base/prng.ts";
+import {
+  type CheckName,
+  type FailureKind,
+  Violation,
+} from "./base/violation.ts";
+import type { AnyWorkload, Workload } from "./base/workload.ts";
+import { runLiveness } from "./liveness.ts";
 import { drawOptions } from "./options/draw_options.ts";
 import {
   type SimOptions,
@@ -20,19 +28,13 @@ import {
   STATE_KINDS,
 } from "./options/options.ts";
 import { overridden } from "./options/overrides.ts";
-import { SimRandom } from "./base/prng.ts";
-import type { SimHooks } from "./world/member.ts";
+import { Simulation } from "./simulation.ts";
 import {
   drawRegisterShares,
   registerWorkload,
 } from "./workloads/register_workload.ts";
-import { type SimParts, Simulation, type TraceLine } from "./simulation.ts";
-import {
-  type CheckName,
-  type FailureKind,
-  Violation,
-} from "./base/violation.ts";
-import type { AnyWorkload, Workload } from "./base/workload.ts";
+import type { SimHooks, SimParts } from "./world/context.ts";
+import type { TraceLine } from "./world/world.ts";
 
 /**
  * Options of {@linkcode simulate}. `machine` is the state machine under test,
@@ -154,11 +156,15 @@ export async function simulate<Command, Result, Query, Answer>(
   const simulation = new Simulation(drawn, workload, options);
   let failure: SimFailure | undefined;
   try {
-    await simulation.run();
+    await simulation.runFaults();
+    await runLiveness(simulation, simulation.random.fork("liveness"));
+    for (const clients of simulation.clients) {
+      await workload.checkHistory?.(clients.history());
+    }
   } catch (error) {
     failure = failureOf(error, simulation);
   }
-  const { groups } = simulation;
+  const { clients, groups } = simulation;
   return {
     seed,
     options: drawn,
@@ -167,8 +173,8 @@ export async function simulate<Command, Result, Query, Answer>(
     steps: simulation.time.steps,
     elapsedMs: simulation.time.now,
     committedCount: sum(groups, ({ oracle }) => oracle.committed.lastIndex),
-    okCount: sum(groups, ({ clients }) => clients.count("ok")),
-    unknownCount: sum(groups, ({ clients }) => clients.count("unknown")),
+    okCount: sum(clients, (some) => some.count("ok")),
+    unknownCount: sum(clients, (some) => some.count("unknown")),
     marks: simulation.marks.counts(),
   };
 }

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { RawNode } from "../../../src/core/raw_node.ts";
-import type { CheckName } from "../../../src/testing/sim/base/violation.ts";
 import type { Entry } from "../../../src/core/types.ts";
-import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
-import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
 import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
+import type { CheckName } from "../../../src/testing/sim/base/violation.ts";
+import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
+import type { SimHooks } from "../../../src/testing/sim/world/context.ts";
 import { findFailure } from "../../verification/simulator/bench.ts";
 
 /** One group without membership changes. */

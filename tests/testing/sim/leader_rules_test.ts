@@ -9,6 +9,8 @@ import {
   EMPTY_CONF,
   type MemberId,
 } from "../../../src/core/types.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
+import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
 import {
   isMajority,
   rolesAfter,
@@ -17,15 +19,13 @@ import {
   PreferenceChecks,
   WitnessChecks,
 } from "../../../src/testing/sim/checks/leader_checks.ts";
-import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import { BoundChecks } from "../../../src/testing/sim/checks/member_checks.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import type { MemberView } from "../../../src/testing/sim/checks/oracle.ts";
-import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
+import type { MemberView } from "../../../src/testing/sim/checks/member_view.ts";
 import {
   drawJointPlan,
   tellsOfCommit,
 } from "../../../src/testing/sim/faults/schedules.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
 import { assertViolation } from "../../verification/simulator/bench.ts";
 
 /** Members 1 and 2 are data voters. Member 3 is a witness. */

@@ -3,16 +3,14 @@ import { assertEquals, assertThrows } from "@std/assert";
 import type { RawNode } from "../../../src/core/raw_node.ts";
 import type { Ready } from "../../../src/core/ready.ts";
 import { EMPTY_CONF, type MemberId } from "../../../src/core/types.ts";
-import type { GroupDisk } from "../../../src/testing/sim/world/disk.ts";
 import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   type CheckName,
   Violation,
 } from "../../../src/testing/sim/base/violation.ts";
-import {
-  type MemberView,
-  Oracle,
-} from "../../../src/testing/sim/checks/oracle.ts";
+import type { MemberView } from "../../../src/testing/sim/checks/member_view.ts";
+import { Oracle } from "../../../src/testing/sim/checks/oracle.ts";
+import type { GroupDisk } from "../../../src/testing/sim/world/disk.ts";
 import { log } from "../../core/cluster.ts";
 import { newView } from "../../verification/simulator/bench.ts";
 

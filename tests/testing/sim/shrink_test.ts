@@ -6,7 +6,7 @@ import {
   type SimResult,
   simulate,
 } from "../../../src/testing/mod.ts";
-import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
+import type { SimHooks } from "../../../src/testing/sim/world/context.ts";
 
 /** A bug for the tests: the last entry of each batch is not written. */
 const BROKEN: SimHooks = {

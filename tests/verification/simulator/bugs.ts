@@ -6,17 +6,17 @@
  *
  * @module
  */
-import type { Message } from "../../../src/core/message.ts";
 import { Inflights } from "../../../src/core/flow.ts";
+import type { Message } from "../../../src/core/message.ts";
 import { Raft } from "../../../src/core/raft.ts";
 import { RaftLog } from "../../../src/core/raft_log.ts";
 import { RawNode, type RawNodeOptions } from "../../../src/core/raw_node.ts";
 import type { Ready } from "../../../src/core/ready.ts";
 import type { Entry, EntryId, LogIndex } from "../../../src/core/types.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
-import type { FailureKind } from "../../../src/testing/sim/base/violation.ts";
-import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
 import { type SimResult, simulate } from "../../../src/testing/mod.ts";
+import type { FailureKind } from "../../../src/testing/sim/base/violation.ts";
+import type { SimHooks } from "../../../src/testing/sim/world/context.ts";
 import type { SimArguments } from "./arguments.ts";
 import { simulateKv } from "./kv/run.ts";
 import { REAL_PARTS } from "./real_links.ts";

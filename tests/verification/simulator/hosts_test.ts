@@ -1,16 +1,16 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertGreater } from "@std/assert";
-import { RawNode, type RawNodeOptions } from "../../../src/core/raw_node.ts";
 import type { Message } from "../../../src/core/mod.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import type { FaultKind } from "../../../src/testing/sim/options/options.ts";
-import type { SimHooks } from "../../../src/testing/sim/world/member.ts";
+import { RawNode, type RawNodeOptions } from "../../../src/core/raw_node.ts";
 import {
   type SimOverrides,
   type SimResult,
   simulate,
 } from "../../../src/testing/mod.ts";
-import type { TraceLine } from "../../../src/testing/sim/simulation.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import type { FaultKind } from "../../../src/testing/sim/options/options.ts";
+import type { SimHooks } from "../../../src/testing/sim/world/context.ts";
+import type { TraceLine } from "../../../src/testing/sim/world/world.ts";
 import { reachMarks } from "./bench.ts";
 
 async function run(

@@ -1,19 +1,21 @@
 import { describe, it } from "node:test";
 import { assertExists } from "@std/assert";
-import { EMPTY_CONF } from "../../../src/core/mod.ts";
 import type { RequestVoteResponse } from "../../../src/core/message.ts";
+import { EMPTY_CONF } from "../../../src/core/mod.ts";
+import { simulate } from "../../../src/testing/mod.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   CommittedLog,
   LogMirror,
 } from "../../../src/testing/sim/checks/logs.ts";
 import {
-  checkCounted,
   DiskLoss,
   type LossKind,
-} from "../../../src/testing/sim/faults/lost_disks.ts";
-import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
-import { MessageChecks } from "../../../src/testing/sim/checks/message_checks.ts";
-import { simulate } from "../../../src/testing/mod.ts";
+} from "../../../src/testing/sim/checks/member_view.ts";
+import {
+  checkCounted,
+  MessageChecks,
+} from "../../../src/testing/sim/checks/message_checks.ts";
 import { Oracle } from "../../../src/testing/sim/checks/oracle.ts";
 import { log } from "../../core/cluster.ts";
 import { assertViolation, newView, reachMarks } from "./bench.ts";

@@ -11,23 +11,21 @@ import {
 } from "../../../src/core/types.ts";
 import { WitnessFilter } from "../../../src/core/witness_filter.ts";
 import { Peers } from "../../../src/host/member/peers.ts";
-import { ConfChecks } from "../../../src/testing/sim/checks/conf_checks.ts";
-import { CommittedLog } from "../../../src/testing/sim/checks/logs.ts";
-import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
-import {
-  type CheckName,
-  Violation,
-} from "../../../src/testing/sim/base/violation.ts";
 import {
   type SimOverrides,
   simulate,
   type SimulateOptions,
 } from "../../../src/testing/mod.ts";
-import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
+import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
-  type MemberView,
-  Oracle,
-} from "../../../src/testing/sim/checks/oracle.ts";
+  type CheckName,
+  Violation,
+} from "../../../src/testing/sim/base/violation.ts";
+import { ConfChecks } from "../../../src/testing/sim/checks/conf_checks.ts";
+import { CommittedLog } from "../../../src/testing/sim/checks/logs.ts";
+import type { MemberView } from "../../../src/testing/sim/checks/member_view.ts";
+import { Oracle } from "../../../src/testing/sim/checks/oracle.ts";
+import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
 import {
   type RegisterList,
   RegisterMachine,

@@ -4,24 +4,8 @@
  *
  * @module
  */
-import type { MemberId } from "../../../src/core/types.ts";
 import { isUrgent } from "../../../src/contracts/envelopes.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
-import {
-  type MarkCounter,
-  RELAY_MARK,
-} from "../../../src/testing/sim/base/marks.ts";
-import type { SimParts } from "../../../src/testing/sim/simulation.ts";
-import {
-  type Carried,
-  mayChangeLog,
-} from "../../../src/testing/sim/platform/network.ts";
-import type { SimOptions } from "../../../src/testing/sim/options/options.ts";
-import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
-import type {
-  HostNetwork,
-  WiringParts,
-} from "../../../src/testing/sim/platform/wiring.ts";
 import type {
   Envelope,
   PeerState,
@@ -30,6 +14,22 @@ import type {
   TransportHandler,
   TransportIdentity,
 } from "../../../src/contracts/transport.ts";
+import type { MemberId } from "../../../src/core/types.ts";
+import {
+  type MarkCounter,
+  RELAY_MARK,
+} from "../../../src/testing/sim/base/marks.ts";
+import type { SimOptions } from "../../../src/testing/sim/options/options.ts";
+import {
+  type Carried,
+  mayChangeLog,
+} from "../../../src/testing/sim/platform/network.ts";
+import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
+import type {
+  HostNetwork,
+  WiringParts,
+} from "../../../src/testing/sim/platform/wiring.ts";
+import type { SimParts } from "../../../src/testing/sim/world/context.ts";
 import {
   type ByteChannel,
   type Carrier,

@@ -1,35 +1,35 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Entry, LogIndex } from "../../../src/core/types.ts";
 import { defineMachine } from "../../../src/machines/define_machine.ts";
-import { RaftError } from "../../../src/contracts/errors.ts";
-import { Sessions } from "../../../src/rsm/sessions.ts";
 import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
-import type { EntryEffect } from "../../../src/testing/sim/world/machine.ts";
-import {
-  type Mark,
-  MarkCounter,
-  type MarkCounts,
-} from "../../../src/testing/sim/base/marks.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import { Sessions } from "../../../src/rsm/sessions.ts";
 import {
   MARKS,
   type SimOverrides,
   SimRandom,
   simulate,
 } from "../../../src/testing/mod.ts";
-import type { SessionOptions } from "../../../src/testing/sim/options/options.ts";
-import type { MemberView } from "../../../src/testing/sim/checks/oracle.ts";
+import {
+  type Mark,
+  MarkCounter,
+  type MarkCounts,
+} from "../../../src/testing/sim/base/marks.ts";
+import type { EntryEffect } from "../../../src/testing/sim/checks/machine_checks.ts";
+import type { MemberView } from "../../../src/testing/sim/checks/member_view.ts";
 import {
   SessionChecks,
   SessionModel,
 } from "../../../src/testing/sim/checks/session_checks.ts";
+import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import type { SessionOptions } from "../../../src/testing/sim/options/options.ts";
+import { refOf } from "../../rsm/runner_support.ts";
 import { type AdderHistory, adding } from "./adder.ts";
 import { assertViolation, reachMarks } from "./bench.ts";
-import { refOf } from "../../rsm/runner_support.ts";
 
 const OPTIONS: SessionOptions = {
   clientPermille: 1000,

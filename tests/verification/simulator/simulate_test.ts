@@ -18,8 +18,8 @@ const TICKS = 200;
  */
 const RECORDED: [seed: number, hash: string][] = [
   [2, "4712c206222b66a9"],
-  [4, "755af9f7bc4b941b"],
-  [5, "d7f63c0dac6f0777"],
+  [4, "cbc26451d4eb8a32"],
+  [5, "0fbfa4f37fc56468"],
 ];
 
 async function run(

@@ -15,6 +15,8 @@ import type {
   LogIndex,
   MemberId,
 } from "../../../core/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
 import {
   type ConfRoles,
   isQuorum,
@@ -24,9 +26,7 @@ import {
   votesIn,
 } from "./conf_model.ts";
 import type { CommittedLog, ConfAt } from "./logs.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import type { MemberView } from "./oracle.ts";
-import { fail } from "../base/violation.ts";
+import type { MemberView } from "./member_view.ts";
 
 type Role = "voters" | "learners" | "learnersNext" | "staging";
 

@@ -4,19 +4,42 @@
  *
  * @module
  */
-import { describePlace, NotPlainError } from "../../../codec/cbor_writer.ts";
 import { encodeCborBriefly } from "../../../codec/cbor.ts";
-import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
-import { describeBoth, describeData } from "../../../util/describe_data.ts";
-import type { CommittedLog } from "./logs.ts";
-import type { EntryEffect, TrackedQuery } from "../world/machine.ts";
-import { fail } from "../base/violation.ts";
-import { CommandCodec } from "../../../rsm/command_codec.ts";
+import { describePlace, NotPlainError } from "../../../codec/cbor_writer.ts";
 import { messageOf } from "../../../contracts/errors.ts";
-import { isSame } from "../../../util/is_same.ts";
 import type { Schema } from "../../../contracts/state_machine.ts";
-import type { SimGroup } from "../world/group.ts";
+import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
+import { CommandCodec } from "../../../rsm/command_codec.ts";
+import { describeBoth, describeData } from "../../../util/describe_data.ts";
+import { isSame } from "../../../util/is_same.ts";
+import type { MarkCounter } from "../base/marks.ts";
 import { hashBytes } from "../base/trace_hash.ts";
+import { fail } from "../base/violation.ts";
+import type { AnyWorkload } from "../base/workload.ts";
+import type { CommittedLog } from "./logs.ts";
+import type { Oracle } from "./oracle.ts";
+
+/** A query, and the applied index at which the machine answered it. */
+export interface TrackedQuery {
+  readonly query: unknown;
+  readAt: LogIndex;
+}
+
+/** The effect of an entry on a member. */
+export type EntryEffect =
+  /** The machine applied the command. */
+  | { readonly type: "applied"; readonly result: unknown }
+  /** The session table already had the result. */
+  | { readonly type: "repeated"; readonly result: unknown }
+  /** The session table refused the command. */
+  | { readonly type: "refused"; readonly error: Error }
+  /**
+   * The command was not applied again: the machine has its own disk and had
+   * applied the command before a restart.
+   */
+  | { readonly type: "held" }
+  /** The entry holds no command. */
+  | { readonly type: "none" };
 
 /** The first value that any member reported for an index. */
 interface First<T> {
@@ -242,15 +265,21 @@ export interface WriteCount {
   isUnknown: boolean;
 }
 
+export interface WriteCountParts {
+  readonly oracle: Pick<Oracle, "committed">;
+  readonly marks: MarkCounter;
+  readonly hasSessions: boolean;
+}
+
+/** Counts how often commands without a session were sent and applied. */
 export class WriteCounts {
-  readonly #group: SimGroup;
+  readonly #parts: WriteCountParts;
   /** Uses the schema of the machine. */
   readonly #parser: CommandCodec<unknown>;
   readonly #counts = new Map<number, WriteCount>();
 
-  constructor(group: SimGroup) {
-    const { workload } = group.world;
-    this.#group = group;
+  constructor(workload: AnyWorkload, parts: WriteCountParts) {
+    this.#parts = parts;
     this.#parser = new CommandCodec(workload.machine(new Map()).command);
   }
 
@@ -304,11 +333,11 @@ export class WriteCounts {
 
   /** Called when the first machine has applied the command at an index. */
   applied(index: LogIndex): void {
-    const { marks, oracle, sessions } = this.#group;
+    const { hasSessions, marks, oracle } = this.#parts;
     const count = this.#counts.get(oracle.committed.commandDigestAt(index));
     // Neither `sent` nor `due` was called for this command, so it belongs to a
     // session. The session checks cover it.
-    if (count === undefined && sessions !== undefined) return;
+    if (count === undefined && hasSessions) return;
     const { applied, possible } = count ?? { applied: 0, possible: 0 };
     if (count !== undefined) count.applied++;
     if (count?.isUnknown === true) marks.hit("unknownWriteAppeared");

@@ -16,20 +16,42 @@ import {
   type MemberId,
   type Term,
 } from "../../../core/types.ts";
+import type { RaftGroup } from "../../../host/raft_group.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+import type { SimOptions } from "../options/options.ts";
 import { PromotionChecks } from "./conf_checks.ts";
 import { isQuorum } from "./conf_model.ts";
-import type { SimGroup } from "../world/group.ts";
 import {
   LeaderStates,
   PreferenceChecks,
   WitnessChecks,
 } from "./leader_checks.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import type { SimMember } from "../world/member.ts";
-import type { SimOptions } from "../options/options.ts";
-import type { MemberView, Oracle } from "./oracle.ts";
-import { fail } from "../base/violation.ts";
-import type { VirtualTime } from "../base/virtual_time.ts";
+import type { TrackedQuery } from "./machine_checks.ts";
+import type { MemberView } from "./member_view.ts";
+import type { Oracle } from "./oracle.ts";
+
+/** The public API of a group, as clients use it. */
+export type GroupHandle = RaftGroup<unknown, unknown, TrackedQuery, unknown>;
+
+/** A member with everything that the checks of this file look at. */
+export interface CheckedMember extends MemberView {
+  /** Options that the core was started with. */
+  readonly config: Partial<CoreConfig>;
+  /** The member's public API; `undefined` until the member has started. */
+  readonly handle: GroupHandle | undefined;
+  readonly host: { readonly clock: { readonly ratePermille: number } };
+  holdsLease(): boolean;
+}
+
+export interface MemberCheckParts {
+  readonly options: SimOptions;
+  readonly members: readonly CheckedMember[];
+  readonly oracle: Oracle;
+  readonly marks: MarkCounter;
+  readonly time: VirtualTime;
+}
 
 export class MemberChecks {
   readonly #oracle: Oracle;
@@ -42,7 +64,7 @@ export class MemberChecks {
   /** `undefined` if no member has a priority. */
   readonly #preferences: PreferenceChecks | undefined;
 
-  constructor({ options, members, oracle, marks, time }: SimGroup) {
+  constructor({ options, members, oracle, marks, time }: MemberCheckParts) {
     const { electionTicks = 10 } = options.core;
     this.#oracle = oracle;
     this.#bounds = new BoundChecks(options, marks);
@@ -58,7 +80,7 @@ export class MemberChecks {
       : undefined;
   }
 
-  stepped(member: SimMember, core: RawNode): void {
+  stepped(member: CheckedMember, core: RawNode): void {
     this.#oracle.observe(member, core);
     this.#leases.stepped();
     this.#statuses.stepped();
@@ -80,7 +102,7 @@ export class MemberChecks {
    *
    * @param before Last index of the member's log before the tick.
    */
-  ticked(member: SimMember, core: RawNode, before: LogIndex): void {
+  ticked(member: CheckedMember, core: RawNode, before: LogIndex): void {
     this.#promotions.ticked(core, before);
     const { checkQuorum, priority = 0 } = member.config;
     this.#preferences?.ticked(core, priority);
@@ -93,14 +115,14 @@ export class MemberChecks {
     this.#witnesses.ticked(core);
   }
 
-  readyTaken(member: SimMember, core: RawNode, ready: Ready): void {
+  readyTaken(member: CheckedMember, core: RawNode, ready: Ready): void {
     this.#promotions.readyTaken(core, ready);
     this.#oracle.readyTaken(member, core, ready);
     this.#witnesses.readyTaken(core, ready);
   }
 }
 
-type LeaseView = Pick<SimMember, "id" | "core" | "holdsLease">;
+type LeaseView = Pick<CheckedMember, "id" | "core" | "holdsLease">;
 
 export class LeaseChecks {
   readonly #members: readonly LeaseView[];
@@ -371,9 +393,7 @@ export interface StatusCheckParts {
   readonly marks: MarkCounter;
 }
 
-type StatusView = Pick<SimMember, "id" | "handle"> & {
-  readonly host: { readonly clock: { readonly ratePermille: number } };
-};
+type StatusView = Pick<CheckedMember, "id" | "handle" | "host">;
 
 /** Compares the status of members with the actual state of the group. */
 export class StatusChecks {

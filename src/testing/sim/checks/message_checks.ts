@@ -15,13 +15,15 @@ import type {
   RequestVoteResponse,
   TimeoutNow,
 } from "../../../core/message.ts";
-import { type CommittedLog, type LeaderLog, leaderLogTermAt } from "./logs.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import type { MemberView, Oracle } from "./oracle.ts";
-import { fail } from "../base/violation.ts";
 import type { RawNode } from "../../../core/raw_node.ts";
 import type { LogIndex, MemberId } from "../../../core/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
 import { MAX_ID, type Packet } from "../platform/network.ts";
+import { votesIn } from "./conf_model.ts";
+import { type CommittedLog, type LeaderLog, leaderLogTermAt } from "./logs.ts";
+import type { MemberView } from "./member_view.ts";
+import type { Oracle } from "./oracle.ts";
 
 export class MessageChecks {
   readonly #oracle: Oracle;
@@ -360,5 +362,27 @@ export function checkHeard(core: RawNode, message: Message): void {
   fail(
     "messageTruth",
     `Member ${to} of term ${core.term} ignores the vote request of ${from}, the successor for term ${term}`,
+  );
+}
+
+type LossyMember = Pick<MemberView, "id" | "disk" | "loss">;
+
+/**
+ * Called when a candidate counts a vote. If the voter lost its disk, the
+ * candidate must hold the entries that the voter had acknowledged.
+ */
+export function checkCounted(
+  members: readonly LossyMember[],
+  committed: CommittedLog,
+  { from: voter, to: candidate }: RequestVoteResponse,
+): void {
+  const owed = members.find(({ id }) => id === voter)?.loss?.owed ?? 0;
+  const index = Math.min(owed, committed.lastIndex);
+  if (index === 0 || !votesIn(committed.lastConf.conf, candidate)) return;
+  const log = members.find(({ id }) => id === candidate)?.disk.durable;
+  if (log?.digestAt(index) === committed.digestAt(index)) return;
+  fail(
+    "lostDisk",
+    `Member ${candidate} counts the vote of ${voter}, whose disk was lost, but lacks some of the ${index} committed entries that ${voter} had acknowledged`,
   );
 }

@@ -9,53 +9,23 @@ import type { Ready } from "../../../core/ready.ts";
 import type {
   ConfState,
   Entry,
-  HardState,
   LogIndex,
   MemberId,
   Role,
   SnapshotMeta,
   Term,
 } from "../../../core/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { type CheckName, fail } from "../base/violation.ts";
 import { ConfChecks } from "./conf_checks.ts";
 import { isQuorum, rolesKey } from "./conf_model.ts";
 import {
   CommittedLog,
   EntryRegister,
   type LeaderLog,
-  type LogMirror,
   VoteRegister,
 } from "./logs.ts";
-import type { DiskLoss } from "../faults/lost_disks.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import { type CheckName, fail } from "../base/violation.ts";
-
-/** The disk of a member, as the checkers see it. */
-export interface DiskView {
-  /** The log that survives a crash. */
-  readonly durable: LogMirror;
-  /** The log that the core has passed to the host, durable or not. */
-  readonly written: LogMirror;
-  /** Term, vote and commit index that survive a crash. */
-  readonly hardState: HardState;
-}
-
-export interface MemberView {
-  readonly id: MemberId;
-  /** Increases by 1 whenever the member's process starts or ends. */
-  readonly life: number;
-  readonly disk: DiskView;
-  /** `undefined` while the member's process is down. */
-  readonly core: RawNode | undefined;
-  /** Tracks whether the disk was lost. `undefined` if it cannot be lost. */
-  readonly loss?: DiskLoss;
-  /**
-   * Whether an operator has deleted the member's data. The member never starts
-   * again.
-   */
-  readonly isDestroyed?: boolean;
-  /** Whether the member has stopped for good, for example after its removal. */
-  readonly isRetired?: boolean;
-}
+import type { MemberView } from "./member_view.ts";
 
 /**
  * The self-check of the core takes O(n). It runs after each step that changes a

@@ -6,20 +6,20 @@
  * @module
  */
 import { encodeCborBriefly } from "../../../codec/cbor.ts";
-import { isSame } from "../../../util/is_same.ts";
-import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
-import { isRaftError } from "../../../contracts/errors.ts";
-import { CommandCodec } from "../../../rsm/command_codec.ts";
-import type { SessionRef } from "../../../rsm/session_ref.ts";
 import { digestOf } from "../../../codec/value_hash.ts";
+import { isRaftError } from "../../../contracts/errors.ts";
+import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
+import { CommandCodec } from "../../../rsm/command_codec.ts";
 import { parseLimits, type SessionLimits } from "../../../rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../rsm/outcomes.ts";
+import type { SessionRef } from "../../../rsm/session_ref.ts";
 import type { AppliedCommand } from "../../../rsm/sessions.ts";
-import type { EntryEffect } from "../world/machine.ts";
+import { isSame } from "../../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
-import type { SimOptions } from "../options/options.ts";
-import type { MemberView } from "./oracle.ts";
 import { fail } from "../base/violation.ts";
+import type { SimOptions } from "../options/options.ts";
+import type { EntryEffect } from "./machine_checks.ts";
+import type { MemberView } from "./member_view.ts";
 
 interface Effect {
   readonly index: LogIndex;

@@ -8,27 +8,31 @@
 import type { Message } from "../../../core/message.ts";
 import type { MemberAddress, MemberId } from "../../../core/types.ts";
 import { RaftHost } from "../../../host/raft_host.ts";
+import type { SimRandom } from "../base/prng.ts";
+import { fail } from "../base/violation.ts";
+import { SimClock, SimProcess } from "../platform/process.ts";
+import { addressOf } from "../platform/wiring.ts";
 import { SimDisk } from "../world/disk.ts";
 import type { SimGroup } from "../world/group.ts";
-import type { SimRandom } from "../base/prng.ts";
-import { SimClock, SimProcess } from "../platform/process.ts";
-import type { Simulation } from "../simulation.ts";
-import { fail } from "../base/violation.ts";
-import { addressOf } from "../platform/wiring.ts";
+import type { World } from "../world/world.ts";
 
 /** Ids that no membership change of a run reaches. */
 const ADDED_IDS: readonly MemberId[] = [1_001, 1_002];
 
 /** The checkers do not see these processes, because they are not members. */
 export class EmptyHosts {
-  readonly #world: Simulation;
+  readonly #world: World;
   readonly #random: SimRandom;
   readonly #processes = new Map<MemberId, SimProcess>();
   #life = 0;
 
-  constructor(world: Simulation, random: SimRandom) {
+  constructor(world: World, random: SimRandom) {
     this.#world = world;
     this.#random = random;
+    world.listen({
+      claims: (message) => this.#sends(message),
+      hostStarts: ({ id }) => this.#end(id),
+    });
   }
 
   /**
@@ -68,7 +72,7 @@ export class EmptyHosts {
   }
 
   /** Kills the empty process of a host, if it has one. */
-  end(id: MemberId): void {
+  #end(id: MemberId): void {
     const process = this.#processes.get(id);
     if (process === undefined) return;
     process.kill();
@@ -78,11 +82,11 @@ export class EmptyHosts {
 
   /** Kills the processes that {@linkcode extendList} has started. */
   endAdded(): void {
-    for (const id of ADDED_IDS) this.end(id);
+    for (const id of ADDED_IDS) this.#end(id);
   }
 
   /** Returns true if an empty process has sent the message, and checks it. */
-  sends({ from, type }: Message): boolean {
+  #sends({ from, type }: Message): boolean {
     if (!this.#processes.has(from)) return false;
     if (type !== "appendEntries" && type !== "heartbeat") return true;
     try {
@@ -161,8 +165,8 @@ function mayUnmount(
   ids: readonly MemberId[],
 ): boolean {
   return holdsData(group, keeper) &&
-    group.members.every(({ core, host, isRetired }) =>
-      !host.isElsewhere && !isRetired &&
+    group.members.every(({ core, id: own, isRetired }) =>
+      !group.world.hostOf(own).isElsewhere && !isRetired &&
       ids.every((id) => core?.conf.incarnations.some((it) => it.id === id))
     );
 }

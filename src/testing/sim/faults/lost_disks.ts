@@ -3,127 +3,19 @@
  *
  * @module
  */
-import type { RequestVoteResponse } from "../../../core/message.ts";
-import type { LogIndex, MemberId } from "../../../core/types.ts";
-import { votesIn } from "../checks/conf_model.ts";
-import type { CommittedLog } from "../checks/logs.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import type { MemberView } from "../checks/oracle.ts";
-import { fail } from "../base/violation.ts";
+import type { MemberId } from "../../../core/types.ts";
+import type { SimRandom } from "../base/prng.ts";
 import type { DiskCopy } from "../world/disk.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimHost } from "../world/host.ts";
 import type { SimMember } from "../world/member.ts";
-import type { SimRandom } from "../base/prng.ts";
-import type { Simulation } from "../simulation.ts";
-
-/** How a disk was replaced. */
-export type LossKind = "emptied" | "older";
-
-export class DiskLoss {
-  hasHappened = false;
-  /** Whether a process has run in the member's place with an empty disk. */
-  wasUnmounted = false;
-  /**
-   * Last index that the member held before it lost its disk or an operator
-   * deleted its data. The leader may assume that the member still holds these
-   * entries.
-   */
-  heldThrough: LogIndex = 0;
-  /** Whether the group rejected the member, which then stopped for good. */
-  isRejected = false;
-  #kind: LossKind = "emptied";
-  /**
-   * The member is incomplete until it holds all entries up to this index again.
-   * 0 if the member is complete.
-   */
-  #owed: LogIndex = 0;
-  readonly #owner: Pick<MemberView, "disk">;
-  readonly #marks: MarkCounter;
-
-  constructor(owner: Pick<MemberView, "disk">, marks: MarkCounter) {
-    this.#owner = owner;
-    this.#marks = marks;
-  }
-
-  /**
-   * Records the loss of the disk. The member may have acknowledged entries that
-   * are now missing.
-   *
-   * - `older`: the member has an older copy of the disk and must recover the
-   *   missing entries. Until then, a candidate may count the member's vote only
-   *   if the candidate holds all committed entries of the lost disk.
-   * - `emptied`: the member has an empty disk. The group knows the id of the
-   *   lost disk, so it rejects the member.
-   *
-   * @param committed Last index that the group has committed.
-   */
-  happen(kind: LossKind, committed: LogIndex): void {
-    const { durable } = this.#owner.disk;
-    this.hasHappened = true;
-    this.#kind = kind;
-    this.heldThrough = Math.max(this.heldThrough, durable.lastIndex);
-    this.#owed = kind === "older"
-      ? durable.lastIndex
-      : Math.max(committed, durable.lastIndex);
-  }
-
-  /**
-   * Last index of the entries that this member may lack, or 0 if it lacks none.
-   * Other members cannot rely on this member for these entries. If the disk was
-   * emptied, the value stays the same, because the group rejects the member.
-   */
-  get owed(): LogIndex {
-    const isWhole = this.#kind === "older" &&
-      this.#owner.disk.durable.lastIndex >= this.#owed;
-    if (this.#owed > 0 && isWhole) {
-      this.#owed = 0;
-      this.#marks.hit("replacedDiskRefilled");
-    }
-    return this.#owed;
-  }
-
-  /**
-   * Whether the loss still has consequences: the group rejected the member, or
-   * other members cannot rely on its log (see {@linkcode owed}).
-   */
-  get isOpen(): boolean {
-    return this.isRejected || this.owed > 0;
-  }
-
-  /** Whether the member runs on an empty disk and has not been rejected yet. */
-  get isEmptied(): boolean {
-    return !this.isRejected && this.#kind === "emptied" && this.#owed > 0;
-  }
-}
-
-type LossyMember = Pick<MemberView, "id" | "disk" | "loss">;
-
-/**
- * Called when a candidate counts a vote. If the voter lost its disk, the
- * candidate must hold the entries that the voter had acknowledged.
- */
-export function checkCounted(
-  members: readonly LossyMember[],
-  committed: CommittedLog,
-  { from: voter, to: candidate }: RequestVoteResponse,
-): void {
-  const owed = members.find(({ id }) => id === voter)?.loss?.owed ?? 0;
-  const index = Math.min(owed, committed.lastIndex);
-  if (index === 0 || !votesIn(committed.lastConf.conf, candidate)) return;
-  const log = members.find(({ id }) => id === candidate)?.disk.durable;
-  if (log?.digestAt(index) === committed.digestAt(index)) return;
-  fail(
-    "lostDisk",
-    `Member ${candidate} counts the vote of ${voter}, whose disk was lost, but lacks some of the ${index} committed entries that ${voter} had acknowledged`,
-  );
-}
+import type { World } from "../world/world.ts";
 
 /** Longest time for which a host stays down after it lost its disk. */
 const AWAY_MS = 1_000;
 
 export class DiskNemesis {
-  readonly #world: Simulation;
+  readonly #world: World;
   readonly #random: SimRandom;
   /** Schedules an action. It is dropped if the phase with faults ends first. */
   readonly #after: (delayMs: number, type: string, action: () => void) => void;
@@ -131,7 +23,7 @@ export class DiskNemesis {
   readonly #copies = new Set<SimHost>();
 
   constructor(
-    world: Simulation,
+    world: World,
     random: SimRandom,
     after: (delayMs: number, type: string, action: () => void) => void,
   ) {

@@ -5,18 +5,19 @@
  */
 import type { Message } from "../../../core/message.ts";
 import type { MemberId } from "../../../core/types.ts";
-import type { SimHost } from "../world/host.ts";
-import { DiskNemesis } from "./lost_disks.ts";
 import { SHAPE_MARK } from "../base/marks.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { FaultKind } from "../options/options.ts";
 import {
   allLinks,
   drawPartition,
   type Link,
   linksOf,
 } from "../platform/network.ts";
-import type { FaultKind } from "../options/options.ts";
-import type { SimRandom } from "../base/prng.ts";
-import type { Simulation } from "../simulation.ts";
+import type { SimHost } from "../world/host.ts";
+import type { World } from "../world/world.ts";
+import type { EmptyHosts } from "./empty_hosts.ts";
+import { DiskNemesis } from "./lost_disks.ts";
 
 /** Longest time between two steps of a `swizzle`. */
 const SWIZZLE_STEP_MS = 1_500;
@@ -46,7 +47,8 @@ const TRAPS: readonly Message["type"][] = [
 ];
 
 export class Nemesis {
-  readonly #world: Simulation;
+  readonly #world: World;
+  readonly #emptyHosts: EmptyHosts;
   readonly #random: SimRandom;
   readonly #disks: DiskNemesis;
   /** What each kind of fault does. */
@@ -104,12 +106,12 @@ export class Nemesis {
     emptyDisk: () => this.#disks.replace(this.#anyHost()),
     olderDisk: () => this.#disks.copy(this.#anyHost()),
     unmountDisks: () => {
-      for (const id of this.#world.emptyHosts.unmount()) {
+      for (const id of this.#emptyHosts.unmount()) {
         this.#later("mount", () => this.#world.hostOf(id).start());
       }
     },
     extendMembers: () => {
-      const { emptyHosts } = this.#world;
+      const emptyHosts = this.#emptyHosts;
       emptyHosts.extendList();
       this.#later("endAdded", () => emptyHosts.endAdded());
     },
@@ -142,15 +144,20 @@ export class Nemesis {
     stopGroup: () => {
       const { members } = this.#random.pick(this.#world.groups);
       const member = this.#random.pick(members);
-      this.#expect(member.host.restartMember(member));
+      this.#expect(this.#world.hostOf(member.id).restartMember(member));
     },
   };
   #isStopped = false;
   /** Type of the message that triggers the pending `ambush` fault. */
   #trap: Message["type"] | undefined;
 
-  constructor(world: Simulation, random: SimRandom) {
+  constructor(world: World, emptyHosts: EmptyHosts, random: SimRandom) {
     this.#world = world;
+    this.#emptyHosts = emptyHosts;
+    world.listen({
+      sees: (message) => this.#sees(message),
+      hostFailed: (host) => this.#hostFailed(host),
+    });
     this.#random = random;
     const after = (delayMs: number, type: string, action: () => void) =>
       this.#after(delayMs, type, action);
@@ -181,7 +188,7 @@ export class Nemesis {
    * Called when a message is sent. If the message triggers the pending `ambush`
    * fault, the sender crashes or is isolated.
    */
-  sees(message: Message): void {
+  #sees(message: Message): void {
     if (message.type !== this.#trap || !isImportant(message)) return;
     this.#trap = undefined;
     this.#world.marks.hit("ambushed");
@@ -197,7 +204,7 @@ export class Nemesis {
    * Called when a host has stopped because of its disk. Restarts the host after
    * a while.
    */
-  hostFailed(host: SimHost): void {
+  #hostFailed(host: SimHost): void {
     this.#restart(host, this.#world.options.faults.lastMs);
   }
 
@@ -302,7 +309,8 @@ export class Nemesis {
 
   /** The host of the leader of a random group, if this group has a leader. */
   #leader(): SimHost | undefined {
-    return this.#random.pick(this.#world.groups).leader()?.host;
+    const leader = this.#random.pick(this.#world.groups).leader();
+    return leader && this.#world.hostOf(leader.id);
   }
 
   #expect(work: Promise<void>): void {

@@ -12,35 +12,26 @@ import type {
   MemberId,
   Term,
 } from "../../../core/types.ts";
-import { checkTaken } from "../checks/conf_checks.ts";
-import { type ConfRoles, membersOf } from "../checks/conf_model.ts";
-import type { SimGroup } from "../world/group.ts";
 import { CHANGE_MARK, REFUSAL_MARK } from "../base/marks.ts";
-import type { SimMember } from "../world/member.ts";
-import { type Link, linksOf } from "../platform/network.ts";
+import type { SimRandom } from "../base/prng.ts";
+import { checkTaken } from "../checks/conf_checks.ts";
+import {
+  type ConfRoles,
+  LEAVE_JOINT,
+  membersOf,
+} from "../checks/conf_model.ts";
 import {
   CHANGE_KINDS,
   type ChangeKind,
   type ProtocolFaultKind,
 } from "../options/options.ts";
-import type { SimRandom } from "../base/prng.ts";
-import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
+import { linksOf } from "../platform/network.ts";
 import { addressOf } from "../platform/wiring.ts";
-
-export type ProtocolStep =
-  | { readonly type: NodeStep; readonly node: MemberId }
-  | { readonly type: "cut" | "heal"; readonly links: readonly Link[] }
-  | { readonly type: "figureEight" | "next" };
-
-type NodeStep =
-  | "crash"
-  | "restart"
-  | "isolate"
-  | "bounce"
-  | "campaign"
-  | "read"
-  | "change"
-  | "join";
+import type { SimClients } from "../workloads/clients.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
+import type { ProtocolStep } from "./protocol_step.ts";
+import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
 
 /**
  * Longest time from an election to the membership change that follows it
@@ -71,14 +62,15 @@ export class ProtocolNemesis {
   /** The lowest id that no member has had yet. */
   #nextId: MemberId;
 
-  constructor(group: SimGroup, random: SimRandom) {
+  constructor(group: SimGroup, clients: SimClients, random: SimRandom) {
     this.#group = group;
     this.#random = random;
     this.#nextId = group.options.members + 1;
     this.#figureEight = new FigureEight(group, random.fork("figure 8"));
-    this.#stranding = new Stranding(group, random, (delayMs, step) => {
+    this.#stranding = new Stranding(group, clients, random, (delayMs, step) => {
       this.#after(delayMs, step);
     });
+    group.listen({ sees: (message) => this.#sees(message) });
   }
 
   start(): void {
@@ -133,7 +125,7 @@ export class ProtocolNemesis {
     }
   }
 
-  sees(message: Message): void {
+  #sees(message: Message): void {
     if (this.#isStopped) return;
     this.#figureEight.sees(message);
     const isFirst = message.type === "appendEntries" &&
@@ -409,9 +401,6 @@ export interface ChangeInputs {
 
 const TRANSITIONS = ["auto", "auto", "simple", "implicit", "explicit"] as const;
 const JOINT_TRANSITIONS = ["auto", "implicit", "explicit"] as const;
-
-/** The change that ends a joint configuration if it does not end by itself. */
-export const LEAVE_JOINT: ConfChange = { transition: "auto", steps: [] };
 
 /**
  * Draws a change of the given kind; `undefined` if the configuration does not

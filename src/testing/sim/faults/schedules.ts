@@ -12,11 +12,12 @@ import type {
   MemberId,
   Term,
 } from "../../../core/types.ts";
-import type { SimGroup } from "../world/group.ts";
-import type { ProtocolStep } from "./nemesis_protocol.ts";
-import { type Link, linksBetween, linksOf } from "../platform/network.ts";
 import type { SimRandom } from "../base/prng.ts";
 import type { ConfRoles } from "../checks/conf_model.ts";
+import { type Link, linksBetween, linksOf } from "../platform/network.ts";
+import type { SimClients } from "../workloads/clients.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { ProtocolStep } from "./protocol_step.ts";
 
 /**
  * Draws the members to cut off from a leader: the smallest possible majority of
@@ -150,6 +151,7 @@ const JOINT_STEPS = 5;
 
 export class Stranding {
   readonly #group: SimGroup;
+  readonly #clients: SimClients;
   readonly #random: SimRandom;
   readonly #after: (delayMs: number, step: ProtocolStep) => void;
   /** The change whose commit triggers the isolation of the leader. */
@@ -157,11 +159,13 @@ export class Stranding {
 
   constructor(
     group: SimGroup,
+    clients: SimClients,
     random: SimRandom,
     after: (delayMs: number, step: ProtocolStep) => void,
   ) {
     this.#group = group;
     this.#random = random;
+    this.#clients = clients;
     this.#after = after;
   }
 
@@ -232,7 +236,7 @@ export class Stranding {
     for (const { from, to } of outwards) {
       network.clog({ from: to, to: from }, untilMs);
     }
-    this.#group.read(leader);
+    this.#read(leader);
     this.#after(cutMs, { type: "cut", links: outwards });
     this.#after(cutMs + lastMs, { type: "heal", links: outwards });
     this.#disturb(
@@ -288,7 +292,7 @@ export class Stranding {
           : "replacedInRoundAsked",
       );
     }
-    this.#group.read(id);
+    this.#read(id);
   }
 
   #strand(outside: readonly MemberId[], lastMs: number): void {
@@ -301,6 +305,11 @@ export class Stranding {
   #linksTo(outside: readonly MemberId[]): Link[] {
     const inside = this.#group.ids.filter((id) => !outside.includes(id));
     return linksBetween(inside, outside);
+  }
+
+  #read(id: MemberId): void {
+    const member = this.#group.memberOf(id);
+    if (member !== undefined) this.#clients.probeRead(member);
   }
 }
 

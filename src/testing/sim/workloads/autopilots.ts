@@ -4,8 +4,9 @@
  *
  * @module
  */
-import type { MemberId } from "../../../core/types.ts";
 import { isRaftError } from "../../../contracts/errors.ts";
+import type { GroupStatus } from "../../../contracts/status.ts";
+import type { MemberId } from "../../../core/types.ts";
 import { type AutopilotGroup, runAutopilot } from "../../../host/autopilot.ts";
 import {
   changeOf,
@@ -13,11 +14,11 @@ import {
   stepsOf,
 } from "../../../host/calls/membership_change.ts";
 import type { Clock } from "../../../util/clock.ts";
-import type { GroupStatus } from "../../../contracts/status.ts";
-import { rolesAfter } from "../checks/conf_model.ts";
-import type { SimGroup } from "../world/group.ts";
-import type { GroupHandle, SimMember } from "../world/member.ts";
 import { Violation } from "../base/violation.ts";
+import { rolesAfter } from "../checks/conf_model.ts";
+import type { GroupHandle } from "../checks/member_checks.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
 
 /** The wanted number of voters. */
 const VOTERS = 3;
@@ -38,10 +39,11 @@ export class Autopilots {
 
   constructor(group: SimGroup) {
     this.#group = group;
+    group.listen({ started: (member, handle) => this.#run(member, handle) });
   }
 
   /** Runs the autopilot on a member that has just started. */
-  run(member: SimMember, handle: GroupHandle): void {
+  #run(member: SimMember, handle: GroupHandle): void {
     const { marks, options, time } = this.#group;
     const { signal } = this.#stopping;
     const { autopilot, byApi } = options.protocol;

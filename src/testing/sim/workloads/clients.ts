@@ -4,20 +4,21 @@
  *
  * @module
  */
-import { isSame } from "../../../util/is_same.ts";
-import type { EntryId, LogIndex } from "../../../core/types.ts";
 import { isRaftError } from "../../../contracts/errors.ts";
-import type { Committed, ReadConsistency } from "../../../host/options.ts";
+import type { EntryId, LogIndex } from "../../../core/types.ts";
 import type { Session } from "../../../host/calls/session.ts";
-import { Connections, type Reply } from "./connections.ts";
+import type { Committed, ReadConsistency } from "../../../host/options.ts";
 import { describeData } from "../../../util/describe_data.ts";
-import type { SimGroup } from "../world/group.ts";
-import { machineError, type TrackedQuery } from "../world/machine.ts";
-import { WriteCounts } from "../checks/machine_checks.ts";
-import type { GroupHandle, SimMember } from "../world/member.ts";
+import { isSame } from "../../../util/is_same.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
 import type { HistoryEntry, Operation, Outcome } from "../base/workload.ts";
+import type { TrackedQuery } from "../checks/machine_checks.ts";
+import type { GroupHandle } from "../checks/member_checks.ts";
+import type { SimGroup } from "../world/group.ts";
+import { machineError } from "../world/machine.ts";
+import type { SimMember } from "../world/member.ts";
+import { Connections, type Reply } from "./connections.ts";
 
 /** An entry of the history. Its operation may still run. */
 interface Request extends HistoryEntry<unknown, unknown, unknown, unknown> {
@@ -84,9 +85,7 @@ export class SimClients {
   readonly #clients: Client[] = [];
   readonly #prober: Client;
   readonly #requests: Request[] = [];
-  readonly connections: Connections;
-  /** Counts how often commands without a session were sent and applied. */
-  readonly writes: WriteCounts;
+  readonly #connections: Connections;
   #serial = 0;
   #names = 0;
   #order = 0;
@@ -97,8 +96,7 @@ export class SimClients {
   constructor(group: SimGroup, random: SimRandom) {
     this.#group = group;
     this.#random = random;
-    this.connections = new Connections(group, random);
-    this.writes = new WriteCounts(group);
+    this.#connections = new Connections(group, random);
     const { clients, sessions } = group.options;
     for (let client = 0; client < clients.count; client++) {
       const isNumbered = random.chance(sessions.clientPermille);
@@ -186,7 +184,10 @@ export class SimClients {
       );
     }
     return operation.type === "command"
-      ? { type: "command", command: this.writes.parse(operation.command) }
+      ? {
+        type: "command",
+        command: this.#group.writes.parse(operation.command),
+      }
       : operation;
   }
 
@@ -231,6 +232,7 @@ export class SimClients {
       returnedAt: Infinity,
     }));
     this.#requests.push(...requests);
+    this.#group.requestCount += requests.length;
     this.#send(client, member, requests).then(
       () => {
         if (client !== this.#prober) this.#think(client);
@@ -260,10 +262,10 @@ export class SimClients {
       await Promise.all(sent);
       return;
     }
-    const counts = commands.map((command) => this.writes.sent(command));
+    const counts = commands.map((command) => this.#group.writes.sent(command));
     const forward = !this.#random.chance(DIRECT_PERMILLE) &&
       member.config.forwardProposals !== false;
-    const reply = await this.connections.call(
+    const reply = await this.#connections.call(
       member,
       "propose",
       async (handle, signal) =>
@@ -277,7 +279,7 @@ export class SimClients {
     for (const [at, request] of requests.entries()) {
       const count = counts[at];
       if (count !== undefined && reply.outcome === "notAppended") {
-        this.writes.notAppended(member.id, count);
+        this.#group.writes.notAppended(member.id, count);
       }
       if (count !== undefined && reply.outcome === "unknown") {
         count.isUnknown = true;
@@ -309,7 +311,7 @@ export class SimClients {
       (member.core?.appliedIndex ?? 0) <
         this.#group.oracle.committed.lastIndex;
     member.newReadCount++;
-    const reply = await this.connections.call(
+    const reply = await this.#connections.call(
       member,
       "read",
       (handle, signal) =>
@@ -353,13 +355,13 @@ export class SimClients {
     const { marks } = this.#group;
     const sequence = this.#number(client);
     const { name } = client;
-    const key = `${sequence} ${this.writes.digestOf(command)}`;
+    const key = `${sequence} ${this.#group.writes.digestOf(command)}`;
     const isRepeated = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
     const afterIndex = client.isAnchoring ? this.seenIndex : undefined;
     const numbered = sequence === undefined ? {} : { sequence, afterIndex };
     const ask = (target: SimMember) =>
-      this.connections.call(
+      this.#connections.call(
         target,
         "propose",
         (handle, signal) =>
@@ -523,7 +525,7 @@ export class SimClients {
     if (core?.role !== "leader") this.#group.marks.hit("writeThroughFollower");
     if (
       oracle.committed.commandDigestAt(index) ===
-        this.writes.digestOf(command) &&
+        this.#group.writes.digestOf(command) &&
       applied !== undefined && isSame(applied.value, result)
     ) return;
     fail(

@@ -3,14 +3,14 @@
  *
  * @module
  */
-import type { MemberId } from "../../../core/types.ts";
 import { isRaftError } from "../../../contracts/errors.ts";
-import type { SimGroup } from "../world/group.ts";
-import type { SimHost } from "../world/host.ts";
+import type { MemberId } from "../../../core/types.ts";
 import type { CallKind } from "../base/marks.ts";
-import type { GroupHandle, SimMember } from "../world/member.ts";
 import type { SimRandom } from "../base/prng.ts";
-import type { VirtualTime } from "../base/virtual_time.ts";
+import { expectSettled } from "../checks/call_deadlines.ts";
+import type { GroupHandle } from "../checks/member_checks.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
 
 export type Reply<T> =
   | { readonly outcome: "ok"; readonly value: T }
@@ -37,10 +37,11 @@ export class Connections {
   constructor(group: SimGroup, random: SimRandom) {
     this.#group = group;
     this.#random = random;
+    group.listen({ lost: (id) => this.#break(id) });
   }
 
   /** Breaks all connections to a member whose process has ended. */
-  crashed(node: MemberId): void {
+  #break(node: MemberId): void {
     for (const call of this.#calls) if (call.node === node) call.lose();
   }
 
@@ -99,55 +100,4 @@ export class Connections {
       );
     });
   }
-}
-
-/**
- * Additional time for each call, because a host notices a deadline only at its
- * next tick.
- */
-const SLACK_MS = 1_000;
-/** Factor for the timeout of each call, because clocks may be slow. */
-const SLACK_FACTOR = 1.25;
-
-export interface TimedCall {
-  readonly kind: string;
-  readonly timeoutMs: number;
-  readonly settled: Promise<unknown>;
-  /**
-   * Returns the time since the last fault or pause that could delay the call.
-   * Default: the time since the process last started or resumed.
-   */
-  readonly workedMs?: () => number;
-}
-
-/**
- * Fails the run if a call does not settle by its deadline. After each pause of
- * the process, the call gets the full time again. Calls to a process that has
- * ended are not checked.
- */
-export function expectSettled(
-  time: VirtualTime,
-  host: SimHost,
-  { kind, settled, timeoutMs, workedMs = () => host.ranMs }: TimedCall,
-): void {
-  const { process } = host;
-  const limitMs = Math.ceil(SLACK_FACTOR * timeoutMs) + SLACK_MS;
-  let isSettled = false;
-  const settle = () => {
-    isSettled = true;
-  };
-  settled.then(settle, settle);
-  const look = (delayMs: number) => {
-    time.later(delayMs, { type: "deadline" }, () => {
-      if (isSettled || process.isOver) return;
-      const worked = workedMs();
-      if (worked < limitMs) return look(limitMs - worked);
-      time.fail(
-        new Error(
-          `Host ${host.id} has not settled a ${kind} after ${limitMs} ms; its timeout was ${timeoutMs} ms`,
-        ),
-      );
-    });
-  };
-  look(limitMs);
 }

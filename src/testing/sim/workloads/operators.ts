@@ -4,8 +4,8 @@
  *
  * @module
  */
-import type { MemberId } from "../../../core/types.ts";
 import { isRaftError } from "../../../contracts/errors.ts";
+import type { MemberId } from "../../../core/types.ts";
 import {
   changeOf,
   type MembershipChange,
@@ -14,19 +14,20 @@ import {
   stepsOf,
 } from "../../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../../host/calls/memberships.ts";
-import { membersOf, rolesKey } from "../checks/conf_model.ts";
-import { expectSettled } from "./connections.ts";
-import type { SimGroup } from "../world/group.ts";
 import { type CallKind, CHANGE_MARK } from "../base/marks.ts";
-import type { SimMember } from "../world/member.ts";
+import { SimRandom } from "../base/prng.ts";
+import { fail } from "../base/violation.ts";
+import { expectSettled } from "../checks/call_deadlines.ts";
+import { membersOf, rolesKey } from "../checks/conf_model.ts";
 import {
   CHANGE_KINDS,
   type ChangeKind,
   type ProtocolFaultKind,
 } from "../options/options.ts";
-import { SimRandom } from "../base/prng.ts";
-import { fail } from "../base/violation.ts";
 import { addressOf } from "../platform/wiring.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
+import type { SimClients } from "./clients.ts";
 
 const CHANGE_TIMEOUT_MS = 20_000;
 /** Timeout of some changes. It often ends before the change is in force. */
@@ -53,6 +54,7 @@ const PORT_COUNT = 1_000;
 
 export class Operators {
   readonly #group: SimGroup;
+  readonly #clients: SimClients;
   readonly #random: SimRandom;
   /**
    * Random numbers for the details of actions. They are separate, so that they
@@ -65,8 +67,9 @@ export class Operators {
   /** Aborts waiting membership changes when the operators stop. */
   readonly #stopping = new AbortController();
 
-  constructor(group: SimGroup, random: SimRandom) {
+  constructor(group: SimGroup, clients: SimClients, random: SimRandom) {
     this.#group = group;
+    this.#clients = clients;
     this.#random = random;
     const { group: number, options } = group;
     this.#details = new SimRandom(options.seed).fork(`details ${number}`);
@@ -101,7 +104,7 @@ export class Operators {
       return;
     }
     const member = this.#details.pick(retired);
-    const { host } = member;
+    const host = this.#group.world.hostOf(member.id);
     host.destroyMember(member).catch((error) => {
       if (isRaftError(error, "stopped")) return;
       if (isRaftError(error, "storageFailed")) world.hostFailed(host);
@@ -194,7 +197,7 @@ export class Operators {
     const { committed } = this.#group.oracle;
     const isStale = this.#random.chance(300);
     const consistency = isStale ? "stale" : "linearizable";
-    const least = isStale ? 0 : this.#group.clients.seenIndex;
+    const least = isStale ? 0 : this.#clients.seenIndex;
     const taken = member.handle?.backup({ consistency }).then((backup) => {
       const { conf, index, term } = backup.manifest;
       backup.release();

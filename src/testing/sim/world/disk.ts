@@ -4,12 +4,6 @@
  *
  * @module
  */
-import {
-  type GroupId,
-  type HardState,
-  INITIAL_HARD_STATE,
-  type LogIndex,
-} from "../../../core/types.ts";
 import { isRaftError, RaftError } from "../../../contracts/errors.ts";
 import type {
   GroupWrite,
@@ -19,18 +13,24 @@ import type {
   Storage,
 } from "../../../contracts/storage.ts";
 import {
+  type GroupId,
+  type HardState,
+  INITIAL_HARD_STATE,
+  type LogIndex,
+} from "../../../core/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+import { type CommonLog, LogMirror } from "../checks/logs.ts";
+import type { DiskView } from "../checks/member_view.ts";
+import type { DiskOptions } from "../options/options.ts";
+import {
   type DiskContent,
   MemoryContent,
   type NewDiskContent,
   type PendingOperation,
 } from "../platform/disk_content.ts";
-import { type CommonLog, LogMirror } from "../checks/logs.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import type { DiskOptions } from "../options/options.ts";
-import type { DiskView } from "../checks/oracle.ts";
-import type { SimRandom } from "../base/prng.ts";
 import type { SimProcess } from "../platform/process.ts";
-import type { VirtualTime } from "../base/virtual_time.ts";
 
 /** The state of one group on a host's disk. */
 export class GroupDisk implements DiskView {

@@ -1,56 +1,59 @@
 /**
- * One group of a run: its members, its clients and its checkers.
+ * One group of a run: its members and its checkers.
  *
  * @module
  */
-import type { InstallSnapshot } from "../../../core/message.ts";
+import { isRaftError } from "../../../contracts/errors.ts";
+import type { StopReason } from "../../../contracts/status.ts";
+import type { Envelope } from "../../../contracts/transport.ts";
+import type { InstallSnapshot, Message } from "../../../core/message.ts";
 import type { RawNode } from "../../../core/raw_node.ts";
 import {
   type ConfChange,
   type ConfState,
   EMPTY_CONF,
   type GroupId,
+  type LogIndex,
   type MemberId,
 } from "../../../core/types.ts";
-import type { Envelope } from "../../../contracts/transport.ts";
-import { isRaftError } from "../../../contracts/errors.ts";
 import {
   type MembershipChange,
   stepsOf,
 } from "../../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../../host/calls/memberships.ts";
-import { Autopilots } from "../workloads/autopilots.ts";
-import { SimClients } from "../workloads/clients.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { SimRandom } from "../base/prng.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
 import { ChangeChecks } from "../checks/conf_checks.ts";
 import {
   type ConfRoles,
-  confsInPlay,
   isQuorum,
-  isWritten,
+  LEAVE_JOINT,
   membersOf,
   rolesAfter,
   rolesPromoted,
-  someoneMayLead,
 } from "../checks/conf_model.ts";
-import type { MemberOptions } from "./host.ts";
-import { WatchedMachine } from "./machine.ts";
-import { MachineChecks } from "../checks/machine_checks.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import { type SimHooks, SimMember } from "./member.ts";
-import { MemberChecks } from "../checks/member_checks.ts";
+import {
+  confsInPlay,
+  isWritten,
+  someoneMayLead,
+} from "../checks/confs_in_play.ts";
+import { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
+import { type GroupHandle, MemberChecks } from "../checks/member_checks.ts";
+import type { MemberView } from "../checks/member_view.ts";
 import { MessageChecks } from "../checks/message_checks.ts";
-import { LEAVE_JOINT, ProtocolNemesis } from "../faults/nemesis_protocol.ts";
-import type { Packet, SimNetwork } from "../platform/network.ts";
-import type { SimOptions } from "../options/options.ts";
 import { Oracle } from "../checks/oracle.ts";
-import { SimRandom } from "../base/prng.ts";
 import {
   type SessionChecks,
   sessionChecksOf,
 } from "../checks/session_checks.ts";
-import type { Simulation } from "../simulation.ts";
-import type { VirtualTime } from "../base/virtual_time.ts";
+import type { SimOptions } from "../options/options.ts";
+import type { Packet, SimNetwork } from "../platform/network.ts";
 import { addressOf } from "../platform/wiring.ts";
+import type { GroupContext } from "./context.ts";
+import type { Cluster, MemberOptions, MemberProgram } from "./host.ts";
+import { WatchedMachine } from "./machine.ts";
+import { SimMember } from "./member.ts";
 import { WrongStates } from "./wrong_states.ts";
 
 /** Time after which a requested membership change is certainly over. */
@@ -65,12 +68,20 @@ export const STATE_CHECK_MS = 3_000;
  */
 const HAND_OVER_TIMEOUTS = 5;
 
-export class SimGroup {
+/** Lets workloads and faults react to what happens in a group. */
+export interface GroupListener {
+  /** Called for each message that a member sends. */
+  sees?(message: Message): void;
+  started?(member: SimMember, handle: GroupHandle): void;
+  /** Called when the process of a member has ended, or the member for good. */
+  lost?(id: MemberId): void;
+}
+
+export class SimGroup implements GroupContext, MemberProgram {
   readonly group: GroupId;
-  readonly world: Simulation;
+  readonly world: Cluster;
   readonly options: SimOptions;
   readonly marks: MarkCounter;
-  readonly hooks: SimHooks;
   readonly network: SimNetwork;
   readonly time: VirtualTime;
   readonly conf: ConfState;
@@ -80,8 +91,7 @@ export class SimGroup {
   /** `undefined` in runs without sessions. */
   readonly sessions: SessionChecks | undefined;
   readonly checks: MemberChecks;
-  readonly clients: SimClients;
-  readonly autopilots: Autopilots;
+  readonly writes: WriteCounts;
   readonly states: WrongStates;
   /** In the order in which the members were added. */
   readonly members: SimMember[] = [];
@@ -92,21 +102,22 @@ export class SimGroup {
   changeCount = 0;
   /** When `dueCommands` of any machine last returned commands. */
   dueAt: number = -Infinity;
-  /** Injects protocol events directly into the core, without the public API. */
-  readonly nemesis: ProtocolNemesis;
-  readonly #random: SimRandom;
+  /** Number of requests that clients have made. */
+  requestCount = 0;
+  /** Workloads and faults fork their random numbers from this stream. */
+  readonly random: SimRandom;
+  readonly #listeners: GroupListener[] = [];
   readonly #messages: MessageChecks;
   /** The newest configuration that any member has applied. */
   #newestConf: ConfState = EMPTY_CONF;
 
-  constructor(group: GroupId, world: Simulation, random: SimRandom) {
+  constructor(group: GroupId, world: Cluster, random: SimRandom) {
     this.group = group;
     this.world = world;
-    this.#random = random;
+    this.random = random;
     const { hooks, marks, options } = world;
     this.options = options;
     this.marks = marks;
-    this.hooks = hooks;
     this.network = world.network;
     this.time = world.time;
     const { electionTicks = 10 } = options.core;
@@ -125,11 +136,17 @@ export class SimGroup {
     this.#messages = new MessageChecks(this.oracle, members, marks);
     this.checks = new MemberChecks(this);
     for (const id of this.conf.voters) this.#add(id);
-    this.clients = new SimClients(this, random.fork("clients"));
+    this.writes = new WriteCounts(world.workload, {
+      oracle: this.oracle,
+      marks,
+      hasSessions: this.sessions !== undefined,
+    });
     const own = new SimRandom(options.seed).fork(`states ${group}`);
     this.states = new WrongStates(this, own);
-    this.autopilots = new Autopilots(this);
-    this.nemesis = new ProtocolNemesis(this, random.fork("protocol"));
+  }
+
+  listen(listener: GroupListener): void {
+    this.#listeners.push(listener);
   }
 
   get ids(): MemberId[] {
@@ -172,11 +189,6 @@ export class SimGroup {
     if (this.memberOf(id) !== undefined) return;
     const member = this.#add(id);
     this.world.hostOf(id).startMember(member);
-  }
-
-  read(id: MemberId): void {
-    const member = this.memberOf(id);
-    if (member !== undefined) this.clients.probeRead(member);
   }
 
   /** Whether the host of a member is dead for good or has damaged data. */
@@ -222,7 +234,7 @@ export class SimGroup {
     // The host refuses to destroy a member whose machine is still busy.
     member.machine?.spare();
     member.end();
-    this.clients.connections.crashed(member.id);
+    this.lost(member.id);
   }
 
   // Quorums and configurations.
@@ -367,24 +379,46 @@ export class SimGroup {
 
   // Events in the hosts.
 
+  get mayDiverge(): boolean {
+    return this.states.hasHappened;
+  }
+
+  started(
+    member: SimMember,
+    handle: GroupHandle,
+    options: MemberOptions,
+  ): void {
+    this.states.started(member, options.recovery?.recheck);
+    for (const listener of this.#listeners) listener.started?.(member, handle);
+  }
+
+  refused(member: SimMember, index: LogIndex): void {
+    this.states.refused(member, index);
+  }
+
+  diverged(member: SimMember, reason: StopReason): void {
+    this.states.stopped(member, reason);
+  }
+
+  /** Breaks the connections to a member. */
+  lost(id: MemberId): void {
+    for (const listener of this.#listeners) listener.lost?.(id);
+  }
+
   confUsed({ conf }: RawNode): void {
     if (conf.version >= this.#newestConf.version) this.#newestConf = conf;
     this.states.confUsed(conf);
   }
 
-  /**
-   * Called when a leader asks its host to send a snapshot. The host sends the
-   * data of the snapshot separately.
-   */
-  sendsSnapshot(sender: SimMember, message: InstallSnapshot): void {
-    this.nemesis.sees(message);
+  sendsSnapshot(sender: MemberView, message: InstallSnapshot): void {
+    for (const listener of this.#listeners) listener.sees?.(message);
     this.#messages.check(sender, message);
   }
 
   sends(from: MemberId, { message }: Envelope): void {
     const sender = this.memberOf(from);
     if (sender === undefined) return;
-    this.nemesis.sees(message);
+    for (const listener of this.#listeners) listener.sees?.(message);
     if (message.type === "requestPreVoteResponse" && message.reject) {
       const isLed = (sender.core?.leader ?? null) !== null;
       this.marks.hit(isLed ? "preVoteRejectedWhileLed" : "preVoteRejected");
@@ -401,7 +435,6 @@ export class SimGroup {
     if (core !== undefined) this.#messages.arrives(packet, core);
   }
 
-  /** The options that a user program would start this member with. */
   optionsOf(member: SimMember): MemberOptions {
     const { options, workload } = this.world;
     const own = options.flags[member.id - 1] ?? [];
@@ -422,8 +455,12 @@ export class SimGroup {
     const { forwardProposals: _, maxEntryBytes, maxPendingReads, ...tuning } =
       member.config;
     const { snapshotBytes, ...pending } = options.limits;
-    const random = this.#random.fork("machine");
-    member.machine = new WatchedMachine(machine, this, member, random);
+    member.machine = new WatchedMachine(machine, this, {
+      member,
+      process: member.host.process,
+      random: this.random.fork("machine"),
+      flaw: this.states.flawOf(member, machine.appliedIndex !== undefined),
+    });
     return {
       group: this.group,
       id: member.id,

@@ -3,23 +3,26 @@
  *
  * @module
  */
-import { RawNode } from "../../../core/raw_node.ts";
-import type { GroupId, MemberId } from "../../../core/types.ts";
 import { isRaftError, messageOf } from "../../../contracts/errors.ts";
+import type { StopReason } from "../../../contracts/status.ts";
+import { RawNode } from "../../../core/raw_node.ts";
+import type { GroupId, LogIndex, MemberId } from "../../../core/types.ts";
 import { MACHINE_LIMIT_MS } from "../../../host/member/shutdown.ts";
 import type { GroupOptions } from "../../../host/options.ts";
 import { LocalHost, type RaftHost } from "../../../host/raft_host.ts";
 import { parseHostOptions } from "../../../host/settings.ts";
 import { MachineRunner } from "../../../rsm/machine_runner.ts";
-import { expectSettled } from "../workloads/connections.ts";
-import { SimDisk } from "./disk.ts";
-import { machineError, type TrackedQuery, WatchedMachine } from "./machine.ts";
 import { IGNORED_MARK, type Mark } from "../base/marks.ts";
-import type { GroupHandle, SimMember } from "./member.ts";
 import type { SimRandom } from "../base/prng.ts";
+import { expectSettled } from "../checks/call_deadlines.ts";
+import type { TrackedQuery } from "../checks/machine_checks.ts";
+import type { GroupHandle } from "../checks/member_checks.ts";
 import { SimClock, SimProcess } from "../platform/process.ts";
-import type { Simulation } from "../simulation.ts";
 import { addressOf } from "../platform/wiring.ts";
+import type { RunContext } from "./context.ts";
+import { SimDisk } from "./disk.ts";
+import { machineError, WatchedMachine } from "./machine.ts";
+import type { SimMember } from "./member.ts";
 
 export type MemberOptions = GroupOptions<
   unknown,
@@ -27,6 +30,44 @@ export type MemberOptions = GroupOptions<
   TrackedQuery,
   unknown
 >;
+
+/** All hosts of a run, and the supervisor that restarts them. */
+export interface Cluster extends RunContext {
+  readonly hosts: readonly SimHost[];
+  /** Returns the host with this id. Creates it if necessary. */
+  hostOf(id: MemberId): SimHost;
+  /** Kills the process of a host and breaks the connections of its clients. */
+  crash(host: SimHost): void;
+  /** Called before a host starts a process. */
+  hostStarts(host: SimHost): void;
+  /**
+   * Called when the disk of a host has failed. Stops the process and restarts
+   * it later (H44).
+   */
+  hostFailed(host: SimHost): void;
+  /**
+   * Moves hosts to the addresses in their groups' configurations, as operators
+   * do (H88).
+   */
+  followAddresses(): void;
+  /** Returns the program that runs this member. */
+  groupOf(member: SimMember): MemberProgram;
+}
+
+/** What a user program does with a member that it runs on a host. */
+export interface MemberProgram {
+  /** Whether a member may have a wrong state, and so may report `diverged`. */
+  readonly mayDiverge: boolean;
+  /** The options that the program starts this member with. */
+  optionsOf(member: SimMember): MemberOptions;
+  started(member: SimMember, handle: GroupHandle, options: MemberOptions): void;
+  /** Called when the host has refused to start a member with a wrong state. */
+  refused(member: SimMember, index: LogIndex): void;
+  /** Called when a member has stopped because of a wrong state. */
+  diverged(member: SimMember, reason: StopReason): void;
+  /** Called when a member has stopped for good. */
+  retire(member: SimMember, reason: "removed" | "replacedDisk"): void;
+}
 
 /** Number of election timeouts that an orderly stop may take. */
 const STOP_TIMEOUTS = 4;
@@ -47,7 +88,7 @@ export class SimHost {
   address: string;
   /** Whether the host stays down because its disk is damaged for good (H62). */
   isDownForGood = false;
-  readonly #world: Simulation;
+  readonly #world: Cluster;
   readonly #random: SimRandom;
   /** Members that the current process has started. */
   readonly #started = new Set<SimMember>();
@@ -64,7 +105,7 @@ export class SimHost {
   /** Time at which the process last started or resumed. */
   #ranSince = 0;
 
-  constructor(id: MemberId, world: Simulation, random: SimRandom) {
+  constructor(id: MemberId, world: Cluster, random: SimRandom) {
     this.id = id;
     this.address = addressOf(id);
     this.#world = world;
@@ -110,8 +151,7 @@ export class SimHost {
 
   start(): void {
     if (this.isUp || this.isDownForGood) return;
-    this.#world.emptyHosts.end(this.id);
-    this.#world.followAddresses();
+    this.#world.hostStarts(this);
     this.life++;
     const process = this.#newProcess();
     this.process = process;
@@ -374,20 +414,19 @@ export class SimHost {
     const isDone = member.isRetired || this.#started.has(member);
     if (process.isOver || isDone) return;
     this.#started.add(member);
-    const options = member.team.optionsOf(member);
-    const { states } = member.team;
+    const program = this.#world.groupOf(member);
+    const options = program.optionsOf(member);
     let handle: GroupHandle;
     try {
       handle = await raft.startGroup(options);
     } catch (error) {
-      if (!isRaftError(error, "diverged") || !states.hasHappened) throw error;
-      if (!process.isOver) states.refused(member, error.index ?? 0);
+      if (!isRaftError(error, "diverged") || !program.mayDiverge) throw error;
+      if (!process.isOver) program.refused(member, error.index ?? 0);
       return;
     }
     if (process.isOver) return;
-    states.started(member, options.recovery?.recheck);
     member.handle = handle;
-    member.team.autopilots.run(member, handle);
+    program.started(member, handle, options);
     this.#watch(member, handle, process);
   }
 
@@ -425,9 +464,9 @@ export class SimHost {
           ),
         );
       }
-      const { states } = member.team;
-      if (code === "diverged" && states.hasHappened) {
-        return states.stopped(member, event.reason);
+      const program = this.#world.groupOf(member);
+      if (code === "diverged" && program.mayDiverge) {
+        return program.diverged(member, event.reason);
       }
       switch (code) {
         case "stopped":
@@ -437,7 +476,7 @@ export class SimHost {
           return this.#world.hostFailed(this);
         case "removed":
         case "replacedDisk":
-          return member.team.retire(member, code);
+          return program.retire(member, code);
         default:
           time.fail(
             new Error(`Member ${handle.id} stopped: ${code}: ${message}`, {

@@ -4,13 +4,7 @@
  *
  * @module
  */
-import type { Entry, LogIndex, MemberId, Term } from "../../../core/types.ts";
-import { copyOf } from "../../../machines/define_machine.ts";
 import { messageOf } from "../../../contracts/errors.ts";
-import type {
-  ApplyOutcome,
-  MachineRunner,
-} from "../../../rsm/machine_runner.ts";
 import {
   type CommittedCommand,
   type DueCommands,
@@ -19,42 +13,37 @@ import {
   type SnapshotSource,
   type StateMachine,
 } from "../../../contracts/state_machine.ts";
-import type { SimGroup } from "./group.ts";
+import type { Entry, LogIndex, MemberId, Term } from "../../../core/types.ts";
+import { copyOf } from "../../../machines/define_machine.ts";
+import type {
+  ApplyOutcome,
+  MachineRunner,
+} from "../../../rsm/machine_runner.ts";
+import type { SimRandom } from "../base/prng.ts";
+import { finish32, mix32 } from "../base/trace_hash.ts";
 import {
   describeEntry,
+  type EntryEffect,
   PARSED,
   type Reporter,
   type StateDigest,
+  type TrackedQuery,
 } from "../checks/machine_checks.ts";
-import type { SimMember } from "./member.ts";
-import type { SimRandom } from "../base/prng.ts";
+import type { MemberView } from "../checks/member_view.ts";
 import type { SimProcess } from "../platform/process.ts";
-import { finish32, mix32 } from "../base/trace_hash.ts";
-import type { Flaw } from "./wrong_states.ts";
+import type { GroupContext } from "./context.ts";
+import type { Flaw } from "./flaw.ts";
 
 export type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
 
-/** A query, and the applied index at which the machine answered it. */
-export interface TrackedQuery {
-  readonly query: unknown;
-  readAt: LogIndex;
+/** Where a machine runs. */
+export interface MachinePlace {
+  readonly member: MemberView;
+  readonly process: SimProcess;
+  readonly random: SimRandom;
+  /** `undefined` in runs without wrong states. */
+  readonly flaw: Flaw | undefined;
 }
-
-/** The effect of an entry on a member. */
-export type EntryEffect =
-  /** The machine applied the command. */
-  | { readonly type: "applied"; readonly result: unknown }
-  /** The session table already had the result. */
-  | { readonly type: "repeated"; readonly result: unknown }
-  /** The session table refused the command. */
-  | { readonly type: "refused"; readonly error: Error }
-  /**
-   * The command was not applied again: the machine has its own disk and had
-   * applied the command before a restart.
-   */
-  | { readonly type: "held" }
-  /** The entry holds no command. */
-  | { readonly type: "none" };
 
 export type AnyRunner = Pick<
   MachineRunner<unknown, unknown, unknown, unknown>,
@@ -80,8 +69,8 @@ export class WatchedMachine
     features: readonly string[],
   ) => DueCommands<unknown> | undefined;
   readonly #machine: AnyMachine;
-  readonly #group: SimGroup;
-  readonly #member: SimMember;
+  readonly #group: GroupContext;
+  readonly #member: MemberView;
   readonly #process: SimProcess;
   readonly #random: SimRandom;
   /** Whether the machine receives one command at a time. */
@@ -107,15 +96,14 @@ export class WatchedMachine
 
   constructor(
     machine: AnyMachine,
-    group: SimGroup,
-    member: SimMember,
-    random: SimRandom,
+    group: GroupContext,
+    { flaw, member, process, random }: MachinePlace,
   ) {
     this.#machine = machine;
     this.copiesBytes = machine.copiesBytes;
     this.#group = group;
     this.#member = member;
-    this.#process = member.host.process;
+    this.#process = process;
     this.#random = random;
     this.#isSplit = random.chance(500);
     this.#reporter = group.machines.started(member.id);
@@ -127,17 +115,14 @@ export class WatchedMachine
         return this.#work(machine.close?.());
       };
     }
-    this.#flaw = group.states.flawOf(
-      member,
-      machine.appliedIndex !== undefined,
-    );
+    this.#flaw = flaw;
     if (machine.skipRevisions !== undefined) {
       this.skipRevisions = (count, index) =>
         machine.skipRevisions?.(count, index);
     }
     if (machine.checksum !== undefined) {
       this.checksum = () => {
-        group.marks.hit("stateChecked");
+        group.world.marks.hit("stateChecked");
         const right = machine.checksum?.() ?? 0;
         return this.#flaw?.checksum(right) ?? right;
       };
@@ -149,8 +134,8 @@ export class WatchedMachine
         const due = machine.dueCommands?.(now, term, stalledMs, features);
         if (due?.commands === undefined) return due;
         const commands = due.commands.map(parse);
-        if (commands.length > 0) group.dueAt = group.time.now;
-        for (const command of commands) group.clients.writes.due(command);
+        if (commands.length > 0) group.dueAt = group.world.time.now;
+        for (const command of commands) group.writes.due(command);
         return { ...due, commands };
       };
     }
@@ -161,7 +146,7 @@ export class WatchedMachine
   }
 
   async open(): Promise<void> {
-    const { marks, sessions } = this.#group;
+    const { sessions, world: { marks } } = this.#group;
     await this.#work(this.#machine.open?.());
     this.#isOpen = true;
     const { appliedIndex } = this.#machine;
@@ -204,7 +189,7 @@ export class WatchedMachine
     );
     if (this.#hang === undefined) return results;
     this.isHanging = true;
-    this.#group.marks.hit("machineHung");
+    this.#group.world.marks.hit("machineHung");
     return Promise.all([results, this.#process.outside(this.#hang.over)])
       .then(([known]) => known);
   }
@@ -244,7 +229,7 @@ export class WatchedMachine
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     this.#expectOpen("restore");
-    const { time } = this.#group;
+    const { time } = this.#group.world;
     let endWork = time.beginWork();
     let isOver = false;
     const own = this.#flaw?.restore(chunks) ?? chunks;
@@ -304,7 +289,7 @@ export class WatchedMachine
   /** Delays the next simulated event until the promise has settled. */
   #work<T>(outcome: T | Promise<T>): T | Promise<T> {
     if (!(outcome instanceof Promise)) return outcome;
-    return outcome.finally(this.#group.time.beginWork());
+    return outcome.finally(this.#group.world.time.beginWork());
   }
 
   /** Passes on the snapshot chunks that the machine produces. */
@@ -327,7 +312,8 @@ export class WatchedMachine
    * Delays a result. A rejection is not delayed, so that it is never unhandled.
    */
   #later<T>(outcome: T | Promise<T>): T | Promise<T> {
-    const { group, options, time, world } = this.#group;
+    const { group, world } = this.#group;
+    const { options, time } = world;
     const delayMs = world.isCalm
       ? 0
       : this.#random.below(options.host.applyMs + 1);
@@ -436,14 +422,14 @@ export class WatchedMachine
   }
 
   #entryDone(entry: Entry, effect: EntryEffect): void {
-    const { clients, machines, oracle, sessions } = this.#group;
+    const { machines, oracle, sessions, writes } = this.#group;
     const member = this.#member;
     const isFirst = machines.entryDone(this.#reporter, entry, effect);
     // A witness does not know the content of the entries.
     if (oracle.committed.isWitness(member.id)) return;
     const restoredThrough = this.#restoredThrough;
     sessions?.applied({ member, restoredThrough }, entry, effect);
-    if (isFirst) clients.writes.applied(entry.index);
+    if (isFirst) writes.applied(entry.index);
   }
 
   #compareSessions(runner: AnyRunner): void {
@@ -456,7 +442,7 @@ export class WatchedMachine
   }
 
   #restored(index: LogIndex): void {
-    const { marks, sessions } = this.#group;
+    const { sessions, world: { marks } } = this.#group;
     this.#restoredThrough = index;
     marks.hit("snapshotInstalled");
     const { votersOutgoing = [] } = this.#member.core?.conf ?? {};
@@ -470,7 +456,7 @@ export class WatchedMachine
     try {
       check();
     } catch (error) {
-      this.#group.time.fail(error);
+      this.#group.world.time.fail(error);
     }
   }
 

@@ -4,45 +4,32 @@
  *
  * @module
  */
+import { isRaftError } from "../../../contracts/errors.ts";
 import type { CoreConfig } from "../../../core/config.ts";
 import type { Message } from "../../../core/message.ts";
 import { RawNode, type RawNodeOptions } from "../../../core/raw_node.ts";
-import type { Ready, RestoredState } from "../../../core/ready.ts";
+import type { Ready } from "../../../core/ready.ts";
 import type { GroupId, LogIndex, MemberId } from "../../../core/types.ts";
-import { isRaftError } from "../../../contracts/errors.ts";
-import type { RaftGroup } from "../../../host/raft_group.ts";
-import { expectSettled } from "../workloads/connections.ts";
-import { GroupDisk } from "./disk.ts";
-import type { SimGroup } from "./group.ts";
-import type { SimHost } from "./host.ts";
-import { checkCounted, DiskLoss, type LossKind } from "../faults/lost_disks.ts";
-import type { TrackedQuery, WatchedMachine } from "./machine.ts";
-import { ReadChecks } from "../checks/member_checks.ts";
-import { checkHeard } from "../checks/message_checks.ts";
-import type { MemberView } from "../checks/oracle.ts";
-import type { CheckName } from "../base/violation.ts";
 import type { MachineDisk } from "../base/workload.ts";
+import { type Callee, expectSettled } from "../checks/call_deadlines.ts";
+import {
+  type CheckedMember,
+  type GroupHandle,
+  ReadChecks,
+} from "../checks/member_checks.ts";
+import { DiskLoss, type LossKind } from "../checks/member_view.ts";
+import { checkCounted, checkHeard } from "../checks/message_checks.ts";
+import type { SimClock } from "../platform/process.ts";
+import type { GroupContext } from "./context.ts";
+import { GroupDisk, type SimDisk } from "./disk.ts";
+import type { WatchedMachine } from "./machine.ts";
 
-/** The public API of a group, as clients use it. */
-export type GroupHandle = RaftGroup<unknown, unknown, TrackedQuery, unknown>;
-
-/**
- * Hooks for tests. A test can observe the parts of a member, or break something
- * on purpose and check that the simulator detects it.
- */
-export interface SimHooks {
-  /** Creates the core of a member; default: `new RawNode(options)`. */
-  createCore?(options: RawNodeOptions): RawNode;
-  /** Changes the stored state before the member starts with it. */
-  onRestore?(node: MemberId, restored: RestoredState): RestoredState;
-  /** Changes a Ready before the host processes it. */
-  onReady?(node: MemberId, ready: Ready, core: RawNode): Ready;
-  /** Changes a message of a Ready. */
-  onSend?(message: Message, core: RawNode): Message;
-  /**
-   * Checks to disable, to find out whether other checks detect the same bug.
-   */
-  readonly mute?: readonly CheckName[];
+/** The host of a member. Only the layers above start and stop hosts. */
+export interface MemberHost extends Callee {
+  readonly clock: SimClock;
+  readonly disk: SimDisk;
+  readonly life: number;
+  readonly isRunning: boolean;
 }
 
 /** Methods that change a core. */
@@ -71,11 +58,10 @@ const TICK_GAP_MS = 300;
 const SAMPLE_TICKS = 20;
 
 /** One member of one group. The object is kept when its process restarts. */
-export class SimMember implements MemberView {
+export class SimMember implements CheckedMember {
   readonly id: MemberId;
   readonly group: GroupId;
-  readonly team: SimGroup;
-  readonly host: SimHost;
+  readonly host: MemberHost;
   readonly disk: GroupDisk;
   readonly loss: DiskLoss;
   /** Data that the state machine stores on its own disk, if it has one. */
@@ -99,20 +85,21 @@ export class SimMember implements MemberView {
   newReadCount = 0;
   /** When the core last received a message from each member. */
   readonly #heardAt = new Map<MemberId, number>();
+  readonly #team: GroupContext;
   readonly #reads: ReadChecks;
   /** Tells the host to process the next Ready of the core. */
   #wake: () => void = () => {};
   #ticks = 0;
   #tickedAt = 0;
 
-  constructor(host: SimHost, team: SimGroup) {
+  constructor(host: MemberHost, team: GroupContext) {
     this.id = host.id;
     this.group = team.group;
     this.host = host;
-    this.team = team;
+    this.#team = team;
     this.disk = new GroupDisk(team.oracle);
     this.#reads = new ReadChecks(team.oracle);
-    this.loss = new DiskLoss(this, team.marks);
+    this.loss = new DiskLoss(this, team.world.marks);
     host.disk.show(team.group, this.disk);
   }
 
@@ -145,7 +132,7 @@ export class SimMember implements MemberView {
   }
 
   takeSnapshot(): void {
-    const { options, time } = this.team;
+    const { options, time } = this.#team.world;
     const { timeoutMs } = options.clients;
     const settled = this.handle?.snapshot();
     if (settled === undefined) return;
@@ -164,14 +151,15 @@ export class SimMember implements MemberView {
 
   /** Called when the disk was replaced while the process was down (H80). */
   lostDisk(kind: LossKind): void {
-    this.loss.happen(kind, this.team.oracle.committed.lastIndex);
+    this.loss.happen(kind, this.#team.oracle.committed.lastIndex);
     this.machineDisk = new Map();
     this.isDestroyed = false;
-    this.team.oracle.voteRegister.forget(this.id);
+    this.#team.oracle.voteRegister.forget(this.id);
   }
 
   newNode(options: RawNodeOptions, wake: () => void): RawNode {
-    const { checks, hooks, marks, oracle } = this.team;
+    const { checks, oracle } = this.#team;
+    const { hooks, marks } = this.#team.world;
     const { id } = options;
     const restored = hooks.onRestore?.(id, options.restored) ??
       options.restored;
@@ -200,11 +188,12 @@ export class SimMember implements MemberView {
 
   /** Lets the checkers observe all calls to a core. */
   #watch(node: RawNode): void {
-    const { checks, marks, members, oracle } = this.team;
+    const { checks, members, oracle } = this.#team;
+    const { marks } = this.#team.world;
     for (const name of STEPS) {
       around(node, name, (run, ..._parameters) => {
         const result = run();
-        this.team.confUsed(node);
+        this.#team.confUsed(node);
         this.#check(() => checks.stepped(this, node));
         return result;
       });
@@ -255,7 +244,7 @@ export class SimMember implements MemberView {
 
   /** Records the coverage marks for the host's calls to the core. */
   #markCalls(node: RawNode): void {
-    const { marks } = this.team;
+    const { marks } = this.#team.world;
     around(node, "readIndex", (readIndex, context) => {
       this.#reads.asks(context);
       if (this.newReadCount === 0) marks.hit("readRetried");
@@ -283,7 +272,8 @@ export class SimMember implements MemberView {
   }
 
   #ticked(node: RawNode, before: LogIndex): void {
-    const { checks, marks, time: { now } } = this.team;
+    const { checks } = this.#team;
+    const { marks, time: { now } } = this.#team.world;
     if (now - this.#tickedAt > TICK_GAP_MS) marks.hit("ticksLeftOut");
     this.#tickedAt = now;
     if (this.#ticks++ % SAMPLE_TICKS === 0 && node.role === "leader") {
@@ -295,7 +285,8 @@ export class SimMember implements MemberView {
 
   #readyTaken(node: RawNode, taken: Ready): Ready {
     const ready = this.#hooked(node, taken);
-    const { checks, marks, oracle } = this.team;
+    const { checks, oracle } = this.#team;
+    const { marks } = this.#team.world;
     if (ready.bootstrapConf !== undefined) marks.hit("foundingLearned");
     for (const { purpose } of ready.loads) {
       marks.hit(purpose === "apply" ? "loadForApply" : "loadForFollower");
@@ -307,7 +298,7 @@ export class SimMember implements MemberView {
     this.#check(() => {
       for (const message of ready.messages) {
         if (message.type === "installSnapshot") {
-          this.team.sendsSnapshot(this, message);
+          this.#team.sendsSnapshot(this, message);
         }
       }
       checks.readyTaken(this, node, ready);
@@ -320,7 +311,7 @@ export class SimMember implements MemberView {
   }
 
   #hooked(node: RawNode, ready: Ready): Ready {
-    const { onReady, onSend } = this.team.hooks;
+    const { onReady, onSend } = this.#team.world.hooks;
     const taken = onReady?.(this.id, ready, node) ?? ready;
     if (onSend === undefined) return taken;
     const change = (message: Message) => onSend(message, node);
@@ -337,7 +328,7 @@ export class SimMember implements MemberView {
     try {
       look();
     } catch (error) {
-      this.team.time.fail(error);
+      this.#team.world.time.fail(error);
       throw error;
     }
   }

@@ -7,16 +7,15 @@
  *
  * @module
  */
-import { joinBytes } from "../../../util/bytes.ts";
-import type { ConfState, LogIndex, MemberId } from "../../../core/types.ts";
 import type { StopReason } from "../../../contracts/status.ts";
-import type { SimGroup } from "./group.ts";
-import type { SimMember } from "./member.ts";
-import { STATE_KINDS } from "../options/options.ts";
+import type { ConfState, LogIndex, MemberId } from "../../../core/types.ts";
 import type { SimRandom } from "../base/prng.ts";
-import { mix32 } from "../base/trace_hash.ts";
 import { Violation } from "../base/violation.ts";
 import type { MachineDisk } from "../base/workload.ts";
+import { STATE_KINDS } from "../options/options.ts";
+import { Flaw } from "./flaw.ts";
+import type { Cluster } from "./host.ts";
+import type { SimMember } from "./member.ts";
 
 /** Largest number of faults in a group. Each can cost several restarts. */
 const MAX_FAULTS = 3;
@@ -25,52 +24,16 @@ const RESTART_MS = 300;
 /** Longest time for which the fault `wrongCopy` keeps a member away. */
 const AWAY_MS = 6_000;
 
-/** The flaw of one machine. */
-export class Flaw {
-  /** 0 if the state is right. */
-  value = 0;
-  /** Whether this process has ever computed a wrong checksum. */
-  hasShown = false;
-  readonly #states: WrongStates;
-  readonly #member: MemberId;
-
-  constructor(states: WrongStates, member: MemberId) {
-    this.#states = states;
-    this.#member = member;
-  }
-
-  checksum(right: number): number {
-    if (!this.#states.shows(this.value, this.#member)) return right;
-    this.hasShown = true;
-    return mix32(right, this.value) >>> 0;
-  }
-
-  /** Captures the flaw, and puts it before the chunks of a snapshot. */
-  capture(): (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array> {
-    const head = Uint8Array.of(this.value);
-    return async function* (chunks) {
-      let isFirst = true;
-      for await (const chunk of chunks) {
-        yield isFirst ? joinBytes([head, chunk]) : chunk;
-        isFirst = false;
-      }
-    };
-  }
-
-  /** Takes the flaw from a snapshot, and yields the machine's own bytes. */
-  async *restore(chunks: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
-    let value: number | undefined;
-    for await (const chunk of chunks) {
-      yield value === undefined ? chunk.subarray(1) : chunk;
-      value ??= chunk[0];
-    }
-    this.value = value ?? 0;
-  }
+/** The group whose members get wrong states. */
+export interface FlawedGroup {
+  readonly world: Cluster;
+  readonly members: readonly SimMember[];
+  leader(): SimMember | undefined;
 }
 
 /** The wrong states of one group. */
 export class WrongStates {
-  readonly #group: SimGroup;
+  readonly #group: FlawedGroup;
   readonly #random: SimRandom;
   /** The flaw of each member's latest machine. */
   readonly #flaws = new Map<MemberId, Flaw>();
@@ -89,7 +52,7 @@ export class WrongStates {
   /** The flaws up to this one have no effect any more. */
   #corrected = 0;
 
-  constructor(group: SimGroup, random: SimRandom) {
+  constructor(group: FlawedGroup, random: SimRandom) {
     this.#group = group;
     this.#random = random;
   }
@@ -101,11 +64,11 @@ export class WrongStates {
 
   /** Returns the flaw of a new machine; `undefined` in runs without flaws. */
   flawOf({ id, machineDisk }: SimMember, isDurable: boolean): Flaw | undefined {
-    const { kinds } = this.#group.options.faults;
+    const { kinds } = this.#group.world.options.faults;
     if (!STATE_KINDS.some((kind) => kinds.includes(kind))) return undefined;
     const isOnDisk = this.#disks.get(id) === machineDisk;
     const flaw = (isOnDisk ? this.#flaws.get(id) : undefined) ??
-      new Flaw(this, id);
+      new Flaw((value) => this.#shows(value, id));
     flaw.hasShown = false;
     if (isDurable) this.#disks.set(id, machineDisk);
     this.#flaws.set(id, flaw);
@@ -113,7 +76,7 @@ export class WrongStates {
   }
 
   /** Returns true if a flaw changes the checksum that a member computes now. */
-  shows(flaw: number, member: MemberId): boolean {
+  #shows(flaw: number, member: MemberId): boolean {
     if (flaw <= this.#corrected) return false;
     this.#holders.get(flaw)?.add(member);
     return true;
@@ -135,7 +98,7 @@ export class WrongStates {
       flaw.value = ++this.#lastFlaw;
       this.#holders.set(flaw.value, new Set());
     }
-    this.#group.marks.hit("stateSpoiled");
+    this.#group.world.marks.hit("stateSpoiled");
     return true;
   }
 
@@ -144,15 +107,15 @@ export class WrongStates {
    * takes a snapshot, from which the follower may have to catch up.
    */
   spoilCopy(): void {
-    const { members, time, world } = this.#group;
+    const { members, world } = this.#group;
     const leader = this.#group.leader();
     const others = members.filter((one) => one !== leader && one.isRunning);
     if (leader === undefined || others.length === 0) return;
     if (!this.spoil([leader])) return;
-    const { host } = this.#random.pick(others);
+    const host = world.hostOf(this.#random.pick(others).id);
     world.crash(host);
     const awayMs = this.#random.between(AWAY_MS / 2, AWAY_MS);
-    time.later(awayMs, { type: "fault", about: "snapshot" }, () => {
+    world.time.later(awayMs, { type: "fault", about: "snapshot" }, () => {
       if (leader.isRunning) leader.takeSnapshot();
     });
     this.#later(awayMs + RESTART_MS, () => host.start());
@@ -171,8 +134,10 @@ export class WrongStates {
    * Called when a member has stopped with `diverged`. The power fails at once,
    * and a supervisor restarts the process.
    */
-  stopped({ host, id }: SimMember, { index = 0, message }: StopReason): void {
-    const { marks, time, world } = this.#group;
+  stopped({ id }: SimMember, { index = 0, message }: StopReason): void {
+    const { world } = this.#group;
+    const { marks, time } = world;
+    const host = world.hostOf(id);
     const isOutvoted = message.includes("empty disk");
     marks.hit(isOutvoted ? "stateOutvoted" : "statesTied");
     if (message.includes("copied from")) marks.hit("copyNotCounted");
@@ -190,18 +155,22 @@ export class WrongStates {
   started({ id }: SimMember, recheck: LogIndex | undefined): void {
     const verdict = this.#verdicts.get(id);
     if (verdict === undefined) return;
-    if (verdict === recheck) return this.#group.marks.hit("stateRechecked");
+    if (verdict === recheck) {
+      return this.#group.world.marks.hit("stateRechecked");
+    }
     const text =
       `Member ${id} has started, although it stopped with a wrong state at index ${verdict}`;
-    this.#group.time.fail(new Violation("stateVerdict", text));
+    this.#group.world.time.fail(new Violation("stateVerdict", text));
   }
 
   /**
    * Called when a host has refused to start a member because of its state. An
    * operator restarts it with `recheck`, not always with a corrected machine.
    */
-  refused({ host, id }: SimMember, index: LogIndex): void {
-    const { marks, options, world } = this.#group;
+  refused({ id }: SimMember, index: LogIndex): void {
+    const { world } = this.#group;
+    const { marks, options } = world;
+    const host = world.hostOf(id);
     marks.hit("divergedRefused");
     this.#verdicts.set(id, index);
     const mostMs = world.isCalm ? RESTART_MS : options.faults.lastMs;
@@ -216,7 +185,9 @@ export class WrongStates {
   }
 
   #isUp(id: MemberId): boolean {
-    return this.#group.memberOf(id)?.handle !== undefined;
+    return this.#group.members.some((member) =>
+      member.id === id && member.handle !== undefined
+    );
   }
 
   /**
@@ -233,7 +204,7 @@ export class WrongStates {
 
   /** Runs an action after a delay, even if the faults have ended by then. */
   #later(delayMs: number, action: () => void): void {
-    this.#group.time.later(
+    this.#group.world.time.later(
       delayMs,
       { type: "fault", about: "restart" },
       action,

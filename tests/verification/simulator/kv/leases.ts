@@ -3,9 +3,9 @@
  *
  * @module
  */
-import type { KvCommand, KvResult } from "../../../../src/machines/kv/mod.ts";
 import type { MemberId, Term } from "../../../../src/core/types.ts";
-import type { TraceLine } from "../../../../src/testing/sim/simulation.ts";
+import type { KvCommand, KvResult } from "../../../../src/machines/kv/mod.ts";
+import type { TraceLine } from "../../../../src/testing/sim/world/world.ts";
 
 /** A lease may end this much later than its time, in milliseconds. */
 const MAX_LATE_MS = 2_000;

@@ -4,7 +4,12 @@
  *
  * @module
  */
+import type {
+  CommittedCommand,
+  DueCommands,
+} from "../../../../src/contracts/state_machine.ts";
 import { RawNode, type RawNodeOptions } from "../../../../src/core/raw_node.ts";
+import type { MemberId } from "../../../../src/core/types.ts";
 import {
   type KvAnswer,
   type KvCommand,
@@ -12,14 +17,6 @@ import {
   type KvQuery,
   type KvResult,
 } from "../../../../src/machines/kv/mod.ts";
-import type {
-  CommittedCommand,
-  DueCommands,
-} from "../../../../src/contracts/state_machine.ts";
-import { drawOptions } from "../../../../src/testing/sim/options/draw_options.ts";
-import type { MachineOwner } from "../../../../src/testing/sim/base/workload.ts";
-import type { MemberId } from "../../../../src/core/types.ts";
-import { overridden } from "../../../../src/testing/sim/options/overrides.ts";
 import {
   type SimOverrides,
   SimRandom,
@@ -27,7 +24,10 @@ import {
   simulate,
   type SimulateOptions,
 } from "../../../../src/testing/mod.ts";
-import type { TraceLine } from "../../../../src/testing/sim/simulation.ts";
+import type { MachineOwner } from "../../../../src/testing/sim/base/workload.ts";
+import { drawOptions } from "../../../../src/testing/sim/options/draw_options.ts";
+import { overridden } from "../../../../src/testing/sim/options/overrides.ts";
+import type { TraceLine } from "../../../../src/testing/sim/world/world.ts";
 import { type AppliedCommand, type Decision, LeaseChecks } from "./leases.ts";
 import { checkTokens, type KvHistory } from "./locks.ts";
 import { drawOperation } from "./operations.ts";
