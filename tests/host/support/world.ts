@@ -4,6 +4,7 @@
  *
  * @module
  */
+import process from "node:process";
 import type {
   Committed,
   GroupOptions,
@@ -427,5 +428,7 @@ export function collectEvents(group: TestGroup): {
 
 /** Runs all pending microtasks. */
 export async function microtasks(): Promise<void> {
-  for (let count = 0; count < 40; count++) await Promise.resolve();
+  // If a microtask calls nextTick, the callback runs once no microtask is left.
+  await Promise.resolve();
+  await new Promise((resolve) => process.nextTick(resolve));
 }
