@@ -10,7 +10,7 @@ import { scaled } from "../support/effort.ts";
 const FRAMES = scaled(20_000);
 const MAX_GROWTH_BYTES = 256 << 20;
 
-it("decodeFrame() returns messages or a typed error for 20 000 damaged frames, with limited memory", () => {
+it("decodeFrame() returns messages or a typed error for damaged frames, with limited memory", () => {
   const draw = drawFrom(20_240_601);
   const before = usedBytes();
   const counts = { taken: 0, malformedFrame: 0, frameTooLarge: 0 };
@@ -30,7 +30,7 @@ it("decodeFrame() returns messages or a typed error for 20 000 damaged frames, w
   const growth = usedBytes() - before;
   assert(growth < MAX_GROWTH_BYTES, `the memory grew by ${growth} bytes`);
   // Check that enough damaged frames led to each of the three outcomes.
-  assert(counts.taken > 200, JSON.stringify(counts));
+  assert(counts.taken > FRAMES / 100, JSON.stringify(counts));
   assert(counts.malformedFrame > FRAMES / 2, JSON.stringify(counts));
-  assert(counts.frameTooLarge > 200, JSON.stringify(counts));
+  assert(counts.frameTooLarge > FRAMES / 100, JSON.stringify(counts));
 });

@@ -464,7 +464,7 @@ describe("WorkerHost with one member", () => {
         ...options,
         id: 1,
         machine,
-        tuning: { priority: 1 },
+        tuning: { ...options.tuning, priority: 1 },
       });
       const groups = await Promise.all(plain.map((one, at) => {
         const machine = machines.journal();

@@ -85,7 +85,8 @@ it("examples/kv/deploy/recovery.yaml has valid commands", () => {
 });
 
 it("the build of the image reads no private keys, data or build results", () => {
-  const ignored = readFileSync(".gitignore", "utf8").trim().split("\n");
+  const ignored = readFileSync(".gitignore", "utf8").split("\n")
+    .filter((line) => line !== "" && !line.startsWith("#"));
   assert(ignored.includes("secrets/"));
   const excluded = readFileSync(".dockerignore", "utf8").split("\n");
   for (const folder of ignored) {

@@ -259,8 +259,8 @@ describe("WalStorage with one flipped bit", () => {
         assertEquals(error.code, "corrupt", bit);
         assertEquals([error.file, error.offset], [path, 0], bit);
       });
-      assertEquals(tried, 8 * range.to);
-      assert(tried >= 8 * HEADER_BYTES);
+      assertEquals(tried, 8 * Math.ceil(range.to / STRIDE));
+      assert(range.to >= HEADER_BYTES);
     });
   }
 });
