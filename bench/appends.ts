@@ -13,7 +13,6 @@ import { type Cell, formatRatio, rate, spread, type Table } from "./stats.ts";
 
 interface Workload {
   readonly what: string;
-  readonly writers: number;
   /** Number of entries in an append. */
   readonly entries: number;
   /** Size of an entry in bytes. */
@@ -21,9 +20,9 @@ interface Workload {
 }
 
 const WORKLOADS: readonly Workload[] = [
-  { what: "4 KiB", writers: 1, entries: 1, bytes: 4_096 },
-  { what: "4 KiB", writers: 64, entries: 1, bytes: 4_096 },
-  { what: "1 MiB of 1 KiB entries", writers: 1, entries: 1_024, bytes: 1_024 },
+  { what: "4 KiB", entries: 1, bytes: 4_096 },
+  { what: "64 entries of 4 KiB", entries: 64, bytes: 4_096 },
+  { what: "1 MiB of 1 KiB entries", entries: 1_024, bytes: 1_024 },
 ];
 const ROUNDS = 5;
 const GROUP = 1;
@@ -42,25 +41,25 @@ export async function measureAppends(
   const slice = seconds / ROUNDS / 3;
   const rows: Cell[][] = [];
   for (const workload of WORKLOADS) {
-    const { bytes, entries, what, writers } = workload;
+    const { bytes, entries, what } = workload;
     const raw = () => flushed(reused, entries * bytes);
     const sequential = () => flushed(newBlocks, entries * bytes);
     const append = () => log.append(entries, bytes);
-    await rate(append, writers, slice);
+    await rate(append, 1, slice);
     const ours: number[] = [];
     const bare: number[] = [];
     const fresh: number[] = [];
     for (let round = 0; round < ROUNDS; round++) {
       bare.push(await rate(raw, 1, slice));
       fresh.push(await rate(sequential, 1, slice));
-      ours.push(await rate(append, writers, slice));
+      ours.push(await rate(append, 1, slice));
     }
     const appends = spread(ours);
     const mib = appends.median * entries * bytes / (1 << 20);
     const ratios = [bare, fresh].map((rates) =>
       formatRatio(appends.median, spread(rates).median)
     );
-    rows.push([what, writers, appends, mib, ...ratios]);
+    rows.push([what, appends, mib, ...ratios]);
   }
   reused.close();
   newBlocks.close();
@@ -69,7 +68,6 @@ export async function measureAppends(
     title: "Durable appends to the write-ahead log",
     head: [
       "append",
-      "writers",
       "per s",
       "MiB/s",
       "of rewriting",

@@ -16,9 +16,32 @@
  *
  * @module
  */
+import * as z from "zod";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../src/codec/options.ts";
+import { noop } from "../src/util/tasks.ts";
+import { randomId } from "./common/options.ts";
+import { LogSuffix } from "./common/log_suffix.ts";
+import { IoQueue } from "./common/io_queue.ts";
+import {
+  afterCompaction,
+  afterSnapshot,
+  checkBatch,
+  describeGroup,
+  type GroupContents,
+  missingGroup,
+  newestSnapshot,
+  type StoredSnapshot,
+  withoutWaiting,
+} from "./common/group_contents.ts";
+import { writerEnded } from "./common/errors.ts";
 import { messageOf, RaftError } from "../src/contracts/errors.ts";
-import { toHex } from "../src/util/bytes.ts";
-import { checkGroupWrite } from "./common/log_bounds.ts";
+import { copyBytes, joinBytes } from "../src/util/bytes.ts";
+import { checkRange, storedEntryBytes } from "./common/log_bounds.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -37,13 +60,6 @@ import type {
   LogIndex,
   SnapshotMeta,
 } from "../src/core/types.ts";
-import { checkOptions, type OptionTable } from "../src/util/option_checks.ts";
-import { copyWrite, Image } from "./memory/image.ts";
-import {
-  SnapshotCollector,
-  type SuspendedSnapshot,
-  toReader,
-} from "./memory/snapshots.ts";
 
 /** Options of {@linkcode MemoryStorage}. */
 export interface MemoryStorageOptions {
@@ -77,15 +93,32 @@ export interface CrashOptions {
   readonly keepUnflushed?: number | undefined;
 }
 
-const OPTIONS: OptionTable<MemoryStorageOptions> = {
-  onFlush: null,
-  capacityBytes: null,
-  tailBytes: null,
-};
+/** A number that is not negative. Unlike `z.number`, it accepts `Infinity`. */
+const AMOUNT = z.custom<number>(
+  (value) => typeof value === "number" && value >= 0,
+  {
+    error: "a number of at least 0",
+  },
+);
 
-const CRASH_OPTIONS: OptionTable<CrashOptions> = { keepUnflushed: null };
+const OPTIONS = z.strictObject(
+  {
+    onFlush: callback<MemoryStorageOptions["onFlush"]>().optional(),
+    capacityBytes: AMOUNT.default(
+      Infinity,
+    ),
+    tailBytes: wholeNumber(0).default(4 << 20),
+  } satisfies OptionShape<MemoryStorageOptions>,
+);
 
-const DEFAULT_TAIL_BYTES = 4 << 20;
+const CRASH_OPTIONS = z.strictObject(
+  {
+    keepUnflushed: AMOUNT.default(0),
+  } satisfies OptionShape<CrashOptions>,
+);
+
+/** Size of the chunks that a snapshot reader yields. */
+const CHUNK_BYTES = 64 << 10;
 
 /**
  * The data that survives a crash. `attach` and `crash` return storages that
@@ -101,31 +134,46 @@ interface Disk {
   readonly suspended: Map<GroupId, SuspendedSnapshot>;
 }
 
-/** A write that the next flush applies to the durable image. */
-interface Operation {
-  readonly apply: (image: Image) => void;
-  /** True if the disk has no room for the write. */
-  readonly isTooMuch: boolean;
+/** The data of a snapshot. */
+interface SnapshotBytes {
+  readonly bytes: Uint8Array;
+  /** Identifies the snapshot. No other snapshot has the same token. */
+  readonly token: string;
 }
 
-interface Waiter {
-  readonly resolve: () => void;
-  readonly reject: (error: RaftError) => void;
+/** The stored part of an unfinished snapshot. */
+interface SuspendedSnapshot {
+  readonly token: string;
+  readonly meta: SnapshotMeta;
+  readonly chunks: readonly Uint8Array[];
+}
+
+/** A checked change of one group. Nothing in it is ever modified. */
+interface GroupChange {
+  readonly group: GroupId;
+  /** The new contents, or `undefined` if the group is destroyed. */
+  readonly contents: GroupContents<SnapshotBytes> | undefined;
+  /** The entries that were written with this change. */
+  readonly entries?: readonly Entry[];
+}
+
+/** The changes of one call, which a flush applies to the durable image. */
+interface UnflushedCall {
+  readonly changes: readonly GroupChange[];
+  /** True if the disk has no room for the changes. */
+  readonly isTooMuch: boolean;
 }
 
 /** A storage in memory that behaves like one on a disk. */
 export class MemoryStorage implements Storage {
-  readonly #options: MemoryStorageOptions;
+  readonly #options: z.output<typeof OPTIONS>;
   #disk: Disk;
   /** Everything written, flushed or not. */
   #live = new Image();
-  /** Unflushed writes, in order. */
-  #operations: Operation[] = [];
-  /** Callers that wait for the next flush. */
-  #waiters: Waiter[] = [];
-  #flushing: { readonly waiters: Waiter[] } | undefined;
-  /** Settles when the running flushes have ended. */
-  #loop: Promise<void> | undefined;
+  /** Oldest first. */
+  #unflushed: UnflushedCall[] = [];
+  /** Replaced by each `open`. */
+  #queue = this.#newQueue();
   #flushCount = 0;
   /** Snapshots that are being written. */
   readonly #collecting = new Map<GroupId, SnapshotCollector>();
@@ -137,12 +185,11 @@ export class MemoryStorage implements Storage {
 
   /** Creates an empty storage without opening it. */
   constructor(options: MemoryStorageOptions = {}) {
-    checkOptions("Cannot make a storage", options, OPTIONS);
-    this.#options = options;
+    this.#options = parseOptions("Cannot make a storage", OPTIONS, options);
     this.#disk = {
       durable: new Image(),
       deployment: undefined,
-      incarnation: mintName(),
+      incarnation: randomId(),
       owner: undefined,
       suspended: new Map(),
     };
@@ -181,9 +228,13 @@ export class MemoryStorage implements Storage {
    * remaining data. The caller must open it.
    */
   crash(options: CrashOptions = {}): MemoryStorage {
-    checkOptions("Cannot crash", options, CRASH_OPTIONS);
-    const kept = this.#operations.slice(0, options.keepUnflushed ?? 0);
-    for (const { apply } of kept) apply(this.#disk.durable);
+    const { keepUnflushed } = parseOptions(
+      "Cannot crash",
+      CRASH_OPTIONS,
+      options,
+    );
+    const kept = this.#unflushed.slice(0, keepUnflushed);
+    for (const { changes } of kept) this.#disk.durable.apply(changes);
     this.#stop(new RaftError("stopped", "Cannot use the storage: it crashed"));
     if (this.#disk.owner === this) this.#disk.owner = undefined;
     return this.attach();
@@ -206,8 +257,7 @@ export class MemoryStorage implements Storage {
       );
     }
     const { deployment } = identity;
-    const tailBytes = this.#options.tailBytes ?? DEFAULT_TAIL_BYTES;
-    const groups = disk.durable.describe(tailBytes);
+    const groups = disk.durable.describe(this.#options.tailBytes);
     if (groups.length > 0 && disk.deployment !== deployment) {
       throw new RaftError(
         "identityMismatch",
@@ -218,13 +268,13 @@ export class MemoryStorage implements Storage {
     disk.owner = this;
     for (const { group } of groups) disk.durable.dropUninstalled(group);
     this.#live = disk.durable.copy();
+    this.#queue = this.#newQueue();
     this.#refusal = undefined;
     return { incarnation: disk.incarnation, groups, repairs: [] };
   }
 
   /**
-   * Writes a batch; see {@linkcode Storage.write}. With `sync: false` the
-   * promise resolves when all earlier synced batches are durable.
+   * Writes a batch; see {@linkcode Storage.write}.
    *
    * @throws {RangeError} If the batch contradicts what is stored, installs a
    * snapshot without data, or replaces entries that the group's snapshot
@@ -236,11 +286,11 @@ export class MemoryStorage implements Storage {
     options?: WriteOptions,
   ): Promise<void> {
     this.#requireOpen();
-    this.#check(batch);
-    const copies = batch.map(copyWrite);
-    return this.#submit((image) => {
-      for (const write of copies) image.write(write);
-    }, options);
+    const checked = checkBatch(batch, (group) => this.#live.contentsOf(group));
+    const changes = checked.map(({ contents, write: { entries, group } }) => (
+      { group, contents, entries: entries.map(copyEntry) }
+    ));
+    return this.#submit(changes, options);
   }
 
   /** See {@linkcode Storage.read}. */
@@ -256,7 +306,8 @@ export class MemoryStorage implements Storage {
     this.#requireOpen();
     // The next `open` deletes the snapshot from the durable image.
     this.#live.dropUninstalled(group);
-    return this.#live.describeGroup(group);
+    const contents = this.#live.contentsOf(group);
+    return contents && describeGroup(group, contents);
   }
 
   /**
@@ -267,13 +318,9 @@ export class MemoryStorage implements Storage {
   // deno-lint-ignore require-await -- a rejection, never a throw
   async compact(group: GroupId, through: LogIndex): Promise<void> {
     this.#requireOpen();
-    const { index } = this.#live.snapshotOf(group);
-    if (!(through <= index)) {
-      throw new RangeError(
-        `Cannot compact group ${group} through ${through}: its snapshot is at ${index}`,
-      );
-    }
-    return this.#submit((image) => image.compact(group, through));
+    const before = this.#live.require(group).contents;
+    const contents = afterCompaction(before, group, through);
+    return this.#submit([{ group, contents }]);
   }
 
   /** See {@linkcode Storage.snapshotWriter}. */
@@ -284,7 +331,7 @@ export class MemoryStorage implements Storage {
     { token }: SnapshotWriterOptions = {},
   ): Promise<SnapshotWriter> {
     this.#requireOpen();
-    this.#live.snapshotOf(group);
+    this.#live.require(group);
     if (this.#collecting.has(group)) {
       throw new RangeError(
         `Cannot write a snapshot of group ${group}: another one is being written`,
@@ -297,10 +344,14 @@ export class MemoryStorage implements Storage {
     const isSame = known !== undefined && known.token === token &&
       isSameMeta(known.meta, own);
     const collector = new SnapshotCollector({
-      add: (data) => {
+      add: (bytes) => {
         this.#requireOpen();
-        const added = { meta: own, data, token: mintName() };
-        return this.#submit((image) => image.addSnapshot(group, added));
+        const added = { meta: own, data: { bytes, token: randomId() } };
+        const before = this.#live.require(group).contents;
+        return this.#submit([{
+          group,
+          contents: afterSnapshot(before, added),
+        }]);
       },
       keep: (chunks) => {
         if (token === undefined) return;
@@ -316,7 +367,8 @@ export class MemoryStorage implements Storage {
   // deno-lint-ignore require-await -- a rejection, never a throw
   async snapshotReader(group: GroupId): Promise<SnapshotReader | undefined> {
     this.#requireOpen();
-    const stored = this.#live.newestSnapshot(group);
+    const contents = this.#live.contentsOf(group);
+    const stored = contents && newestSnapshot(contents);
     return stored && toReader(stored);
   }
 
@@ -331,20 +383,19 @@ export class MemoryStorage implements Storage {
     // Abort an unfinished snapshot. Otherwise its writer could add it to a new
     // group with the same id.
     this.#collecting.get(group)?.abort();
-    return this.#submit((image) => image.destroy(group));
+    return this.#submit([{ group, contents: undefined }]);
   }
 
   /** Flushes all writes and releases the data. Never rejects. */
   async close(): Promise<void> {
     if (this.#refusal === undefined) {
-      const last = this.#submit(() => {});
       this.#refusal = new RaftError(
         "stopped",
         "Cannot use the storage: it was closed",
       );
-      await last.catch(() => {});
+      await this.#submit([]).catch(noop);
     }
-    await this.#loop;
+    await this.#queue.idle();
     if (this.#disk.owner === this) this.#disk.owner = undefined;
   }
 
@@ -352,120 +403,295 @@ export class MemoryStorage implements Storage {
     if (this.#refusal !== undefined) throw this.#refusal;
   }
 
-  /** Checks a whole batch before any of it is applied. */
-  #check(batch: readonly GroupWrite[]): void {
-    const ahead = new Map<GroupId, ReturnType<typeof checkGroupWrite>>();
-    for (const write of batch) {
-      const { group, snapshot } = write;
-      const before = ahead.get(group) ?? this.#live.boundsOf(group);
-      ahead.set(group, checkGroupWrite(write, before));
-      if (snapshot === undefined) {
-        this.#checkContained(write);
-        continue;
-      }
-      const stored = this.#live.newestSnapshot(group)?.meta;
-      if (stored?.index !== snapshot.index || stored.term !== snapshot.term) {
-        throw new RangeError(
-          `Cannot write to group ${group}: no data is stored for its snapshot at index ${snapshot.index} of term ${snapshot.term}`,
-        );
-      }
-    }
-  }
-
-  /**
-   * Rejects entries that a snapshot contains: they are committed and must not
-   * be replaced (H64).
-   */
-  #checkContained({ group, entries }: GroupWrite): void {
-    const [first] = entries;
-    if (first === undefined || this.#live.boundsOf(group) === undefined) return;
-    const { index } = this.#live.snapshotOf(group);
-    if (first.index > index) return;
-    throw new RangeError(
-      `Cannot write to group ${group}: entry ${first.index} is already in the snapshot at index ${index}`,
-    );
-  }
-
-  /** Applies an operation immediately and flushes it later. */
+  /** Applies changes immediately and flushes them later. */
   #submit(
-    apply: (image: Image) => void,
+    changes: readonly GroupChange[],
     options: WriteOptions = {},
   ): Promise<void> {
-    apply(this.#live);
-    const capacity = this.#options.capacityBytes ?? Infinity;
-    this.#operations.push({
-      apply,
-      isTooMuch: this.#live.bytes > capacity,
-    });
-    const isAwaited = options.sync !== false || this.#waiters.length > 0;
-    const waiters = isAwaited ? this.#waiters : this.#flushing?.waiters;
-    if (waiters === undefined) return Promise.resolve();
-    const settled = new Promise<void>((resolve, reject) => {
-      waiters.push({ resolve, reject });
-    });
-    this.#loop ??= this.#run();
-    return settled;
+    this.#live.apply(changes);
+    const isTooMuch = this.#live.bytes > this.#options.capacityBytes;
+    this.#unflushed.push({ changes, isTooMuch });
+    if (options.sync === false) return Promise.resolve();
+    return this.#queue.run(this.#flush);
   }
 
-  /** Flushes while callers are waiting. Never rejects. */
-  async #run(): Promise<void> {
-    // Let the caller finish its synchronous code, so that all writes of that
-    // code share the first flush.
-    await Promise.resolve();
-    while (this.#waiters.length > 0) {
-      const operations = this.#operations;
-      this.#flushing = { waiters: this.#waiters };
-      this.#waiters = [];
-      const count = operations.length;
-      try {
-        await this.#options.onFlush?.(++this.#flushCount);
-        // Stop if the storage has crashed. The crash has replaced the
-        // operations and rejected the waiting callers.
-        if (operations !== this.#operations) break;
-        this.#flush(operations.splice(0, count));
-        for (const { resolve } of this.#flushing.waiters) resolve();
-      } catch (error) {
-        this.#fail(error);
-      }
-      this.#flushing = undefined;
-    }
-    this.#loop = undefined;
-  }
-
-  #flush(operations: readonly Operation[]): void {
-    for (const { apply, isTooMuch } of operations) {
+  readonly #flush = async (): Promise<void> => {
+    const unflushed = this.#unflushed;
+    const count = unflushed.length;
+    await this.#options.onFlush?.(++this.#flushCount);
+    // A crash has replaced the list and rejected the waiting callers.
+    if (unflushed !== this.#unflushed) return;
+    for (const { changes, isTooMuch } of unflushed.splice(0, count)) {
       if (isTooMuch) {
         throw new Error(
           `The disk is full: it has room for ${this.#options.capacityBytes} bytes`,
         );
       }
-      apply(this.#disk.durable);
+      this.#disk.durable.apply(changes);
     }
-  }
+  };
 
-  #fail(error: unknown): void {
-    this.#stop(
-      new RaftError(
-        "storageFailed",
-        `Cannot write to the storage: ${messageOf(error)}`,
-        { cause: error },
-      ),
-    );
+  #newQueue(): IoQueue {
+    return new IoQueue({
+      toFailure: (cause) =>
+        new RaftError(
+          "storageFailed",
+          `Cannot write to the storage: ${messageOf(cause)}`,
+          { cause },
+        ),
+      onFailure: (failure) => this.#stop(failure),
+    });
   }
 
   #stop(refusal: RaftError): void {
     this.#refusal = refusal;
-    const waiters = [...this.#flushing?.waiters ?? [], ...this.#waiters];
-    this.#waiters = [];
-    this.#operations = [];
-    for (const { reject } of waiters) reject(refusal);
+    this.#unflushed = [];
+    this.#queue.stop(refusal);
   }
+}
+
+/** One group of an image. */
+interface GroupImage {
+  contents: GroupContents<SnapshotBytes>;
+  /** All entries of the log. */
+  readonly entries: LogSuffix<Entry>;
+  /** The entries that cannot be read. */
+  readonly damaged: Set<Entry>;
+}
+
+/**
+ * The contents of a disk. A storage has two images, one of all changes and one
+ * of the durable changes.
+ */
+class Image {
+  readonly #groups = new Map<GroupId, GroupImage>();
+  #bytes = 0;
+
+  /** Total size of all entries and snapshots in bytes. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  contentsOf(group: GroupId): GroupContents<SnapshotBytes> | undefined {
+    return this.#groups.get(group)?.contents;
+  }
+
+  /** @throws {RangeError} If the group does not exist. */
+  require(group: GroupId): GroupImage {
+    const image = this.#groups.get(group);
+    if (image === undefined) throw missingGroup(group);
+    return image;
+  }
+
+  apply(changes: readonly GroupChange[]): void {
+    for (const { contents, entries = [], group } of changes) {
+      const known = this.#groups.get(group);
+      if (known !== undefined) this.#bytes -= snapshotBytes(known.contents);
+      if (contents === undefined) {
+        this.#bytes -= entriesBytes(known?.entries.values ?? []);
+        this.#groups.delete(group);
+        continue;
+      }
+      const image = known ??
+        {
+          contents,
+          entries: new LogSuffix<Entry>(),
+          damaged: new Set<Entry>(),
+        };
+      this.#groups.set(group, image);
+      image.contents = contents;
+      const gone = image.entries.update(contents.bounds, entries);
+      for (const entry of gone) image.damaged.delete(entry);
+      this.#bytes += snapshotBytes(contents) + entriesBytes(entries) -
+        entriesBytes(gone);
+    }
+  }
+
+  /** Deletes the snapshot of a group that is not installed yet, if any. */
+  dropUninstalled(group: GroupId): void {
+    const contents = this.contentsOf(group);
+    if (contents === undefined) return;
+    this.apply([{ group, contents: withoutWaiting(contents) }]);
+  }
+
+  /** Returns copies of the entries in a range; see `Storage.read`. */
+  read(range: ReadRange): Entry[] {
+    const { group, from, through, maxBytes } = range;
+    const image = this.require(group);
+    checkRange(range, image.contents.bounds);
+    const entries: Entry[] = [];
+    let bytes = 0;
+    for (let index = from; index <= through; index++) {
+      const entry = entryAt(image, index);
+      if (entry === undefined) break;
+      if (image.damaged.has(entry)) throw damage(group, index);
+      bytes += storedEntryBytes(entry);
+      if (entries.length > 0 && bytes > maxBytes) break;
+      entries.push(copyEntry(entry));
+    }
+    return entries;
+  }
+
+  /** Damages an entry, so that reading it fails. */
+  damage(group: GroupId, index: LogIndex): void {
+    const image = this.require(group);
+    const entry = entryAt(image, index);
+    if (entry !== undefined) image.damaged.add(entry);
+  }
+
+  /**
+   * Returns the data of all groups as `Storage.open` does.
+   *
+   * @throws {RaftError} `corrupt` if an entry is damaged.
+   */
+  describe(tailBytes: number): StoredGroup[] {
+    return [...this.#groups].sort(([a], [b]) => a - b).map(([group, image]) => {
+      for (const { index } of image.damaged) throw damage(group, index);
+      const tail = tailOf(image.entries.values, tailBytes);
+      return { ...describeGroup(group, image.contents), tail };
+    });
+  }
+
+  /** Returns an independent copy. */
+  copy(): Image {
+    const copy = new Image();
+    copy.#bytes = this.#bytes;
+    for (const [group, { contents, damaged, entries }] of this.#groups) {
+      copy.#groups.set(group, {
+        contents,
+        entries: entries.copy(),
+        damaged: new Set(damaged),
+      });
+    }
+    return copy;
+  }
+}
+
+function entryAt({ entries }: GroupImage, index: LogIndex): Entry | undefined {
+  return entries.values[index - entries.firstIndex];
+}
+
+function entriesBytes(entries: readonly Entry[]): number {
+  return entries.reduce((sum, entry) => sum + storedEntryBytes(entry), 0);
+}
+
+function snapshotBytes(
+  { data, waiting }: GroupContents<SnapshotBytes>,
+): number {
+  return (data?.bytes.length ?? 0) + (waiting?.data.bytes.length ?? 0);
+}
+
+function copyEntry(entry: Entry): Entry {
+  return entry.type === "command"
+    ? { ...entry, data: copyBytes(entry.data) }
+    : structuredClone(entry);
+}
+
+function tailOf(entries: readonly Entry[], maxBytes: number): Entry[] {
+  let at = entries.length;
+  let bytes = 0;
+  while (at > 0) {
+    const entry = entries[at - 1];
+    if (entry === undefined) break;
+    bytes += storedEntryBytes(entry);
+    if (bytes > maxBytes) break;
+    at--;
+  }
+  return entries.slice(at).map(copyEntry);
+}
+
+function damage(group: GroupId, index: LogIndex): RaftError {
+  return new RaftError(
+    "corrupt",
+    `Cannot read entry ${index} of group ${group}: it is damaged`,
+    { file: `memory:group-${group}`, offset: index },
+  );
+}
+
+/** The destination of a writer. */
+interface CollectorTarget {
+  /** Makes the data durable and visible. */
+  readonly add: (data: Uint8Array) => Promise<void>;
+  /** Keeps the chunks if the snapshot can be resumed. */
+  readonly keep: (chunks: readonly Uint8Array[]) => void;
+  /** Called when the writer has finished, with or without success. */
+  readonly end: () => void;
+}
+
+/** Collects the chunks of one snapshot. */
+class SnapshotCollector implements SnapshotWriter {
+  readonly #target: CollectorTarget;
+  readonly #chunks: Uint8Array[];
+  #offset: number;
+  #isOver = false;
+
+  /** Creates a writer that continues after the stored `chunks`. */
+  constructor(target: CollectorTarget, chunks: readonly Uint8Array[] = []) {
+    this.#target = target;
+    this.#chunks = [...chunks];
+    this.#offset = chunks.reduce((sum, { length }) => sum + length, 0);
+  }
+
+  /** Number of bytes written so far. */
+  get offset(): number {
+    return this.#offset;
+  }
+
+  /** Appends a copy of the chunk, without the part that is already stored. */
+  write(chunk: Uint8Array, at: number = this.#offset): Promise<boolean> {
+    if (this.#isOver) return Promise.reject(writerEnded());
+    if (at > this.#offset) return Promise.resolve(false);
+    const added = copyBytes(chunk.subarray(this.#offset - at));
+    this.#chunks.push(added);
+    this.#offset += added.length;
+    return Promise.resolve(true);
+  }
+
+  /** Makes the snapshot durable and visible. */
+  async commit(): Promise<void> {
+    if (this.#isOver) throw writerEnded();
+    this.#end();
+    await this.#target.add(joinBytes(this.#chunks));
+  }
+
+  /** Discards the snapshot. Does nothing after the writer has finished. */
+  abort(): Promise<void> {
+    if (!this.#isOver) this.#end();
+    return Promise.resolve();
+  }
+
+  /** Keeps the chunks for later. Does nothing after the writer has finished. */
+  suspend(): Promise<void> {
+    if (!this.#isOver) {
+      this.#target.keep(this.#chunks);
+      this.#end();
+    }
+    return Promise.resolve();
+  }
+
+  #end(): void {
+    this.#isOver = true;
+    this.#target.end();
+  }
+}
+
+/** Creates a reader for a stored snapshot. It yields copies of the data. */
+function toReader(
+  { data, meta }: StoredSnapshot<SnapshotBytes>,
+): SnapshotReader {
+  const { bytes, token } = data;
+  return {
+    meta: structuredClone(meta),
+    bytes: bytes.length,
+    token,
+    async *chunks(fromOffset = 0) {
+      for (let at = fromOffset; at < bytes.length; at += CHUNK_BYTES) {
+        yield copyBytes(bytes.subarray(at, at + CHUNK_BYTES));
+      }
+    },
+  };
 }
 
 function isSameMeta(a: SnapshotMeta, b: SnapshotMeta): boolean {
   return JSON.stringify(a) === JSON.stringify(b);
-}
-
-function mintName(): string {
-  return toHex(crypto.getRandomValues(new Uint8Array(16)));
 }

@@ -141,7 +141,8 @@ export interface GroupWrite {
 export interface WriteOptions {
   /**
    * `false` if no message depends on this batch, because only a commit index
-   * has changed. The batch may then become durable together with the next one.
+   * has changed. The write may then resolve at once, and the batch becomes
+   * durable with the next synced one or at `close`.
    *
    * @default {true}
    */
@@ -256,14 +257,16 @@ export interface StorageObserver {
  * A correct storage follows these rules. The contract suite in
  * `@balsa/raft/testing` tests each of them:
  *
- * 1. A batch whose `write` has resolved survives every crash. After a crash, an
+ * 1. A synced batch whose `write` has resolved survives every crash. After a crash, an
  *    unresolved batch may be complete, missing, or cut off after one of its
  *    group writes. A group write is never cut off, and no batch is present
  *    without the batches before it.
  * 2. The entries of a group write replace everything that is stored from the
  *    first entry's index on. Hard state and entries become durable together.
- * 3. Batches become durable in the order of the `write` calls, even if the
- *    caller does not wait in between.
+ * 3. The host has one `write` in flight. It combines the writes of all groups
+ *    into the next batch (group commit), so a storage needs no batching of its
+ *    own. If a caller does not wait, the storage may reject the later batch,
+ *    but it never stores batches in another order than that of the calls.
  * 4. Replaced entries never reappear, not even after a crash.
  * 5. `open` returns the content of all resolved batches, with the same terms,
  *    types and payload bytes.
@@ -290,9 +293,11 @@ export interface StorageObserver {
  *     mixes the bytes of different snapshots.
  *
  * **Order of calls.** `open` comes first and `close` comes last. The first
- * write of a group creates the group.
+ * write of a group creates the group. A destroyed group is created again only
+ * after `destroyGroup` has resolved.
  *
- * **Concurrent calls.** All calls between `open` and `close` may overlap. Each
+ * **Concurrent calls.** Two calls of `write` never overlap. All other calls
+ * between `open` and `close` may overlap with a write and with each other. Each
  * group has at most one snapshot writer and any number of snapshot readers.
  * Snapshots may be read during all other calls.
  *
@@ -327,7 +332,10 @@ export interface Storage {
    * storage only at their next write.
    */
   observe?(observer: StorageObserver): void;
-  /** Writes a batch. Resolves when it is durable. Calls may overlap. */
+  /**
+   * Writes a batch. Resolves when it is durable. The caller waits for the promise
+   * before it writes the next batch.
+   */
   write(batch: readonly GroupWrite[], options?: WriteOptions): Promise<void>;
   /**
    * Reads entries that were passed to `write`, even if they are not durable

@@ -114,3 +114,10 @@ export function reasonOf(error: unknown): string {
   if (reason !== undefined) return `${reason} (${code})`;
   return messageOf(error);
 }
+
+/** Creates the error for a call of a snapshot writer that has ended. */
+export function writerEnded(): RangeError {
+  return new RangeError(
+    "Cannot write to the snapshot: it was already committed, suspended or aborted",
+  );
+}

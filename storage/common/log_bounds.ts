@@ -1,12 +1,13 @@
 /**
- * The checks that every storage makes before it reads entries or writes a
- * batch. They prevent gaps in the log and wrong member ids, which no storage
- * could repair later.
+ * The bounds and terms of a log, and the rules by which they change. The rules
+ * prevent gaps in the log and wrong member ids, which no storage could repair
+ * later.
  *
  * @module
  */
 import type {
   Entry,
+  GroupId,
   LogIndex,
   MemberId,
   Term,
@@ -25,6 +26,19 @@ export interface LogBounds {
   readonly prevTerm: Term;
   /** Terms of the entries. The array is never changed, only replaced. */
   readonly termRuns: readonly TermRun[];
+}
+
+/** Consecutive entries of one term. */
+export interface EntryRun {
+  readonly term: Term;
+  readonly first: LogIndex;
+  readonly count: number;
+}
+
+/** Identifies an entry, for example the last one of a snapshot. */
+export interface EntryId {
+  readonly index: LogIndex;
+  readonly term: Term;
 }
 
 const NO_RUNS: readonly TermRun[] = [];
@@ -70,12 +84,20 @@ function checkCreate(
   checkInteger(write, "create.node", node, 1);
   checkInteger(write, "create.snapshot.index", snapshot.index, 0);
   checkInteger(write, "create.snapshot.term", snapshot.term, 0);
-  const lastIndex = snapshot.index;
+  return emptyBounds(node, snapshot);
+}
+
+/** Returns the bounds of an empty log that continues a snapshot. */
+export function emptyBounds(
+  node: MemberId,
+  { index, term }: EntryId,
+): LogBounds {
+  const firstIndex = index + 1;
   return {
     node,
-    firstIndex: lastIndex + 1,
-    lastIndex,
-    prevTerm: snapshot.term,
+    firstIndex,
+    lastIndex: index,
+    prevTerm: term,
     termRuns: NO_RUNS,
   };
 }
@@ -88,43 +110,34 @@ function checkHardState(write: GroupWrite): void {
   checkInteger(write, "hardState.commit", commit, 0);
 }
 
-/**
- * Applies a snapshot, which replaces the log up to its index. Later entries
- * stay only if the log contains the snapshot's last entry (thesis §5.3).
- */
 function checkSnapshot(write: GroupWrite, bounds: LogBounds): LogBounds {
-  if (write.snapshot === undefined) return bounds;
-  const { index, term } = write.snapshot;
-  checkInteger(write, "snapshot.index", index, 1);
-  checkInteger(write, "snapshot.term", term, 1);
-  if (index < bounds.firstIndex - 1) {
-    throw new RangeError(
-      `Cannot write to group ${write.group}: the snapshot at index ${index} is older than the log, which starts at ${bounds.firstIndex}`,
-    );
-  }
-  const isHeld = index <= bounds.lastIndex && termAt(bounds, index) === term;
-  return dropThrough(bounds, {
-    index,
-    term,
-    lastIndex: isHeld ? bounds.lastIndex : index,
-  });
+  const { group, snapshot } = write;
+  if (snapshot === undefined) return bounds;
+  checkInteger(write, "snapshot.index", snapshot.index, 1);
+  checkInteger(write, "snapshot.term", snapshot.term, 1);
+  return installBounds(bounds, group, snapshot);
 }
 
-function dropThrough(
+/**
+ * Returns the bounds after a snapshot has replaced the log up to its index.
+ * Later entries stay only if the log holds the snapshot's last entry (thesis
+ * §5.3).
+ *
+ * @throws {RangeError} If the snapshot is older than the log.
+ */
+export function installBounds(
   bounds: LogBounds,
-  to: { readonly index: LogIndex; term: Term; lastIndex: LogIndex },
+  group: GroupId,
+  snapshot: EntryId,
 ): LogBounds {
-  const { node, termRuns } = bounds;
-  const firstIndex = to.index + 1;
-  const rest = { node, firstIndex, lastIndex: to.lastIndex, prevTerm: to.term };
-  if (to.lastIndex < firstIndex) return { ...rest, termRuns: NO_RUNS };
-  let at = termRuns.length - 1;
-  while (at > 0 && (termRuns[at]?.firstIndex ?? 0) > firstIndex) at--;
-  const kept = termRuns.slice(Math.max(0, at)).map((run) => ({
-    term: run.term,
-    firstIndex: Math.max(run.firstIndex, firstIndex),
-  }));
-  return { ...rest, termRuns: kept };
+  const { index } = snapshot;
+  if (index < bounds.firstIndex - 1) {
+    throw new RangeError(
+      `Cannot write to group ${group}: the snapshot at index ${index} is older than the log, which starts at ${bounds.firstIndex}`,
+    );
+  }
+  if (holdsEntry(bounds, snapshot)) return compactBounds(bounds, index);
+  return emptyBounds(bounds.node, snapshot);
 }
 
 /**
@@ -133,9 +146,24 @@ function dropThrough(
  * @throws {RangeError} If the log does not contain `index`.
  */
 export function compactBounds(bounds: LogBounds, index: LogIndex): LogBounds {
+  const { lastIndex, node } = bounds;
   const term = termAt(bounds, index);
-  const { lastIndex } = bounds;
-  return dropThrough(bounds, { index, term, lastIndex });
+  if (index === lastIndex) return emptyBounds(node, { index, term });
+  const firstIndex = index + 1;
+  const termRuns = [
+    { term: termAt(bounds, firstIndex), firstIndex },
+    ...bounds.termRuns.filter((run) => run.firstIndex > firstIndex),
+  ];
+  return { node, firstIndex, lastIndex, prevTerm: term, termRuns };
+}
+
+/** True if the entry is in the log or directly before it. */
+export function holdsEntry(
+  bounds: LogBounds,
+  { index, term }: EntryId,
+): boolean {
+  const isInRange = index >= bounds.firstIndex - 1 && index <= bounds.lastIndex;
+  return isInRange && termAt(bounds, index) === term;
 }
 
 /**
@@ -181,40 +209,60 @@ export function checkRange(
   );
 }
 
-function checkEntries(write: GroupWrite, bounds: LogBounds): LogBounds {
-  const { entries } = write;
-  const first = entries[0];
-  if (first === undefined) return bounds;
-  checkInteger(write, "index", first.index, 1);
-  if (first.index < bounds.firstIndex || first.index > bounds.lastIndex + 1) {
-    throw new RangeError(
-      `Cannot write to group ${write.group}: the first new entry has index ${first.index}, expected an index from ${bounds.firstIndex} to ${
-        bounds.lastIndex + 1
-      }`,
-    );
-  }
-  let term = termAt(bounds, first.index - 1);
-  const kept = cutRuns(bounds.termRuns, first.index);
-  const added: TermRun[] = [];
-  for (let i = 0; i < entries.length; i++) {
-    const entry = entries[i];
-    if (entry === undefined) break;
-    if (entry.index !== first.index + i || !(entry.term >= term)) {
+function checkEntries(write: GroupWrite, before: LogBounds): LogBounds {
+  const { entries, group } = write;
+  let bounds = before;
+  let run: { term: Term; first: LogIndex; count: number } | undefined;
+  for (const { index, term } of entries) {
+    if (run !== undefined && index !== run.first + run.count) {
       throw new RangeError(
-        `Cannot write to group ${write.group}: entry ${
-          first.index + i - 1
-        } of term ${term} is followed by entry ${entry.index} of term ${entry.term}`,
+        `Cannot write to group ${group}: entry ${
+          run.first + run.count - 1
+        } is followed by entry ${index}`,
       );
     }
-    if (entry.term === term && kept.length + added.length > 0) continue;
-    term = entry.term;
+    if (run !== undefined && term === run.term) {
+      run.count++;
+      continue;
+    }
+    checkInteger(write, "index", index, 1);
     checkInteger(write, "term", term, 1);
-    added.push({ term, firstIndex: entry.index });
+    if (run !== undefined) bounds = appendBounds(bounds, group, run);
+    run = { term, first: index, count: 1 };
   }
-  const lastIndex = first.index + entries.length - 1;
-  checkInteger(write, "index", lastIndex, 1);
-  const { node, firstIndex, prevTerm } = bounds;
-  const termRuns = added.length === 0 ? kept : [...kept, ...added];
+  if (run === undefined) return bounds;
+  checkInteger(write, "index", run.first + run.count - 1, 1);
+  return appendBounds(bounds, group, run);
+}
+
+/**
+ * Returns the bounds after new entries have replaced all entries from their
+ * first index on (H53).
+ *
+ * @throws {RangeError} If they leave a gap, or if their term is too old.
+ */
+export function appendBounds(
+  bounds: LogBounds,
+  group: GroupId,
+  { count, first, term }: EntryRun,
+): LogBounds {
+  const { firstIndex, node, prevTerm } = bounds;
+  if (count === 0 || first < firstIndex || first > bounds.lastIndex + 1) {
+    throw new RangeError(
+      `Cannot write to group ${group}: ${count} entries from index ${first} do not fit its log, which has entries ${firstIndex} to ${bounds.lastIndex}`,
+    );
+  }
+  const before = termAt(bounds, first - 1);
+  if (before > term) {
+    throw new RangeError(
+      `Cannot write to group ${group}: entry ${first} has term ${term}, but the entry before it has term ${before}`,
+    );
+  }
+  const kept = cutRuns(bounds.termRuns, first);
+  const termRuns = kept.at(-1)?.term === term
+    ? kept
+    : [...kept, { term, firstIndex: first }];
+  const lastIndex = first + count - 1;
   return { node, firstIndex, lastIndex, prevTerm, termRuns };
 }
 

@@ -25,11 +25,9 @@
  *
  * @module
  */
+import * as z from "zod";
+import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
-import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
@@ -107,7 +105,19 @@ export interface DenoKvOptions {
   readonly prefix?: readonly DenoKvKeyPart[] | undefined;
 }
 
-const OPTIONS: OptionTable<DenoKvOptions> = { prefix: null };
+const OPTIONS = z.strictObject(
+  {
+    prefix: z.array(
+      z.union([
+        z.string(),
+        z.number(),
+        z.bigint(),
+        z.boolean(),
+        z.instanceof(Uint8Array),
+      ], { error: "a string, number, bigint, boolean or Uint8Array" }),
+    ).readonly().default(["balsa"]),
+  } satisfies OptionShape<DenoKvOptions>,
+);
 
 const VALUE_BYTES = 65_536;
 const BATCH_BYTES = 819_200;
@@ -205,8 +215,7 @@ export async function useDenoKv(
   kv: DenoKvInstance,
   options: DenoKvOptions = {},
 ): Promise<OrderedKv> {
-  checkOptions("Cannot use Deno KV", options, OPTIONS);
-  const prefix = options.prefix ?? ["balsa"];
+  const { prefix } = parseOptions("Cannot use Deno KV", OPTIONS, options);
   const text = describePrefix(prefix);
   const name = `deno-kv:${text}`;
   const prefixes = inUse.get(kv) ?? new Set();

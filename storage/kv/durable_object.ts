@@ -18,10 +18,8 @@
  *
  * @module
  */
-import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
+import * as z from "zod";
+import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { closedError, fencedError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
@@ -63,7 +61,13 @@ export interface DurableObjectKvOptions {
   readonly table?: string | undefined;
 }
 
-const OPTIONS: OptionTable<DurableObjectKvOptions> = { table: null };
+const OPTIONS = z.strictObject(
+  {
+    table: z.string().regex(/^[A-Za-z_][A-Za-z0-9_]{0,63}$/, {
+      error: "only letters, digits and underscores",
+    }).default("balsa_rows"),
+  } satisfies OptionShape<DurableObjectKvOptions>,
+);
 
 /** The platform allows 2 MB per row. */
 const LIMITS: KvLimits = {
@@ -87,13 +91,11 @@ export async function useDurableObjectKv(
   storage: DurableObjectStorage,
   options: DurableObjectKvOptions = {},
 ): Promise<OrderedKv> {
-  checkOptions("Cannot use a Durable Object", options, OPTIONS);
-  const table = options.table ?? "balsa_rows";
-  if (!/^[A-Za-z_][A-Za-z0-9_]{0,63}$/.test(table)) {
-    throw new RangeError(
-      `Cannot use a Durable Object: its table is "${table}", expected only letters, digits and underscores`,
-    );
-  }
+  const { table } = parseOptions(
+    "Cannot use a Durable Object",
+    OPTIONS,
+    options,
+  );
   const tables = inUse.get(storage) ?? new Set();
   if (tables.has(table)) {
     throw lockedError(table, "this object already has it open");

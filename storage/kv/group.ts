@@ -4,15 +4,9 @@
  *
  * @module
  */
-import { compactBounds, type LogBounds, termAt } from "../common/log_bounds.ts";
-import type { GroupWrite } from "../../src/contracts/storage.ts";
-import type {
-  AppliedConf,
-  GroupId,
-  HardState,
-  LogIndex,
-  SnapshotMeta,
-} from "../../src/core/types.ts";
+import { LogSuffix } from "../common/log_suffix.ts";
+import type { GroupContents } from "../common/group_contents.ts";
+import type { GroupId, LogIndex } from "../../src/core/types.ts";
 import { type AtomicChange, cut } from "./journal.ts";
 import { chunkKey, PART, stateKey } from "./keys.ts";
 import type { RowSet } from "./ordered_kv.ts";
@@ -32,12 +26,6 @@ import {
   type SnapshotData,
 } from "./state_row.ts";
 
-/** A snapshot whose data is stored. */
-export interface StoredSnapshot {
-  readonly meta: SnapshotMeta;
-  readonly data: SnapshotData;
-}
-
 /** Describes the valid rows of a group in the engine. */
 export interface StoredRoot {
   readonly firstIndex: LogIndex;
@@ -55,41 +43,15 @@ export const NO_ROOT: StoredRoot = {
   links: { runs: NO_LINK, snapshotMeta: NO_LINK, conf: NO_LINK },
 };
 
-/** A valid write, and the bounds of the group's log after the write. */
-export interface CheckedWrite {
-  readonly write: GroupWrite;
-  readonly bounds: LogBounds;
-  /** The rows of each entry. */
-  readonly rows: readonly (readonly RowSet[])[];
-}
-
-/** The contents of a group. Values are replaced, never modified. */
-export interface GroupContents {
-  readonly bounds: LogBounds;
-  readonly hardState: HardState;
-  /** The current snapshot, which contains everything before the log. */
-  readonly snapshot: SnapshotMeta;
-  /** The data of `snapshot`, if it has any. */
-  readonly data: SnapshotData | undefined;
-  readonly conf: AppliedConf | undefined;
-}
+/** The contents of a group in a key-value engine. */
+export type KvContents = GroupContents<SnapshotData>;
 
 /** The state of a group after all writes so far. */
 export class Group {
   readonly group: GroupId;
-  #now: GroupContents;
-  /**
-   * The latest snapshot that is not installed yet. The log does not contain the
-   * last entry of this snapshot.
-   */
-  #waiting: StoredSnapshot | undefined;
-  /**
-   * Rows of entries that are not stored yet. Element `i` has the rows of entry
-   * `#rowsFrom + i`. If not empty, the list ends with the last entry of the
-   * log.
-   */
-  #rows: (readonly RowSet[])[] = [];
-  #rowsFrom: LogIndex = 1;
+  #now: KvContents;
+  /** The rows of each entry that is not stored yet. */
+  readonly #rows = new LogSuffix<readonly RowSet[]>();
   /**
    * The last written value of each part. A part is written again only if its
    * value in `#now` differs.
@@ -105,7 +67,7 @@ export class Group {
    * Creates a group from its contents. `stored` describes its valid rows in the
    * engine.
    */
-  constructor(group: GroupId, contents: GroupContents, stored: StoredRoot) {
+  constructor(group: GroupId, contents: KvContents, stored: StoredRoot) {
     this.group = group;
     this.#now = contents;
     // If the group has no valid rows, any rows in the engine belong to a
@@ -117,85 +79,36 @@ export class Group {
   }
 
   /** The current contents. */
-  get now(): GroupContents {
+  get now(): KvContents {
     return this.#now;
-  }
-
-  /** The newest complete snapshot, installed or not. */
-  get newest(): StoredSnapshot | undefined {
-    if (this.#waiting !== undefined) return this.#waiting;
-    const { snapshot, data } = this.#now;
-    return data && { meta: snapshot, data };
   }
 
   /** Ids of the snapshots that must not be removed. */
   get keptIds(): number[] {
-    const kept = [this.#now.data?.id, this.#waiting?.data.id];
+    const kept = [this.#now.data?.id, this.#now.waiting?.data.id];
     return kept.filter((id) => id !== undefined);
   }
 
   /** True if there are entries that are not stored yet. */
   get hasRows(): boolean {
-    return this.#rows.length > 0;
-  }
-
-  /** Applies a write. Returns true if it made stored rows obsolete. */
-  write({ write, bounds, rows }: CheckedWrite): boolean {
-    const before = this.#now;
-    const installed = write.snapshot;
-    const waiting = this.#waiting;
-    const isWaiting = installed !== undefined &&
-      waiting?.meta.index === installed.index;
-    if (isWaiting) this.#waiting = undefined;
-    const snapshot = installed ?? write.create?.snapshot;
-    this.#now = {
-      bounds,
-      hardState: write.hardState ? { ...write.hardState } : before.hardState,
-      snapshot: snapshot ? structuredClone(snapshot) : before.snapshot,
-      data: isWaiting ? waiting?.data : before.data,
-      conf: write.conf ? structuredClone(write.conf) : before.conf,
-    };
-    const first = write.entries[0];
-    const isCut = installed !== undefined ||
-      first !== undefined && first.index <= before.bounds.lastIndex;
-    this.#trim();
-    if (first !== undefined) this.#append(first.index, rows);
-    if (isCut) this.cuts++;
-    return isCut;
-  }
-
-  /** Drops entries up to `through`, which the snapshot must contain. */
-  compact(through: LogIndex): void {
-    const before = this.#now.bounds;
-    this.#now = { ...this.#now, bounds: compactBounds(before, through) };
-    this.#trim();
-    this.cuts++;
+    return this.#rows.values.length > 0;
   }
 
   /**
-   * Adds a snapshot whose data is stored. If the log contains the snapshot's
-   * last entry, the snapshot becomes the current one. Otherwise the new
-   * snapshot waits until a write installs it, and replaces any snapshot that
-   * was already waiting. A snapshot that is older than the current snapshot is
-   * ignored (H63). A snapshot with the same index and term replaces the current
-   * snapshot, because the current snapshot may be damaged.
+   * Replaces the contents. Returns true if this made stored rows obsolete.
+   *
+   * @param rows The rows of each entry that was written with this change.
    */
-  addSnapshot(added: StoredSnapshot): void {
-    const { snapshot, bounds } = this.#now;
-    const { index, term } = added.meta;
-    if (index < snapshot.index) return;
-    if (index === snapshot.index && term !== snapshot.term) return;
-    if (index <= bounds.lastIndex && termAt(bounds, index) === term) {
-      this.#now = { ...this.#now, snapshot: added.meta, data: added.data };
-      this.#waiting = undefined;
-    } else this.#waiting = added;
-  }
-
-  /** Forgets the snapshot that is not installed yet. Returns true if it exists. */
-  dropUninstalled(): boolean {
-    const isThere = this.#waiting !== undefined;
-    this.#waiting = undefined;
-    return isThere;
+  update(next: KvContents, rows: readonly (readonly RowSet[])[] = []): boolean {
+    const before = this.#now;
+    const { firstIndex, lastIndex } = next.bounds;
+    this.#now = next;
+    this.#rows.update(next.bounds, rows);
+    const isCut = firstIndex !== before.bounds.firstIndex ||
+      lastIndex - rows.length < before.bounds.lastIndex;
+    if (isCut) this.cuts++;
+    return isCut || next.data !== before.data ||
+      next.waiting !== before.waiting;
   }
 
   /**
@@ -209,13 +122,13 @@ export class Group {
   ): StoredRoot {
     const { bounds, hardState, data } = this.#now;
     const links = this.#flushParts(stored, change, entryRows);
-    let index = this.#rowsFrom;
-    for (const rows of this.#rows) {
+    let index = this.#rows.firstIndex;
+    for (const rows of this.#rows.values) {
       const isVisible = stored.firstIndex <= index && index <= stored.lastIndex;
       (isVisible ? change.switch : change.ahead).push(...rows);
       index++;
     }
-    this.#rows = [];
+    this.#rows.clear();
     const { codec } = entryRows;
     const key = stateKey(this.group);
     if (stored === NO_ROOT) {
@@ -259,28 +172,9 @@ export class Group {
     }
     return links;
   }
-
-  #append(first: LogIndex, rows: CheckedWrite["rows"]): void {
-    if (this.#rows.length === 0 || first <= this.#rowsFrom) {
-      this.#rowsFrom = first;
-      this.#rows = [];
-    }
-    this.#rows.length = first - this.#rowsFrom;
-    for (const one of rows) this.#rows.push(one);
-  }
-
-  /** Removes pending rows of entries that are no longer in the log. */
-  #trim(): void {
-    const { firstIndex, lastIndex } = this.#now.bounds;
-    const dropped = Math.max(0, firstIndex - this.#rowsFrom);
-    this.#rows.splice(0, dropped);
-    this.#rowsFrom += dropped;
-    const kept = Math.max(0, lastIndex - this.#rowsFrom + 1);
-    if (kept < this.#rows.length) this.#rows.length = kept;
-  }
 }
 
-function encodePart(part: LinkedPart, contents: GroupContents): Uint8Array {
+function encodePart(part: LinkedPart, contents: KvContents): Uint8Array {
   switch (part) {
     case "runs":
       return encodeRuns(contents.bounds.termRuns);

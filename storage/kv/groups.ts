@@ -4,12 +4,18 @@
  *
  * @module
  */
-import { checkGroupWrite, type LogBounds } from "../common/log_bounds.ts";
+import {
+  afterCompaction,
+  afterSnapshot,
+  checkBatch,
+  missingGroup,
+  withoutWaiting,
+} from "../common/group_contents.ts";
 import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type { GroupId } from "../../src/core/types.ts";
 import { encodePartial, type PartialSnapshot } from "./partial_snapshot.ts";
 import { encodeEntry } from "./entry_rows.ts";
-import { type CheckedWrite, Group, NO_ROOT, type StoredRoot } from "./group.ts";
+import { Group, type KvContents, NO_ROOT, type StoredRoot } from "./group.ts";
 import type { AtomicChange } from "./journal.ts";
 import { groupOf, partialKey, stateKey } from "./keys.ts";
 import type { RowDelete, RowOperation, RowSet } from "./ordered_kv.ts";
@@ -17,12 +23,6 @@ import type { RowSource } from "./reader.ts";
 import type { RecoveredGroup } from "./recovery.ts";
 import { DESTROYED_STATE, type SnapshotData } from "./state_row.ts";
 import { findGarbage } from "./sweep.ts";
-
-/** Everything that the next flush writes. */
-export interface PendingChange extends AtomicChange {
-  /** Chunks of unfinished snapshots. Written last, so that the groups exist. */
-  readonly chunks: readonly RowOperation[];
-}
 
 /** All groups of an open storage. */
 export class KvGroupTable {
@@ -44,7 +44,7 @@ export class KvGroupTable {
   readonly #cut = new Set<GroupId>();
   /** Groups that have obsolete rows now. */
   readonly #withLeftovers = new Set<GroupId>();
-  /** Chunks of unfinished snapshots that the next flush writes. */
+  /** Chunks of unfinished snapshots that are not stored yet. */
   #chunks: RowOperation[] = [];
   /**
    * Changes to the rows that describe unfinished snapshots. The next flush
@@ -70,8 +70,8 @@ export class KvGroupTable {
   /** Returns a group. @throws {RangeError} If it does not exist. */
   require(group: GroupId): Group {
     const found = this.#groups.get(group);
-    if (found !== undefined) return found;
-    throw new RangeError(`Group ${group} does not exist`);
+    if (found === undefined) throw missingGroup(group);
+    return found;
   }
 
   /**
@@ -81,12 +81,17 @@ export class KvGroupTable {
    * then changed.
    */
   write(batch: readonly GroupWrite[]): void {
-    for (const checked of this.#check(batch)) {
-      const { group } = checked.write;
-      const image = this.#groups.get(group) ?? createGroup(checked);
-      this.#groups.set(group, image);
-      if (image.write(checked)) this.#cut.add(group);
-      this.#dirty.add(group);
+    const checked = checkBatch(batch, (group) => this.#groups.get(group)?.now);
+    // Encode the whole batch before any of it is applied, because this can fail.
+    const encoded = checked.map(({ contents, write: { entries, group } }) => {
+      const rows = entries.map((one) => encodeEntry(this.#source, group, one));
+      return { group, contents, rows };
+    });
+    for (const { contents, group, rows } of encoded) {
+      if (!this.#groups.has(group)) {
+        this.#groups.set(group, new Group(group, contents, NO_ROOT));
+      }
+      this.#update(group, contents, rows);
     }
   }
 
@@ -96,16 +101,10 @@ export class KvGroupTable {
    * @throws {RangeError} If `through` is after the snapshot (H54).
    */
   compact(group: GroupId, through: number): void {
-    const image = this.require(group);
-    const { snapshot, bounds } = image.now;
-    if (!(through <= snapshot.index)) {
-      throw new RangeError(
-        `Cannot compact group ${group} through ${through}: its snapshot is at ${snapshot.index}`,
-      );
-    }
-    if (through < bounds.firstIndex) return;
-    image.compact(through);
-    this.#mark(group);
+    this.#update(
+      group,
+      afterCompaction(this.require(group).now, group, through),
+    );
   }
 
   /** Destroys a group. Does nothing if the group does not exist. */
@@ -114,10 +113,11 @@ export class KvGroupTable {
     this.#partials.delete(group);
     // Drop the group's pending rows. If the engine does not have the group yet,
     // these rows would be left without a group, which counts as damage.
-    this.#chunks = this.#chunks.filter(({ key }) => groupOf(key) !== group);
+    this.#dropChunks(group);
     this.#switch = this.#switch.filter(({ key }) => groupOf(key) !== group);
     this.#switch.push({ type: "delete", key: partialKey(group) });
-    this.#mark(group);
+    this.#dirty.add(group);
+    this.#cut.add(group);
   }
 
   /**
@@ -131,15 +131,19 @@ export class KvGroupTable {
     data: SnapshotData,
   ): void {
     this.#requirePartial(group, partial);
-    this.require(group).addSnapshot({ meta: partial.meta, data });
+    const added = { meta: partial.meta, data };
+    this.#update(group, afterSnapshot(this.require(group).now, added));
     this.#partials.delete(group);
+    this.#dropChunks(group);
     this.#switch.push({ type: "delete", key: partialKey(group) });
-    this.#mark(group);
+    // The chunks of an outdated snapshot are obsolete at once.
+    this.#cut.add(group);
   }
 
   /** Deletes the snapshot of a group that is not installed yet, if any. */
   dropUninstalled(group: GroupId): void {
-    if (this.#groups.get(group)?.dropUninstalled()) this.#mark(group);
+    const found = this.#groups.get(group);
+    if (found !== undefined) this.#update(group, withoutWaiting(found.now));
   }
 
   /** Returns the unfinished snapshot of a group. */
@@ -164,11 +168,13 @@ export class KvGroupTable {
 
   /** Forgets an unfinished snapshot. Its rows become obsolete. */
   dropPartial(group: GroupId): void {
-    if (this.#partials.delete(group)) this.#withLeftovers.add(group);
+    if (!this.#partials.delete(group)) return;
+    this.#dropChunks(group);
+    this.#withLeftovers.add(group);
   }
 
   /**
-   * Adds a chunk of a snapshot to the next flush.
+   * Adds a pending chunk of a snapshot.
    *
    * @throws {RangeError} If the group was destroyed meanwhile.
    */
@@ -202,15 +208,18 @@ export class KvGroupTable {
       (this.#pins.has(id) || of.keptIds.includes(id));
   }
 
-  /** Returns and clears all pending changes. */
-  take(): PendingChange {
-    const change: PendingChange = {
+  /** Returns and clears the pending chunks. Write them after the next `take`. */
+  takeChunks(): RowOperation[] {
+    return this.#chunks.splice(0);
+  }
+
+  /** Returns and clears all pending changes, except for chunks of snapshots. */
+  take(): AtomicChange {
+    const change: AtomicChange = {
       prelude: [],
       ahead: [],
       switch: this.#switch,
-      chunks: this.#chunks,
     };
-    this.#chunks = [];
     this.#switch = [];
     for (const group of this.#dirty) this.#takeGroup(group, change);
     this.#dirty.clear();
@@ -261,9 +270,19 @@ export class KvGroupTable {
     }
   }
 
-  #mark(group: GroupId): void {
+  #update(
+    group: GroupId,
+    contents: KvContents,
+    rows?: readonly (readonly RowSet[])[],
+  ): void {
+    const found = this.require(group);
+    if (rows === undefined && contents === found.now) return;
+    if (found.update(contents, rows)) this.#cut.add(group);
     this.#dirty.add(group);
-    this.#cut.add(group);
+  }
+
+  #dropChunks(group: GroupId): void {
+    this.#chunks = this.#chunks.filter(({ key }) => groupOf(key) !== group);
   }
 
   #requirePartial(group: GroupId, partial: PartialSnapshot): void {
@@ -272,56 +291,4 @@ export class KvGroupTable {
       `Cannot write to a snapshot of group ${group}: the group was destroyed`,
     );
   }
-
-  /**
-   * Checks a whole batch before any of it is applied. Also encodes its entries.
-   */
-  #check(batch: readonly GroupWrite[]): CheckedWrite[] {
-    const ahead = new Map<GroupId, LogBounds>();
-    return batch.map((write) => {
-      const { group, snapshot, entries } = write;
-      const image = this.#groups.get(group);
-      const before = ahead.get(group) ?? image?.now.bounds;
-      const bounds = checkGroupWrite(write, before);
-      ahead.set(group, bounds);
-      if (snapshot !== undefined) {
-        const stored = image?.newest?.meta;
-        const isStored = stored?.index === snapshot.index &&
-          stored.term === snapshot.term;
-        if (!isStored) {
-          throw new RangeError(
-            `Cannot write to group ${group}: no data is stored for its snapshot at index ${snapshot.index} of term ${snapshot.term}`,
-          );
-        }
-      }
-      const rows = entries.map((entry) =>
-        encodeEntry(this.#source, group, entry)
-      );
-      return { write, bounds, rows };
-    });
-  }
-}
-
-/** Creates the state of a group before its first write. */
-function createGroup({ write, bounds }: CheckedWrite): Group {
-  if (write.create === undefined) {
-    throw new RangeError(
-      `Cannot write to group ${write.group}: it does not exist`,
-    );
-  }
-  const { snapshot } = write.create;
-  const contents = {
-    bounds: {
-      node: bounds.node,
-      firstIndex: snapshot.index + 1,
-      lastIndex: snapshot.index,
-      prevTerm: snapshot.term,
-      termRuns: [],
-    },
-    hardState: { term: 0, vote: null, commit: 0 },
-    snapshot: structuredClone(snapshot),
-    data: undefined,
-    conf: undefined,
-  };
-  return new Group(write.group, contents, NO_ROOT);
 }

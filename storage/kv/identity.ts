@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { randomId } from "../common/options.ts";
 import { crc32 } from "../../src/codec/checksum.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import {
@@ -138,9 +139,7 @@ async function found(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
       `it is missing, but there is a row "${row}"`,
     );
   }
-  const incarnation = claim.incarnation === undefined
-    ? crypto.getRandomValues(new Uint8Array(INCARNATION_BYTES))
-    : parseIncarnation(claim.incarnation);
+  const incarnation = fromHex(claim.incarnation ?? randomId());
   const identity = identityRow(kv, incarnation, claim);
   const codec = new RowCodec(kv.name, crc32(incarnation));
   const epoch = codec.set(EPOCH_KEY, encodeEpoch(1));
@@ -210,15 +209,6 @@ function decodeIdentity(
     incarnation: body.slice(MAGIC.length + 4, HEAD_BYTES),
     deployment: new TextDecoder().decode(body.subarray(HEAD_BYTES)),
   };
-}
-
-function parseIncarnation(text: string): Uint8Array {
-  if (!/^[0-9a-f]{32}$/.test(text)) {
-    throw new RangeError(
-      `Cannot make a storage: its incarnation is "${text}", expected 32 lower-case hexadecimal digits`,
-    );
-  }
-  return fromHex(text);
 }
 
 /** Checks that the limits of the engine are large enough for the format. */

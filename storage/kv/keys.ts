@@ -10,7 +10,7 @@
  * 02 u64 group 01 u32 chunk         term runs
  * 02 u64 group 02 u32 chunk         metadata of the snapshot
  * 02 u64 group 03 u32 chunk         configuration
- * 02 u64 group 04                   partial snapshot: an unfinished snapshot
+ * 02 u64 group 04                   partial: an unfinished snapshot
  * 02 u64 group 05 u64 id u32 chunk  data of snapshot `id`
  * 02 u64 group 06 u64 index u32 chunk  entry
  * 03 u32 chunk                      journal

@@ -4,7 +4,20 @@
  *
  * @module
  */
-import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
+import * as z from "zod";
+import { describeGroup, newestSnapshot } from "../common/group_contents.ts";
+import { Lifecycle, type OpenResult } from "../common/lifecycle.ts";
+import {
+  STORAGE_ID,
+  TAIL_BYTES,
+  tailBytesPerGroup,
+} from "../common/options.ts";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+} from "../../src/codec/options.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -23,15 +36,10 @@ import type {
   LogIndex,
   SnapshotMeta,
 } from "../../src/core/types.ts";
-import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
 import { checkRange } from "../common/log_bounds.ts";
 import { isPartialOf, type PartialSnapshot } from "./partial_snapshot.ts";
 import { failed } from "../common/errors.ts";
 import { Flusher } from "./flusher.ts";
-import type { Group } from "./group.ts";
 import { KvGroupTable } from "./groups.ts";
 import {
   confirmOwnership,
@@ -70,14 +78,14 @@ export interface KvStorageOptions {
   readonly incarnation?: string | undefined;
 }
 
-const OPTIONS: OptionTable<KvStorageOptions> = {
-  open: null,
-  tailBytes: null,
-  incarnation: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    open: callback<KvStorageOptions["open"]>(),
+    tailBytes: TAIL_BYTES,
+    incarnation: STORAGE_ID,
+  } satisfies OptionShape<KvStorageOptions>,
+);
 
-const DEFAULT_TAIL_BYTES = 4 << 20;
-const MAX_TOTAL_TAIL_BYTES = 64 << 20;
 const MAX_CHUNK_BYTES = 256 << 10;
 /**
  * Number of snapshot ids that are reserved each time the storage is opened. No
@@ -97,8 +105,8 @@ interface OpenData {
 /**
  * A storage that uses a key-value engine, for all groups of a host.
  *
- * When a write resolves, it is as durable as a commit of the engine. Concurrent
- * writes share a commit. Every row has a checksum, which is verified at each
+ * When a write resolves, it is as durable as a commit of the engine.
+ * Every row has a checksum, which is verified at each
  * read. If the engine has lost, mixed up or damaged a row, the storage reports
  * `corrupt` with the name of the row.
  *
@@ -107,16 +115,9 @@ interface OpenData {
  * members stop with `locked` before they confirm another read.
  */
 export class KvStorage implements Storage {
-  readonly #options: KvStorageOptions;
-  readonly #tailBytes: number;
+  readonly #options: z.output<typeof OPTIONS>;
+  readonly #lifecycle = new Lifecycle<OpenData>();
   readonly #writing = new Set<GroupId>();
-  #state: "new" | "opening" | "open" | "closed" = "new";
-  /** Set only in state `open`. */
-  #data: OpenData | undefined;
-  /** Resolves when the running call of `open` has ended. Never rejects. */
-  #opening: Promise<void> | undefined;
-  /** Set by the first `close`. */
-  #closing: Promise<void> | undefined;
   #lastId = 0;
 
   /**
@@ -126,15 +127,7 @@ export class KvStorage implements Storage {
    * @throws {RangeError} If an option is out of range.
    */
   constructor(options: KvStorageOptions) {
-    checkOptions("Cannot make a storage", options, OPTIONS);
-    const tailBytes = options.tailBytes ?? DEFAULT_TAIL_BYTES;
-    if (!(tailBytes >= 0 && tailBytes <= MAX_TOTAL_TAIL_BYTES)) {
-      throw new RangeError(
-        `Cannot make a storage: tailBytes is ${tailBytes}, expected 0 to ${MAX_TOTAL_TAIL_BYTES}`,
-      );
-    }
-    this.#options = options;
-    this.#tailBytes = tailBytes;
+    this.#options = parseOptions("Cannot make a storage", OPTIONS, options);
   }
 
   /**
@@ -144,47 +137,26 @@ export class KvStorage implements Storage {
    * @throws {RaftError} `locked`, `identityMismatch`, `corrupt`,
    * `unsupportedFormat` or `storageFailed`.
    */
-  async open(identity: StorageIdentity): Promise<OpenedStorage> {
-    if (this.#state === "closed") throw this.#closedError();
-    if (this.#state !== "new") {
-      throw new RaftError(
-        "locked",
-        "Cannot open the storage: it is already open",
-      );
-    }
-    this.#state = "opening";
-    const opening = this.#open(identity.deployment);
-    this.#opening = opening.then(() => {}, () => {});
-    try {
-      const opened = await opening;
-      this.#state = "open";
-      return opened;
-    } catch (error) {
-      this.#state = "new";
-      throw error instanceof RangeError
-        ? error
-        : failed("open the storage", error);
-    }
+  open({ deployment }: StorageIdentity): Promise<OpenedStorage> {
+    return this.#lifecycle.open(() => this.#open(deployment));
   }
 
   /**
    * Writes a batch; see {@linkcode Storage.write}. A batch is atomic even if it
-   * needs several commits. With `sync: false` the promise resolves when all
-   * earlier synced batches are durable.
+   * needs several commits.
    *
    * @throws {RaftError} `storageFailed`, or `locked` if another process has
    * opened the data after this one. After such an error, all calls reject.
    * @throws {RangeError} If the batch contradicts what is stored. The batch
    * then has no effect.
    */
-  // deno-lint-ignore require-await -- a rejection, never a throw
   async write(
     batch: readonly GroupWrite[],
     options?: WriteOptions,
   ): Promise<void> {
     const { groups, flusher } = this.#require();
     groups.write(batch);
-    return flusher.flush(options);
+    if (options?.sync !== false) await flusher.flush();
   }
 
   /**
@@ -222,7 +194,7 @@ export class KvStorage implements Storage {
     const { groups } = this.#require();
     groups.dropUninstalled(group);
     const found = groups.get(group);
-    return found && describeGroup(found);
+    return found && describeGroup(group, found.now);
   }
 
   /**
@@ -275,7 +247,7 @@ export class KvStorage implements Storage {
   async snapshotReader(group: GroupId): Promise<SnapshotReader | undefined> {
     const { groups, source, ownership } = this.#require();
     const owner = groups.get(group);
-    const stored = owner?.newest;
+    const stored = owner && newestSnapshot(owner.now);
     if (owner === undefined || stored === undefined) return undefined;
     const { id } = stored.data;
     let isHeld = true;
@@ -306,21 +278,13 @@ export class KvStorage implements Storage {
 
   /** Makes all writes durable and closes the engine. Never rejects. */
   close(): Promise<void> {
-    if (this.#state === "opening" && this.#opening !== undefined) {
-      return this.#opening.then(() => this.close());
-    }
-    this.#state = "closed";
-    if (this.#data !== undefined) this.#closing = this.#close(this.#data);
-    return this.#closing ?? Promise.resolve();
+    return this.#lifecycle.close(async ({ flusher, kv }) => {
+      await flusher.close();
+      await kv.close().catch(() => {});
+    });
   }
 
-  async #close({ flusher, kv }: OpenData): Promise<void> {
-    this.#data = undefined;
-    await flusher.close();
-    await kv.close().catch(() => {});
-  }
-
-  async #open(deployment: string): Promise<OpenedStorage> {
+  async #open(deployment: string): Promise<OpenResult<OpenData>> {
     const kv = await this.#options.open();
     try {
       const { incarnation } = this.#options;
@@ -331,19 +295,16 @@ export class KvStorage implements Storage {
       const target = { kv, codec, guard };
       const found = await recoverGroups(target, source);
       const groups = new KvGroupTable(source, found);
-      const flusher = new Flusher(target, {
-        take: () => groups.take(),
-        findGarbage: () => groups.findGarbage(),
-      });
+      const flusher = new Flusher(target, groups);
       const stored = await this.#describe(source, found);
-      this.#data = { kv, source, groups, flusher, ownership };
-      return {
+      const opened = {
         incarnation: ownership.incarnation,
         groups: stored,
         repairs: [],
         ...kv.isExclusive !== true &&
           { confirmOwnership: () => confirmOwnership(kv, ownership) },
       };
+      return { parts: { kv, source, groups, flusher, ownership }, opened };
     } catch (error) {
       await kv.close().catch(() => {});
       throw error;
@@ -354,14 +315,13 @@ export class KvStorage implements Storage {
     source: RowSource,
     found: readonly RecoveredGroup[],
   ): Promise<StoredGroup[]> {
-    const share = Math.floor(MAX_TOTAL_TAIL_BYTES / Math.max(1, found.length));
-    const maxBytes = Math.min(this.#tailBytes, share);
+    const maxBytes = tailBytesPerGroup(this.#options.tailBytes, found.length);
     const stored: StoredGroup[] = [];
     for (const { group } of found) {
       const { bounds } = group.now;
       const range = { group: group.group, maxBytes };
       const tail = await readTail(source, bounds, range);
-      stored.push({ ...describeGroup(group), tail });
+      stored.push({ ...describeGroup(group.group, group.now), tail });
     }
     return stored;
   }
@@ -384,7 +344,7 @@ export class KvStorage implements Storage {
     // chunks.
     const drop = async (): Promise<void> => {
       groups.dropPartial(group);
-      if (this.#data !== undefined) await flusher.flush().catch(() => {});
+      if (this.#lifecycle.isOpen) await flusher.flush().catch(() => {});
     };
     const target = {
       store: async (chunk: Parameters<typeof groups.addChunk>[2]) => {
@@ -422,27 +382,9 @@ export class KvStorage implements Storage {
   }
 
   #require(): OpenData {
-    if (this.#data === undefined) throw this.#closedError();
-    const { failure } = this.#data.flusher;
+    const data = this.#lifecycle.require();
+    const { failure } = data.flusher;
     if (failure !== undefined) throw failure;
-    return this.#data;
+    return data;
   }
-
-  #closedError(): RaftError {
-    const what = this.#state === "closed" ? "it was closed" : "it is not open";
-    return new RaftError("stopped", `Cannot use the storage: ${what}`);
-  }
-}
-
-/** Returns the stored data of a group, but leaves `tail` empty. */
-function describeGroup({ group, now }: Group): StoredGroup {
-  return {
-    ...now.bounds,
-    group,
-    hardState: { ...now.hardState },
-    snapshot: structuredClone(now.snapshot),
-    conf: structuredClone(now.conf),
-    termRuns: now.bounds.termRuns.map((run) => ({ ...run })),
-    tail: [],
-  };
 }

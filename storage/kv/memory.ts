@@ -4,10 +4,13 @@
  *
  * @module
  */
+import * as z from "zod";
 import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../../src/codec/options.ts";
 import { compareBytes, copyBytes, isSameBytes } from "../../src/util/bytes.ts";
 import { closedError, fencedError, lockedError } from "./errors.ts";
 import type {
@@ -27,7 +30,9 @@ export interface MemoryKvOptions {
    * @default 2 KiB per key, 64 KiB per value, 1000 operations per commit, and
    * 800 KB per commit
    */
-  readonly limits?: Partial<KvLimits> | undefined;
+  readonly limits?:
+    | { readonly [Name in keyof KvLimits]?: number | undefined }
+    | undefined;
   /**
    * Called before every commit with its number (1, 2, 3 …) and its operations.
    * The commit waits for the returned promise. If the function throws or the
@@ -41,21 +46,21 @@ export interface MemoryKvOptions {
     | undefined;
 }
 
-const OPTIONS: OptionTable<MemoryKvOptions> = {
-  limits: null,
-  onCommit: null,
-};
-
-const DEFAULT_LIMITS: KvLimits = {
-  keyBytes: 2048,
-  valueBytes: 65_536,
-  batchBytes: 800_000,
-  batchOps: 1000,
-};
+const OPTIONS = z.strictObject(
+  {
+    limits: z.strictObject({
+      keyBytes: wholeNumber().default(2048),
+      valueBytes: wholeNumber().default(65_536),
+      batchBytes: wholeNumber().default(800_000),
+      batchOps: wholeNumber().default(1000),
+    }).prefault({}),
+    onCommit: callback<MemoryKvOptions["onCommit"]>().optional(),
+  } satisfies OptionShape<MemoryKvOptions>,
+);
 
 /** Data in memory. Only one engine at a time can open it. */
 export class MemoryKv {
-  readonly #options: MemoryKvOptions;
+  readonly #options: z.output<typeof OPTIONS>;
   /** All rows, sorted by key. The array is never modified, only replaced. */
   #rows: KvRow[] = [];
   /** The engine that has the data open. */
@@ -64,13 +69,12 @@ export class MemoryKv {
 
   /** Creates empty data. */
   constructor(options: MemoryKvOptions = {}) {
-    checkOptions("Cannot make an engine", options, OPTIONS);
-    this.#options = options;
+    this.#options = parseOptions("Cannot make an engine", OPTIONS, options);
   }
 
   /** Limits of the engine. */
   get limits(): KvLimits {
-    return { ...DEFAULT_LIMITS, ...this.#options.limits };
+    return { ...this.#options.limits };
   }
 
   /** Number of commits, including failed ones. */

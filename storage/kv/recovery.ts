@@ -6,7 +6,7 @@
  */
 import type { GroupId } from "../../src/core/types.ts";
 import { decodePartial, type PartialSnapshot } from "./partial_snapshot.ts";
-import { Group, type GroupContents, type StoredRoot } from "./group.ts";
+import { Group, type KvContents, type StoredRoot } from "./group.ts";
 import {
   commitInBatches,
   type JournalTarget,
@@ -109,11 +109,12 @@ async function recoverGroup(
     await read("snapshotMeta"),
     await read("conf"),
   ];
-  const contents = codec.parse(stateKey(id), (): GroupContents => ({
+  const contents = codec.parse(stateKey(id), (): KvContents => ({
     bounds: { ...bounds, termRuns: decodeRuns(runs) },
     hardState,
     snapshot: decodeMeta(meta),
     data,
+    waiting: undefined,
     conf: decodeConf(conf),
   }));
   const { firstIndex, lastIndex } = bounds;
@@ -123,7 +124,7 @@ async function recoverGroup(
 }
 
 /**
- * Reads the partial snapshot of a group. Ignores a damaged partial snapshot: the snapshot is then
+ * Reads the partial snapshot of a group. Ignores a damaged row: the snapshot is then
  * sent again from the start.
  */
 async function readPartial(

@@ -22,7 +22,7 @@
  * runs       CBOR [[term, firstIndex]…]
  * meta       CBOR [index, term, configuration]
  * conf       CBOR [index, configuration]
- * partial snapshot      CBOR [id, token, length of a chunk, index, term, configuration]
+ * partial    CBOR [id, token, length of a chunk, index, term, configuration]
  * snapshot   data of a chunk; all chunks but the last have the same size
  * entry      chunk 0: u8 type, u64 term, u32 length of the payload, u32 checksum of
  *            the payload (0 if there is only one chunk), payload;

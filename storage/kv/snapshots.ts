@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { writerEnded } from "../common/errors.ts";
 import { ROW_OVERHEAD_BYTES } from "./rows.ts";
 import { crc32 } from "../../src/codec/checksum.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
@@ -14,7 +15,7 @@ import type {
 import type { GroupId } from "../../src/core/types.ts";
 import { EventLoopYielder } from "./event_loop_yielder.ts";
 import { copyBytes } from "../../src/util/bytes.ts";
-import type { StoredSnapshot } from "./group.ts";
+import type { StoredSnapshot } from "../common/group_contents.ts";
 import { numberedKey, PART } from "./keys.ts";
 import type { RowSet } from "./ordered_kv.ts";
 import type { RowSource } from "./reader.ts";
@@ -99,7 +100,7 @@ export class ChunkWriter implements SnapshotWriter {
 
   /** See {@linkcode SnapshotWriter.write}. */
   write(bytes: Uint8Array, at?: number): Promise<boolean> {
-    if (this.#isOver) return Promise.reject(overError());
+    if (this.#isOver) return Promise.reject(writerEnded());
     const own = copyBytes(bytes);
     return this.#enqueue(async () => {
       try {
@@ -114,7 +115,7 @@ export class ChunkWriter implements SnapshotWriter {
 
   /** Makes the snapshot durable and visible. */
   commit(): Promise<void> {
-    if (this.#isOver) return Promise.reject(overError());
+    if (this.#isOver) return Promise.reject(writerEnded());
     this.#isOver = true;
     return this.#enqueue(async () => {
       try {
@@ -229,7 +230,7 @@ export interface ReaderPins {
 export function chunkReader(
   source: RowSource,
   group: GroupId,
-  stored: StoredSnapshot & { readonly pins: ReaderPins },
+  stored: StoredSnapshot<SnapshotData> & { readonly pins: ReaderPins },
 ): SnapshotReader {
   const { meta, data, pins } = stored;
   return {
@@ -244,7 +245,7 @@ export function chunkReader(
 async function* readChunks(
   { kv, codec }: RowSource,
   group: GroupId,
-  stored: StoredSnapshot & { readonly pins: ReaderPins },
+  stored: StoredSnapshot<SnapshotData> & { readonly pins: ReaderPins },
   fromOffset: number,
 ): AsyncGenerator<Uint8Array> {
   const { id, bytes, chunkBytes, checksum: wanted } = stored.data;
@@ -280,10 +281,4 @@ async function* readChunks(
 /** Adds a chunk to the combined checksum. */
 function addChecksum(checksum: number, value: Uint8Array): number {
   return crc32(value.subarray(0, ROW_OVERHEAD_BYTES), checksum);
-}
-
-function overError(): RangeError {
-  return new RangeError(
-    "Cannot write to the snapshot: it was already committed, suspended or aborted",
-  );
 }

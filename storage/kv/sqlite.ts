@@ -26,11 +26,14 @@
  *
  * @module
  */
-import { RaftError } from "../../src/contracts/errors.ts";
+import * as z from "zod";
 import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+} from "../../src/codec/options.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
@@ -95,7 +98,12 @@ export interface SqliteKvOptions {
   readonly driver?: ((path: string) => SqliteDatabase) | undefined;
 }
 
-const OPTIONS: OptionTable<SqliteKvOptions> = { path: null, driver: null };
+const OPTIONS = z.strictObject(
+  {
+    path: text(),
+    driver: callback<(path: string) => SqliteDatabase>().optional(),
+  } satisfies OptionShape<SqliteKvOptions>,
+);
 
 /** SQLite allows values of up to 1 GB. Entries are much smaller. */
 const LIMITS: KvLimits = {
@@ -130,9 +138,11 @@ const HARDEN = [
 export async function openSqliteKv(
   options: SqliteKvOptions,
 ): Promise<OrderedKv> {
-  checkOptions("Cannot open a database", options, OPTIONS);
-  const { path } = options;
-  const driver = options.driver ?? runtimeDriver();
+  const { driver = runtimeDriver(), path } = parseOptions(
+    "Cannot open a database",
+    OPTIONS,
+    options,
+  );
   const lock = await takeLock(path);
   let database: SqliteDatabase | undefined;
   try {

@@ -44,20 +44,20 @@ export interface FramedPlace extends RecordPlace {
 }
 
 /** Consecutive entries of one term. */
-interface EntryRun {
+interface TermRange {
   readonly term: Term;
   readonly first: LogIndex;
   last: LogIndex;
 }
 
 /** Entries that the log contains, whether or not their data is intact. */
-interface Span extends EntryRun {
+interface Span extends TermRange {
   /** False if lost records may have replaced the entries before these. */
   readonly isLinked: boolean;
 }
 
 /** Entries whose data is intact. */
-interface IntactRun extends EntryRun {
+interface IntactRun extends TermRange {
   readonly place: FramedPlace;
 }
 
@@ -233,7 +233,7 @@ export class GroupReplay {
   }
 
   /** Appends entries. They replace all entries from their first index on. */
-  #append(run: EntryRun): void {
+  #append(run: TermRange): void {
     const { first, term } = run;
     if (first <= (this.#spans.at(-1)?.last ?? 0)) {
       this.#spans = cutBefore(this.#spans, first);
@@ -299,7 +299,7 @@ export class GroupReplay {
 }
 
 /** Removes the entries from `index` on. */
-function cutBefore<R extends EntryRun>(
+function cutBefore<R extends TermRange>(
   runs: readonly R[],
   index: LogIndex,
 ): R[] {

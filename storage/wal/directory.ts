@@ -15,12 +15,8 @@ import {
   syncAbove,
   type WalFileSystem,
 } from "../node/file_system.ts";
-import {
-  decodeHeader,
-  type LogIdentity,
-  MAX_HEADER_BYTES,
-  mintIncarnation,
-} from "./format.ts";
+import { decodeHeader, type LogIdentity, MAX_HEADER_BYTES } from "./format.ts";
+import { randomId } from "../common/options.ts";
 import {
   identityPath,
   readIdentity,
@@ -43,7 +39,7 @@ export interface DirectoryOptions {
   readonly directory: string;
   readonly deployment: string;
   /** Incarnation of a new log. Random if absent. */
-  readonly incarnation: string | undefined;
+  readonly incarnation?: string | undefined;
   readonly segmentBytes: number;
 }
 
@@ -222,7 +218,7 @@ async function makeLog(
   await syncAbove(fileSystem, directory, made);
   let identity = await adoptIdentity(options);
   if (identity === undefined) {
-    const incarnation = options.incarnation ?? mintIncarnation();
+    const incarnation = options.incarnation ?? randomId();
     identity = { deployment, incarnation };
     const place = { fileSystem, directory, identity };
     const capacity = nextCapacity(0, segmentBytes);

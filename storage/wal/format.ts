@@ -306,11 +306,6 @@ export function putPreamble(
 export const MAX_HEADER_BYTES: number = LENGTH_AT + FRAMING_BYTES +
   MAX_DEPLOYMENT_BYTES;
 
-/** Creates a random incarnation of 32 hexadecimal digits. */
-export function mintIncarnation(): string {
-  return toHex(crypto.getRandomValues(new Uint8Array(16)));
-}
-
 /** Converts an incarnation to its 16 bytes. */
 export function incarnationBytes(incarnation: string): Uint8Array {
   if (!/^[0-9a-f]{32}$/.test(incarnation)) {

@@ -32,7 +32,8 @@ import {
   RECORD,
   RECORD_HEADER_BYTES,
 } from "./format.ts";
-import { ENTRY_HEAD_BYTES, RUN_HEAD_BYTES, type RunHead } from "./records.ts";
+import { ENTRY_HEAD_BYTES, RUN_HEAD_BYTES } from "./records.ts";
+import type { EntryRun } from "../common/log_bounds.ts";
 
 const INITIAL_BYTES = 64 << 10;
 /** Maximum size of a buffer that is kept for the next frame. */
@@ -133,7 +134,7 @@ export class FrameBuilder {
   }
 
   /** Appends a copy of existing entries in their stored form. */
-  relocate(group: GroupId, run: RunHead, entries: Uint8Array): void {
+  relocate(group: GroupId, run: EntryRun, entries: Uint8Array): void {
     const start = this.#begin(RECORD.relocate, group);
     this.#runHead(run);
     this.#raw(entries);
@@ -243,7 +244,7 @@ export class FrameBuilder {
     return at;
   }
 
-  #runHead({ term, first, count }: RunHead): void {
+  #runHead({ term, first, count }: EntryRun): void {
     this.#reserve(RUN_HEAD_BYTES);
     setU64(this.#view, this.#length, term);
     setU64(this.#view, this.#length + 8, first);

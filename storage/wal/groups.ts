@@ -5,8 +5,17 @@
  *
  * @module
  */
+import { NO_HARD_STATE } from "../common/group_contents.ts";
 import type { RaftError } from "../../src/contracts/errors.ts";
-import { compactBounds, termAt } from "../common/log_bounds.ts";
+import {
+  appendBounds,
+  compactBounds,
+  type EntryRun,
+  holdsEntry,
+  installBounds,
+  type LogBounds,
+  termAt,
+} from "../common/log_bounds.ts";
 import type {
   AppliedConf,
   GroupId,
@@ -33,10 +42,8 @@ import {
   readRunHead,
   readSnapshot,
   type RecordView,
-  type RunHead,
 } from "./records.ts";
 
-const NEW_HARD_STATE: HardState = { term: 0, vote: null, commit: 0 };
 /**
  * Used as the position of entries that recovery knows only from a checkpoint. A
  * checkpoint does not say where entries are stored.
@@ -67,8 +74,8 @@ export class GroupState implements GroupCheckpoint {
   /**
    * The terms in the log, in ascending order. The first starts at `firstIndex`.
    */
-  termRuns: TermRun[] = [];
-  hardState: HardState = NEW_HARD_STATE;
+  termRuns: readonly TermRun[] = [];
+  hardState: HardState = NO_HARD_STATE;
   conf: AppliedConf | undefined;
   encoded: Uint8Array | undefined;
   firstIndex: LogIndex;
@@ -93,6 +100,14 @@ export class GroupState implements GroupCheckpoint {
     this.firstIndex = snapshot.index + 1;
     this.lastIndex = snapshot.index;
     this.prevTerm = snapshot.term;
+  }
+
+  /** Replaces the bounds of the log. The caller updates `index`. */
+  setBounds(bounds: LogBounds): void {
+    this.firstIndex = bounds.firstIndex;
+    this.lastIndex = bounds.lastIndex;
+    this.prevTerm = bounds.prevTerm;
+    this.termRuns = bounds.termRuns;
   }
 }
 
@@ -166,7 +181,7 @@ export class GroupTable {
    */
   applyRun(
     record: { readonly type: number; readonly group: GroupId },
-    head: RunHead,
+    head: EntryRun,
     place: RecordPlace,
   ): void {
     const state = this.#require(record.group);
@@ -193,10 +208,7 @@ export class GroupTable {
     state.isInstalled = checkpoint.isInstalled;
     state.hardState = checkpoint.hardState;
     state.conf = checkpoint.conf;
-    state.firstIndex = firstIndex;
-    state.lastIndex = lastIndex;
-    state.prevTerm = checkpoint.prevTerm;
-    state.termRuns = [...checkpoint.termRuns];
+    state.setBounds(checkpoint);
     if (firstIndex <= lastIndex) state.index.push(firstIndex, NOWHERE);
     this.#groups.set(group, state);
   }
@@ -277,37 +289,17 @@ function placeOf(record: RecordView, source: FrameSource): RecordPlace {
  */
 export function appendRun(
   state: GroupState,
-  { term, first, count }: RunHead,
+  run: EntryRun,
   place: RecordPlace,
 ): void {
-  if (
-    count === 0 || first < state.firstIndex || first > state.lastIndex + 1
-  ) {
-    throw new Error(
-      `Cannot apply a record: ${count} entries from index ${first} do not fit the log of group ${state.group}, which has entries ${state.firstIndex} to ${state.lastIndex}`,
-    );
-  }
-  const { termRuns } = state;
-  let last = termRuns.at(-1);
-  while (last !== undefined && last.firstIndex >= first) {
-    termRuns.pop();
-    last = termRuns.at(-1);
-  }
-  const before = last?.term ?? state.prevTerm;
-  if (before > term) {
-    throw new Error(
-      `Cannot apply a record: entry ${first} has term ${term}, but the entry before it in the log of group ${state.group} has term ${before}`,
-    );
-  }
-  if (last?.term !== term) termRuns.push({ term, firstIndex: first });
-  state.index.push(first, place);
-  state.lastIndex = first + count - 1;
+  state.setBounds(appendBounds(state, state.group, run));
+  state.index.push(run.first, place);
 }
 
 /** Updates the position of existing entries. */
 function moveRun(
   state: GroupState,
-  { term, first, count }: RunHead,
+  { term, first, count }: EntryRun,
   place: RecordPlace,
 ): void {
   const through = first + count - 1;
@@ -322,52 +314,31 @@ function moveRun(
   state.index.move({ from: first, through }, state.lastIndex, place);
 }
 
-/**
- * Installs a snapshot, which replaces the log up to its index. Later entries
- * stay only if the log holds the snapshot's last entry (thesis §5.3).
- */
 function install(state: GroupState, meta: SnapshotMeta): void {
-  const { index, term } = meta;
-  const { group, firstIndex, lastIndex } = state;
-  if (index < firstIndex - 1) {
-    throw new Error(
-      `Cannot apply a record: a snapshot at index ${index} is older than the log of group ${group}, which starts at ${firstIndex}`,
-    );
-  }
+  dropEntries(state, installBounds(state, state.group, meta));
   state.snapshot = meta;
   state.isInstalled = true;
   state.encoded = undefined;
-  const isHeld = index <= lastIndex && termAt(state, index) === term;
-  if (isHeld) return dropThrough(state, index);
-  state.index.clear();
-  state.termRuns = [];
-  state.firstIndex = index + 1;
-  state.lastIndex = index;
-  state.prevTerm = term;
 }
 
 function compact(
   state: GroupState,
-  last: { readonly through: LogIndex; readonly term: Term },
+  { through, term }: { readonly through: LogIndex; readonly term: Term },
 ): void {
-  const { through, term } = last;
-  const isHeld = through >= state.firstIndex && through <= state.lastIndex &&
-    termAt(state, through) === term;
-  if (isHeld) return dropThrough(state, through);
-  throw new Error(
-    `Cannot apply a record: entry ${through} of term ${term} is not in the log of group ${state.group}`,
-  );
+  if (
+    through < state.firstIndex || !holdsEntry(state, { index: through, term })
+  ) {
+    throw new Error(
+      `Cannot apply a record: entry ${through} of term ${term} is not in the log of group ${state.group}`,
+    );
+  }
+  dropEntries(state, compactBounds(state, through));
 }
 
-/**
- * Drops entries up to `through`. The log must contain this entry or start right
- * after it.
- */
-function dropThrough(state: GroupState, through: LogIndex): void {
-  const { prevTerm, termRuns } = compactBounds(state, through);
-  if (through < state.lastIndex) state.index.dropThrough(through);
+/** Shortens the log to `bounds`, which keep its end or contain no entries. */
+function dropEntries(state: GroupState, bounds: LogBounds): void {
+  const { firstIndex, lastIndex } = bounds;
+  if (firstIndex <= lastIndex) state.index.dropThrough(firstIndex - 1);
   else state.index.clear();
-  state.firstIndex = through + 1;
-  state.prevTerm = prevTerm;
-  state.termRuns = [...termRuns];
+  state.setBounds(bounds);
 }

@@ -3,15 +3,16 @@
  *
  * @module
  */
+import type { OpenResult } from "../common/lifecycle.ts";
+import { tailBytesPerGroup } from "../common/options.ts";
 import type {
   OpenedStorage,
   StorageObserver,
   StorageRepair,
-  StoredGroup,
 } from "../../src/contracts/storage.ts";
 import { isRaftError } from "../../src/contracts/errors.ts";
 import type { GroupId, LogIndex, SnapshotMeta } from "../../src/core/types.ts";
-import { BoundsTable } from "./bounds.ts";
+import { AcceptedGroups } from "./accepted_groups.ts";
 import { Compactor } from "./compaction.ts";
 import { openDirectory } from "./directory.ts";
 import type { GroupState, GroupTable } from "./groups.ts";
@@ -21,7 +22,6 @@ import { LogWriter } from "./log_writer.ts";
 import type { WalSettings } from "./options.ts";
 import type { ReadSource, RecordSource } from "./reader.ts";
 import { type RecoveredLog, recoverLog } from "./recovery.ts";
-import { SnapshotTracker } from "./snapshot_tracker.ts";
 import { SegmentIndexer } from "./segment_indexer.ts";
 import { chooseSnapshot, type SnapshotChoice } from "./snapshot_choice.ts";
 import { SnapshotStore, type StoredSnapshotFile } from "./snapshots/store.ts";
@@ -33,19 +33,12 @@ export interface OpenLog {
   readonly writer: LogWriter;
   /** State of the groups according to the written frames. */
   readonly groups: GroupTable;
-  /** Log bounds, including accepted batches that are not written yet. */
-  readonly bounds: BoundsTable;
+  /** State of the groups, including changes that are not written yet. */
+  readonly accepted: AcceptedGroups;
   readonly source: ReadSource;
   readonly store: SnapshotStore;
-  readonly snapshots: SnapshotTracker;
   readonly compactor: Compactor;
   readonly indexer: SegmentIndexer;
-}
-
-/** An open log, and the description of its content that `open` returns. */
-export interface OpenResult {
-  readonly log: OpenLog;
-  readonly opened: OpenedStorage;
 }
 
 /**
@@ -59,7 +52,7 @@ export async function openLog(
   settings: WalSettings,
   deployment: string,
   observer: StorageObserver,
-): Promise<OpenResult> {
+): Promise<OpenResult<OpenLog>> {
   const { lock, ...owner } = await openDirectory({ ...settings, deployment });
   try {
     return await openLocked(settings, { ...owner, lock, observer });
@@ -74,7 +67,7 @@ export async function closeLog(log: OpenLog): Promise<void> {
   await log.compactor.close();
   await log.store.close();
   await log.writer.close();
-  await log.snapshots.close();
+  await log.accepted.close();
   await log.indexer.close();
   // Ignore an error. The lock ends when the process exits.
   await log.lock.release().catch(() => {});
@@ -86,26 +79,15 @@ export async function closeLog(log: OpenLog): Promise<void> {
  *
  * @throws {RangeError} If `through` is after the group's current snapshot.
  */
-export async function compactLog(
-  { bounds, snapshots, writer }: Pick<
-    OpenLog,
-    "bounds" | "snapshots" | "writer"
-  >,
+export function compactLog(
+  { accepted, writer }: Pick<OpenLog, "accepted" | "writer">,
   group: GroupId,
   through: LogIndex,
 ): Promise<void> {
-  const { firstIndex } = bounds.require(group);
-  const index = snapshots.current(group)?.index ?? 0;
-  if (!Number.isSafeInteger(through) || through > index) {
-    throw new RangeError(
-      `Cannot compact group ${group} through ${through}: its snapshot is at ${index}`,
-    );
-  }
-  await writer.append((builder) => {
-    if (through < firstIndex) return [];
-    bounds.encodeCompact(group, through, builder);
-    return [group];
-  });
+  return writer.append(
+    [{ group }],
+    (builder) => accepted.compact(group, through, builder),
+  );
 }
 
 async function openLocked(
@@ -114,7 +96,7 @@ async function openLocked(
     readonly lock: DirectoryLock;
     readonly observer: StorageObserver;
   },
-): Promise<OpenResult> {
+): Promise<OpenResult<OpenLog>> {
   const { directory, fileSystem, flush, retainSnapshots } = settings;
   const place = {
     fileSystem,
@@ -146,14 +128,14 @@ async function openLocked(
     ];
     const described = describe(log, { choices, repairs, tails });
     const remaining = choices.orphans.filter((group) =>
-      log.snapshots.isRemaining(group)
+      log.accepted.isRemaining(group)
     );
     const opened = remaining.length === 0
       ? described
       : { ...described, remaining };
     // A killed process may have left segments to delete.
     log.compactor.nudge();
-    return { log, opened };
+    return { parts: log, opened };
   } catch (error) {
     await log.writer.abandon();
     await log.indexer.close();
@@ -172,7 +154,6 @@ function assemble(
 ): OpenLog {
   const { lock, observer, store, recovered, recordSeed, ...place } = parts;
   const { groups } = recovered;
-  const bounds = new BoundsTable();
   const segments = new SealedSegments(
     recovered.sealed,
     () => compactor.nudge(),
@@ -196,7 +177,7 @@ function assemble(
     segments,
     writer,
     compact: (group, through) =>
-      compactLog({ bounds, snapshots, writer }, group, through),
+      compactLog({ accepted, writer }, group, through),
     onDamage: (damage) => observer.damaged(damage),
   });
   writer.observe(compactor);
@@ -206,16 +187,12 @@ function assemble(
     onFailure: (error) => writer.fail(error),
   });
   writer.observe(indexer);
-  const snapshots = new SnapshotTracker({
+  const accepted = new AcceptedGroups({
     store,
     retain: settings.retainSnapshots,
-    isHeld: (group, meta) => bounds.isHeld(group, meta),
-    settled: () => writer.append(() => []),
+    settled: () => writer.flush(),
   });
-  return {
-    ...{ lock, writer, groups, bounds, source },
-    ...{ store, snapshots, compactor, indexer },
-  };
+  return { lock, writer, groups, accepted, source, store, compactor, indexer };
 }
 
 /** Reads the newest entries of each group, and notes damage in them. */
@@ -225,10 +202,7 @@ async function readNewest(
   found: { readonly groups: GroupTable; readonly choices: SnapshotChoices },
 ): Promise<Tails["entries"]> {
   const states = found.groups.list();
-  const share = Math.floor(
-    settings.totalTailBytes / Math.max(1, states.length),
-  );
-  const tailBytes = Math.min(settings.tailBytes, share);
+  const tailBytes = tailBytesPerGroup(settings.tailBytes, states.length);
   const { entries, damages } = await readTails(
     source,
     states.filter(({ damage }) => damage === undefined),
@@ -240,7 +214,7 @@ async function readNewest(
 }
 
 function describe(
-  { bounds, groups, snapshots, source }: OpenLog,
+  { accepted, groups, source }: OpenLog,
   found: {
     readonly choices: SnapshotChoices;
     readonly repairs: readonly StorageRepair[];
@@ -248,32 +222,13 @@ function describe(
   },
 ): OpenedStorage {
   const stored = groups.list().map((state) => {
-    const { group } = state;
-    snapshots.begin(group, found.choices.of(state));
-    bounds.add(state);
-    const tail = found.tails.get(group) ?? [];
-    return { ...describeGroup(state, snapshots), tail };
+    const tail = found.tails.get(state.group) ?? [];
+    return { ...accepted.add(state, found.choices.of(state)), tail };
   });
   return {
     incarnation: source.identity.incarnation,
     groups: stored,
     repairs: found.repairs,
-  };
-}
-
-/** Returns the stored data of a group, but leaves `tail` empty. */
-export function describeGroup(
-  state: GroupState,
-  snapshots: SnapshotTracker,
-): StoredGroup {
-  const { group, node, hardState, conf, damage } = state;
-  const { firstIndex, lastIndex, prevTerm, termRuns } = state;
-  return {
-    ...{ group, node, hardState, conf },
-    ...{ firstIndex, lastIndex, prevTerm, termRuns: [...termRuns] },
-    snapshot: snapshots.current(group) ?? state.snapshot,
-    tail: [],
-    damage,
   };
 }
 
@@ -321,7 +276,7 @@ class SnapshotChoices {
    * Keeps all snapshots of damaged groups, because `repair` may need them.
    */
   async carryOut(
-    { groups, snapshots }: Pick<OpenLog, "groups" | "snapshots">,
+    { accepted, groups }: Pick<OpenLog, "accepted" | "groups">,
   ): Promise<StorageRepair[]> {
     const repairs: StorageRepair[] = [];
     for (const [group, { damaged, unwanted }] of this.#choices) {
@@ -336,7 +291,7 @@ class SnapshotChoices {
     // A killed process may have left snapshot files of groups that it had
     // destroyed. If they cannot be removed, only these groups are affected.
     for (const group of this.orphans) {
-      await snapshots.end(group, Promise.resolve()).catch(() => {});
+      await accepted.end(group, Promise.resolve()).catch(() => {});
     }
     if (this.#store.failure !== undefined) throw this.#store.failure;
     this.#store.sweep();

@@ -3,11 +3,15 @@
  *
  * @module
  */
+import * as z from "zod";
 import { resolve } from "node:path";
+import { STORAGE_ID, TAIL_BYTES } from "../common/options.ts";
 import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+  withMethods,
+} from "../../src/codec/options.ts";
 import { nodeFileSystem, type WalFileSystem } from "../node/file_system.ts";
 import type { FlushMode } from "./log_tail.ts";
 
@@ -77,38 +81,33 @@ export interface WalStorageOptions {
   readonly fileSystem?: WalFileSystem | undefined;
 }
 
-const OPTIONS: OptionTable<WalStorageOptions> = {
-  directory: null,
-  segmentBytes: null,
-  flush: ["fdatasync", "dsync", "none"],
-  tailBytes: null,
-  retainSegments: null,
-  retainSnapshots: null,
-  incarnation: null,
-  fileSystem: null,
-};
-
 /** The checked options with all defaults. */
 export interface WalSettings {
   readonly directory: string;
   readonly segmentBytes: number;
   readonly flush: FlushMode;
   readonly tailBytes: number;
-  /** Like `tailBytes`, but for all groups together. */
-  readonly totalTailBytes: number;
   readonly retainSegments: number;
   readonly retainSnapshots: number;
-  readonly incarnation: string | undefined;
+  readonly incarnation?: string | undefined;
   readonly fileSystem: WalFileSystem;
 }
 
-const DEFAULT_SEGMENT_BYTES = 64 << 20;
-const MIN_SEGMENT_BYTES = 256;
-const MAX_SEGMENT_BYTES = 1 << 30;
-const DEFAULT_TAIL_BYTES = 4 << 20;
-const MAX_TOTAL_TAIL_BYTES = 64 << 20;
-const DEFAULT_RETAIN_SNAPSHOTS = 2;
 const MAX_RETAINED = 1_000_000;
+
+const OPTIONS = z.strictObject(
+  {
+    directory: z.string().transform((path) => resolve(path)),
+    segmentBytes: wholeNumber(256, 1 << 30).default(64 << 20),
+    flush: z.enum(["fdatasync", "dsync", "none"]).default("fdatasync"),
+    tailBytes: TAIL_BYTES,
+    retainSegments: wholeNumber(0, MAX_RETAINED).default(0),
+    retainSnapshots: wholeNumber(1, MAX_RETAINED).default(2),
+    incarnation: STORAGE_ID,
+    fileSystem: withMethods<WalFileSystem>("open", "write", "sync", "lock")
+      .default(nodeFileSystem),
+  } satisfies OptionShape<WalStorageOptions>,
+);
 
 /**
  * Checks the options and adds the defaults.
@@ -117,46 +116,5 @@ const MAX_RETAINED = 1_000_000;
  * @throws {RangeError} If an option is out of range.
  */
 export function readOptions(options: WalStorageOptions): WalSettings {
-  checkOptions("Cannot make a write-ahead log", options, OPTIONS);
-  return {
-    directory: resolve(options.directory),
-    segmentBytes: requireInteger(
-      "segmentBytes",
-      options.segmentBytes ?? DEFAULT_SEGMENT_BYTES,
-      { least: MIN_SEGMENT_BYTES, most: MAX_SEGMENT_BYTES },
-    ),
-    flush: options.flush ?? "fdatasync",
-    tailBytes: requireInteger(
-      "tailBytes",
-      options.tailBytes ?? DEFAULT_TAIL_BYTES,
-      { least: 0, most: MAX_TOTAL_TAIL_BYTES },
-    ),
-    totalTailBytes: MAX_TOTAL_TAIL_BYTES,
-    retainSegments: requireInteger(
-      "retainSegments",
-      options.retainSegments ?? 0,
-      { least: 0, most: MAX_RETAINED },
-    ),
-    retainSnapshots: requireInteger(
-      "retainSnapshots",
-      options.retainSnapshots ?? DEFAULT_RETAIN_SNAPSHOTS,
-      { least: 1, most: MAX_RETAINED },
-    ),
-    incarnation: options.incarnation,
-    fileSystem: options.fileSystem ?? nodeFileSystem(),
-  };
-}
-
-function requireInteger(
-  name: string,
-  value: number,
-  range: { readonly least: number; readonly most: number },
-): number {
-  const { least, most } = range;
-  if (Number.isSafeInteger(value) && value >= least && value <= most) {
-    return value;
-  }
-  throw new RangeError(
-    `Cannot make a write-ahead log: ${name} is ${value}, expected an integer from ${least} to ${most}`,
-  );
+  return parseOptions("Cannot make a write-ahead log", OPTIONS, options);
 }

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import type { EntryRun } from "../common/log_bounds.ts";
 import {
   confStateFromArray,
   decodeCbor,
@@ -159,15 +160,8 @@ export function isRunRecord(type: number): boolean {
   return type === RECORD.entries || type === RECORD.relocate;
 }
 
-/** The range of entries in a record. */
-export interface RunHead {
-  readonly term: Term;
-  readonly first: LogIndex;
-  readonly count: number;
-}
-
 /** Reads the header of a record with entries. */
-export function readRunHead(record: RecordView): RunHead {
+export function readRunHead(record: RecordView): EntryRun {
   const { view, payload } = record;
   return {
     term: getU64(view, payload),

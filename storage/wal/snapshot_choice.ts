@@ -5,8 +5,8 @@
  * @module
  */
 import { join } from "node:path";
-import { termAt } from "../common/log_bounds.ts";
-import type { LogIndex, SnapshotMeta, Term } from "../../src/core/types.ts";
+import { holdsEntry } from "../common/log_bounds.ts";
+import type { SnapshotMeta } from "../../src/core/types.ts";
 import { corruption } from "../common/errors.ts";
 import type { GroupState } from "./groups.ts";
 import type { StoredSnapshotFile } from "./snapshots/store.ts";
@@ -39,7 +39,7 @@ export function chooseSnapshot(
   for (const file of files) {
     if (file.state === "damaged") continue;
     const { meta } = file;
-    if (isUsable(state, meta)) return { meta, unwanted, damaged };
+    if (holdsEntry(state, meta)) return { meta, unwanted, damaged };
     unwanted.push(file);
   }
   if (isComplete(state)) return { meta: state.snapshot, unwanted, damaged };
@@ -52,16 +52,6 @@ function isComplete(state: GroupState): boolean {
     !state.isInstalled && state.snapshot.index === state.firstIndex - 1;
 }
 
-/** True if the snapshot's last entry is in the log or directly before it. */
-function isUsable(
-  state: GroupState,
-  name: { readonly index: LogIndex; readonly term: Term },
-): boolean {
-  const { index, term } = name;
-  return index >= state.firstIndex - 1 && index <= state.lastIndex &&
-    termAt(state, index) === term;
-}
-
 function missing(
   state: GroupState,
   damaged: readonly StoredSnapshotFile[],
@@ -69,7 +59,7 @@ function missing(
 ): Error {
   const { group, firstIndex } = state;
   const culprit = damaged.find((file) =>
-    file.state === "damaged" && isUsable(state, file)
+    file.state === "damaged" && holdsEntry(state, file)
   );
   if (culprit?.state === "damaged") return culprit.problem;
   return corruption(

@@ -4,7 +4,8 @@
  *
  * @module
  */
-import { RaftError } from "../../src/contracts/errors.ts";
+import { noop } from "../../src/util/tasks.ts";
+import { Lifecycle } from "../common/lifecycle.ts";
 import { checkRange } from "../common/log_bounds.ts";
 import type {
   GroupWrite,
@@ -25,14 +26,7 @@ import type {
   LogIndex,
   SnapshotMeta,
 } from "../../src/core/types.ts";
-import { failed } from "../common/errors.ts";
-import {
-  closeLog,
-  compactLog,
-  describeGroup,
-  type OpenLog,
-  openLog,
-} from "./open_log.ts";
+import { closeLog, compactLog, type OpenLog, openLog } from "./open_log.ts";
 import {
   readOptions,
   type WalSettings,
@@ -45,8 +39,8 @@ import { readEntries } from "./reader.ts";
  * log for all groups of a host, and separate files for the snapshots of each
  * group.
  *
- * A write is on stable storage when its promise resolves. Concurrent writes
- * share flushes. `open` removes an unfinished write at the end of the log and
+ * A write is on stable storage when its promise resolves.
+ * `open` removes an unfinished write at the end of the log and
  * reports it as a repair. Any earlier damage is an error with file and offset.
  * If the damage affects only one group, the other groups can start.
  * After a crash, damage to the very last batch looks like an unfinished write.
@@ -67,13 +61,7 @@ import { readEntries } from "./reader.ts";
  */
 export class WalStorage implements Storage {
   readonly #settings: WalSettings;
-  #state: "new" | "opening" | "open" | "closed" = "new";
-  /** Set only in state `open`. */
-  #log: OpenLog | undefined;
-  /** Set in state `opening`. Never rejects. */
-  #opening: Promise<void> | undefined;
-  /** Set by the first `close` of an open log. */
-  #closing: Promise<void> | undefined;
+  readonly #lifecycle: Lifecycle<OpenLog>;
   #observer: StorageObserver | undefined;
 
   /**
@@ -84,6 +72,7 @@ export class WalStorage implements Storage {
    */
   constructor(options: WalStorageOptions) {
     this.#settings = readOptions(options);
+    this.#lifecycle = new Lifecycle(this.#settings.directory);
   }
 
   /**
@@ -93,27 +82,13 @@ export class WalStorage implements Storage {
    * @throws {RaftError} `locked`, `identityMismatch`, `corrupt`,
    * `unsupportedFormat` or `storageFailed`. The stored data is unchanged.
    */
-  async open(identity: StorageIdentity): Promise<OpenedStorage> {
-    const { directory } = this.#settings;
-    if (this.#state === "closed") throw this.#closedError();
-    if (this.#state !== "new") {
-      throw new RaftError(
-        "locked",
-        `Cannot open "${directory}": this storage is already open`,
-        { file: directory },
-      );
-    }
-    this.#state = "opening";
-    const opening = this.#open(identity.deployment);
-    this.#opening = opening.then(() => {}, () => {});
-    try {
-      return await opening;
-    } catch (error) {
-      this.#state = "new";
-      throw error instanceof RangeError
-        ? error
-        : failed(`open "${directory}"`, error);
-    }
+  open({ deployment }: StorageIdentity): Promise<OpenedStorage> {
+    return this.#lifecycle.open(() =>
+      openLog(this.#settings, deployment, {
+        failed: (error) => this.#observer?.failed(error),
+        damaged: (damage) => this.#observer?.damaged(damage),
+      })
+    );
   }
 
   /** See {@linkcode Storage.observe}. */
@@ -122,9 +97,7 @@ export class WalStorage implements Storage {
   }
 
   /**
-   * Writes a batch; see {@linkcode Storage.write}. With `sync: false` the
-   * promise resolves when all earlier synced batches are durable. The batch
-   * itself becomes durable with the next synced batch or at `close`.
+   * Writes a batch; see {@linkcode Storage.write}.
    *
    * @throws {RaftError} `tooLarge` above 1 GiB. `storageFailed` after any
    * earlier failure; the storage then accepts no more writes.
@@ -132,18 +105,22 @@ export class WalStorage implements Storage {
    * snapshot without data, or replaces entries that the group's snapshot
    * contains. The batch then has no effect.
    */
-  write(batch: readonly GroupWrite[], options?: WriteOptions): Promise<void> {
-    const log = this.#log;
-    if (log === undefined) return Promise.reject(this.#closedError());
-    const after = leavingOf(log, batch);
-    let isEncoded = false;
-    const written = log.writer.append((builder) => {
-      const groups = log.bounds.encode(batch, builder, log.snapshots);
-      isEncoded = true;
-      return groups;
-    }, after === undefined ? options : { ...options, after });
-    if (isEncoded) this.#shelve(log, batch, written);
-    return written;
+  async write(
+    batch: readonly GroupWrite[],
+    options?: WriteOptions,
+  ): Promise<void> {
+    const { accepted, compactor, writer } = this.#lifecycle.require();
+    const installing = batch.filter(({ snapshot }) => snapshot !== undefined)
+      .map(({ group }) => group);
+    await writer.append(
+      batch,
+      (builder) => accepted.write(batch, builder),
+      options,
+    );
+    for (const group of installing) {
+      // If the log fails meanwhile, the observer is told.
+      accepted.prune(group).then(() => compactor.nudge(), noop);
+    }
   }
 
   /**
@@ -154,9 +131,8 @@ export class WalStorage implements Storage {
    * the end of its log.
    */
   async read(range: ReadRange): Promise<Entry[]> {
-    const { source, writer, groups } = this.#requireLog();
+    const { source, writer, groups } = this.#lifecycle.require();
     await writer.settle(range.group);
-    if (writer.failure !== undefined) throw writer.failure;
     const state = groups.get(range.group);
     if (state === undefined) {
       throw new RangeError(
@@ -169,13 +145,12 @@ export class WalStorage implements Storage {
 
   /** See {@linkcode Storage.readGroup}. */
   async readGroup(group: GroupId): Promise<StoredGroup | undefined> {
-    const { writer, groups, snapshots } = this.#requireLog();
+    const { accepted, groups, writer } = this.#lifecycle.require();
     await writer.settle(group);
-    if (writer.failure !== undefined) throw writer.failure;
     const damage = groups.get(group)?.damage;
-    if (damage === undefined) await snapshots.dropUninstalled(group);
-    const state = groups.get(group);
-    return state && describeGroup(state, snapshots);
+    if (damage === undefined) await accepted.dropUninstalled(group);
+    const stored = accepted.describe(group);
+    return stored && { ...stored, damage };
   }
 
   /**
@@ -186,7 +161,7 @@ export class WalStorage implements Storage {
    * @throws {RangeError} If `through` is after the group's current snapshot.
    */
   async compact(group: GroupId, through: LogIndex): Promise<void> {
-    const log = this.#requireLog();
+    const log = this.#lifecycle.require();
     await compactLog(log, group, through);
     log.compactor.nudge();
   }
@@ -207,10 +182,9 @@ export class WalStorage implements Storage {
     meta: SnapshotMeta,
     options?: SnapshotWriterOptions,
   ): Promise<SnapshotWriter> {
-    const { bounds, snapshots, writer } = this.#requireLog();
+    const { accepted, writer } = this.#lifecycle.require();
     if (writer.failure !== undefined) throw writer.failure;
-    bounds.require(group);
-    return await snapshots.writer(group, meta, options);
+    return await accepted.writer(group, meta, options);
   }
 
   /**
@@ -219,7 +193,7 @@ export class WalStorage implements Storage {
    */
   // deno-lint-ignore require-await -- a rejection, never a throw
   async snapshotReader(group: GroupId): Promise<SnapshotReader | undefined> {
-    return this.#requireLog().snapshots.reader(group);
+    return this.#lifecycle.require().accepted.reader(group);
   }
 
   /**
@@ -227,102 +201,20 @@ export class WalStorage implements Storage {
    * if the group does not exist. If the files of its snapshots cannot be
    * removed, the promise rejects, and the group cannot be created again until
    * another call has removed them.
-   *
-   * Wait for the promise before you create the group again. Otherwise the write
-   * that creates the new group waits for the removal. If the removal fails,
-   * this write and all later writes fail, because no batch may be stored
-   * without the batches before it.
    */
-  destroyGroup(group: GroupId): Promise<void> {
-    const log = this.#log;
-    if (log === undefined) return Promise.reject(this.#closedError());
-    const { bounds, compactor, snapshots, writer } = log;
-    const isThere = bounds.remove(group);
-    const isGone = writer.append((builder) => {
-      if (!isThere) return [];
-      builder.destroy(group);
-      return [group];
-    });
-    if (!isThere && !snapshots.isRemaining(group)) return isGone;
-    return snapshots.end(group, isGone).then(() => compactor.nudge());
+  async destroyGroup(group: GroupId): Promise<void> {
+    const { accepted, compactor, writer } = this.#lifecycle.require();
+    const isThere = accepted.has(group);
+    const isGone = isThere
+      ? writer.append([{ group }], (builder) => builder.destroy(group))
+      : writer.flush();
+    if (!isThere && !accepted.isRemaining(group)) return await isGone;
+    await accepted.end(group, isGone);
+    compactor.nudge();
   }
 
   /** Makes all writes durable and releases the lock. Never rejects. */
   close(): Promise<void> {
-    if (this.#state === "opening" && this.#opening !== undefined) {
-      return this.#opening.then(() => this.close());
-    }
-    const log = this.#log;
-    this.#log = undefined;
-    if (log !== undefined) this.#closing = closeLog(log);
-    if (this.#state === "open" || this.#state === "new") {
-      this.#state = "closed";
-    }
-    return this.#closing ?? Promise.resolve();
+    return this.#lifecycle.close(closeLog);
   }
-
-  async #open(deployment: string): Promise<OpenedStorage> {
-    const { log, opened } = await openLog(this.#settings, deployment, {
-      failed: (error) => this.#observer?.failed(error),
-      damaged: (damage) => this.#observer?.damaged(damage),
-    });
-    this.#log = log;
-    this.#state = "open";
-    return opened;
-  }
-
-  /**
-   * Records the new groups and snapshots of an encoded batch. Deletes old
-   * snapshots after `written` has resolved.
-   */
-  #shelve(
-    log: OpenLog,
-    batch: readonly GroupWrite[],
-    written: Promise<void>,
-  ): void {
-    for (const { group, create, snapshot } of batch) {
-      if (create !== undefined) log.snapshots.begin(group, create.snapshot);
-      if (snapshot === undefined) continue;
-      log.snapshots.install(group, snapshot);
-      const tidyUp = async () => {
-        await written;
-        await log.snapshots.prune(group);
-        log.compactor.nudge();
-      };
-      // Ignore a failed write here, because `write` also rejects.
-      tidyUp().catch(() => {});
-    }
-  }
-
-  #requireLog(): OpenLog {
-    if (this.#log === undefined) throw this.#closedError();
-    return this.#log;
-  }
-
-  #closedError(): RaftError {
-    const what = this.#state === "closed" ? "it was closed" : "it is not open";
-    return new RaftError(
-      "stopped",
-      `Cannot use the log in "${this.#settings.directory}": ${what}`,
-    );
-  }
-}
-
-/**
- * If the batch creates groups whose old files are still being removed, returns
- * a promise that settles after the removal. Otherwise returns `undefined`.
- */
-function leavingOf(
-  { snapshots }: OpenLog,
-  batch: readonly GroupWrite[],
-): Promise<void> | undefined {
-  if (!snapshots.isLeaving) return undefined;
-  const leaving = batch.flatMap(({ group, create }) =>
-    create === undefined ? [] : snapshots.leaving(group) ?? []
-  );
-  if (leaving.length === 0) return undefined;
-  const gone = Promise.all(leaving).then(() => {});
-  // The batch may fail before `gone` is awaited. Avoid an unhandled rejection.
-  gone.catch(() => {});
-  return gone;
 }

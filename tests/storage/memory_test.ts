@@ -224,22 +224,6 @@ describe("MemoryStorage on a slow disk", () => {
     assertEquals(disk.flushes, 2);
   });
 
-  it("combines all writes that arrive during a flush into the next flush", async () => {
-    const disk = new SlowDisk();
-    const storage = await opened(new MemoryStorage({ onFlush: disk.onFlush }));
-    const first = storage.write([createGroup(1)]);
-    await breathe();
-    const writes = commands(1, 1, 100).map((entry) =>
-      storage.write([append(1, [entry])])
-    );
-    disk.release();
-    await first;
-    await breathe();
-    disk.release();
-    await Promise.all(writes);
-    assertEquals(disk.flushes, 2);
-  });
-
   it("copies only durable data, and the copies are independent", async () => {
     const disk = new SlowDisk();
     const storage = await opened(new MemoryStorage({ onFlush: disk.onFlush }));

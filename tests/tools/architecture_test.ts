@@ -72,9 +72,12 @@ const walls: Readonly<Record<string, Wall>> = {
       "transports/memory",
     ],
   },
-  "storage/common": { code: common, types: ["core"] },
+  "storage/common": { code: [...common, "npm:zod"], types: ["core"] },
   "storage/node": { code: [...common, "storage/common", "node:"] },
-  "storage/memory": { code: [...common, "storage/common"], types: ["core"] },
+  "storage/memory": {
+    code: [...common, "storage/common", "npm:zod"],
+    types: ["core"],
+  },
   "storage/wal": { code: fileStorage, types: ["core"] },
   "storage/kv": { code: fileStorage, types: ["core"] },
   "storage/tools": {

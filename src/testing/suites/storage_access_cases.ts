@@ -124,16 +124,13 @@ export const ACCESS_CASES: StorageCases = {
 
   async "read returns entries that are not flushed yet"(bench) {
     const storage = await bench.openGroup(9);
-    const writing = [
-      storage.write([append(1, commands(2, 5, 6))]),
-      storage.write([append(1, commands(2, 7, 12))]),
-    ];
+    const writing = storage.write([append(1, commands(2, 5, 12))]);
     checkSame(
       await storage.read({ group: 1, from: 4, through: 12, maxBytes: 1e6 }),
       [command(1, 4), ...commands(2, 5, 12)],
       "read does not return unflushed entries",
     );
-    await Promise.all(writing);
+    await writing;
   },
 
   async "a batch with an invalid write is rejected as a whole"(bench) {
@@ -195,13 +192,13 @@ export const ACCESS_CASES: StorageCases = {
     await storage.write([createGroup(2, 7), append(2, commands(2, 1, 1))]);
     const lazy = { sync: false };
     await storage.write([{ group: 1, hardState, entries: [] }], lazy);
-    // Start two writes, and read the groups before the writes are flushed.
-    const writing = [
-      storage.write([{ group: 1, entries: commands(3, 4, 9), conf }]),
-      storage.write([append(1, commands(4, 10, 10))]),
-    ];
+    // Read the groups before this write is flushed.
+    const writing = storage.write([
+      { group: 1, entries: commands(3, 4, 9), conf },
+      append(1, commands(4, 10, 10)),
+    ]);
     const read = [await storage.readGroup(1), await storage.readGroup(2)];
-    await Promise.all(writing);
+    await writing;
     await storage.close();
     const [, opened] = await bench.open();
     const wanted = opened.groups.map((stored) => ({ ...stored, tail: [] }));
@@ -261,17 +258,15 @@ export const ACCESS_CASES: StorageCases = {
     }
   },
 
-  async "close waits for pending writes and can be called twice"(bench) {
-    const [storage] = await bench.open();
-    const writing = [
-      storage.write([createGroup(1)]),
-      storage.write([append(1, commands(1, 1, 3))]),
-    ];
-    const hardState = { term: 1, vote: 1, commit: 3 };
-    const lazy = { sync: false };
-    writing.push(storage.write([{ group: 1, hardState, entries: [] }], lazy));
+  async "close waits for a pending write and can be called twice"(bench) {
+    const storage = await bench.openGroup(1);
+    const hardState = { term: 1, vote: 1, commit: 1 };
+    await storage.write([{ group: 1, hardState, entries: [] }], {
+      sync: false,
+    });
+    const writing = storage.write([append(1, commands(1, 2, 3))]);
     await Promise.all([storage.close(), storage.close()]);
-    await Promise.all(writing);
+    await writing;
     await rejection(
       () => storage.write([append(1, [command(1, 4)])]),
       "a write after close",
@@ -279,6 +274,17 @@ export const ACCESS_CASES: StorageCases = {
     await storage.close();
     const [, opened] = await bench.open();
     checkSame(opened.groups[0]?.lastIndex, 3, "close lost a write");
+    checkSame(opened.groups[0]?.hardState, hardState, "close lost a write");
+  },
+
+  async "close makes a batch without sync durable"(bench) {
+    const storage = await bench.openGroup(3);
+    const hardState = { term: 1, vote: 1, commit: 3 };
+    await storage.write([{ group: 1, hardState, entries: [] }], {
+      sync: false,
+    });
+    await storage.close();
+    const [, opened] = await bench.open();
     checkSame(opened.groups[0]?.hardState, hardState, "close lost a write");
   },
 };

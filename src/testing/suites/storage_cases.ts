@@ -53,11 +53,20 @@ export const DURABILITY_CASES: StorageCases = {
       [storage, opened] = await bench.open();
       states.push(await contents(storage, opened));
     }
-    for (const { group } of opened.groups) await storage.destroyGroup(group);
-    for (const batch of batches) ignore(storage.write(batch));
-    const left = await contents(...await bench.reopen());
-    const count = states.findIndex((state) => isSame(state, left));
-    check(count >= 0, "the remaining data is not a prefix of the group writes");
+    let resolved = 0;
+    for (const [at, batch] of batches.entries()) {
+      for (const { group } of opened.groups) await storage.destroyGroup(group);
+      for (const earlier of batches.slice(0, at)) await storage.write(earlier);
+      ignore(storage.write(batch));
+      [storage, opened] = await bench.reopen();
+      const left = await contents(storage, opened);
+      check(
+        states.slice(resolved, resolved + batch.length + 1)
+          .some((state) => isSame(state, left)),
+        "the remaining data is not a prefix of the group writes",
+      );
+      resolved += batch.length;
+    }
   },
 
   async "the entries of a write replace all stored entries from their first index on"(
@@ -84,39 +93,43 @@ export const DURABILITY_CASES: StorageCases = {
   },
 
   async "hard state and entries become durable together"(bench) {
-    const [storage] = await bench.open();
+    let [storage, opened] = await bench.open();
     await storage.write([createGroup(1)]);
-    for (let index = 1; index <= 20; index++) {
+    for (let round = 0; round < 5; round++) {
+      const index = (opened.groups[0]?.lastIndex ?? 0) + 1;
       const hardState = { term: index, vote: 1, commit: 0 };
       const entries = [command(index, index)];
       ignore(storage.write([{ group: 1, hardState, entries }]));
+      // Crash at another moment of the write in each round.
+      for (let step = 0; step < round; step++) await Promise.resolve();
+      [storage, opened] = await bench.reopen();
+      const [stored] = opened.groups;
+      checkSame(
+        stored?.hardState.term,
+        stored?.lastIndex,
+        "the hard state and the entries come from different batches",
+      );
     }
-    const [, opened] = await bench.reopen();
-    const [stored] = opened.groups;
-    checkSame(
-      stored?.hardState.term,
-      stored?.lastIndex,
-      "the hard state and the entries come from different batches",
-    );
   },
 
-  async "batches become durable in the order in which write was called"(bench) {
-    const [storage] = await bench.open();
-    const settled: number[] = [];
-    const writes = [storage.write([createGroup(1)])];
-    for (let index = 1; index <= 50; index++) {
-      const write = storage.write([append(1, [command(1, index)])]);
-      writes.push(write);
-      ignore(write.then(() => settled.push(index)));
-    }
-    await Promise.all(writes);
-    checkSame(
-      settled,
-      Array.from({ length: 50 }, (_, i) => i + 1),
-      "the writes did not resolve in order",
+  async "overlapping writes are rejected or stored in the order of the calls"(
+    bench,
+  ) {
+    const storage = await bench.openGroup(1);
+    const terms = [2, 3, 4];
+    const outcomes = await Promise.allSettled(
+      terms.map((term) => storage.write([append(1, [command(term, 2)])])),
+    );
+    check(outcomes[0]?.status === "fulfilled", "the first write was rejected");
+    const last = terms.findLast((_, at) =>
+      outcomes[at]?.status === "fulfilled"
     );
     const [, opened] = await bench.reopen();
-    checkSame(opened.groups[0]?.lastIndex, 50, "an entry is missing");
+    checkSame(
+      opened.groups[0]?.tail.map(({ term }) => term),
+      [1, last],
+      "the log does not end with the last resolved write",
+    );
   },
 
   async "a batch without sync resolves and becomes durable with the next synced batch"(
@@ -274,10 +287,7 @@ export const DURABILITY_CASES: StorageCases = {
     const failed = "storageFailed";
     const late = (index: number) =>
       storage.write([append(1, [command(1, index)])]);
-    const overlapping = [late(4), late(5)];
-    for (const write of overlapping) {
-      await checkRejects(() => write, failed, "a write without a flush");
-    }
+    await checkRejects(() => late(4), failed, "a write without a flush");
     await checkRejects(() => late(4), failed, "a later write");
     await checkRejects(
       () => storage.read({ group: 1, from: 1, through: 1, maxBytes: 1 }),

@@ -172,39 +172,23 @@ describe("KvStorage on an engine without space for a snapshot", () => {
   });
 });
 
-describe("KvStorage with concurrent writes", () => {
-  it("combines the writes into one commit", async () => {
-    const data = new MemoryKv();
-    const storage = await opened(data);
-    await storage.write([createGroup(1)]);
-    const before = data.commits;
-    await Promise.all(
-      commands(1, 1, 100).map((entry) => storage.write([append(1, [entry])])),
-    );
-    assertEquals(data.commits - before, 1);
-    await storage.close();
-  });
-
-  it("combines all writes that arrive during a commit into the next commit", async () => {
-    let release = () => {};
-    let isSlow = false;
+describe("KvStorage with concurrent calls", () => {
+  it("lets a write share a commit with the calls that are waiting", async () => {
+    const commits: (readonly RowOperation[])[] = [];
     const data = new MemoryKv({
-      onCommit: () =>
-        isSlow ? new Promise((resolve) => (release = resolve)) : undefined,
+      onCommit: (_, rows) => void commits.push(rows),
     });
     const storage = await opened(data);
-    await storage.write([createGroup(1)]);
-    const before = data.commits;
-    isSlow = true;
-    const writes = [storage.write([append(1, [command(1, 1)])])];
-    while (data.commits === before) await turn();
-    for (const entry of commands(1, 2, 50)) {
-      writes.push(storage.write([append(1, [entry])]));
-    }
-    isSlow = false;
-    release();
-    await Promise.all(writes);
-    assertEquals(data.commits - before, 2);
+    const groups = Array.from({ length: 20 }, (_, i) => i + 2);
+    await storage.write([1, ...groups].map((group) => createGroup(group)));
+    commits.length = 0;
+    const destroyed = groups.map((group) => storage.destroyGroup(group));
+    await storage.write([append(1, [command(1, 1)])]);
+    const changes = commits.filter((rows) =>
+      rows.some(({ type }) => type === "set")
+    );
+    assert(changes.length <= 2, `there were ${changes.length} commits`);
+    await Promise.all(destroyed);
     await storage.close();
   });
 });

@@ -127,7 +127,7 @@ describe("KvStorage.destroyGroup", () => {
     const storage = storageOn(data);
     await storage.open({ deployment: DEPLOYMENT });
     await Promise.allSettled([
-      storage.write([createGroup(1)]),
+      storage.write([createGroup(1)], { sync: false }),
       storage.snapshotWriter(1, metaAt(5, 1), { token: "any" }),
       storage.destroyGroup(1),
     ]);

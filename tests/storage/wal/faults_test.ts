@@ -31,16 +31,18 @@ async function failure(action: () => Promise<unknown>): Promise<RaftError> {
   return await assertRejects(action, RaftError);
 }
 
-describe("WalStorage group commit", () => {
-  it("flushes all waiting writes together", async () => {
-    const { disk, storage } = await newLog({ segmentBytes: 1 << 20 });
+describe("WalStorage flushes", () => {
+  it("lets a write share a flush with the calls that are waiting", async () => {
+    const disk = new FakeFileSystem();
+    const storage = await openOn(disk, { segmentBytes: 1 << 20 });
+    const groups = Array.from({ length: 20 }, (_, i) => i + 2);
+    await storage.write([1, ...groups].map((group) => createGroup(group)));
     const syncs = count(disk, "sync");
-    const writes = commands(1, 1, 1000).map((entry) =>
-      storage.write([append(1, [entry])])
-    );
-    await Promise.all(writes);
-    // The first flush contains only the first write. All other writes arrived
-    // meanwhile and share the second flush.
+    await Promise.all([
+      ...groups.map((group) => storage.destroyGroup(group)),
+      storage.write([append(1, [command(1, 1)])]),
+    ]);
+    // The first call has its own flush. All others arrived meanwhile.
     assertEquals(syncs(), 2);
     await storage.close();
   });
@@ -68,27 +70,6 @@ describe("WalStorage group commit", () => {
     assertEquals(syncs(), 0);
     await storage.write([append(1, [command(1, 11, 100_000)])], lazy);
     assertEquals(syncs(), 1);
-    await storage.close();
-  });
-
-  it("does not resolve a batch with sync: false before earlier batches are durable", async () => {
-    const { disk, storage } = await newLog();
-    let release: () => void = () => {};
-    disk.onOperation = ({ type }) =>
-      type === "sync"
-        ? new Promise<void>((resolve) => release = resolve)
-        : undefined;
-    const done: string[] = [];
-    const first = storage.write([append(1, [command(1, 1)])]);
-    const second = storage.write([append(1, [command(1, 2)])], { sync: false });
-    ignore(first.then(() => done.push("synced")));
-    ignore(second.then(() => done.push("lazy")));
-    await breathe();
-    assertEquals(done, []);
-    disk.onOperation = () => {};
-    release();
-    await Promise.all([first, second]);
-    assertEquals(done, ["synced", "lazy"]);
     await storage.close();
   });
 

@@ -155,17 +155,16 @@ describe("WalStorage with snapshots", () => {
     const { disk, storage } = await newLog({ entries: 3 });
     await takeSnapshot(storage, 1, metaAt(3, 1));
     // The storage takes a long time to remove the files. Meanwhile, the test
-    // creates the group again.
+    // tries to create the group again.
     let release = () => {};
     disk.onOperation = ({ type, path }) =>
       type === "syncDirectory" && path.endsWith("snapshots")
         ? new Promise<void>((resolve) => release = resolve)
         : undefined;
     const destroyed = storage.destroyGroup(1);
-    const made = storage.write([
-      createGroup(1, 2),
-      append(1, commands(1, 1, 9)),
-    ]);
+    const create = () =>
+      storage.write([createGroup(1, 2), append(1, commands(1, 1, 9))]);
+    await assertRejects(create, RangeError);
     await breathe();
     const { opened } = await inspect(disk.kill());
     assertEquals(
@@ -176,7 +175,8 @@ describe("WalStorage with snapshots", () => {
     assertEquals(await storage.snapshotReader(1), undefined);
     disk.onOperation = () => {};
     release();
-    await Promise.all([destroyed, made]);
+    await destroyed;
+    await create();
     assertEquals(await storage.snapshotReader(1), undefined);
     await takeSnapshot(storage, 1, metaAt(2, 1));
     const { opened: later } = await inspect(disk.kill());

@@ -182,9 +182,11 @@ describe("SimDisk", () => {
     const lengths = new Set<number>();
     for (let seed = 0; seed < 40; seed++) {
       const setup = await Setup.open({ keepPrefixPermille: 1_000 }, seed);
-      for (let index = 1; index <= 3; index++) {
-        setup.write(command(index, index));
+      for (const index of [1, 2]) {
+        const batch = [append(1, [command(index, index)])];
+        await setup.run(setup.storage.write(batch, { sync: false }));
       }
+      setup.write(command(3, 3));
       setup.crash();
       const { terms } = setup;
       lengths.add(terms.length);
@@ -195,6 +197,14 @@ describe("SimDisk", () => {
       assertEquals(groups[0]?.lastIndex, terms.length);
     }
     assertEquals([...lengths].sort(), [0, 1, 2, 3]);
+  });
+
+  it("rejects a write while another is in flight, to find a host that does not wait", async () => {
+    const setup = await Setup.open();
+    const first = setup.write(command(1, 1));
+    await assertRejects(() => setup.run(setup.write(command(1, 2))));
+    await setup.run(first);
+    assertEquals(setup.terms, [1]);
   });
 
   it("completes no operation while it hangs (H20)", async () => {

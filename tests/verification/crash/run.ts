@@ -77,6 +77,8 @@ class Run {
   /** Pending calls since the last opening. */
   #calls: Promise<void>[] = [];
   #aside: Promise<void> = Promise.resolve();
+  /** A destroyed group may be created again only after this has resolved. */
+  #destroying: Promise<unknown> = Promise.resolve();
 
   constructor(random: Random) {
     this.#random = random;
@@ -101,6 +103,9 @@ class Run {
       // those that were written without sync.
       await Promise.all([...this.#calls, storage.write([])]);
     }
+    if (step.type === "write" && step.batch.some(({ create }) => create)) {
+      await this.#destroying;
+    }
     steps.push(step);
     const count = steps.length;
     const isAside = step.type === "snapshot" && this.#random.chance(0.6);
@@ -119,6 +124,9 @@ class Run {
       return;
     }
     this.#calls.push(call);
+    if (step.type === "destroy") {
+      this.#destroying = Promise.all([this.#destroying, call]);
+    }
     if ("data" in step || this.#random.chance(0.6)) await call;
   }
 }

@@ -196,8 +196,8 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "fbea30307bf80134",
-      "fbea30307bf80134",
+      "93a670e62a08b6eb",
+      "93a670e62a08b6eb",
       "1d0562518f0188b0",
     ]);
   });

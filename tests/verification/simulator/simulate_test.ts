@@ -17,9 +17,9 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "4712c206222b66a9"],
+  [2, "5a2c37d52231e921"],
   [4, "cbc26451d4eb8a32"],
-  [5, "0fbfa4f37fc56468"],
+  [5, "a7128b47cc8f7801"],
 ];
 
 async function run(

@@ -202,6 +202,7 @@ export class SimDisk {
     /** Calls of a dead process never settle and have no effect. */
     const call = <T>(run: () => Promise<T>): Promise<T> =>
       process.isOver ? never : process.outside(run());
+    let isWriting = false;
     return {
       open: (identity) =>
         call(() => {
@@ -209,12 +210,17 @@ export class SimDisk {
           return storage.open(identity);
         }),
       write: (batch, options) =>
-        call(() =>
-          this.#submit(
-            this.#writes(batch),
-            () => storage.write(batch, options),
-          )
-        ),
+        call(async () => {
+          // The host must follow rule 3 of the contract.
+          if (isWriting) throw new Error("Cannot write: a write is in flight");
+          isWriting = true;
+          try {
+            await this.#submit(this.#writes(batch), () =>
+              storage.write(batch, options));
+          } finally {
+            isWriting = false;
+          }
+        }),
       read: (range) => call(() => this.#read(storage, range)),
       readGroup: (group) => call(() => storage.readGroup(group)),
       compact: (group, through) =>

@@ -5,18 +5,19 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const BOUNDS = "storage/wal/bounds.ts";
+const ACCEPTED = "storage/wal/accepted_groups.ts";
+const BOUNDS = "storage/common/log_bounds.ts";
 const COMPACTION = "storage/wal/compaction.ts";
+const CONTENTS = "storage/common/group_contents.ts";
 const DURABLE_FILE = "storage/wal/durable_file.ts";
 const SHUTDOWN_MARKER = "storage/wal/shutdown_marker.ts";
 const GROUPS = "storage/wal/groups.ts";
-const OPEN_LOG = "storage/wal/open_log.ts";
+const QUEUE = "storage/common/io_queue.ts";
 const READER = "storage/wal/reader.ts";
 const RECORDS = "storage/wal/records.ts";
 const RECOVERY = "storage/wal/recovery.ts";
 const SCAN = "storage/wal/scan.ts";
 const SEGMENT = "storage/wal/segment.ts";
-const TRACKER = "storage/wal/snapshot_tracker.ts";
 const TAIL = "storage/wal/log_tail.ts";
 const WRITER = "storage/wal/log_writer.ts";
 
@@ -42,14 +43,14 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "lazy-write-waits-for-nothing",
+    id: "caller-joins-the-running-flush",
     hazard: "H45, H59",
-    what: "a write without a flush resolves before earlier writes are durable",
-    tests: ["tests/storage/wal/faults_test.ts", ...CONTRACT_TESTS],
+    what: "a call resolves with a flush that began before the call",
+    tests: ["tests/storage/common/io_queue_test.ts", ...CONTRACT_TESTS],
     patches: [{
-      file: WRITER,
-      find: `const awaited = frame.isUrgent ? frame : this.#frameBefore();`,
-      replace: `const awaited = frame.isUrgent ? frame : undefined;`,
+      file: QUEUE,
+      find: `    return outcome.promise;`,
+      replace: `    return (this.#running ?? outcome).promise;`,
     }],
   },
   {
@@ -69,8 +70,8 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "the log accepts writes after a failed flush",
     tests: ["tests/storage/wal/faults_test.ts"],
     patches: [{
-      file: WRITER,
-      find: `    this.#failure = failure;
+      file: QUEUE,
+      find: `    this.#failure ??= reason;
 `,
       replace: ``,
     }],
@@ -82,11 +83,9 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     tests: ["tests/storage/wal/lock_test.ts"],
     patches: [{
       file: WRITER,
-      find: `(frame.isWritten = true));
-    // Another process may have taken the lock and read the log without this
-    // write. The write must then fail.
-    lock.confirm();`,
-      replace: `(frame.isWritten = true));`,
+      find: `this.#lock.confirm();
+    builder.clear();`,
+      replace: `builder.clear();`,
     }],
   },
   {
@@ -95,9 +94,11 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "a rejected batch still changes the log bounds of some groups",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: BOUNDS,
-      find: `this.#restore(groups[i], before[i]);`,
-      replace: ``,
+      file: ACCEPTED,
+      find: `const checked = checkBatch(batch, this.#contentsOf);`,
+      replace:
+        `const checked = batch.flatMap((one) => checkBatch([one], this.#contentsOf)
+      .map((it) => (this.#set(one.group, it.contents), it)));`,
     }],
   },
 ];
@@ -234,10 +235,10 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     what: "old entries after a shorter replacement remain in the log",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: GROUPS,
-      find: `state.lastIndex = first + count - 1;`,
+      file: BOUNDS,
+      find: `const lastIndex = first + count - 1;`,
       replace:
-        `state.lastIndex = Math.max(state.lastIndex, first + count - 1);`,
+        `const lastIndex = Math.max(bounds.lastIndex, first + count - 1);`,
     }],
   },
   {
@@ -246,9 +247,9 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     what: "the term of a replaced entry remains in the table of terms",
     tests: ["tests/storage/wal/edges_test.ts"],
     patches: [{
-      file: GROUPS,
-      find: `while (last !== undefined && last.firstIndex >= first) {`,
-      replace: `while (last !== undefined && last.firstIndex > first) {`,
+      file: BOUNDS,
+      find: `?.firstIndex ?? 0) >= index) count--;`,
+      replace: `?.firstIndex ?? 0) > index) count--;`,
     }],
   },
   {
@@ -257,10 +258,9 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     what: "entries that contradict an installed snapshot remain in the log",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: GROUPS,
-      find:
-        `const isHeld = index <= lastIndex && termAt(state, index) === term;`,
-      replace: `const isHeld = index <= lastIndex;`,
+      file: BOUNDS,
+      find: `if (holdsEntry(bounds, snapshot)) return`,
+      replace: `if (index <= bounds.lastIndex) return`,
     }],
   },
   {
@@ -312,7 +312,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a group can drop entries that no snapshot contains",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: OPEN_LOG,
+      file: CONTENTS,
       find: `if (!Number.isSafeInteger(through) || through > index) {`,
       replace: `if (!Number.isSafeInteger(through) || index < 0) {`,
     }],
@@ -323,11 +323,9 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a write can install a snapshot whose data is not stored",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: BOUNDS,
-      find: `checkAgainstSnapshots(write, snapshots);
-        builder`,
-      replace: `void checkAgainstSnapshots;
-        builder`,
+      file: CONTENTS,
+      find: `requireData(before, group, write.snapshot);`,
+      replace: `before && (void requireData, newestSnapshot(before));`,
     }],
   },
   {
@@ -336,9 +334,22 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a snapshot becomes current although the log lacks its last entry",
     tests: ["tests/storage/wal/snapshots_test.ts"],
     patches: [{
-      file: TRACKER,
-      find: `if (isNewer && isHeld(group, meta)) life.meta = meta;`,
-      replace: `if (isNewer) life.meta = meta;`,
+      file: CONTENTS,
+      find: `if (!holdsEntry(before.bounds, meta)) return`,
+      replace: `if (!holdsEntry(before.bounds, meta) && meta.index < 0) return`,
+    }],
+  },
+  {
+    id: "group-created-over-old-snapshots",
+    hazard: "H54",
+    what: "a group is created while the snapshots of a destroyed one are left",
+    tests: [
+      "tests/storage/wal/snapshots_test.ts",
+    ],
+    patches: [{
+      file: ACCEPTED,
+      find: `if (this.#leaving.has(group)) {`,
+      replace: `if (this.#leaving.has(-group)) {`,
     }],
   },
   {
@@ -350,7 +361,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
       "tests/verification/crash/crash_states_test.ts",
     ],
     patches: [{
-      file: TRACKER,
+      file: ACCEPTED,
       find: `await settled();`,
       replace: `void settled;`,
     }],

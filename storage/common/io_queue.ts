@@ -1,0 +1,112 @@
+/**
+ * Lets a storage change its data with one task at a time. The host has only one
+ * write in flight, but compactions, snapshots and the storage's own cleanup run
+ * beside it.
+ *
+ * @module
+ */
+import { noop } from "../../src/util/tasks.ts";
+import type { RaftError } from "../../src/contracts/errors.ts";
+
+/** Options of {@linkcode IoQueue}. */
+export interface IoQueueOptions {
+  /** Converts the first error into the one that all callers get. */
+  readonly toFailure: (error: unknown) => RaftError;
+  /** Called once, after the callers were rejected. */
+  readonly onFailure?: (failure: RaftError) => void;
+}
+
+/** The outcome of one run of a task. */
+interface Outcome<Result> {
+  readonly promise: Promise<Result>;
+  readonly resolve: (result: Result) => void;
+  readonly reject: (error: RaftError) => void;
+}
+
+/** Runs tasks in order. After one has failed, it runs no more (H44). */
+export class IoQueue<Result = void> {
+  readonly #options: IoQueueOptions;
+  readonly #waiting = new Map<() => Promise<Result>, Outcome<Result>>();
+  #running: Outcome<Result> | undefined;
+  #loop: Promise<void> = Promise.resolve();
+  #failure: RaftError | undefined;
+
+  /** Creates an empty queue. */
+  constructor(options: IoQueueOptions) {
+    this.#options = options;
+  }
+
+  /** The error with which all calls reject, if any. */
+  get failure(): RaftError | undefined {
+    return this.#failure;
+  }
+
+  /** True while a task is running. */
+  get isBusy(): boolean {
+    return this.#running !== undefined;
+  }
+
+  /**
+   * Runs `task` after all earlier tasks, or synchronously if there are none. If
+   * the same function is already waiting, the callers share that run. So a write
+   * waits for one flush, even if a thousand groups have just been compacted.
+   */
+  run(task: () => Promise<Result>): Promise<Result> {
+    if (this.#failure !== undefined) return Promise.reject(this.#failure);
+    const outcome = this.#waiting.get(task) ?? newOutcome<Result>();
+    this.#waiting.set(task, outcome);
+    if (!this.isBusy) this.#loop = this.#drain();
+    return outcome.promise;
+  }
+
+  /** Resolves when the task that is running now has ended. */
+  async current(): Promise<void> {
+    if (this.#failure !== undefined) throw this.#failure;
+    await this.#running?.promise;
+  }
+
+  /** Resolves when no task is running any more. Never rejects. */
+  idle(): Promise<void> {
+    return this.#loop;
+  }
+
+  /** Stops the queue because the disk is no longer reliable, and reports it. */
+  fail(error: unknown): void {
+    if (this.#failure !== undefined) return;
+    const failure = this.#options.toFailure(error);
+    this.stop(failure);
+    this.#options.onFailure?.(failure);
+  }
+
+  /** Rejects all pending and later calls, even if the running task hangs. */
+  stop(reason: RaftError): void {
+    this.#failure ??= reason;
+    this.#running?.reject(reason);
+    for (const { reject } of this.#waiting.values()) reject(reason);
+    this.#waiting.clear();
+  }
+
+  async #drain(): Promise<void> {
+    // The iterator also visits tasks that are added meanwhile.
+    for (const [task, outcome] of this.#waiting) {
+      this.#waiting.delete(task);
+      this.#running = outcome;
+      try {
+        outcome.resolve(await task());
+      } catch (error) {
+        this.fail(error);
+      }
+    }
+    this.#running = undefined;
+  }
+}
+
+function newOutcome<Result>(): Outcome<Result> {
+  let resolve: Outcome<Result>["resolve"] = noop;
+  let reject: Outcome<Result>["reject"] = noop;
+  const promise = new Promise<Result>((onResult, onError) => {
+    resolve = onResult;
+    reject = onError;
+  });
+  return { promise, resolve, reject };
+}

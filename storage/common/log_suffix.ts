@@ -1,0 +1,55 @@
+/**
+ * Keeps a value in memory for each of the last entries of a log.
+ *
+ * @module
+ */
+import type { LogIndex } from "../../src/core/types.ts";
+import type { LogBounds } from "./log_bounds.ts";
+
+/** Values for consecutive entries. The last one belongs to the end of the log. */
+export class LogSuffix<Value> {
+  #values: Value[] = [];
+  #firstIndex: LogIndex = 1;
+
+  /** The values in the order of their entries. */
+  get values(): readonly Value[] {
+    return this.#values;
+  }
+
+  /** Index of the entry that the first value belongs to. */
+  get firstIndex(): LogIndex {
+    return this.#firstIndex;
+  }
+
+  /**
+   * Follows a change of the log. Returns the values of the entries that were
+   * replaced or dropped.
+   *
+   * @param bounds The bounds after the change.
+   * @param added The values of the entries that the change has written.
+   */
+  update(bounds: LogBounds, added: readonly Value[]): Value[] {
+    const values = this.#values;
+    const end = bounds.lastIndex + 1;
+    const replaced = values.splice(
+      Math.max(0, end - added.length - this.#firstIndex),
+    );
+    const dropped = values.splice(0, bounds.firstIndex - this.#firstIndex);
+    for (const value of added) values.push(value);
+    this.#firstIndex = end - values.length;
+    return dropped.concat(replaced);
+  }
+
+  /** Forgets all values. */
+  clear(): void {
+    this.#values = [];
+  }
+
+  /** Returns an independent list of the same values. */
+  copy(): LogSuffix<Value> {
+    const copy = new LogSuffix<Value>();
+    copy.#values = [...this.#values];
+    copy.#firstIndex = this.#firstIndex;
+    return copy;
+  }
+}

@@ -1,0 +1,34 @@
+/**
+ * The options that several storages have.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { wholeNumber } from "../../src/codec/options.ts";
+import { toHex } from "../../src/util/bytes.ts";
+
+/** Limit for the entries that `open` returns for all groups together. */
+const MAX_TOTAL_TAIL_BYTES = 64 << 20;
+
+/** The option `tailBytes`. */
+export const TAIL_BYTES: z.ZodDefault<z.ZodInt> = wholeNumber(
+  0,
+  MAX_TOTAL_TAIL_BYTES,
+).default(4 << 20);
+
+/** Returns the limit for the tail of each of `count` groups. */
+export function tailBytesPerGroup(tailBytes: number, count: number): number {
+  const share = Math.floor(MAX_TOTAL_TAIL_BYTES / Math.max(1, count));
+  return Math.min(tailBytes, share);
+}
+
+/** The option that sets the id of a new storage. */
+export const STORAGE_ID: z.ZodOptional<z.ZodString> = z.string().regex(
+  /^[0-9a-f]{32}$/,
+  { error: "32 lower-case hexadecimal digits" },
+).optional();
+
+/** Returns 32 random hexadecimal digits, for example the id of a storage. */
+export function randomId(): string {
+  return toHex(crypto.getRandomValues(new Uint8Array(16)));
+}

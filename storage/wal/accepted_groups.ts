@@ -1,0 +1,330 @@
+/**
+ * Tracks the groups as callers see them, including changes that are not written
+ * yet, and deletes the snapshot files that they no longer need. `groups.ts`
+ * tracks what is written.
+ *
+ * @module
+ */
+import type { GroupState } from "./groups.ts";
+import type { FrameBuilder } from "./frame_builder.ts";
+import {
+  afterCompaction,
+  afterSnapshot,
+  checkBatch,
+  describeGroup,
+  type GroupContents,
+  isOutdated,
+  isSameSnapshot,
+  missingGroup,
+  withoutWaiting,
+} from "../common/group_contents.ts";
+import type { GroupId, LogIndex, SnapshotMeta } from "../../src/core/types.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type {
+  GroupWrite,
+  SnapshotReader,
+  SnapshotWriter,
+  SnapshotWriterOptions,
+  StoredGroup,
+} from "../../src/contracts/storage.ts";
+import { reasonOf } from "../common/errors.ts";
+import type { SnapshotStore, WholeSnapshotFile } from "./snapshots/store.ts";
+
+/** Options of {@linkcode AcceptedGroups}. */
+export interface AcceptedGroupsOptions {
+  readonly store: SnapshotStore;
+  /** Number of snapshots to keep per group, including the current one. */
+  readonly retain: number;
+  /** Resolves when everything written so far is durable. */
+  readonly settled: () => Promise<void>;
+}
+
+/**
+ * A group from its creation to its destruction. A group that is created again
+ * with the same id gets a new `Life`.
+ */
+interface Life {
+  /** The data of a snapshot is just `true`, because the store knows its file. */
+  contents: GroupContents<true>;
+}
+
+/** Checks each change against the groups, and encodes it. */
+export class AcceptedGroups {
+  readonly #options: AcceptedGroupsOptions;
+  readonly #lives = new Map<GroupId, Life>();
+  /** Destroyed groups whose files are being removed. */
+  readonly #leaving = new Map<GroupId, Promise<void>>();
+  /** Destroyed groups whose files could not be removed, and the reasons. */
+  readonly #remaining = new Map<GroupId, unknown>();
+  readonly #contentsOf = (group: GroupId) => this.#lives.get(group)?.contents;
+
+  /** Creates a table without groups. */
+  constructor(options: AcceptedGroupsOptions) {
+    this.#options = options;
+  }
+
+  /** Adds a group that recovery found, with the snapshot that it has chosen. */
+  add(state: GroupState, snapshot: SnapshotMeta): StoredGroup {
+    const { conf, damage, group, hardState } = state;
+    const { node, firstIndex, lastIndex, prevTerm, termRuns } = state;
+    const bounds = { node, firstIndex, lastIndex, prevTerm, termRuns };
+    const hasFile = this.#files(group)
+      .some(({ meta }) => isSameSnapshot(meta, snapshot));
+    const data = hasFile || undefined;
+    const contents = {
+      bounds,
+      hardState,
+      conf,
+      snapshot,
+      data,
+      waiting: undefined,
+    };
+    this.#set(group, contents);
+    return { ...describeGroup(group, contents), damage };
+  }
+
+  /** True if the group exists. */
+  has(group: GroupId): boolean {
+    return this.#lives.has(group);
+  }
+
+  /** Describes a group without its tail, or returns `undefined` if there is none. */
+  describe(group: GroupId): StoredGroup | undefined {
+    const contents = this.#contentsOf(group);
+    return contents && describeGroup(group, contents);
+  }
+
+  /**
+   * Accepts a batch and encodes it.
+   *
+   * @throws {RangeError} If the batch contradicts what is stored. All groups are
+   * then unchanged.
+   */
+  write(batch: readonly GroupWrite[], builder: FrameBuilder): void {
+    const checked = checkBatch(batch, this.#contentsOf);
+    for (const write of batch) {
+      if (write.create !== undefined) this.#requireRemoved(write.group);
+      builder.append(write);
+    }
+    for (const { contents, write } of checked) this.#set(write.group, contents);
+  }
+
+  /**
+   * Drops the entries of a group up to `through`, and encodes that.
+   *
+   * @throws {RangeError} If `through` is after the group's current snapshot.
+   */
+  compact(group: GroupId, through: LogIndex, builder: FrameBuilder): void {
+    const life = this.#require(group);
+    const contents = afterCompaction(life.contents, group, through);
+    if (contents === life.contents) return;
+    builder.compact(group, through, contents.bounds.prevTerm);
+    life.contents = contents;
+  }
+
+  /** Returns a reader for the newest stored snapshot, installed or not. */
+  reader(group: GroupId): SnapshotReader | undefined {
+    const [file] = this.has(group) ? this.#files(group) : [];
+    return file && this.#options.store.reader(file);
+  }
+
+  /** Deletes the snapshot of a group that is not installed yet, if any. */
+  async dropUninstalled(group: GroupId): Promise<void> {
+    const life = this.#lives.get(group);
+    if (life === undefined) return;
+    life.contents = withoutWaiting(life.contents);
+    await this.#removeUnused(group, life);
+  }
+
+  /**
+   * Starts a new snapshot.
+   *
+   * @throws {RangeError} If the group does not exist, or if another snapshot of
+   * it is being written.
+   */
+  async writer(
+    group: GroupId,
+    meta: SnapshotMeta,
+    options?: SnapshotWriterOptions,
+  ): Promise<SnapshotWriter> {
+    const life = this.#require(group);
+    const own = structuredClone(meta);
+    const writer = await this.#options.store.writer(group, own, options);
+    const contents = () => {
+      if (this.#lives.get(group) !== life) throw missingGroup(group);
+      return life.contents;
+    };
+    return new TrackedWriter(writer, {
+      isWanted: () => !isOutdated(contents(), own),
+      add: async () => {
+        life.contents = afterSnapshot(contents(), { meta: own, data: true });
+        await this.#removeUnused(group, life);
+        await this.prune(group);
+      },
+    });
+  }
+
+  /**
+   * Forgets a destroyed group immediately. Deletes the files of the group after
+   * `isGone` has resolved. If the files cannot be removed, the group cannot be
+   * created again until another call has removed them.
+   */
+  async end(group: GroupId, isGone: Promise<void>): Promise<void> {
+    this.#lives.delete(group);
+    const leaving = this.#remove(group, isGone).catch((error) => {
+      this.#remaining.set(group, error);
+      throw error;
+    }).finally(() => {
+      if (this.#leaving.get(group) === leaving) this.#leaving.delete(group);
+    });
+    this.#leaving.set(group, leaving);
+    await leaving;
+  }
+
+  /** True if files of a destroyed group with this id may be left. */
+  isRemaining(group: GroupId): boolean {
+    return this.#leaving.has(group) || this.#remaining.has(group);
+  }
+
+  /**
+   * Deletes old snapshots when the log no longer needs them. Keeps the newest
+   * `retain` snapshots.
+   */
+  async prune(group: GroupId): Promise<void> {
+    const { retain, settled, store } = this.#options;
+    const life = this.#lives.get(group);
+    // Wait until the log is durable. Until then, a restart may need an older
+    // snapshot.
+    await settled();
+    if (life === undefined || this.#lives.get(group) !== life) return;
+    const counting = this.#files(group).map(({ meta }) => meta.index)
+      .filter((index) => index <= life.contents.snapshot.index);
+    store.prune(group, counting.slice(0, retain));
+  }
+
+  /**
+   * Waits until all pending removals have finished. After that, another process
+   * can safely take the lock. Never rejects.
+   */
+  async close(): Promise<void> {
+    await Promise.allSettled(this.#leaving.values());
+    await this.#options.store.close();
+  }
+
+  #require(group: GroupId): Life {
+    const life = this.#lives.get(group);
+    if (life === undefined) throw missingGroup(group);
+    return life;
+  }
+
+  #set(group: GroupId, contents: GroupContents<true>): void {
+    const life = this.#lives.get(group);
+    if (life === undefined) this.#lives.set(group, { contents });
+    else life.contents = contents;
+  }
+
+  /** The intact snapshot files of a group, newest first. */
+  #files(group: GroupId): WholeSnapshotFile[] {
+    return this.#options.store.files(group)
+      .filter((file) => file.state === "whole");
+  }
+
+  /**
+   * Refuses to create a group while files of a destroyed group with this id are
+   * left, because an old snapshot could match the new log.
+   */
+  #requireRemoved(group: GroupId): void {
+    if (this.#leaving.has(group)) {
+      throw new RangeError(
+        `Cannot create group ${group}: destroyGroup has not finished for this id`,
+      );
+    }
+    const cause = this.#remaining.get(group);
+    if (cause === undefined) return;
+    throw new RaftError(
+      "storageFailed",
+      `Cannot create group ${group}: files of a destroyed group with this id are left, so destroy the group again: ${
+        reasonOf(cause)
+      }`,
+      { cause },
+    );
+  }
+
+  async #remove(group: GroupId, isGone: Promise<void>): Promise<void> {
+    const earlier = this.#leaving.get(group);
+    // Wait until the record that destroys the group is durable. Until then, a
+    // restart may still need the files.
+    await isGone;
+    await Promise.allSettled([earlier]);
+    await this.#options.store.removeGroup(group);
+    this.#remaining.delete(group);
+  }
+
+  /**
+   * Removes the files that are neither the current snapshot nor the waiting one.
+   * Older snapshots are left to `prune`.
+   */
+  async #removeUnused(group: GroupId, life: Life): Promise<void> {
+    for (const file of this.#files(group)) {
+      const { snapshot, waiting } = life.contents;
+      const isUsed = isSameSnapshot(file.meta, snapshot) ||
+        waiting !== undefined && isSameSnapshot(file.meta, waiting.meta);
+      if (isUsed || file.meta.index < snapshot.index) continue;
+      await this.#options.store.remove(file);
+    }
+  }
+}
+
+/** The functions that {@linkcode TrackedWriter} calls at `commit`. */
+interface CommitTarget {
+  /**
+   * True if the snapshot is not outdated.
+   *
+   * @throws {RangeError} If the group was destroyed.
+   */
+  readonly isWanted: () => boolean;
+  /** Registers the snapshot after it became durable. */
+  readonly add: () => Promise<void>;
+}
+
+/**
+ * Writes a snapshot, but discards it at `commit` if it is outdated by then
+ * (H63).
+ */
+class TrackedWriter implements SnapshotWriter {
+  readonly #writer: SnapshotWriter;
+  readonly #target: CommitTarget;
+
+  constructor(writer: SnapshotWriter, target: CommitTarget) {
+    this.#writer = writer;
+    this.#target = target;
+  }
+
+  get offset(): number {
+    return this.#writer.offset;
+  }
+
+  write(chunk: Uint8Array, at?: number): Promise<boolean> {
+    return this.#writer.write(chunk, at);
+  }
+
+  async commit(): Promise<void> {
+    let isWanted = false;
+    try {
+      isWanted = this.#target.isWanted();
+    } finally {
+      if (!isWanted) await this.#writer.abort();
+    }
+    if (!isWanted) return;
+    await this.#writer.commit();
+    await this.#target.add();
+  }
+
+  abort(): Promise<void> {
+    return this.#writer.abort();
+  }
+
+  suspend(): Promise<void> {
+    return this.#writer.suspend();
+  }
+}
