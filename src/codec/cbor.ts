@@ -6,7 +6,7 @@
  */
 import { addExtension, Decoder } from "cbor-x/decode";
 import { type CborLimits, scanCbor } from "./cbor_scan.ts";
-import { BIGINT_TAG, CborWriter, RAW_TEXT_TAG } from "./cbor_writer.ts";
+import { CborWriter, LONG_BIGINT_TAG, RAW_TEXT_TAG } from "./cbor_writer.ts";
 import { parseConfChange, parseConfState } from "./schema.ts";
 import { copyBytes, toHex } from "../util/bytes.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
@@ -17,13 +17,22 @@ const OPTIONS = {
   int64AsNumber: true,
 } as const;
 
-addDecoding(RAW_TEXT_TAG, rawText);
-// cbor-x would copy the whole number for each of its bytes. A long number in a
-// command would then block every member for minutes.
-addDecoding(BIGINT_TAG, bigintOf);
+let decoders: { viewing: Decoder; copying: Decoder } | undefined;
 
-const decoder = new Decoder(OPTIONS);
-const copyingDecoder = new Decoder({ ...OPTIONS, copyBuffers: true });
+/**
+ * cbor-x has one table of tags for the whole process. Balsa adds only its two
+ * private tags, and only when it first decodes something. So a program's own use
+ * of cbor-x is not affected.
+ */
+function getDecoders(): { viewing: Decoder; copying: Decoder } {
+  if (decoders !== undefined) return decoders;
+  addDecoding(RAW_TEXT_TAG, rawText);
+  addDecoding(LONG_BIGINT_TAG, longBigint);
+  return decoders = {
+    viewing: new Decoder(OPTIONS),
+    copying: new Decoder({ ...OPTIONS, copyBuffers: true }),
+  };
+}
 
 /**
  * Changes only how cbor-x decodes a tag. The types also require `Class` and
@@ -37,8 +46,10 @@ function addDecoding(
   addExtension({ tag, decode } as Parameters<typeof addExtension>[0]);
 }
 
-function bigintOf(bytes: Uint8Array): bigint {
-  return BigInt(`0x0${toHex(bytes)}`);
+/** Decodes a sign byte, followed by the content of a standard bigint. */
+function longBigint(bytes: Uint8Array): bigint {
+  const value = BigInt(`0x0${toHex(bytes.subarray(1))}`);
+  return bytes[0] === 0 ? value : -1n - value;
 }
 
 /** Decodes text that was written as UTF-16 code units. */
@@ -111,7 +122,7 @@ export function encodeCborBriefly(
  * @throws {Error} If `bytes` is not exactly one CBOR item.
  */
 export function decodeCbor(bytes: Uint8Array): unknown {
-  return decoder.decode(bytes);
+  return getDecoders().viewing.decode(bytes);
 }
 
 /**
@@ -119,7 +130,7 @@ export function decodeCbor(bytes: Uint8Array): unknown {
  * buffer.
  */
 export function decodeOwnCbor(bytes: Uint8Array): unknown {
-  return copyingDecoder.decode(bytes);
+  return getDecoders().copying.decode(bytes);
 }
 
 /**
@@ -134,7 +145,7 @@ export function decodeStrictCbor(
   limits: CborLimits,
 ): unknown {
   scanCbor(bytes, limits);
-  return decoder.decode(bytes);
+  return getDecoders().viewing.decode(bytes);
 }
 
 /** Type codes of stored and sent entries. They must never change. */

@@ -26,9 +26,6 @@ const MAX_HEAD_BYTES = 9;
  */
 const MAX_MATCH_LENGTH = 100;
 
-/** Registered tag for a positive integer of any length. */
-export const BIGINT_TAG = 2;
-
 /**
  * Registered tags. `map` marks a CBOR map as a `Map`, and `set` marks an array
  * as a `Set`. An object that occurs more than once is written once, with the
@@ -37,7 +34,7 @@ export const BIGINT_TAG = 2;
  */
 const TAG_OF = {
   date: 1,
-  bigint: BIGINT_TAG,
+  bigint: 2,
   negativeBigint: 3,
   shared: 28,
   reference: 29,
@@ -50,6 +47,15 @@ const TAG_OF = {
  * surrogate pair or with a byte order mark at the start.
  */
 export const RAW_TEXT_TAG = 0x62_616c;
+
+/**
+ * Private tag for a bigint of more than {@linkcode MAX_STANDARD_BIGINT_BYTES}.
+ * With the registered tags, cbor-x copies the whole number for each of its bytes,
+ * so a long number in a command would block every member for minutes.
+ */
+export const LONG_BIGINT_TAG = 0x62_616d;
+
+const MAX_STANDARD_BIGINT_BYTES = 64;
 
 /** For ASCII text below this length, a loop is faster than `TextEncoder`. */
 const SHORT_TEXT = 24;
@@ -407,9 +413,14 @@ export class CborWriter {
 
   #bigint(value: bigint): void {
     const isNegative = value < 0n;
-    this.#head(TAG, isNegative ? TAG_OF.negativeBigint : TAG_OF.bigint);
     const digits = (isNegative ? -1n - value : value).toString(16);
-    const padded = digits.length % 2 === 0 ? digits : `0${digits}`;
+    let padded = digits.length % 2 === 0 ? digits : `0${digits}`;
+    if (padded.length / 2 > MAX_STANDARD_BIGINT_BYTES) {
+      this.#head(TAG, LONG_BIGINT_TAG);
+      padded = (isNegative ? "01" : "00") + padded;
+    } else {
+      this.#head(TAG, isNegative ? TAG_OF.negativeBigint : TAG_OF.bigint);
+    }
     this.#head(BYTES, padded.length / 2);
     this.#ensure(padded.length / 2);
     for (let at = 0; at < padded.length; at += 2) {
