@@ -1,7 +1,7 @@
 /**
  * The command line of the tools. In a clone of the repository, run
- * `deno task balsa COMMAND …`. In the installed package, this module runs with
- * `deno`, `node` and `bun`.
+ * `deno task balsa COMMAND …`. The npm package installs this module as the
+ * command `balsa`.
  *
  * @module
  */

@@ -1,0 +1,109 @@
+/**
+ * Builds the npm form of each package: `deno task build:npm [FOLDER]`.
+ *
+ * `deno pack` compiles the sources and writes the type declarations. This script
+ * adds what its `package.json` lacks.
+ *
+ * @module
+ */
+import { execFileSync } from "node:child_process";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join, resolve } from "node:path";
+import process from "node:process";
+import { type Package, readPackages } from "./packages.ts";
+
+/** The command that each package installs, and the entry point that it runs. */
+const PROGRAMS: Readonly<Record<string, { command: string; entry: string }>> = {
+  "@balsa/raft": { command: "balsa", entry: "./cli" },
+  "@balsa/kv": { command: "kv", entry: "." },
+};
+
+/** An import of a file as text, which Node does not support. */
+const TEXT_IMPORT =
+  /^import (\w+) from "([^"]+)" with \{\s*type: "text"\s*\};/gm;
+
+/** Writes the tarballs of all packages to a folder, and returns their paths. */
+export function buildNpmPackages(target: string): string[] {
+  mkdirSync(target, { recursive: true });
+  const [library, ...others] = readPackages();
+  if (library === undefined) return [];
+  // A peer dependency, because two copies of the library would each have their
+  // own error classes.
+  const peerDependencies = { [library.name]: library.version };
+  return [
+    build(library, {}, target),
+    ...others.map((other) => build(other, { peerDependencies }, target)),
+  ];
+}
+
+function build(source: Package, fields: object, target: string): string {
+  const work = mkdtempSync(join(tmpdir(), "balsa-npm-"));
+  try {
+    const packed = join(work, "packed.tgz");
+    const flags = ["--allow-dirty", "--no-source-maps", "--output", packed];
+    runIn(source.folder, process.execPath, ["pack", ...flags]);
+    runIn(work, "tar", ["-xzf", packed]);
+    const folder = join(work, "package");
+    inlineTextImports(folder);
+    completeManifest(folder, fields);
+    const args = ["pack", "--silent", "--pack-destination", resolve(target)];
+    return join(target, runIn(folder, "npm", args).trim());
+  } finally {
+    rmSync(work, { recursive: true });
+  }
+}
+
+function inlineTextImports(folder: string): void {
+  const paths = readdirSync(folder, { encoding: "utf8", recursive: true });
+  for (const path of paths.filter((path) => path.endsWith(".js"))) {
+    const file = join(folder, path);
+    const code = readFileSync(file, "utf8")
+      .replace(TEXT_IMPORT, (_, name: string, specifier: string) => {
+        const text = readFileSync(join(dirname(file), specifier), "utf8");
+        return `const ${name} = ${JSON.stringify(text)};`;
+      });
+    writeFileSync(file, code);
+  }
+}
+
+/**
+ * Turns the entry point of the program into a command. Only that module does
+ * something when it is loaded, so all remaining exports are free of side effects.
+ */
+function completeManifest(folder: string, fields: object): void {
+  const path = join(folder, "package.json");
+  const manifest = JSON.parse(readFileSync(path, "utf8"));
+  const program = PROGRAMS[manifest.name];
+  if (program === undefined) {
+    throw new Error(`Cannot build ${manifest.name}: its program is unknown`);
+  }
+  const { [program.entry]: { default: script }, ...exports } = manifest.exports;
+  const code = readFileSync(join(folder, script), "utf8");
+  writeFileSync(join(folder, script), `#!/usr/bin/env node\n${code}`);
+  const complete = {
+    ...manifest,
+    main: exports["."]?.default,
+    types: exports["."]?.types,
+    exports,
+    bin: { [program.command]: script },
+    sideEffects: false,
+    ...fields,
+  };
+  writeFileSync(path, `${JSON.stringify(complete, null, 2)}\n`);
+}
+
+function runIn(cwd: string, command: string, args: readonly string[]): string {
+  return execFileSync(command, args, { cwd, encoding: "utf8", stdio: "pipe" });
+}
+
+if (import.meta.main) {
+  console.log(buildNpmPackages(process.argv[2] ?? "dist").join("\n"));
+}
