@@ -7,8 +7,9 @@
  * command is safe once a majority of the members has it on disk.
  *
  * `startMember` of `@balsa/raft/member` starts one member of one group, with its
- * log on disk and TCP. A {@linkcode RaftHost} runs any number of groups in one
- * process, with the storage and the transport of your choice.
+ * log on disk and TCP. {@linkcode startCustomMember} does the same with the
+ * storage and the transport of your choice. A {@linkcode RaftHost} runs any
+ * number of groups in one process.
  *
  * @example Three members in one process, without disk and network
  * ```ts
@@ -82,10 +83,14 @@
 
 // Hosts and groups
 export { type DestroyOptions, RaftHost } from "./src/host/raft_host.ts";
-export { type MemberOptions, startMember } from "./src/member/start_member.ts";
+export {
+  type MemberOptions,
+  startCustomMember,
+} from "./src/member/start_member.ts";
 export type {
   BackupOptions,
   Committed,
+  CoreOptions,
   GroupOptions,
   ProposeOptions,
   RaftHostOptions,
@@ -103,6 +108,7 @@ export type { MemberAddress } from "./src/core/types.ts";
 export type {
   MembershipChange,
   MembershipOptions,
+  NewMember,
 } from "./src/host/calls/membership_change.ts";
 export type { MembershipOutcome } from "./src/host/calls/memberships.ts";
 export type { Admission, Newcomer } from "./src/host/calls/admission.ts";
@@ -147,7 +153,11 @@ export type {
 
 // The replaceable parts of a host
 export { type Clock, systemClock } from "./src/util/clock.ts";
-export type { HostMetrics } from "./src/contracts/host_metrics.ts";
+export type {
+  HostMetrics,
+  MeasuredGroup,
+  MeasuredWrite,
+} from "./src/contracts/host_metrics.ts";
 export type {
   GroupWrite,
   OpenedStorage,
@@ -156,6 +166,7 @@ export type {
   SnapshotWriter,
   SnapshotWriterOptions,
   Storage,
+  StorageDamage,
   StorageIdentity,
   StorageObserver,
   StorageRepair,

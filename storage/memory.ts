@@ -82,7 +82,11 @@ export interface MemoryStorageOptions {
   readonly tailBytes?: number | undefined;
 }
 
-/** Options of {@linkcode MemoryStorage.crash}. */
+/**
+ * Options of {@linkcode MemoryStorage.crash}.
+ *
+ * @internal
+ */
 export interface CrashOptions {
   /**
    * Number of unflushed operations that survive the crash, starting with the

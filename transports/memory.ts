@@ -70,7 +70,11 @@ export interface MemoryFaults {
   readonly duplication?: number | undefined;
 }
 
-/** Options of one transport. */
+/**
+ * Options of one transport.
+ *
+ * @internal
+ */
 export interface MemoryTransportOptions {
   /** Range of protocol versions to use. Default: all supported versions. */
   readonly protocol?:

@@ -251,7 +251,11 @@ export type Schema<T> =
     };
   };
 
-/** What a Standard Schema returns: the value, or why it is refused. */
+/**
+ * What a Standard Schema returns: the value, or why it is refused.
+ *
+ * @internal
+ */
 export type StandardResult<T> =
   | { readonly value: T; readonly issues?: undefined }
   | { readonly issues: readonly StandardIssue[] };

@@ -12,11 +12,9 @@ import type {
   Role,
   Term,
 } from "../core/types.ts";
+import type { ProgressState } from "../core/progress.ts";
 import type { StorageDamage, StorageRepair } from "./storage.ts";
 import type { PeerState } from "./transport.ts";
-
-/** How a leader replicates to a follower (thesis §10.2). */
-export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /** One member of a group, as seen by the member that reports the status. */
 export interface MemberStatus {
@@ -358,7 +356,11 @@ export type HostEvent =
     readonly count: number;
   };
 
-/** Why a message was ignored. */
+/**
+ * Why a message was ignored.
+ *
+ * @internal
+ */
 export type IgnoredReason =
   /** No member of the group runs on this host. */
   | "unknownGroup"

@@ -11,7 +11,7 @@ import { assertInvariant } from "./invariant.ts";
 import { Milestones } from "./milestones.ts";
 import type { LogIndex } from "./types.ts";
 
-/** See {@linkcode Progress.state}. */
+/** How a leader replicates to a follower (thesis §10.2). */
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /** The start values of a {@linkcode Progress}. */

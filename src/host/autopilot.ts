@@ -101,7 +101,11 @@ export interface AutopilotEvent {
   readonly message: string;
 }
 
-/** The part of a group that the autopilot uses. */
+/**
+ * The part of a group that the autopilot uses.
+ *
+ * @internal
+ */
 export type AutopilotGroup = Pick<
   RaftGroup<unknown, unknown, unknown, unknown>,
   "changeMembership" | "status" | "whileLeading"

@@ -65,6 +65,8 @@ export interface MachineDefinition<State, Command, Outcome, Query, Answer> {
 /**
  * Type of a command's result. `apply` may return the result alone or together
  * with a new state.
+ *
+ * @internal
  */
 export type ResultOf<State, Outcome> = Outcome extends
   NextState<State, infer Result> ? Result : Outcome;
@@ -72,6 +74,8 @@ export type ResultOf<State, Outcome> = Outcome extends
 /**
  * Checks the return type of `apply`. The returned value must not be a promise.
  * If the state is not an object, the value must contain the next state.
+ *
+ * @internal
  */
 export type CheckedOutcome<State, Outcome> = Outcome extends
   PromiseLike<unknown> ? never

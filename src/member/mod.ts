@@ -29,7 +29,7 @@
  *
  * The write-ahead log and TCP are loaded only if the options need them. But a
  * bundle without code splitting contains both. If you bring a storage and a
- * transport, import `startMember` from `@balsa/raft`, which knows neither.
+ * transport, use `startCustomMember` of `@balsa/raft`, which knows neither.
  *
  * @module
  */

@@ -116,7 +116,7 @@ const OPTIONS = z.strictObject(MEMBER_OPTIONS);
  * @throws {RaftError} The same codes as `RaftHost.start` and
  * `RaftHost.startGroup`.
  */
-export async function startMember<C, R, Q = void, A = unknown>(
+export async function startCustomMember<C, R, Q = void, A = unknown>(
   options: MemberOptions<C, R, Q, A>,
 ): Promise<RaftGroup<C, R, Q, A>> {
   const settings = parseOptions("Cannot start a member", OPTIONS, options, {

@@ -39,6 +39,7 @@ export {
 export type { StorageUnderTest } from "./suites/storage_bench.ts";
 export { transportCases } from "./suites/transport_suite.ts";
 export type {
+  RawPeer,
   TransportSetup,
   TransportSuiteOptions,
 } from "./suites/transport_host.ts";

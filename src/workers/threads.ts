@@ -12,6 +12,8 @@ import type { Port } from "./line.ts";
 /**
  * A worker thread: `Worker` of `node:worker_threads`, or on Deno and Bun also
  * `Worker` of the web.
+ *
+ * @internal
  */
 export interface WorkerThread {
   /** Sends a message to the thread. */

@@ -33,7 +33,11 @@ import { type CallContext, Line, type Port } from "./line.ts";
 import { type GroupCall, ServedGroup } from "./served_group.ts";
 import { portToParent } from "./threads.ts";
 
-/** Functions that create state machines, by the names of the machines. */
+/**
+ * Functions that create state machines, by the names of the machines.
+ *
+ * @internal
+ */
 export type Machines = Readonly<Record<string, () => object>>;
 
 /**

@@ -76,7 +76,11 @@ export interface DenoKvAtomic {
   commit(): Promise<{ readonly ok: boolean; readonly versionstamp?: string }>;
 }
 
-/** The part of `Deno.Kv` that the engine uses. */
+/**
+ * The part of `Deno.Kv` that the engine uses.
+ *
+ * @internal
+ */
 export interface DenoKvInstance {
   /** Reads a row. */
   get(key: DenoKvKeyPart[]): Promise<DenoKvEntry>;
@@ -94,7 +98,11 @@ export interface DenoKvInstance {
   close(): void;
 }
 
-/** Options of {@linkcode useDenoKv}. */
+/**
+ * Options of {@linkcode useDenoKv}.
+ *
+ * @internal
+ */
 export interface DenoKvOptions {
   /**
    * Prefix of every key, so that other applications can use the same instance.

@@ -34,7 +34,11 @@ import type {
 import { toOwnBytes } from "./own_bytes.ts";
 import { pageRows } from "./paging.ts";
 
-/** The part of `DurableObjectState.storage` that the engine uses. */
+/**
+ * The part of `DurableObjectState.storage` that the engine uses.
+ *
+ * @internal
+ */
 export interface DurableObjectStorage {
   /** The object's database. */
   readonly sql: {
@@ -50,7 +54,11 @@ export interface DurableObjectStorage {
   sync(): Promise<void>;
 }
 
-/** Options of {@linkcode useDurableObjectKv}. */
+/**
+ * Options of {@linkcode useDurableObjectKv}.
+ *
+ * @internal
+ */
 export interface DurableObjectKvOptions {
   /**
    * Name of the table for the rows, which is created if it does not exist. Only

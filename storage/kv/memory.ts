@@ -22,7 +22,11 @@ import type {
   RowRange,
 } from "./ordered_kv.ts";
 
-/** Options of {@linkcode MemoryKv}. */
+/**
+ * Options of {@linkcode MemoryKv}.
+ *
+ * @internal
+ */
 export interface MemoryKvOptions {
   /**
    * Limits of the engine.

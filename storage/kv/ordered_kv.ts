@@ -25,7 +25,11 @@
  * @module
  */
 
-/** Sets a row, whether or not it exists. */
+/**
+ * Sets a row, whether or not it exists.
+ *
+ * @internal
+ */
 export interface RowSet {
   /** The kind of operation. */
   readonly type: "set";
@@ -35,7 +39,11 @@ export interface RowSet {
   readonly value: Uint8Array;
 }
 
-/** Removes a row, whether or not it exists. */
+/**
+ * Removes a row, whether or not it exists.
+ *
+ * @internal
+ */
 export interface RowDelete {
   /** The kind of operation. */
   readonly type: "delete";

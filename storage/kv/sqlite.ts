@@ -54,6 +54,8 @@ export type SqliteValue = Uint8Array | number;
 
 /**
  * The part of a prepared statement that the engine uses. All drivers have it.
+ *
+ * @internal
  */
 export interface SqliteStatement {
   /** Executes the statement. */

@@ -33,7 +33,11 @@ const DEFAULT_SKIP = 1_000_000_000_000;
 /** Largest number of revisions to skip. */
 export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
 
-/** Reports progress in bytes read or written. */
+/**
+ * Reports progress in bytes read or written.
+ *
+ * @internal
+ */
 export type ProgressListener = (doneBytes: number) => void;
 
 /** A group and the storage that contains it. */

@@ -42,7 +42,11 @@ const OPTIONS: OptionTable<DumpOptions> = {
   through: null,
 };
 
-/** A log entry in a form that JSON can represent. */
+/**
+ * A log entry in a form that JSON can represent.
+ *
+ * @internal
+ */
 export interface DumpedEntry {
   /** Index of the entry. */
   readonly index: LogIndex;

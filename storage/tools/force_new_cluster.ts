@@ -60,7 +60,11 @@ import {
 } from "./replace_directory.ts";
 import { refuseIfBetterSurvivor } from "./survivors.ts";
 
-/** Selects a group and its new member. */
+/**
+ * Selects a group and its new member.
+ *
+ * @internal
+ */
 export interface ForcedGroup {
   /** Id of the group. */
   readonly group: GroupId;
@@ -121,7 +125,11 @@ const GROUP_OPTIONS: OptionTable<ForcedGroup> = {
   address: null,
 };
 
-/** The plan for one group. */
+/**
+ * The plan for one group.
+ *
+ * @internal
+ */
 export interface ForcedGroupPlan {
   /** Id of the group. */
   readonly group: GroupId;
@@ -168,7 +176,11 @@ export interface ForcePlan {
   readonly leftOut: readonly GroupId[];
 }
 
-/** The result of {@linkcode forceNewCluster}. */
+/**
+ * The result of {@linkcode forceNewCluster}.
+ *
+ * @internal
+ */
 export interface ForceOutcome extends ForcePlan {
   /** Incarnation of the new data directory. */
   readonly incarnation: string;

@@ -22,7 +22,11 @@ import { nodeFileSystem } from "../node/file_system.ts";
 import type { WalStorage } from "../wal/mod.ts";
 import { listFiles, openReadOnly } from "./data_directory.ts";
 
-/** The state of one group. */
+/**
+ * The state of one group.
+ *
+ * @internal
+ */
 export interface GroupInspection {
   /** Id of the group. */
   readonly group: GroupId;
@@ -56,7 +60,11 @@ export interface SnapshotInspection {
   readonly bytes: number;
 }
 
-/** A file and its size. */
+/**
+ * A file and its size.
+ *
+ * @internal
+ */
 export interface FileInspection {
   /** Path of the file. */
   readonly file: string;

@@ -27,11 +27,19 @@ import {
 } from "./replace_directory.ts";
 import { restore, type RestoreOptions } from "./restore.ts";
 
-/** Selects the backup from which a member starts. */
+/**
+ * Selects the backup from which a member starts.
+ *
+ * @internal
+ */
 export interface RestoreAtStart
   extends Pick<RestoreOptions, "file" | "sameDeployment" | "skipRevisions"> {}
 
-/** Selects the data directory from which a new cluster starts. */
+/**
+ * Selects the data directory from which a new cluster starts.
+ *
+ * @internal
+ */
 export interface ForceAtStart
   extends Pick<ForceOptions, "others" | "skipRevisions"> {
   /**

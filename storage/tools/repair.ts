@@ -38,7 +38,11 @@ import { replaceDirectory, undoReplacement } from "./replace_directory.ts";
 import { type DroppedData, nodeOf, type Salvage, salvage } from "./salvage.ts";
 import type { Verification } from "./verify.ts";
 
-/** A group that the repair keeps. */
+/**
+ * A group that the repair keeps.
+ *
+ * @internal
+ */
 export interface SavedGroup {
   /** Id of the group. */
   readonly group: GroupId;
@@ -84,7 +88,11 @@ export interface RepairPlan {
   readonly unprotectedGroups: readonly GroupId[];
 }
 
-/** The result of {@linkcode repair}. */
+/**
+ * The result of {@linkcode repair}.
+ *
+ * @internal
+ */
 export interface RepairOutcome extends RepairPlan {
   /** Path where the damaged directory is kept unchanged. */
   readonly kept: string;

@@ -99,13 +99,21 @@ const OPTIONS: OptionTable<RestoreOptions> = {
   progress: null,
 };
 
-/** A backup that was read completely and has no errors. */
+/**
+ * A backup that was read completely and has no errors.
+ *
+ * @internal
+ */
 export interface CheckedBackup extends BackupContents {
   /** Path of the file. */
   readonly file: string;
 }
 
-/** The result of {@linkcode restore}. */
+/**
+ * The result of {@linkcode restore}.
+ *
+ * @internal
+ */
 export interface RestoreOutcome extends CheckedBackup {
   /** Path of the new data directory. */
   readonly directory: string;

@@ -36,7 +36,11 @@ import { ToolError } from "./tool_error.ts";
 import { LogReplay } from "./replay.ts";
 import { type Verification, verifyOnce } from "./verify.ts";
 
-/** Data that cannot be read. */
+/**
+ * Data that cannot be read.
+ *
+ * @internal
+ */
 export interface DroppedData {
   /** Path of the file. */
   readonly file: string;

@@ -26,6 +26,8 @@ import { SegmentSupply } from "./segment_supply.ts";
 
 /**
  * How a frame becomes durable: by a flush, by the write itself, or not at all.
+ *
+ * @internal
  */
 export type FlushMode = "fdatasync" | "dsync" | "none";
 

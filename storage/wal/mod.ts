@@ -23,5 +23,7 @@ export type { WalStorageOptions } from "./options.ts";
 export {
   type FileHandle,
   nodeFileSystem,
+  type OpenMode,
   type WalFileSystem,
 } from "../node/file_system.ts";
+export type { DirectoryLock } from "../node/lock.ts";

@@ -10,7 +10,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { systemClock } from "../../src/util/clock.ts";
 import type { GroupOptions, RaftHostOptions } from "../../src/host/options.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import { startMember } from "../../src/member/start_member.ts";
+import { startCustomMember } from "../../src/member/start_member.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { freeAddress, RawListener } from "../support/ports.ts";
@@ -61,7 +61,7 @@ async function failure(work: Promise<unknown>): Promise<unknown> {
  * used.
  */
 async function startsAs(options: Options): Promise<void> {
-  const group = await startMember(options);
+  const group = await startCustomMember(options);
   try {
     assertEquals((await group.propose("a")).result, 1);
     assertEquals(group.status().conf.addresses, options.members);
@@ -70,7 +70,7 @@ async function startsAs(options: Options): Promise<void> {
   }
 }
 
-describe("startMember() with a missing or wrong option", () => {
+describe("startCustomMember() with a missing or wrong option", () => {
   const { apply: _, ...unable } = {
     ...new Journal(),
     apply: () => [],
@@ -99,7 +99,9 @@ describe("startMember() with a missing or wrong option", () => {
     it(`rejects ${what} before it creates any files`, () =>
       inFolder(async (directory) => {
         const options = optionsFor(directory, "127.0.0.1:1");
-        const error = await failure(startMember(without(options, changes)));
+        const error = await failure(
+          startCustomMember(without(options, changes)),
+        );
         assert(error instanceof TypeError || error instanceof RangeError);
         assertStringIncludes(error.message, message);
         assert(!existsSync(directory), "files were created");
@@ -110,7 +112,7 @@ describe("startMember() with a missing or wrong option", () => {
     inFolder(async (directory) => {
       const options = optionsFor(directory, await freeAddress());
       const changes = { address: undefined, members: undefined };
-      const error = await failure(startMember(without(options, changes)));
+      const error = await failure(startCustomMember(without(options, changes)));
       assert(error instanceof RangeError);
       assertStringIncludes(error.message, "`address` is missing");
       await startsAs({
@@ -126,7 +128,7 @@ describe("a failed start", () => {
       const listener = await RawListener.open();
       try {
         const options = optionsFor(directory, listener.address);
-        const error = await failure(startMember(options));
+        const error = await failure(startCustomMember(options));
         assertEquals(tell(error)[0], "unreachable");
       } finally {
         await listener.close();

@@ -11,7 +11,7 @@ import { RaftError } from "../../src/contracts/errors.ts";
 import type { Message } from "../../src/core/message.ts";
 import type { HostEvent } from "../../src/contracts/status.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import { startMember } from "../../src/member/start_member.ts";
+import { startCustomMember } from "../../src/member/start_member.ts";
 import type { PeerState } from "../../src/contracts/transport.ts";
 import { FakeNetwork } from "./support/fake_network.ts";
 import { behind, caughtUp, transfers } from "./support/behind.ts";
@@ -444,7 +444,7 @@ describe("a message that violates an invariant", () => {
     }));
 });
 
-describe("startMember()", () => {
+describe("startCustomMember()", () => {
   it("starts a host with one group, and stops the host with the group", async () => {
     const clock = new ManualClock();
     const disk = new MemoryDisk();
@@ -597,7 +597,7 @@ function startSole(
   network: FakeNetwork,
   disk: MemoryDisk = new MemoryDisk(),
 ): Promise<TestGroup> {
-  return startMember({
+  return startCustomMember({
     deployment: "tests",
     address: "only:1",
     storage: disk.storage(),

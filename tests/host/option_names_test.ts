@@ -12,7 +12,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { RaftHost } from "../../mod.ts";
-import { startMember } from "../../src/member/start_member.ts";
+import { startCustomMember } from "../../src/member/start_member.ts";
 import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../src/core/types.ts";
 import { RawNode } from "../../src/core/raw_node.ts";
 import { RaftMetrics } from "../../src/admin/metrics/mod.ts";
@@ -116,10 +116,10 @@ const takers: readonly Taker[] = [
     call: (options, { world }) => world.place(1).host.destroyGroup(9, options),
   },
   {
-    name: "startMember()",
+    name: "startCustomMember()",
     lists: GROUP_LISTS,
     call: (options) =>
-      startMember({ ...hostOptions(), ...groupOptions(), ...options }),
+      startCustomMember({ ...hostOptions(), ...groupOptions(), ...options }),
   },
   {
     name: "propose()",

@@ -65,6 +65,8 @@ export {
   type TlsCredentials,
   TlsCredentialsError,
 } from "../node/credentials.ts";
+export type { LinkOptions } from "../link/options.ts";
+export type { TlsOptions } from "../node/tls.ts";
 
 /** Options of an {@linkcode HttpTransport}. All have defaults. */
 export interface HttpTransportOptions

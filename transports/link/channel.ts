@@ -86,7 +86,11 @@ export interface ListenEvents {
   refused(remote: string, code: RefusalCode, reason: string): void;
 }
 
-/** Connects to hosts and accepts connections from them. */
+/**
+ * Connects to hosts and accepts connections from them.
+ *
+ * @internal
+ */
 export interface Carrier {
   /**
    * Connects to a host. If `signal` is aborted, this rejects soon and leaves no

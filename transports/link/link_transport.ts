@@ -56,7 +56,11 @@ interface Started {
   readonly listening: Listening;
 }
 
-/** The common part of all network transports. It works with any carrier. */
+/**
+ * The common part of all network transports. It works with any carrier.
+ *
+ * @internal
+ */
 export class LinkTransport implements Transport {
   readonly #carrier: Carrier;
   readonly #config: LinkConfig;

@@ -112,7 +112,11 @@ export interface LinkOptions {
   readonly secret?: Secrets | (() => Secrets | undefined) | undefined;
 }
 
-/** One shared secret, or a list of one or two. */
+/**
+ * One shared secret, or a list of one or two.
+ *
+ * @internal
+ */
 export type Secrets = string | readonly string[];
 
 /** All option names, for `checkOptions`. */

@@ -53,7 +53,11 @@ export class TlsCredentialsError extends RangeError {
   }
 }
 
-/** Options of {@linkcode checkTlsCredentials}. */
+/**
+ * Options of {@linkcode checkTlsCredentials}.
+ *
+ * @internal
+ */
 export interface TlsCheckOptions {
   /** The host names and IP addresses at which peers reach the host. */
   readonly hosts: readonly string[];
@@ -74,7 +78,11 @@ export interface TlsProblem {
   readonly message: string;
 }
 
-/** The result of {@linkcode checkTlsCredentials}. */
+/**
+ * The result of {@linkcode checkTlsCredentials}.
+ *
+ * @internal
+ */
 export interface TlsCheck {
   /** Empty if peers with the same authorities accept the certificate. */
   readonly problems: readonly TlsProblem[];

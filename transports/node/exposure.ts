@@ -8,7 +8,11 @@ import { isExposed } from "../../src/util/exposure.ts";
 import type { LinkOptions } from "../link/options.ts";
 import type { TlsOptions } from "./tls.ts";
 
-/** The option that allows a transport without authentication. */
+/**
+ * The option that allows a transport without authentication.
+ *
+ * @internal
+ */
 export interface ExposureOptions {
   /**
    * Accepts connections from other machines without `secret` and `tls`. Anyone

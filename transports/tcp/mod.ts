@@ -47,6 +47,8 @@ export {
   TlsCredentialsError,
   type TlsProblem,
 } from "../node/credentials.ts";
+export type { LinkOptions } from "../link/options.ts";
+export type { TlsOptions } from "../node/tls.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */
 export interface TcpTransportOptions

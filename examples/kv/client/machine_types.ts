@@ -14,15 +14,27 @@ import type {
   KvWatchOptions,
 } from "@balsa/raft/machines/kv";
 
-/** Writes a value. */
+/**
+ * Writes a value.
+ *
+ * @internal
+ */
 export type KvPut = Extract<KvCommand, { type: "put" }>;
 /** The result of a command that is not a batch. */
 export type KvSingleResult = Exclude<KvResult, { type: "batch" }>;
 /** Compares a field of all keys in a range with a constant. */
 export type KvComparison = Extract<KvCondition, { field: string }>;
-/** A condition on one key. */
+/**
+ * A condition on one key.
+ *
+ * @internal
+ */
 export type KvKeyCondition = Exclude<KvCondition, KvComparison>;
-/** An operation of a transaction on one key. */
+/**
+ * An operation of a transaction on one key.
+ *
+ * @internal
+ */
 export type KvKeyOperation = Extract<
   KvOperation,
   { type: "put" | "delete" | "get" }

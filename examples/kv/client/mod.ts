@@ -42,3 +42,4 @@ export type {
   KvItem,
   WithLockOptions,
 } from "@balsa/raft/machines/kv";
+export type { KvSingleResult } from "./machine_types.ts";

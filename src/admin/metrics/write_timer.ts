@@ -21,6 +21,8 @@ export interface WriteSpan {
 /**
  * The part of a tracer of OpenTelemetry that is used. `trace.getTracer("name")`
  * of the package `@opentelemetry/api` returns a tracer.
+ *
+ * @internal
  */
 export interface WriteTracer {
   /** Starts a span. Its parent is the active span of the caller. */

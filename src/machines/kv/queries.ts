@@ -13,13 +13,21 @@ export interface KvGet {
   readonly key: string;
 }
 
-/** Reads one key, now or in the past. */
+/**
+ * Reads one key, now or in the past.
+ *
+ * @internal
+ */
 export interface KvGetQuery extends KvGet {
   /** Reads the state after this revision. Default: the current state. */
   readonly revision?: number | undefined;
 }
 
-/** Reads the keys with a common prefix, in the order of their UTF-8 bytes. */
+/**
+ * Reads the keys with a common prefix, in the order of their UTF-8 bytes.
+ *
+ * @internal
+ */
 export interface KvList {
   /** The type of the query. */
   readonly type: "list";
@@ -45,6 +53,8 @@ export interface KvList {
 /**
  * Reads the keys of a range. Unlike {@linkcode KvList}, it counts all keys, and
  * the size of the answer has no limit.
+ *
+ * @internal
  */
 export interface KvRangeQuery extends KvRange {
   /** The type of the query. */
@@ -58,7 +68,11 @@ export interface KvRangeQuery extends KvRange {
   readonly limit?: number | undefined;
 }
 
-/** Reads all leases, or one of them. */
+/**
+ * Reads all leases, or one of them.
+ *
+ * @internal
+ */
 export interface KvLeaseQuery {
   /** The type of the query. */
   readonly type: "leases";
@@ -66,13 +80,21 @@ export interface KvLeaseQuery {
   readonly lease?: number | undefined;
 }
 
-/** Reads the ids of all leases. */
+/**
+ * Reads the ids of all leases.
+ *
+ * @internal
+ */
 export interface KvLeaseIdsQuery {
   /** The type of the query. */
   readonly type: "leaseIds";
 }
 
-/** Reads who holds a lock. */
+/**
+ * Reads who holds a lock.
+ *
+ * @internal
+ */
 export interface KvLockQuery {
   /** The type of the query. */
   readonly type: "lock";
@@ -109,7 +131,11 @@ export interface KvItem {
   readonly lease: number;
 }
 
-/** The answer to a {@linkcode KvGetQuery}. */
+/**
+ * The answer to a {@linkcode KvGetQuery}.
+ *
+ * @internal
+ */
 export interface KvGetAnswer {
   /** The type of the answer. */
   readonly type: "get";
@@ -117,7 +143,11 @@ export interface KvGetAnswer {
   readonly item: KvItem | null;
 }
 
-/** The answer to a {@linkcode KvList}. */
+/**
+ * The answer to a {@linkcode KvList}.
+ *
+ * @internal
+ */
 export interface KvListAnswer {
   /** The type of the answer. */
   readonly type: "list";
@@ -131,7 +161,11 @@ export interface KvListAnswer {
   readonly revision: number;
 }
 
-/** The answer to a {@linkcode KvRangeQuery}. */
+/**
+ * The answer to a {@linkcode KvRangeQuery}.
+ *
+ * @internal
+ */
 export interface KvRangeAnswer {
   /** The type of the answer. */
   readonly type: "range";
@@ -145,7 +179,11 @@ export interface KvRangeAnswer {
   readonly revision: number;
 }
 
-/** The answer to a read at a revision that is not available. */
+/**
+ * The answer to a read at a revision that is not available.
+ *
+ * @internal
+ */
 export interface KvUnavailable {
   /**
    * `compacted` if the history no longer contains the revision. `future` if the
@@ -168,7 +206,11 @@ export interface KvLeaseItem {
   readonly keys: readonly string[];
 }
 
-/** The answer to a {@linkcode KvLeaseQuery}. */
+/**
+ * The answer to a {@linkcode KvLeaseQuery}.
+ *
+ * @internal
+ */
 export interface KvLeaseAnswer {
   /** The type of the answer. */
   readonly type: "leases";
@@ -176,7 +218,11 @@ export interface KvLeaseAnswer {
   readonly leases: readonly KvLeaseItem[];
 }
 
-/** The answer to a {@linkcode KvLeaseIdsQuery}. */
+/**
+ * The answer to a {@linkcode KvLeaseIdsQuery}.
+ *
+ * @internal
+ */
 export interface KvLeaseIdsAnswer {
   /** The type of the answer. */
   readonly type: "leaseIds";
@@ -196,7 +242,11 @@ export interface KvLockHolder {
   readonly waiting: number;
 }
 
-/** The answer to a {@linkcode KvLockQuery}. */
+/**
+ * The answer to a {@linkcode KvLockQuery}.
+ *
+ * @internal
+ */
 export interface KvLockAnswer {
   /** The type of the answer. */
   readonly type: "lock";
@@ -214,7 +264,11 @@ export type KvAnswer =
   | KvLeaseIdsAnswer
   | KvLockAnswer;
 
-/** Chooses the changes that a watch reports. */
+/**
+ * Chooses the changes that a watch reports.
+ *
+ * @internal
+ */
 export interface KvWatchFilter {
   /** Only this key. */
   readonly key?: string | undefined;

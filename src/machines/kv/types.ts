@@ -38,7 +38,11 @@ export type KvExpectation =
    */
   | { readonly type: "noneOf"; readonly revisions: readonly number[] };
 
-/** Writes a value. */
+/**
+ * Writes a value.
+ *
+ * @internal
+ */
 export interface KvPut {
   /** The type of the command. */
   readonly type: "put";
@@ -56,7 +60,11 @@ export interface KvPut {
   readonly lease?: number | undefined;
 }
 
-/** Removes a key. Succeeds even if the key does not exist. */
+/**
+ * Removes a key. Succeeds even if the key does not exist.
+ *
+ * @internal
+ */
 export interface KvDelete {
   /** The type of the command. */
   readonly type: "delete";
@@ -93,7 +101,11 @@ export interface KvTxn {
 /** A condition of a transaction. */
 export type KvCondition = KvKeyCondition | KvComparison;
 
-/** A condition on one key. All fields must hold, and at least one is required. */
+/**
+ * A condition on one key. All fields must hold, and at least one is required.
+ *
+ * @internal
+ */
 export interface KvKeyCondition {
   /** The key. */
   readonly key: string;
@@ -109,6 +121,8 @@ export interface KvKeyCondition {
  * Compares a field of all keys in a range with a constant. All comparisons must
  * hold. If the range has no keys, the numeric fields count as 0, and a
  * comparison with the field `value` fails.
+ *
+ * @internal
  */
 export interface KvComparison extends KvRange {
   /**
@@ -122,7 +136,11 @@ export interface KvComparison extends KvRange {
   readonly than: number | Uint8Array;
 }
 
-/** An operation of a transaction on one key. */
+/**
+ * An operation of a transaction on one key.
+ *
+ * @internal
+ */
 export type KvKeyOperation =
   | Omit<KvPut, "expect">
   | Omit<KvDelete, "expect">
@@ -139,6 +157,8 @@ export type KvOperation =
 /**
  * Changes the value of an existing key, its lease, or both. If the key did not
  * exist before the transaction, the result is `noSuchKey`.
+ *
+ * @internal
  */
 export interface KvUpdate {
   /** The type of the operation. */
@@ -151,7 +171,11 @@ export interface KvUpdate {
   readonly lease?: number | undefined;
 }
 
-/** Removes all keys of a range. */
+/**
+ * Removes all keys of a range.
+ *
+ * @internal
+ */
 export interface KvDeleteRange extends KvRange {
   /** The type of the operation. */
   readonly type: "deleteRange";
@@ -164,6 +188,8 @@ export interface KvDeleteRange extends KvRange {
  * its keys are removed in one step. A lease never ends early. It ends at most
  * two seconds late if the group has a leader. A new leader gives each lease its
  * full time again.
+ *
+ * @internal
  */
 export interface KvGrant {
   /** The type of the command. */
@@ -185,7 +211,11 @@ export interface KvGrant {
   readonly lease?: number | undefined;
 }
 
-/** Gives a lease its full time again. */
+/**
+ * Gives a lease its full time again.
+ *
+ * @internal
+ */
 export interface KvRenew {
   /** The type of the command. */
   readonly type: "renew";
@@ -193,7 +223,11 @@ export interface KvRenew {
   readonly lease: number;
 }
 
-/** Ends a lease, removes its keys, and releases its lock. */
+/**
+ * Ends a lease, removes its keys, and releases its lock.
+ *
+ * @internal
+ */
 export interface KvRevoke {
   /** The type of the command. */
   readonly type: "revoke";
@@ -220,6 +254,8 @@ export interface KvRevoke {
  * `KV_LIMITS.waitingTtlMs` after each renewal. The lease gets its full
  * duration at the first renewal after the client has got the lock. This rule
  * limits how long a stopped client can block other clients.
+ *
+ * @internal
  */
 export interface KvLock {
   /** The type of the command. */
@@ -237,7 +273,11 @@ export interface KvLock {
   readonly wait?: boolean | undefined;
 }
 
-/** Removes the history up to a revision. That revision can still be read. */
+/**
+ * Removes the history up to a revision. That revision can still be read.
+ *
+ * @internal
+ */
 export interface KvCompact {
   /** The type of the command. */
   readonly type: "compact";
@@ -249,6 +289,8 @@ export interface KvCompact {
  * Sets the number after which the revisions and lease ids of a new store begin,
  * for example to continue those of a deleted store. Has no effect unless the
  * revision of the store is 0, so it is safe to retry.
+ *
+ * @internal
  */
 export interface KvStartAt {
   /** The type of the command. */
@@ -261,6 +303,8 @@ export interface KvStartAt {
  * Marks the store as full or no longer full. The leader writes this command
  * when the size of the store crosses the limit, see `maxBytes` of `KvOptions`.
  * Do not propose it yourself.
+ *
+ * @internal
  */
 export interface KvSetFull {
   /** The type of the command. */
@@ -278,6 +322,8 @@ export interface KvSetFull {
  * larger than `KV_LIMITS.maxBatchResultBytes` in total. This command and all
  * later ones have no effect and no result. Propose this command alone, and the
  * later ones in another batch.
+ *
+ * @internal
  */
 export interface KvBatch {
   /** The type of the command. */
@@ -308,7 +354,11 @@ export type KvResult =
   /** The results of a batch, in the order of its commands. */
   | { readonly type: "batch"; readonly results: readonly KvSingleResult[] };
 
-/** The result of a command that is not a batch. */
+/**
+ * The result of a command that is not a batch.
+ *
+ * @internal
+ */
 export type KvSingleResult =
   /**
    * The value was written. `revision` is the new revision of both the store and
@@ -381,7 +431,11 @@ export type KvSingleResult =
   /** The result of a {@linkcode KvSetFull}. */
   | { readonly type: "setFull" };
 
-/** The result of a transaction. */
+/**
+ * The result of a transaction.
+ *
+ * @internal
+ */
 export interface KvTxnResult {
   /** The type of the result. */
   readonly type: "txn";

@@ -62,7 +62,11 @@ export interface LockGroup {
   readonly lossError?: ((message: string) => Error) | undefined;
 }
 
-/** The parts of a `KvMachine` that {@linkcode withLock} needs. */
+/**
+ * The parts of a `KvMachine` that {@linkcode withLock} needs.
+ *
+ * @internal
+ */
 export interface LockMachine {
   /** Returns the token of the lock that belongs to a lease, if it has one. */
   tokenOf(lease: number): number | undefined | Promise<number | undefined>;

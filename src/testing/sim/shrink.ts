@@ -28,7 +28,11 @@ const OPTIONS: OptionTable<ShrinkOptions> = {
   onProgress: null,
 };
 
-/** A smaller failing run. */
+/**
+ * A smaller failing run.
+ *
+ * @internal
+ */
 export interface Shrunk {
   /** The overrides that reproduce the run. */
   readonly overrides: SimOverrides;

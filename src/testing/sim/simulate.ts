@@ -61,7 +61,11 @@ export interface SimulateOptions<Command, Result, Query, Answer>
   readonly onEvent?: ((line: TraceLine) => void) | undefined;
 }
 
-/** Why a run failed. */
+/**
+ * Why a run failed.
+ *
+ * @internal
+ */
 export interface SimFailure {
   /** Whether a safety check, a liveness check or the program itself failed. */
   readonly kind: FailureKind;

@@ -27,7 +27,11 @@ export interface TraceDifference {
   readonly replayed: string | undefined;
 }
 
-/** The result of a replay. */
+/**
+ * The result of a replay.
+ *
+ * @internal
+ */
 export interface Replay {
   /** The result of the replayed run. */
   readonly result: SimResult;

@@ -11,6 +11,8 @@ import { ToolError } from "../tool_error.ts";
 /**
  * Exit code of a command: 0 success and no damage; 1 damage or failure; 2 wrong
  * arguments; 3 refused, nothing was changed.
+ *
+ * @internal
  */
 export type ExitCode = 0 | 1 | 2 | 3;
 

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { startMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { helloToArray } from "../../../src/codec/schema.ts";
 import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
@@ -37,7 +37,7 @@ function start(
   storage: DurableObjectStorage,
   transport: HttpTransport,
 ) {
-  return startMember({
+  return startCustomMember({
     deployment: "edge",
     address: addresses[1] ?? "",
     storage: new KvStorage({ open: () => useDurableObjectKv(storage) }),
@@ -135,7 +135,7 @@ async function runSuite(): Promise<(readonly [string, string])[]> {
 /** A Durable Object with one Raft member. */
 export class Member {
   readonly #transport: HttpTransport;
-  readonly #group: ReturnType<typeof startMember>;
+  readonly #group: ReturnType<typeof startCustomMember>;
 
   constructor(
     { storage }: { readonly storage: DurableObjectStorage },

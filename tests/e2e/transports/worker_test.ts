@@ -5,7 +5,7 @@
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Miniflare } from "miniflare";
-import { startMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
@@ -36,7 +36,7 @@ function startWorker(
 }
 
 function start(id: number, addresses: string[], secret: string) {
-  return startMember({
+  return startCustomMember({
     deployment: "edge",
     address: addresses[id - 1] ?? "",
     storage: new MemoryStorage(),

@@ -5,7 +5,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
-import { startMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import type {
   CommittedCommand,
   SnapshotSource,
@@ -72,7 +72,7 @@ async function inLives(
   const address = "host-1:1";
   try {
     for (const live of lives) {
-      const node = await startMember<number, number, null, number>({
+      const node = await startCustomMember<number, number, null, number>({
         deployment: "sessions",
         address,
         group: 1,

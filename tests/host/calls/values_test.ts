@@ -11,7 +11,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import fc from "fast-check";
 import * as z from "zod";
 import { RaftError, type RaftGroup } from "../../../mod.ts";
-import { startMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import type { CommittedCommand, Schema, SnapshotSource } from "../../../mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
@@ -54,7 +54,7 @@ async function withEcho(
   machine: Echo,
   work: (group: EchoGroup) => Promise<void>,
 ): Promise<void> {
-  const group = await startMember({
+  const group = await startCustomMember({
     deployment: "values",
     address: "host:1",
     storage: new MemoryStorage(),

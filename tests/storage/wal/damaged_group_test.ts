@@ -7,7 +7,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { type GroupOptions, RaftHost } from "../../../mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { startMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/member/start_member.ts";
 import {
   append,
   commands,
@@ -142,10 +142,10 @@ describe("A host whose log contains a damaged entry of one group", () => {
     assertEquals(await assertRejects(start, RaftError), damage);
   });
 
-  it("does not start with startMember()", async () => {
+  it("does not start with startCustomMember()", async () => {
     const { disk, path } = await damagedDisk(1);
     const start = () =>
-      startMember({ ...hostOptions(disk), ...groupOptions(1) });
+      startCustomMember({ ...hostOptions(disk), ...groupOptions(1) });
     const error = await assertRejects(start, RaftError);
     assertEquals([error.code, error.file], ["corrupt", path]);
   });

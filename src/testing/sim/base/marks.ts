@@ -330,7 +330,11 @@ type TableMark =
   | ValueOf<typeof IGNORED_MARK>
   | ValueOf<typeof RELAY_MARK>;
 
-/** The name of a situation that a run may reach. */
+/**
+ * The name of a situation that a run may reach.
+ *
+ * @internal
+ */
 export type Mark = TableMark;
 
 /** All marks, in the order in which reports list them. */
@@ -345,7 +349,11 @@ export const MARKS: readonly Mark[] = [
 /** Methods of the public API whose errors are counted. */
 export type CallKind = keyof typeof CALL_MARK;
 
-/** How often each mark was reached. */
+/**
+ * How often each mark was reached.
+ *
+ * @internal
+ */
 export type MarkCounts = Readonly<Record<Mark, number>>;
 
 /** Counts marks during a run. */

@@ -418,7 +418,11 @@ export interface LimitOptions {
   readonly snapshotBytes: number;
 }
 
-/** All options of a run. */
+/**
+ * All options of a run.
+ *
+ * @internal
+ */
 export interface SimOptions {
   /** The seed. */
   readonly seed: number;
@@ -459,6 +463,8 @@ export interface SimOptions {
 
 /**
  * Any subset of `T`, also within nested objects. Lists are replaced as a whole.
+ *
+ * @internal
  */
 export type Overrides<T> = T extends readonly unknown[] ? T
   : T extends object ? { readonly [K in keyof T]?: Overrides<T[K]> }

@@ -25,6 +25,8 @@ import type { HostNetwork, WiringParts } from "../platform/wiring.ts";
 /**
  * Hooks for tests. A test can observe the parts of a member, or break something
  * on purpose and check that the simulator detects it.
+ *
+ * @internal
  */
 export interface SimHooks {
   /** Creates the core of a member; default: `new RawNode(options)`. */
@@ -43,6 +45,8 @@ export interface SimHooks {
 
 /**
  * Production parts for runs with `host.realParts`. Missing parts are simulated.
+ *
+ * @internal
  */
 export interface SimParts {
   /** Creates the data of a disk. Default: a storage in memory. */

@@ -54,7 +54,11 @@ export type MemberState = readonly [
   number,
 ];
 
-/** One line of the trace: an event and the state of the members after it. */
+/**
+ * One line of the trace: an event and the state of the members after it.
+ *
+ * @internal
+ */
 export interface TraceLine {
   /** Virtual time in milliseconds. */
   readonly at: number;

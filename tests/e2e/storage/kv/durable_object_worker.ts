@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { startMember } from "../../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../../src/member/start_member.ts";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import {
   storageCases,
@@ -117,7 +117,7 @@ export class Member {
    * stops the member.
    */
   async #serve(key: string, value: string | null): Promise<unknown> {
-    const group = await startMember({
+    const group = await startCustomMember({
       deployment: "edge",
       address: "edge:1",
       storage: new KvStorage({ open: () => useDurableObjectKv(this.#storage) }),
