@@ -30,9 +30,6 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/verification\/simulator\/(?:bugs|kv|protocol_checks)_test/,
 ];
 
-/** Many files mostly wait, so more of them run at once than there are cores. */
-const JOBS = 2 * navigator.hardwareConcurrency;
-
 /**
  * Time limit for a file on Node, and for a test on Bun. Both runners then report
  * its name.
@@ -62,11 +59,21 @@ function findTests(paths: readonly string[]): string[] {
     .filter((path) => path.endsWith("_test.ts"));
 }
 
+/**
+ * Returns the number of files to run at once. It exceeds the number of cores
+ * because many tests mostly wait. It is lower for the slow tiers, where a single
+ * file can keep several cores busy.
+ */
+function jobsFor(files: readonly string[]): number {
+  const perCore = files.some((path) => SLOW_TIERS.test(path)) ? 2 : 3;
+  return perCore * navigator.hardwareConcurrency;
+}
+
 function denoCommand(
   files: readonly string[],
   flags: readonly string[],
 ): string[] {
-  process.env["DENO_JOBS"] ??= `${JOBS}`;
+  process.env["DENO_JOBS"] ??= `${jobsFor(files)}`;
   return [
     // The task `check` checks the types.
     ...[process.execPath, "test", "-A", "--no-check", "--parallel"],
@@ -82,7 +89,7 @@ function bunCommand(
 ): string[] {
   setUpBun();
   return [
-    ...[findBun(), "test", `--parallel=${JOBS}`],
+    ...[findBun(), "test", `--parallel=${jobsFor(files)}`],
     ...[`--timeout=${TIMEOUT_MS.bun}`, ...flags],
     ...files.map((path) => `./${path}`),
   ];
@@ -109,7 +116,10 @@ function nodeCommand(
     // After a failed assertion, a test may leave a server open. Without this
     // flag, its file would never end, and the failure would stay hidden.
     "--test-force-exit",
-    ...[`--test-concurrency=${JOBS}`, `--test-timeout=${TIMEOUT_MS.node}`],
+    ...[
+      `--test-concurrency=${jobsFor(files)}`,
+      `--test-timeout=${TIMEOUT_MS.node}`,
+    ],
     ...flags,
     ...bundles.map((path) => join(folder, path)),
   ];
