@@ -283,7 +283,7 @@ describe("a forwarded proposal", () => {
 
   it("has the same maximum size as a proposal on the leader", () =>
     withWorld(3, async (world) => {
-      const members = await world.group({ maxEntryBytes: 100 });
+      const members = await world.group({ limits: { maxEntryBytes: 100 } });
       await world.leader(members);
       for (const member of members) {
         // The entry needs 3 bytes for the heads of its array and its text.
