@@ -28,8 +28,8 @@ export type RaftErrorCode =
    */
   | "transferring"
   /**
-   * The member was started with `recheck`, and no comparison has confirmed its
-   * state yet. Try again, or ask another member.
+   * The member was started with `recovery.recheck`, and no comparison has
+   * confirmed its state yet. Try again, or ask another member.
    */
   | "rechecking"
   /**
