@@ -1,6 +1,6 @@
 /**
  * Saves and restores the whole state of a member, for the flight recorder (see
- * `host/engine/recorder.ts`).
+ * `host/engine/flight_recorder.ts`).
  *
  * Public fields are found automatically. A class with private fields has a
  * method `saveOrRestore`, which passes them to the visitor. If you add a

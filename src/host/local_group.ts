@@ -50,7 +50,7 @@ import {
   type SessionContext,
 } from "./calls/session.ts";
 import { type LeaderWork, whileLeading } from "./calls/while_leading.ts";
-import { RecordedNode } from "./engine/recorder.ts";
+import { RecordedNode, recorderIsOff } from "./engine/flight_recorder.ts";
 import type { HostEngine } from "./engine/turns.ts";
 import { explain } from "./member/explanation.ts";
 import { describeIgnoredMembers } from "./first_start.ts";
@@ -277,8 +277,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     if (core instanceof RecordedNode) {
       return Promise.resolve(core.recording(group, this.status().stopped));
     }
-    const message = "Cannot return a recording: the core records no inputs";
-    return Promise.reject(new RaftError("unsupported", message));
+    return Promise.reject(recorderIsOff());
   }
 
   async changeMembership(

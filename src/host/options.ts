@@ -74,6 +74,15 @@ export interface RaftHostOptions {
    */
   readonly features?: readonly string[] | undefined;
   /**
+   * Whether the members keep their latest inputs in memory, so that
+   * `RaftGroup.recording` can return them after a fault. The recorder needs 8 MiB
+   * per host. It adds about a third to the processor time of a proposal, and less
+   * if the host uses a disk and a network.
+   *
+   * @default {false}
+   */
+  readonly flightRecorder?: boolean | undefined;
+  /**
    * Provides time, timers and random numbers.
    *
    * @default {systemClock()}

@@ -239,8 +239,11 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * file contains the size of each command, but not its content.
    *
    * This call also works after the member has stopped, for example because of
-   * an error. All members of a process share 8 MiB for their inputs. With
+   * an error. All members of a host share 8 MiB for their inputs. With
    * hundreds of groups, some recordings are empty.
+   *
+   * @throws {RaftError} `unsupported` unless the host has the option
+   * `flightRecorder`.
    */
   recording(): Promise<Uint8Array>;
 

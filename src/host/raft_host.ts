@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { RawNode, RawNodeOptions } from "../core/raw_node.ts";
+import { RawNode, type RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
@@ -35,7 +35,7 @@ import {
 } from "./first_start.ts";
 import { EVENT_OPTIONS } from "./calls/pending_call.ts";
 import type { Transfers } from "./calls/transfers.ts";
-import { RecordedNode } from "./engine/recorder.ts";
+import { FlightRecorder, RecordedNode } from "./engine/flight_recorder.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
@@ -182,6 +182,8 @@ export interface HostUse {
   readonly onlyGroup?: FirstOptions;
   /** True if the host is one of the workers of a `WorkerHost`. */
   readonly isWorker?: boolean;
+  /** Called in each turn in which the status of a group may change. */
+  readonly onWork?: (group: GroupId) => void;
 }
 
 /** Lets the simulator replace parts of a host. */
@@ -197,11 +199,6 @@ export interface HostSeams {
     machine: StateMachine<C, R, Q, A>,
   ): MachineRunner<C, R, Q, A>;
 }
-
-export const SEAMS: HostSeams = {
-  newNode: (_group, options) => new RecordedNode(options),
-  newRunner: (machine) => new MachineRunner(machine),
-};
 
 const DESTROY_OPTIONS: OptionTable<DestroyOptions> = { wholeGroup: SWITCH };
 
@@ -224,7 +221,8 @@ export class LocalHost implements RaftHost {
   readonly address: string;
   readonly #options: HostSettings;
   readonly #use: HostUse;
-  readonly #seams: HostSeams;
+  readonly #seams: HostSeams | undefined;
+  readonly #recorder: FlightRecorder | undefined;
   readonly #engine: HostEngine;
   /** Groups found in the storage that have not started yet. */
   readonly #stored = new Map<GroupId, StoredGroup>();
@@ -243,13 +241,14 @@ export class LocalHost implements RaftHost {
   private constructor(
     options: HostSettings & { readonly address: string },
     use: HostUse,
-    seams: HostSeams,
+    seams: HostSeams | undefined,
     engine: HostEngine,
   ) {
     this.address = options.address;
     this.#options = options;
     this.#use = use;
     this.#seams = seams;
+    if (options.flightRecorder) this.#recorder = new FlightRecorder();
     this.#engine = engine;
     this.#tombstones = new Tombstones((write) => this.#write(write));
     if (!options.tuning.spreadLeaders) return;
@@ -267,7 +266,7 @@ export class LocalHost implements RaftHost {
   static async start(
     options: HostSettings,
     use: HostUse = {},
-    seams: HostSeams = SEAMS,
+    seams: HostSeams | undefined = undefined,
   ): Promise<LocalHost> {
     const { deployment, clientAddress, features, storage, transport } = options;
     if (options.address !== undefined) {
@@ -289,6 +288,7 @@ export class LocalHost implements RaftHost {
       address,
       clientAddress: clientAddress ?? null,
       metrics: options.metrics,
+      onWork: use.onWork,
     });
     engine.incarnation = opened.incarnation;
     for (const repair of opened.repairs) {
@@ -377,7 +377,8 @@ export class LocalHost implements RaftHost {
     settings: GroupSettings,
     machine: StateMachine<C, R, Q, A>,
   ): Promise<RaftGroup<C, R, Q, A>> {
-    const runner = this.#seams.newRunner(machine);
+    const runner = this.#seams?.newRunner(machine) ??
+      new MachineRunner(machine);
     runner.knownFeatures = this.#options.features;
     const release = await this.#reserve("start", settings.group, runner);
     try {
@@ -589,7 +590,8 @@ export class LocalHost implements RaftHost {
       new ReceivedRequests();
     this.#receivedRequests.set(settings.group, receivedRequests);
     const wake = () => this.#engine.wake(member);
-    const core = this.#seams.newNode(settings.group, coreOptions, wake);
+    const core = this.#seams?.newNode(settings.group, coreOptions, wake) ??
+      this.#newCore(coreOptions);
     const member: Member<C, R, Q, A> = new Member({
       engine: this.#engine,
       settings,
@@ -604,6 +606,12 @@ export class LocalHost implements RaftHost {
       verdict,
     });
     return member;
+  }
+
+  #newCore(options: RawNodeOptions): RawNode {
+    return this.#recorder === undefined
+      ? new RawNode(options)
+      : new RecordedNode(options, this.#recorder);
   }
 
   #run<C, R, Q, A>(

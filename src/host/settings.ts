@@ -53,6 +53,7 @@ type GroupRecovery = NonNullable<AnyGroupOptions["recovery"]>;
 /** The checked options of a host. */
 export interface HostSettings extends RaftHostOptions {
   readonly features: readonly string[];
+  readonly flightRecorder: boolean;
   readonly tuning: WithDefaults<HostTuning>;
   readonly recovery: WithDefaults<HostRecovery>;
 }
@@ -128,6 +129,7 @@ export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
   features: z.array(
     z.string().regex(FEATURE_NAME, "1 to 32 visible ASCII characters"),
   ).max(MAX_FEATURES).default([]),
+  flightRecorder: z.boolean().default(false),
   clock: CLOCK.optional(),
   tuning: z.strictObject(HOST_TUNING).prefault({}),
   recovery: z.strictObject(HOST_RECOVERY).prefault({}),

@@ -54,6 +54,7 @@ import {
   type GroupView,
   type SentBackup,
 } from "./served_group.ts";
+import { recorderIsOff } from "../host/engine/flight_recorder.ts";
 
 /** Dependencies of {@linkcode RemoteGroup}. */
 export interface RemoteGroupOptions {
@@ -235,6 +236,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   }
 
   async recording(): Promise<Uint8Array> {
+    if (this.#view.recording === null) throw recorderIsOff();
     return this.#view.recording ?? await this.call("recording", []);
   }
 

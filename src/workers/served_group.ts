@@ -42,8 +42,11 @@ export interface GroupView {
    * before.
    */
   readonly lastEvents: readonly GroupEvent[];
-  /** The recording of a member that has stopped. */
-  readonly recording: Uint8Array | undefined;
+  /**
+   * The recording of a member that has stopped, or `null` if the host has no
+   * flight recorder.
+   */
+  readonly recording: Uint8Array | null | undefined;
 }
 
 /** A backup whose data the other thread can read. */
@@ -89,7 +92,7 @@ export class ServedGroup {
   /** See {@linkcode GroupView}. Set when the member has stopped. */
   lastEvents: readonly GroupEvent[] = [];
   /** See {@linkcode GroupView}. */
-  recording: Uint8Array | undefined;
+  recording: Uint8Array | null | undefined;
   readonly #options: ServedGroupOptions;
   /** The open sessions by client, the least recently used one first. */
   readonly #sessions = new Map<string, Session<unknown, unknown>>();

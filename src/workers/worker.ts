@@ -5,13 +5,11 @@
  * @module
  */
 import * as z from "zod";
-import type { RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
-import { RecordedNode } from "../host/engine/recorder.ts";
 import type { GroupOptions } from "../host/options.ts";
-import { type DestroyOptions, LocalHost, SEAMS } from "../host/raft_host.ts";
+import { type DestroyOptions, LocalHost } from "../host/raft_host.ts";
 import {
   type CheckedGroupOptions,
   checkMachine,
@@ -145,6 +143,7 @@ class GroupRunner<D> {
    */
   #shift = -Infinity;
   #host: Promise<LocalHost> | undefined;
+  #isRecording = false;
   /** Handles the messages from other hosts. */
   #handler: TransportHandler | undefined;
 
@@ -161,6 +160,7 @@ class GroupRunner<D> {
     worker: number,
     options: SharedOptions & { readonly data: D },
   ): Promise<WorkerStarted> {
+    this.#isRecording = options.flightRecorder;
     this.#host = this.#start(worker, options);
     const host = await this.#host;
     const { address } = host;
@@ -200,6 +200,7 @@ class GroupRunner<D> {
       now: () => this.#clock.now() + this.#shift,
       notify,
     });
+    if (!this.#isRecording) served.recording = null;
     this.#groups.set(number, served);
     this.#numbers.set(options.group, number);
     served.tell();
@@ -207,7 +208,7 @@ class GroupRunner<D> {
     const lastEvents: GroupEvent[] = [];
     for await (const event of group.events()) lastEvents.push(event);
     served.lastEvents = lastEvents;
-    served.recording = await group.recording();
+    if (this.#isRecording) served.recording = await group.recording();
     served.tell();
     // The other thread may call the group until it has received the last state.
     await this.#report();
@@ -300,14 +301,9 @@ class GroupRunner<D> {
             transport: this.#newTransport(worker, data),
           }),
         },
-        { isWorker: true },
         {
-          ...SEAMS,
-          newNode: (group, options) =>
-            new ObservedNode(
-              options,
-              () => this.#note(this.#numbers.get(group)),
-            ),
+          isWorker: true,
+          onWork: (group) => this.#note(this.#numbers.get(group)),
         },
       );
     const { moved } = shared.recovery;
@@ -381,21 +377,5 @@ class GroupRunner<D> {
     const host = await this.#host?.catch(() => undefined);
     const time = await this.#line.call<number>("report", [host?.status()]);
     this.#shift = Math.max(this.#shift, time - this.#clock.now());
-  }
-}
-
-/** Notifies an observer when the member may have changed. */
-class ObservedNode extends RecordedNode {
-  readonly #onWork: () => void;
-
-  constructor(options: RawNodeOptions, onWork: () => void) {
-    super(options);
-    this.#onWork = onWork;
-  }
-
-  /** The host calls this method whenever it has changed the member. */
-  override hasReady(): boolean {
-    this.#onWork();
-    return super.hasReady();
   }
 }

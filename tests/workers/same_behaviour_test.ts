@@ -148,38 +148,45 @@ async function outcomeOf(call: () => unknown): Promise<string> {
 }
 
 describe("RaftGroup in a worker", () => {
-  it("behaves like a group without workers", async () => {
-    const address = "127.0.0.1:1";
-    const shared = { deployment: "workers", address, tuning: { tickMs: 10 } };
-    const members = [{ id: 1, address }];
-    const options = { group: 1, id: 1, members };
-    const plainHost = await RaftHost.start({
-      ...shared,
-      storage: new MemoryStorage(),
-      transport: new SilentTransport(),
-    });
-    const storage = () => new MemoryStorage();
-    const transport = () => new SilentTransport();
-    const host = await WorkerHost.start<typeof machines>({
-      ...shared,
-      workers: 1,
-      transport: transport(),
-      newWorker: () => new LocalThread({ machines, storage, transport }),
-    });
-    const machine = machines.journal();
-    const groups = [
-      await plainHost.startGroup({ ...options, machine }),
-      await host.startGroup({ ...options, machine: "journal" }),
-    ];
-    await Promise.all(groups.map(({ ready }) => ready));
-    for (const table of [calls, endings, calls]) {
-      for (const [name, call] of Object.entries(table)) {
-        const [expected, found] = await Promise.all(
-          groups.map((group) => outcomeOf(() => call(group))),
-        );
-        assertEquals(`${name}: ${found}`, `${name}: ${expected}`);
+  for (const flightRecorder of [false, true]) {
+    it(`behaves like a group without workers if flightRecorder is ${flightRecorder}`, async () => {
+      const address = "127.0.0.1:1";
+      const shared = {
+        deployment: "workers",
+        address,
+        flightRecorder,
+        tuning: { tickMs: 10 },
+      };
+      const members = [{ id: 1, address }];
+      const options = { group: 1, id: 1, members };
+      const plainHost = await RaftHost.start({
+        ...shared,
+        storage: new MemoryStorage(),
+        transport: new SilentTransport(),
+      });
+      const storage = () => new MemoryStorage();
+      const transport = () => new SilentTransport();
+      const host = await WorkerHost.start<typeof machines>({
+        ...shared,
+        workers: 1,
+        transport: transport(),
+        newWorker: () => new LocalThread({ machines, storage, transport }),
+      });
+      const machine = machines.journal();
+      const groups = [
+        await plainHost.startGroup({ ...options, machine }),
+        await host.startGroup({ ...options, machine: "journal" }),
+      ];
+      await Promise.all(groups.map(({ ready }) => ready));
+      for (const table of [calls, endings, calls]) {
+        for (const [name, call] of Object.entries(table)) {
+          const [expected, found] = await Promise.all(
+            groups.map((group) => outcomeOf(() => call(group))),
+          );
+          assertEquals(`${name}: ${found}`, `${name}: ${expected}`);
+        }
       }
-    }
-    await Promise.all([host.stop(), plainHost.stop()]);
-  });
+      await Promise.all([host.stop(), plainHost.stop()]);
+    });
+  }
 });

@@ -362,6 +362,7 @@ async function startHost(
       },
       address: config.raft ?? undefined,
       recovery: { moved: config.moved },
+      flightRecorder: true,
       ...parts,
     });
   } catch (error) {

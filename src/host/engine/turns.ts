@@ -128,6 +128,8 @@ export interface HostEngineOptions {
   /** The address at which clients reach this host, or `null` if unknown. */
   readonly clientAddress: string | null;
   readonly metrics?: HostMetrics | undefined;
+  /** Called before a member works in a turn. Worker threads report its status. */
+  readonly onWork?: ((group: GroupId) => void) | undefined;
 }
 
 /** A part of the host that is told when other hosts return. */
@@ -540,6 +542,7 @@ export class HostEngine implements TransportHandler {
     this.#marked = [];
     for (const member of members) {
       member.marked = false;
+      this.#options.onWork?.(member.group);
       try {
         member.collect(now);
         this.#maybeApplyLater(member);
@@ -566,6 +569,7 @@ export class HostEngine implements TransportHandler {
       const member = this.#applying[next++];
       if (member === undefined) break;
       member.applying = false;
+      this.#options.onWork?.(member.group);
       const { pendingCount } = member;
       this.#guard(member, () => member.applySlice(now));
       settled += pendingCount - member.pendingCount;

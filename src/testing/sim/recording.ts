@@ -1,5 +1,5 @@
 /**
- * Replays the recording of a member, see `host/engine/recorder.ts`. The real
+ * Replays the recording of a member, see `host/engine/flight_recorder.ts`. The real
  * core gets the same inputs again and must reach the same state.
  *
  * @module
@@ -17,7 +17,7 @@ import {
   RECORDING_MAGIC,
   SizeWriter,
   stateOf,
-} from "../../host/engine/recorder.ts";
+} from "../../host/engine/flight_recorder.ts";
 import { describeBoth } from "../../util/describe_data.ts";
 
 /** Number of items of a list in the description of an input. */
@@ -166,13 +166,13 @@ function otherRelease(what: string): RaftError {
 
 /** Returns a core with the recorded fields. */
 function restore(
-  { config, node }: RecordedMember,
+  { config, id }: RecordedMember,
   fields: readonly Field[],
   random: () => number,
 ): RawNode {
   try {
     const core = new RawNode({
-      id: node,
+      id,
       config,
       random,
       restored: {

@@ -92,6 +92,7 @@ export class Trio {
         transport: network.transport(),
         tuning: { tickMs: 10 },
         metrics: app.metrics.raft,
+        flightRecorder: true,
       });
       const machine = new KvMachine({ history, maxBytes, shareValues: true });
       const group = await host.startGroup({

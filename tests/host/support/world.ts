@@ -77,6 +77,8 @@ export class World {
   readonly clock: ManualClock = new ManualClock();
   readonly network: FakeNetwork = new FakeNetwork();
   readonly places: Place[] = [];
+  /** The option of the hosts that start from now on. */
+  flightRecorder = false;
 
   /** Creates a world with `count` hosts. */
   static async of(count: number): Promise<World> {
@@ -111,6 +113,7 @@ export class World {
       transport: this.network.transport(),
       clock: this.clock,
       tuning: { tickMs: TICK_MS },
+      flightRecorder: this.flightRecorder,
     });
     recordEvents(host, events);
     return host;

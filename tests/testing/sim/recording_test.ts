@@ -1,14 +1,20 @@
 /** Tests the flight recorder of hosts and the replay of its files. */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertStringIncludes,
+  assertThrows,
+} from "@std/assert";
 import { crc32 } from "../../../src/codec/checksum.ts";
 import { RawNode } from "../../../src/core/mod.ts";
 import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
 import {
+  FlightRecorder,
   INPUTS,
   RecordedNode,
   RECORDING_MAGIC,
-} from "../../../src/host/engine/recorder.ts";
+} from "../../../src/host/engine/flight_recorder.ts";
 import { replayRecording, simulate } from "../../../src/testing/mod.ts";
 import {
   addressOf,
@@ -20,6 +26,25 @@ import {
   write,
 } from "../../host/support/world.ts";
 import { newCoreOptions } from "../../verification/simulator/bench.ts";
+
+/** The recorder of the cores that these tests create themselves. */
+const recorder = new FlightRecorder();
+
+function newNode(): RecordedNode {
+  return new RecordedNode(newCoreOptions(1), recorder);
+}
+
+/** Runs a test with hosts that have the option `flightRecorder`. */
+function withRecorders(
+  count: number,
+  test: (world: World) => Promise<void>,
+): Promise<void> {
+  return withWorld(0, async (world) => {
+    world.flightRecorder = true;
+    await world.start(count);
+    await test(world);
+  });
+}
 
 /** Replays a recording that must not differ, and returns the result. */
 function replaySame(bytes: Uint8Array) {
@@ -44,7 +69,7 @@ function proposeTo(node: RawNode, bytes: number): void {
 
 /** A small recording with an election, two proposals and a tick. */
 function recordSole(): Uint8Array {
-  const node = new RecordedNode(newCoreOptions(1));
+  const node = newNode();
   node.campaign();
   settle(node);
   proposeTo(node, 300);
@@ -64,7 +89,7 @@ function forged(bytes: Uint8Array, text: string, other: string): Uint8Array {
 }
 
 /** Fills the current segment, so that all members begin a new one. */
-function fillSegment(node = new RecordedNode(newCoreOptions(1))): void {
+function fillSegment(node = newNode()): void {
   node.propose(new Array(500_000).fill(new Uint8Array(1)));
 }
 
@@ -74,7 +99,7 @@ async function replayOf(member: TestGroup) {
 
 describe("RecordedNode", () => {
   it("leaves out a call that CBOR cannot express, and continues", () => {
-    const node = new RecordedNode(newCoreOptions(1));
+    const node = newNode();
     node.campaign();
     settle(node);
     const address = "\ud800:9001";
@@ -106,7 +131,7 @@ describe("replayRecording()", () => {
       const { failure } = await simulate({
         seed,
         overrides: { ticks: 100 },
-        hooks: { createCore: (options) => new Checked(options) },
+        hooks: { createCore: (options) => new Checked(options, recorder) },
       });
       assertEquals(failure, undefined);
       assert(inputCount > 100);
@@ -114,7 +139,7 @@ describe("replayRecording()", () => {
   }
 
   it("repeats elections, membership changes, snapshots and restarts of hosts", () =>
-    withWorld(4, async (world) => {
+    withRecorders(4, async (world) => {
       const members = await startThree(world);
       const old = await world.leader(members);
       const joining = await world.member(4, undefined, {
@@ -136,7 +161,7 @@ describe("replayRecording()", () => {
       for (const member of [...rest, old, again]) {
         const { core, inputCount, member: described } = await replayOf(member);
         const { appliedIndex, id, role, term } = member.status();
-        assertEquals(described.node, id);
+        assertEquals(described.id, id);
         assertEquals([core.role, core.term], [role, term]);
         assertEquals(core.appliedIndex, appliedIndex);
         assert(inputCount > 10);
@@ -144,7 +169,7 @@ describe("replayRecording()", () => {
     }));
 
   it("repeats the error that has stopped a member", () =>
-    withWorld(3, async (world) => {
+    withRecorders(3, async (world) => {
       const members = await world.group();
       const leader = await world.leader(members);
       await write(world, leader, ["a", "b"]);
@@ -178,7 +203,7 @@ describe("replayRecording()", () => {
     }));
 
   it("describes each input and the state after it", () => {
-    const node = new RecordedNode(newCoreOptions(1));
+    const node = newNode();
     node.campaign();
     node.propose([new Uint8Array(300), new Uint8Array(2)], 7);
     node.ready();
@@ -200,7 +225,7 @@ describe("replayRecording()", () => {
   });
 
   it("reports the first field that differs", () => {
-    const node = new RecordedNode(newCoreOptions(1));
+    const node = newNode();
     RawNode.prototype.tick.call(node, 7);
     assertEquals(
       replayRecording(node.recording(1, null)).difference,
@@ -209,7 +234,7 @@ describe("replayRecording()", () => {
   });
 
   it("reports the first Ready that differs", () => {
-    const node = new RecordedNode(newCoreOptions(1));
+    const node = newNode();
     node.campaign();
     settle(node);
     const { inputCount } = replaySame(node.recording(1, null));
@@ -277,6 +302,21 @@ async function startThree(world: World): Promise<TestGroup[]> {
 }
 
 describe("the flight recorder", () => {
+  it("is off unless the host has the option", () =>
+    withWorld(1, async (world) => {
+      const error = await world.error((await world.member(1)).recording());
+      assert(isRaftError(error, "unsupported"));
+      assertStringIncludes(error.message, "flightRecorder");
+    }));
+
+  it("keeps its inputs if the recorder of another host is full", () => {
+    const node = new RecordedNode(newCoreOptions(1), new FlightRecorder());
+    node.tick();
+    fillSegment();
+    fillSegment();
+    assertEquals(replaySame(node.recording(1, null)).inputCount, 1);
+  });
+
   it("records all methods that change the core", () => {
     const methods = Object.entries(
       Object.getOwnPropertyDescriptors(RawNode.prototype),
@@ -286,13 +326,15 @@ describe("the flight recorder", () => {
         : []
     );
     assertEquals(methods.sort(), [
-      ...["check", "constructor", "hasReady", "isCaughtUp", "status", "termAt"],
-      "visit",
+      ...["check", "constructor", "hasReady", "isCaughtUp", "saveOrRestore"],
+      ...["status", "termAt"],
     ]);
+    const overridden = Object.getOwnPropertyNames(RecordedNode.prototype);
+    assertEquals(INPUTS.filter((name) => !overridden.includes(name)), []);
   });
 
   it("keeps no content of commands", () => {
-    const node = new RecordedNode(newCoreOptions(1));
+    const node = newNode();
     node.campaign();
     const secret = new TextEncoder().encode("a secret of a client");
     node.propose([secret]);
@@ -310,7 +352,7 @@ describe("the flight recorder", () => {
   });
 
   it("drops the oldest inputs if the memory is full", () => {
-    const node = new RecordedNode(newCoreOptions(1));
+    const node = newNode();
     node.campaign();
     settle(node);
     const countInputs = () => replaySame(node.recording(1, null)).inputCount;
@@ -334,7 +376,7 @@ describe("the flight recorder", () => {
     fillSegment();
     const nodes = Array.from(
       { length: 1_000 },
-      () => new RecordedNode(newCoreOptions(1)),
+      () => newNode(),
     );
     const recorded = nodes.filter((node) => {
       node.tick();

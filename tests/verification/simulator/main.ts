@@ -117,9 +117,9 @@ function replayMember(bytes: Uint8Array, { trace }: SimArguments): number {
       bytes,
       file === undefined ? undefined : (line) => writeSync(file, `${line}\n`),
     );
-    const { group, node, stopped } = member;
+    const { group, id, stopped } = member;
     console.log(
-      `replayed ${inputCount} inputs of member ${node}, group ${group}`,
+      `replayed ${inputCount} inputs of member ${id}, group ${group}`,
     );
     if (stopped !== null) {
       console.log(`the member stopped: ${stopped.code}: ${stopped.message}`);

@@ -58,7 +58,7 @@ describe("GET /record", () => {
         assertEquals([status, text.includes("secret")], [200, false]);
         const replayed = replayRecording(bytes);
         assertEquals(replayed.difference, undefined);
-        assertEquals(replayed.member.node, member);
+        assertEquals(replayed.member.id, member);
       }
       assertError(await trio.call("/record?x=1"), 400, "badRequest");
     }));
