@@ -24,12 +24,12 @@ import * as z from "zod";
 import { sha256 } from "./checksum.ts";
 import { confStateFromArray, confStateToArray } from "./cbor.ts";
 import type { ConfState, GroupId, LogIndex, Term } from "../core/types.ts";
-import { joinBytes, toHex } from "../util/bytes.ts";
+import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import {
-  FrameReader,
-  FrameWriter,
   SNAPSHOT_CHUNK_BYTES,
+  SnapshotFrameReader,
+  SnapshotFrameWriter,
 } from "./snapshot_frames.ts";
 
 /** The only format version that this library writes and reads. */
@@ -86,7 +86,7 @@ export async function* backupChunks(
   snapshot: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const hash = sha256.create();
-  const writer = new FrameWriter();
+  const writer = new SnapshotFrameWriter();
   const hashed = (bytes: Uint8Array) => {
     hash.update(bytes);
     return bytes;
@@ -134,14 +134,14 @@ function manifestToArray(manifest: BackupManifest): unknown[] {
 export class BackupReader {
   /** Describes the content of the backup. */
   readonly manifest: BackupManifest;
-  readonly #frames: FrameReader;
+  readonly #frames: SnapshotFrameReader;
   readonly #hashing: HashedBytes;
   #digest: string | null = null;
   #bytes = 0;
 
   private constructor(
     manifest: BackupManifest,
-    frames: FrameReader,
+    frames: SnapshotFrameReader,
     hashing: HashedBytes,
   ) {
     this.manifest = manifest;
@@ -161,7 +161,7 @@ export class BackupReader {
     const hashing = new HashedBytes(source);
     const bytes = hashing.chunks();
     try {
-      const frames = new FrameReader(await afterHead(bytes));
+      const frames = new SnapshotFrameReader(await afterHead(bytes));
       const frame = manifestFrame.safeParse(await next(frames));
       if (!frame.success) throw corrupt("its manifest has an invalid shape");
       const [, deployment, group, index, term, conf, takenAtMs] = frame.data;
@@ -293,7 +293,7 @@ async function afterHead(
     if (done === true) throw corrupt("it ends within its header");
     start = joinBytes([start, value]);
   }
-  if (MAGIC.some((byte, i) => start[i] !== byte)) {
+  if (!startsWith(start, MAGIC)) {
     throw corrupt("it does not start with the magic bytes of a backup");
   }
   const version = new DataView(start.buffer).getUint32(MAGIC.length);
@@ -310,7 +310,7 @@ async function afterHead(
   })();
 }
 
-async function next(frames: FrameReader): Promise<readonly unknown[]> {
+async function next(frames: SnapshotFrameReader): Promise<readonly unknown[]> {
   try {
     return await frames.next();
   } catch (error) {

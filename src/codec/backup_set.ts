@@ -16,9 +16,9 @@
 import * as z from "zod";
 import { sha256 } from "./checksum.ts";
 import { type BackupManifest, BackupReader } from "./backup_format.ts";
-import { joinBytes, toHex } from "../util/bytes.ts";
+import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import { FrameReader, FrameWriter } from "./snapshot_frames.ts";
+import { SnapshotFrameReader, SnapshotFrameWriter } from "./snapshot_frames.ts";
 
 const SET_VERSION = 1;
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSASET");
@@ -49,7 +49,7 @@ export interface BackupContents {
 export async function* setChunks(
   backups: readonly { chunks(): AsyncIterable<Uint8Array> }[],
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const writer = new FrameWriter();
+  const writer = new SnapshotFrameWriter();
   yield joinBytes([MAGIC, writer.frame(["set", SET_VERSION, backups.length])]);
   for (const backup of backups) {
     for await (const chunk of backup.chunks()) {
@@ -112,10 +112,10 @@ async function* partsOf(
       if (done === true) break;
       start = joinBytes([start, value]);
     }
-    if (MAGIC.some((byte, at) => start[at] !== byte)) {
+    if (!startsWith(start, MAGIC)) {
       return yield after(start);
     }
-    const frames = new FrameReader(after(start.subarray(MAGIC.length)));
+    const frames = new SnapshotFrameReader(after(start.subarray(MAGIC.length)));
     const count = countOf(await checked(frames.next()));
     for (let at = 0; at < count; at++) yield dataOf(frames);
     await checked(frames.end());
@@ -139,7 +139,7 @@ function countOf(frame: readonly unknown[]): number {
 }
 
 async function* dataOf(
-  frames: FrameReader,
+  frames: SnapshotFrameReader,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   for (;;) {
     const { data } = bodyFrame.safeParse(await frames.next());

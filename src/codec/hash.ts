@@ -1,7 +1,7 @@
 /**
  * A fast 32-bit hash (MurmurHash3, x86 32 bit) that gives equal results on
- * every runtime. It compares values, for example to detect diverged replicas. It does
- * not protect against deliberate changes.
+ * every runtime. It compares values, for example to detect diverged replicas.
+ * It does not protect against deliberate changes.
  *
  * @module
  */

@@ -1,11 +1,11 @@
 /**
  * Frames with checksums, for the library's own snapshots.
  *
- * A frame is `length (u32) · checksum (u32) · payload`, big endian. The payload is
- * one CBOR array that starts with a number or a name. The checksum is the
- * CRC-32 of the payload, with the frame's position in the stream as the seed. So it detects lost, repeated,
- * swapped and truncated frames as well as flipped bits (H65). A stream can be
- * split into chunks of any size.
+ * A frame is `length (u32) · checksum (u32) · payload`, big endian. The payload
+ * is one CBOR array that starts with a number or a name. The checksum is the
+ * CRC-32 of the payload, with the frame's position in the stream as the seed.
+ * So it detects lost, repeated, swapped and truncated frames as well as flipped
+ * bits (H65). A stream can be split into chunks of any size.
  *
  * @module
  */
@@ -30,7 +30,7 @@ const HEADER_BYTES = 8;
 const EMPTY_HEADER = new Uint8Array(HEADER_BYTES);
 
 /** Writes the frames of one stream and counts them. */
-export class FrameWriter {
+export class SnapshotFrameWriter {
   #ordinal = 0;
 
   /** Returns the next frame with this content. */
@@ -75,7 +75,7 @@ export function* frameChunks(
  * Reads frames from chunks of any size. Holds at most one chunk and one frame
  * in memory, whatever length a frame declares (H132).
  */
-export class FrameReader {
+export class SnapshotFrameReader {
   readonly #source: AsyncIterator<Uint8Array>;
   /** The unread part of the last chunk. */
   #unread: Uint8Array = new Uint8Array(0);

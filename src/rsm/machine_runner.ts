@@ -7,7 +7,7 @@
  * @module
  */
 import { RaftError } from "../contracts/errors.ts";
-import { FrameReader } from "../codec/snapshot_frames.ts";
+import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import { CommandCodec } from "./command_codec.ts";
 import type { ControlEntry, SessionControlEntry } from "./control_entries.ts";
 import type { SessionRef } from "./session_ref.ts";
@@ -550,7 +550,7 @@ export class MachineRunner<C, R, Q, A> {
     meta: SnapshotMeta,
     chunks: AsyncIterable<Uint8Array>,
   ): Promise<void> {
-    const reader = new FrameReader(chunks);
+    const reader = new SnapshotFrameReader(chunks);
     try {
       const restored = await readSessions(reader);
       this.#assertOpen();

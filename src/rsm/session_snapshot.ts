@@ -21,8 +21,8 @@ import * as z from "zod";
 import { copyBytes } from "../util/bytes.ts";
 import {
   FRAME_TARGET_BYTES,
-  type FrameReader,
-  FrameWriter,
+  type SnapshotFrameReader,
+  SnapshotFrameWriter,
 } from "../codec/snapshot_frames.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
@@ -84,7 +84,7 @@ export function* sessionFrames(
   section: SessionSection,
 ): Generator<Uint8Array, void, undefined> {
   const { sessions, results } = section;
-  const writer = new FrameWriter();
+  const writer = new SnapshotFrameWriter();
   yield writer.frame([
     NAME,
     VERSION,
@@ -120,7 +120,7 @@ function* commandRows(sessions: Sessions): Iterable<Row> {
 }
 
 function* rowFrames(
-  writer: FrameWriter,
+  writer: SnapshotFrameWriter,
   kind: number,
   rows: Iterable<Row>,
 ): Iterable<Uint8Array> {
@@ -149,7 +149,7 @@ function* rowFrames(
  * if it has another version.
  */
 export async function readSessions(
-  reader: FrameReader,
+  reader: SnapshotFrameReader,
 ): Promise<SessionSection> {
   const [, , index, changedIndex, computedBy, features, limits, ...marks] =
     parseHeader(await reader.next());

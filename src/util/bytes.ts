@@ -52,6 +52,11 @@ export function isSameBytes(
   return left.length === right.length && compareBytes(left, right) === 0;
 }
 
+/** True if `bytes` begins with all of `prefix`. */
+export function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
+  return isSameBytes(bytes.subarray(0, prefix.length), prefix);
+}
+
 /** Returns the hexadecimal digits of bytes. */
 export function toHex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"))

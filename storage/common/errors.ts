@@ -85,7 +85,8 @@ export function isShortage(error: unknown): boolean {
 }
 
 /**
- * Wraps an error of a file system or an engine in a `RaftError`. Returns a `RaftError` unchanged.
+ * Wraps an error of a file system or an engine in a `RaftError`. Returns a
+ * `RaftError` unchanged.
  */
 export function failed(action: string, error: unknown): RaftError {
   if (isRaftError(error)) return error;

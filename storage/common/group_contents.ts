@@ -163,7 +163,9 @@ export function isOutdated(
   return meta.index <= snapshot.index && !isSameSnapshot(meta, snapshot);
 }
 
-/** Forgets a snapshot that was not installed. Returns `before` if there is none. */
+/**
+ * Forgets a snapshot that was not installed. Returns `before` if there is none.
+ */
 export function withoutWaiting<Data>(
   before: GroupContents<Data>,
 ): GroupContents<Data> {

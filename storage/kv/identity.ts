@@ -13,6 +13,7 @@ import {
   isSameBytes,
   joinBytes,
   setU64,
+  startsWith,
   toHex,
   viewOf,
 } from "../../src/util/bytes.ts";
@@ -186,7 +187,7 @@ function decodeIdentity(
   const body = new RowCodec(name, 0).body(IDENTITY_KEY, value);
   if (
     body.length < MAGIC.length + 4 ||
-    MAGIC.some((byte, at) => body[at] !== byte)
+    !startsWith(body, MAGIC)
   ) {
     throw corruption(name, IDENTITY_KEY, "it is not the identity of a storage");
   }

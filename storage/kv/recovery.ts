@@ -124,8 +124,8 @@ async function recoverGroup(
 }
 
 /**
- * Reads the partial snapshot of a group. Ignores a damaged row: the snapshot is then
- * sent again from the start.
+ * Reads the partial snapshot of a group. Ignores a damaged row: the snapshot is
+ * then sent again from the start.
  */
 async function readPartial(
   { kv, codec }: RowSource,

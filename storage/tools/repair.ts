@@ -260,9 +260,9 @@ async function copyAll(
     const target = { storage, id: node, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;
-    // The member must not vote, because it may have forgotten votes and entries.
-    // Register the damaged directory for the member. Hosts then refuse to start the
-    // member from the repaired directory.
+    // The member must not vote, because it may have forgotten votes and
+    // entries. Register the damaged directory for the member. Hosts then refuse
+    // to start the member from the repaired directory.
     const registered = { id: node, incarnation: log.owner.incarnation };
     const incarnations = newest.conf.incarnations
       .filter(({ id }) => id !== node).concat(registered)

@@ -386,8 +386,8 @@ function sizeOf(fileSystem: FrozenFileSystem, path: string): number {
 }
 
 /**
- * Checks that the clean-shutdown marker is intact. `verdictOf` checks that the log ends at
- * the recorded position.
+ * Checks that the clean-shutdown marker is intact. `verdictOf` checks that the
+ * log ends at the recorded position.
  */
 async function checkShutdownMarker(
   { fileSystem, directory, problems }: Place,

@@ -88,7 +88,10 @@ export class AcceptedGroups {
     return this.#lives.has(group);
   }
 
-  /** Describes a group without its tail, or returns `undefined` if there is none. */
+  /**
+   * Describes a group without its tail, or returns `undefined` if there is
+   * none.
+   */
   describe(group: GroupId): StoredGroup | undefined {
     const contents = this.#contentsOf(group);
     return contents && describeGroup(group, contents);

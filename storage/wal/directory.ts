@@ -69,8 +69,9 @@ export async function openDirectory(
   const lock = await fileSystem.lock(directory);
   try {
     if (await isLeftOver(options)) {
-      // Delete the clean-shutdown marker first and the identity file last. If the process is
-      // killed in between, the next start still recognizes the leftover log.
+      // Delete the clean-shutdown marker first and the identity file last. If
+      // the process is killed in between, the next start still recognizes the
+      // leftover log.
       await removeDurably(fileSystem, shutdownMarkerPath(directory));
       await removeDurably(fileSystem, identityPath(directory));
     }

@@ -117,6 +117,7 @@ import {
   fromHex,
   getU64,
   setU64,
+  startsWith,
   toHex,
   viewOf,
 } from "../../src/util/bytes.ts";
@@ -282,7 +283,7 @@ export function decodePreamble(
 ): number | undefined {
   if (bytes.length < PREAMBLE_BYTES) return undefined;
   const view = viewOf(bytes);
-  const isWhole = magic.every((byte, i) => bytes[i] === byte) &&
+  const isWhole = startsWith(bytes, magic) &&
     view.getUint32(12, true) === checksum(bytes, 0, 12, 0);
   return isWhole ? view.getUint32(8, true) : undefined;
 }

@@ -129,12 +129,13 @@ export class LogTail {
   }
 
   /**
-   * Writes the clean-shutdown marker, so that the next opening can distinguish a lost end of
-   * the log from an unfinished write.
+   * Writes the clean-shutdown marker, so that the next opening can distinguish
+   * a lost end of the log from an unfinished write.
    */
   async markShutdown(): Promise<void> {
-    // The first write after an open removes the old clean-shutdown marker. If the marker still
-    // exists, nothing was written, and the marker is still correct.
+    // The first write after an open removes the old clean-shutdown marker. If
+    // the marker still exists, nothing was written, and the marker is still
+    // correct.
     if (this.#hasShutdownMarker) return;
     if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
     const { sequence, type } = this.#chain;

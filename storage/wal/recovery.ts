@@ -58,7 +58,10 @@ export interface RecoveredLog {
   /** The last frame. */
   readonly chain: FrameChain;
   readonly repairs: readonly StorageRepair[];
-  /** The clean-shutdown marker. It must be removed before the next frame is written. */
+  /**
+   * The clean-shutdown marker. It must be removed before the next frame is
+   * written.
+   */
   readonly shutdownMarker: ShutdownMarker | undefined;
   /**
    * The indexes of full segments without a valid index file, and the unfinished

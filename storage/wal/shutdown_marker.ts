@@ -1,9 +1,9 @@
 /**
- * Reads and writes the file `closed`, the clean-shutdown marker. It records where the log
- * ended when it was closed. If the log ends elsewhere at the next start, data
- * was lost. If the file is missing, the log was not closed, and its last write
- * may be unfinished. After a restart, the log removes the file durably before
- * it writes the first frame.
+ * Reads and writes the file `closed`, the clean-shutdown marker. It records
+ * where the log ended when it was closed. If the log ends elsewhere at the next
+ * start, data was lost. If the file is missing, the log was not closed, and its
+ * last write may be unfinished. After a restart, the log removes the file
+ * durably before it writes the first frame.
  *
  * ```text
  *  0  8  magic "BALSAEND"
@@ -30,7 +30,7 @@ import {
   type LogIdentity,
   putPreamble,
 } from "./format.ts";
-import { getU64, setU64, viewOf } from "../../src/util/bytes.ts";
+import { getU64, setU64, startsWith, viewOf } from "../../src/util/bytes.ts";
 import type { LogPlace, Segment } from "./segment.ts";
 
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSAEND");
@@ -54,7 +54,10 @@ export function shutdownMarkerPath(directory: string): string {
   return join(directory, "closed");
 }
 
-/** Returns the clean-shutdown marker for a log with this active segment and last frame. */
+/**
+ * Returns the clean-shutdown marker for a log with this active segment and last
+ * frame.
+ */
 export function endOf(
   segment: Pick<Segment, "sequence" | "end">,
   chain: FrameChain,
@@ -94,14 +97,17 @@ export async function writeShutdownMarker(
   await writeDurably(place.fileSystem, path, bytes);
 }
 
-/** Removes the clean-shutdown marker. The removal is durable when the promise resolves. */
+/**
+ * Removes the clean-shutdown marker. The removal is durable when the promise
+ * resolves.
+ */
 export async function removeShutdownMarker(place: LogPlace): Promise<void> {
   await removeDurably(place.fileSystem, shutdownMarkerPath(place.directory));
 }
 
 /**
- * Reads the clean-shutdown marker. Returns `undefined` if there is none, because the process
- * was killed or the log is new.
+ * Reads the clean-shutdown marker. Returns `undefined` if there is none,
+ * because the process was killed or the log is new.
  *
  * @throws {RaftError} `corrupt` if the marker is damaged or belongs to another
  * log, `unsupportedFormat` if it has another version.
@@ -122,7 +128,7 @@ export async function readShutdownMarker(
     view.getUint32(60, true) === checksum(bytes, 0, 60, 0);
   if (!isWhole) throw corruption(at, "the clean-shutdown marker is damaged");
   const own = incarnationBytes(place.identity.incarnation);
-  if (!own.every((byte, i) => bytes[16 + i] === byte)) {
+  if (!startsWith(bytes.subarray(16), own)) {
     throw corruption(at, "the clean-shutdown marker belongs to another log");
   }
   return {

@@ -2,10 +2,10 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import {
   frameChunks,
-  FrameReader,
-  FrameWriter,
   MAX_FRAME_BYTES,
   SNAPSHOT_CHUNK_BYTES,
+  SnapshotFrameReader,
+  SnapshotFrameWriter,
 } from "../../src/codec/snapshot_frames.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { joinBytes, toHex } from "../../src/util/bytes.ts";
@@ -18,12 +18,12 @@ const contents: readonly (readonly unknown[])[] = [
 ];
 
 function framesOf(list: readonly (readonly unknown[])[]): Uint8Array[] {
-  const writer = new FrameWriter();
+  const writer = new SnapshotFrameWriter();
   return list.map((content) => writer.frame(content));
 }
 
 async function readFrames(bytes: Uint8Array, size?: number) {
-  const reader = new FrameReader(inPieces(bytes, size));
+  const reader = new SnapshotFrameReader(inPieces(bytes, size));
   const found: (readonly unknown[])[] = [];
   for (let count = 0; count < contents.length; count++) {
     found.push(await reader.next());
@@ -39,7 +39,7 @@ function assertCorrupt(work: Promise<unknown>): Promise<RaftError> {
   });
 }
 
-describe("FrameReader", () => {
+describe("SnapshotFrameReader", () => {
   it("returns the contents for all chunk sizes", async () => {
     const bytes = joinBytes(framesOf(contents));
     for (const size of [1, 2, 3, 7, 8, 9, bytes.length]) {
@@ -85,7 +85,9 @@ describe("FrameReader", () => {
         yield new Uint8Array(1024);
       }
     }
-    const error = await assertCorrupt(new FrameReader(endless()).next());
+    const error = await assertCorrupt(
+      new SnapshotFrameReader(endless()).next(),
+    );
     assertEquals(pulled, 0);
     assertEquals(
       error.message,
@@ -97,7 +99,7 @@ describe("FrameReader", () => {
   it("returns all bytes after the last frame, in order and without repetition", async () => {
     const bytes = joinBytes([...framesOf(contents), new Uint8Array([7, 8, 9])]);
     for (const size of [1, 5, bytes.length]) {
-      const reader = new FrameReader(inPieces(bytes, size));
+      const reader = new SnapshotFrameReader(inPieces(bytes, size));
       for (let count = 0; count < contents.length; count++) {
         await reader.next();
       }
@@ -118,14 +120,14 @@ describe("FrameReader", () => {
         released = true;
       }
     }
-    const reader = new FrameReader(source());
+    const reader = new SnapshotFrameReader(source());
     await reader.next();
     await reader.close();
     assert(released);
   });
 });
 
-describe("FrameWriter", () => {
+describe("SnapshotFrameWriter", () => {
   it("writes golden bytes", () => {
     assertEquals(framesOf(contents).map(toHex), [
       "000000079b9ac7a482646e616d6501",
@@ -135,7 +137,7 @@ describe("FrameWriter", () => {
   });
 
   it("rejects a frame that is too large for readers", () => {
-    const writer = new FrameWriter();
+    const writer = new SnapshotFrameWriter();
     const error = assertThrows(
       () => writer.frame([new Uint8Array(MAX_FRAME_BYTES)]),
       RaftError,

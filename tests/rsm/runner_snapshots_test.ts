@@ -14,7 +14,10 @@ import { copyBytes, joinBytes, toHex } from "../../src/util/bytes.ts";
 import { parseLimits } from "../../src/rsm/limits.ts";
 import { Sessions } from "../../src/rsm/sessions.ts";
 import { readSessions, sessionFrames } from "../../src/rsm/session_snapshot.ts";
-import { FrameReader, FrameWriter } from "../../src/codec/snapshot_frames.ts";
+import {
+  SnapshotFrameReader,
+  SnapshotFrameWriter,
+} from "../../src/codec/snapshot_frames.ts";
 import { Journal } from "./journal.ts";
 import {
   applyNow,
@@ -133,7 +136,7 @@ describe("MachineRunner snapshots", () => {
         `c/${at}`,
       ]);
     }
-    const reader = new FrameReader(runner.snapshot().chunks());
+    const reader = new SnapshotFrameReader(runner.snapshot().chunks());
     const { results } = await readSessions(reader);
     assertEquals(results.length, 500);
     for (const [, bytes] of results) {
@@ -284,7 +287,7 @@ describe("MachineRunner snapshots", () => {
       ["d", "d/2"],
     );
     applyNow(runner, ["d", "d/3"]);
-    const writer = new FrameWriter();
+    const writer = new SnapshotFrameWriter();
     const result = (line: string, count: number) =>
       copyBytes(encodeCbor({ line, count }));
     const digest = 5_155_688_551_482_450;
@@ -310,7 +313,11 @@ describe("MachineRunner snapshots", () => {
   });
 
   it("are refused if they have a later format version", async () => {
-    const frame = new FrameWriter().frame(["balsa.sessions", 2, "whatever"]);
+    const frame = new SnapshotFrameWriter().frame([
+      "balsa.sessions",
+      2,
+      "whatever",
+    ]);
     assertCode(
       await assertRejects(
         () => start().restore(metaAt(0), inPieces(frame)),

@@ -21,8 +21,8 @@ import { RaftError } from "../../contracts/errors.ts";
 import {
   FRAME_TARGET_BYTES,
   frameChunks,
-  FrameReader,
-  FrameWriter,
+  SnapshotFrameReader,
+  SnapshotFrameWriter,
 } from "../../codec/snapshot_frames.ts";
 import { Content } from "./content.ts";
 import { fromSortKey, isKvKey, toSortKey } from "./key_order.ts";
@@ -92,7 +92,7 @@ function* snapshotFrames(
   leases: LeasesCapture,
   isFull: boolean,
 ): Generator<Uint8Array, void, undefined> {
-  const writer = new FrameWriter();
+  const writer = new SnapshotFrameWriter();
   yield writer.frame([NAME, VERSION, store.oldest, leases.lastId, isFull]);
   yield* rowFrames(writer, ITEM_ROWS, store.entries());
   yield* rowFrames(writer, CHANGE_ROWS, store.changes);
@@ -151,7 +151,7 @@ const LEASE_ROWS: RowFormat<readonly number[]> = {
 
 /** Groups rows into frames of about {@linkcode FRAME_TARGET_BYTES}. */
 function* rowFrames<Row>(
-  writer: FrameWriter,
+  writer: SnapshotFrameWriter,
   { kind, write }: RowFormat<Row>,
   rows: Iterable<Row>,
 ): Generator<Uint8Array, void, undefined> {
@@ -168,7 +168,7 @@ function* rowFrames<Row>(
 
 /** Returns the frame `[kind, [field, field…]]`, and empties `fields`. */
 function takeFrame(
-  writer: FrameWriter,
+  writer: SnapshotFrameWriter,
   kind: number,
   fields: CborWriter,
 ): Uint8Array {
@@ -190,7 +190,7 @@ function takeFrame(
 export async function readSnapshot(
   chunks: AsyncIterable<Uint8Array>,
 ): Promise<Content> {
-  const reader = new FrameReader(chunks);
+  const reader = new SnapshotFrameReader(chunks);
   try {
     const [, , oldest, lastId, isFull] = parseHeader(await reader.next());
     const store = new Store(oldest);

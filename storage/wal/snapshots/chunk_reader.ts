@@ -34,9 +34,9 @@ export interface ChunkStart {
 }
 
 /**
- * Reads the chunks and the footer of an open file. Holds at most one chunk in memory, even if
- * a length field is damaged (H132). Reads do not block the caller's thread, so
- * other work can run between two chunks (H74).
+ * Reads the chunks and the footer of an open file. Holds at most one chunk in
+ * memory, even if a length field is damaged (H132). Reads do not block the
+ * caller's thread, so other work can run between two chunks (H74).
  */
 export class ChunkReader {
   readonly #fileSystem: WalFileSystem;

@@ -55,8 +55,8 @@ import {
   encodeCbor,
 } from "../../../src/codec/cbor.ts";
 import type { GroupId, SnapshotMeta } from "../../../src/core/types.ts";
-import { checksum } from "../format.ts";
-import { getU64, setU64, viewOf } from "../../../src/util/bytes.ts";
+import { checksum, decodePreamble, putPreamble } from "../format.ts";
+import { fromHex, getU64, setU64, viewOf } from "../../../src/util/bytes.ts";
 
 /** The only format version that this release writes and reads. */
 export const SNAPSHOT_VERSION = 1;
@@ -87,10 +87,8 @@ export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
   const meta = encodeCbor([index, term, confStateToArray(conf)]);
   const bytes = new Uint8Array(HEADER_FIXED_BYTES + meta.length + 4);
   const view = viewOf(bytes);
-  bytes.set(MAGIC, 0);
-  view.setUint32(8, SNAPSHOT_VERSION, true);
-  view.setUint32(12, checksum(bytes, 0, 12, 0), true);
-  bytes.set(Buffer.from(header.incarnation, "hex"), PREAMBLE_BYTES);
+  putPreamble(bytes, MAGIC, SNAPSHOT_VERSION);
+  bytes.set(fromHex(header.incarnation), PREAMBLE_BYTES);
   setU64(view, 32, header.group);
   view.setUint32(40, meta.length, true);
   bytes.set(meta, HEADER_FIXED_BYTES);
@@ -116,15 +114,11 @@ export type HeadReading =
 
 /** Reads the length of the header from its first `HEADER_FIXED_BYTES` bytes. */
 export function readSnapshotHead(bytes: Uint8Array): HeadReading {
-  if (bytes.length < PREAMBLE_BYTES) return { type: "damaged" };
-  const view = viewOf(bytes);
-  const isPreamble = MAGIC.every((byte, i) => bytes[i] === byte) &&
-    view.getUint32(12, true) === checksum(bytes, 0, 12, 0);
-  if (!isPreamble) return { type: "damaged" };
-  const version = view.getUint32(8, true);
+  const version = decodePreamble(bytes, MAGIC);
+  if (version === undefined) return { type: "damaged" };
   if (version !== SNAPSHOT_VERSION) return { type: "unknownVersion", version };
   if (bytes.length < HEADER_FIXED_BYTES) return { type: "damaged" };
-  const length = view.getUint32(40, true);
+  const length = viewOf(bytes).getUint32(40, true);
   if (length > MAX_META_BYTES) return { type: "damaged" };
   return { type: "valid", headerBytes: HEADER_FIXED_BYTES + length + 4 };
 }

@@ -138,8 +138,9 @@ export class GroupFolder {
   }
 
   /**
-   * True if the temporary file was discarded, but could not be removed. It must not be
-   * resumed, because lost data may look intact after a failed flush (H44).
+   * True if the temporary file was discarded, but could not be removed. It must
+   * not be resumed, because lost data may look intact after a failed flush
+   * (H44).
    */
   isSpoilt(path: string): boolean {
     return this.#spoilt.has(path);
@@ -152,9 +153,9 @@ export class GroupFolder {
   }
 
   /**
-   * Removes `.gone` files, and temporary files without a token, which cannot be resumed.
-   * Also removes temporary files with a token if `isKept` returns false. Never fails: a
-   * file that cannot be removed only takes disk space.
+   * Removes `.gone` files, and temporary files without a token, which cannot be
+   * resumed. Also removes temporary files with a token if `isKept` returns
+   * false. Never fails: a file that cannot be removed only takes disk space.
    */
   sweep(isKept: (name: string, index: number) => boolean): void {
     for (const name of this.#listQuietly()) {

@@ -150,8 +150,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Removes files that earlier processes left, except resumable temporary files. Runs in
-   * the background.
+   * Removes files that earlier processes left, except resumable temporary
+   * files. Runs in the background.
    */
   sweep(): void {
     for (const folder of this.#folders.values()) folder.sweep(() => true);
@@ -164,10 +164,10 @@ export class SnapshotStore {
 
   /**
    * Starts a snapshot. Only one per group can be written at a time. With a
-   * token, the writer resumes the valid part of the temporary file with that token.
-   * Temporary files with other tokens are removed. When `commit` resolves, `files`
-   * contains the new snapshot, which replaces any file with the same index and
-   * term.
+   * token, the writer resumes the valid part of the temporary file with that
+   * token. Temporary files with other tokens are removed. When `commit`
+   * resolves, `files` contains the new snapshot, which replaces any file with
+   * the same index and term.
    *
    * @throws {RaftError} `snapshotFailed` or `storageFailed`.
    * @throws {RangeError} If another snapshot of the group is being written.

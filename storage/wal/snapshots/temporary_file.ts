@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { isSameBytes } from "../../../src/util/bytes.ts";
 import {
   type FileHandle,
   readFully,
@@ -87,7 +88,7 @@ export class TemporaryFile {
     const { fileSystem, header, path } = place;
     const file = fileSystem.open(path, "update");
     try {
-      if (await startsWith(fileSystem, file, header)) {
+      if (await hasHeader(fileSystem, file, header)) {
         const at = await measure(place, file);
         fileSystem.truncate(file, at.position);
         return new TemporaryFile(place, file, at);
@@ -156,15 +157,14 @@ export class TemporaryFile {
   }
 }
 
-async function startsWith(
+async function hasHeader(
   fileSystem: WalFileSystem,
   file: FileHandle,
   header: Uint8Array,
 ): Promise<boolean> {
   const start = new Uint8Array(header.length);
   const length = await readFully(fileSystem, file, start, 0);
-  return length === header.length &&
-    header.every((byte, i) => byte === start[i]);
+  return isSameBytes(start.subarray(0, length), header);
 }
 
 /** Finds the end of the last valid chunk. */

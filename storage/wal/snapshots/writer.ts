@@ -22,8 +22,8 @@ export interface WriterTarget {
   /** True if a suspended temporary file can be resumed later. */
   readonly isResumable: boolean;
   /**
-   * Gives the finished and closed temporary file its final name. Resolves when the new
-   * name is durable.
+   * Gives the finished and closed temporary file its final name. Resolves when
+   * the new name is durable.
    */
   readonly publish: (footer: SnapshotFooter) => Promise<void>;
   /** Removes the closed temporary file. Never rejects. */
@@ -105,8 +105,9 @@ export class SnapshotFileWriter implements SnapshotWriter {
       if (this.#refusal !== undefined) return;
       await this.#guard(async () => {
         await this.#flush();
-        // Sync the temporary file before it is suspended. If the sync fails, discard the
-        // temporary file: a later sync could succeed although data is lost (H44).
+        // Sync the temporary file before it is suspended. If the sync fails,
+        // discard the temporary file: a later sync could succeed although data
+        // is lost (H44).
         await this.#target.temporary.sync();
       });
       this.#target.temporary.close();
@@ -143,8 +144,9 @@ export class SnapshotFileWriter implements SnapshotWriter {
   }
 
   /**
-   * Discards the closed temporary file and returns the error for the caller. Does not
-   * retry, because a second flush could succeed although data is lost (H44).
+   * Discards the closed temporary file and returns the error for the caller.
+   * Does not retry, because a second flush could succeed although data is lost
+   * (H44).
    */
   async #drop(cause: unknown): Promise<Error> {
     const error = isRaftError(cause)

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { BackupReader } from "../../../src/codec/backup_format.ts";
-import { FrameReader } from "../../../src/codec/snapshot_frames.ts";
+import { SnapshotFrameReader } from "../../../src/codec/snapshot_frames.ts";
 import { readSessions } from "../../../src/rsm/session_snapshot.ts";
 import type { SnapshotSource } from "../../../src/contracts/state_machine.ts";
 import { behind, holdAt } from "../support/behind.ts";
@@ -20,7 +20,7 @@ import type { GroupBackup } from "../../../src/host/snapshots/backup.ts";
 async function linesOf(backup: GroupBackup): Promise<readonly string[]> {
   const reader = await BackupReader.open(backup.chunks());
   assertEquals(reader.manifest, backup.manifest);
-  const frames = new FrameReader(reader.chunks());
+  const frames = new SnapshotFrameReader(reader.chunks());
   const { index } = await readSessions(frames);
   assertEquals(index, backup.manifest.index);
   const journal = new Journal();

@@ -14,7 +14,7 @@ import {
 import { readSnapshot } from "../../../src/machines/kv/snapshot.ts";
 import { Leases } from "../../../src/machines/kv/leases.ts";
 import { Store } from "../../../src/machines/kv/store.ts";
-import { FrameWriter } from "../../../src/codec/snapshot_frames.ts";
+import { SnapshotFrameWriter } from "../../../src/codec/snapshot_frames.ts";
 import { joinBytes, toHex } from "../../../src/util/bytes.ts";
 import { inPieces, readAll, utf8 } from "../../rsm/support.ts";
 
@@ -47,7 +47,7 @@ async function restored(bytes: Uint8Array, size?: number): Promise<KvMachine> {
 }
 
 function framed(contents: readonly (readonly unknown[])[]): Uint8Array {
-  const writer = new FrameWriter();
+  const writer = new SnapshotFrameWriter();
   return joinBytes(contents.map((content) => writer.frame(content)));
 }
 

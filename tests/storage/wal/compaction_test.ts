@@ -220,8 +220,8 @@ describe("WalStorage with a group that keeps old segments alive", () => {
     let written = 0;
     let isCounting = false;
     disk.onOperation = ({ type, path, bytes = 0 }) => {
-      // The fake disk reports most segments under the names of their temporary files,
-      // which end with ".wal.tmp".
+      // The fake disk reports most segments under the names of their temporary
+      // files, which end with ".wal.tmp".
       const isFrame = type === "write" && path.includes(".wal");
       if (isFrame && isCounting) moved += bytes;
     };

@@ -1,6 +1,7 @@
 /**
- * Tests the clean-shutdown marker, which `close` writes. With the marker, a missing end of the
- * log is damage, even if the remaining frames are valid (H48).
+ * Tests the clean-shutdown marker, which `close` writes. With the marker, a
+ * missing end of the log is damage, even if the remaining frames are valid
+ * (H48).
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";

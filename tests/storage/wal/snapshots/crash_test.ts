@@ -1,8 +1,8 @@
 /**
- * Simulates a power loss before every single operation of a run with temporary files,
- * commits, pruning and removal. The disk keeps any part of the unflushed data.
- * In every case, committed snapshots must exist, incomplete ones must not be
- * visible, and durably removed ones must not return (H51, H54).
+ * Simulates a power loss before every single operation of a run with temporary
+ * files, commits, pruning and removal. The disk keeps any part of the unflushed
+ * data. In every case, committed snapshots must exist, incomplete ones must not
+ * be visible, and durably removed ones must not return (H51, H54).
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -43,7 +43,9 @@ interface Promises {
   suspended: number;
 }
 
-/** Writes a temporary file of the snapshot at index 11, up to the offset `end`. */
+/**
+ * Writes a temporary file of the snapshot at index 11, up to the offset `end`.
+ */
 async function writeDraft(store: SnapshotStore, end: number) {
   const data = dataOf(11, BYTES);
   const writer = await store.writer(1, richMeta(11), { token: TOKEN });

@@ -107,8 +107,8 @@ describe("SnapshotStore with a writer that is being created", () => {
     await beginning.then((writer) => writer.abort(), () => {});
     assertEquals(disk.paths(), []);
     assertEquals(disk.openCount, 0);
-    // A new group with the same id does not resume the old temporary file. `close` also
-    // closes the file of the new temporary file.
+    // A new group with the same id does not resume the old temporary file.
+    // `close` also closes the file of the new temporary file.
     const writer = await store.writer(1, richMeta(8), { token: "t" });
     assertEquals(writer.offset, 0);
     await store.close();

@@ -1,7 +1,7 @@
 /**
  * Tests snapshots that arrive in parts, with restarts in between. A suspended
- * temporary file is verified and resumed. The writer skips data that is already stored.
- * Data of different snapshots is never mixed (H65, H66).
+ * temporary file is verified and resumed. The writer skips data that is already
+ * stored. Data of different snapshots is never mixed (H65, H66).
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -135,7 +135,8 @@ describe("SnapshotStore with a suspended snapshot", () => {
     const writer = await store.writer(1, richMeta(8), { token: "t" });
     assertEquals(writer.offset, 400_000);
     await writer.suspend();
-    // A snapshot with the same or a higher index makes the temporary file obsolete.
+    // A snapshot with the same or a higher index makes the temporary file
+    // obsolete.
     await storeSnapshot(store, 1, richMeta(8), [dataOf(8, 100)]);
     assertEquals(disk.paths().filter((it) => it.endsWith(".part")), []);
   });
