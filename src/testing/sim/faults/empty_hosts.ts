@@ -144,7 +144,9 @@ export class EmptyHosts {
     });
     for (const { group } of groups) {
       const machine = workload.machine(new Map(), { group, node: id });
-      await host.startGroup({ group, id, members, machine, ...options.core });
+      const { maxEntryBytes, maxPendingReads, ...tuning } = options.core;
+      const limits = { maxEntryBytes, maxPendingReads };
+      await host.startGroup({ group, id, members, machine, limits, tuning });
     }
   }
 }
