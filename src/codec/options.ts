@@ -75,6 +75,14 @@ export function callback<T>(): z.ZodType<T, T> {
   });
 }
 
+/** An `AbortSignal`. */
+export function abortSignal(): z.ZodType<AbortSignal, AbortSignal> {
+  return z.custom<AbortSignal>((value) => value instanceof AbortSignal, {
+    error: "an AbortSignal",
+    params: { isTypeError: true },
+  });
+}
+
 /** An implementation of the interface `T`. The object is not copied. */
 export function withMethods<T>(
   ...methods: readonly (keyof T & string)[]
@@ -136,7 +144,7 @@ function expectation(issue: z.core.$ZodRawIssue): string | undefined {
     case "invalid_type":
       if (issue.expected === "boolean") return "true or false";
       return `${
-        /^[aeiou]/.test(issue.expected) ? "an" : "a"
+        /^[aeiou]/i.test(issue.expected) ? "an" : "a"
       } ${issue.expected}`;
     case "invalid_value":
       return `one of ${issue.values.map(describeValue).join(", ")}`;

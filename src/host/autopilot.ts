@@ -8,6 +8,7 @@ import { majority } from "../core/tracker.ts";
 import type { ConfState, MemberId } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
 import {
+  abortSignal,
   callback,
   type OptionShape,
   parseOptions,
@@ -118,7 +119,7 @@ const OPTIONS = z.strictObject(
     keep: z.array(wholeNumber()).default([]),
     dryRun: z.boolean().default(false),
     onEvent: callback<(event: AutopilotEvent) => void>().optional(),
-    signal: z.instanceof(AbortSignal).optional(),
+    signal: abortSignal().optional(),
     clock: CLOCK.default(systemClock),
   } satisfies OptionShape<AutopilotOptions>,
 );

@@ -15,6 +15,12 @@ export {
   encodeCborBriefly,
 } from "../codec/cbor.ts";
 export { joinBytes } from "../util/bytes.ts";
+export {
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../codec/options.ts";
 export { Slab } from "../codec/slab.ts";
 export { messageOf } from "../contracts/errors.ts";
 export {

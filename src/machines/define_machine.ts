@@ -3,6 +3,8 @@
  *
  * @module
  */
+import * as z from "zod";
+import { callback, parseOptions } from "../codec/options.ts";
 import { CborWriter, NotPlainError } from "../codec/cbor_writer.ts";
 import { decodeOwnCbor } from "../codec/cbor.ts";
 import type { LogIndex, Term } from "../core/types.ts";
@@ -85,6 +87,16 @@ export type CheckedOutcome<State, Outcome> = Outcome extends
   : Outcome;
 
 /** Version of the snapshot format. It is the first field of every snapshot. */
+// The start of a member checks `command`, and `encodeState` checks `initial`.
+const DEFINITION = z.strictObject(
+  {
+    command: z.unknown(),
+    initial: z.unknown(),
+    apply: callback(),
+    query: callback(),
+  } satisfies Record<keyof MachineDefinition<0, 0, 0, 0, 0>, z.ZodType>,
+);
+
 const SNAPSHOT_VERSION = 1;
 /** Largest size of a snapshot chunk in bytes. */
 const CHUNK_BYTES = 256 << 10;
@@ -152,14 +164,7 @@ export function defineMachine<
 >(
   definition: MachineDefinition<State, Command, Outcome, Query, Answer>,
 ): () => StateMachine<Command, ResultOf<State, Outcome>, Query, Answer> {
-  for (const name of ["apply", "query"] as const) {
-    if (typeof definition[name] === "function") continue;
-    throw new TypeError(
-      `Cannot define a machine: ${name} is ${typeof definition[
-        name
-      ]}, expected a function`,
-    );
-  }
+  parseOptions("Cannot define a machine", DEFINITION, definition);
   const initial = encodeState("define a machine", definition.initial);
   return () => new DefinedMachine(definition, initial);
 }

@@ -1,6 +1,7 @@
 /**
- * Rejects unknown options and invalid option values. Without these checks, a
- * misspelled name or value would silently select the default.
+ * Checks the options of calls, for which a schema would be too slow. Without
+ * these checks, a misspelled name or value would silently select the default.
+ * The options of a start have schemas, see `src/codec/options.ts`.
  *
  * @module
  */
@@ -81,28 +82,6 @@ export function checkCount(
     `${action}: ${name} is ${
       describeFound(value)
     }, expected a whole number of at least ${least}`,
-  );
-}
-
-/** Maximum length of a name or an address. */
-const MAX_NAME_LENGTH = 256;
-
-/**
- * Checks a name or an address.
- *
- * @param action Start of the error message, such as "Cannot read".
- * @throws {TypeError | RangeError} If it is not a string, or if it is empty or
- * too long.
- */
-export function checkText(action: string, name: string, value: string): void {
-  if (typeof value !== "string") {
-    throw new TypeError(
-      `${action}: ${name} is ${typeof value}, expected a string`,
-    );
-  }
-  if (value.length >= 1 && value.length <= MAX_NAME_LENGTH) return;
-  throw new RangeError(
-    `${action}: ${name} has ${value.length} characters, expected 1 to ${MAX_NAME_LENGTH}`,
   );
 }
 

@@ -48,19 +48,12 @@ const walls: Readonly<Record<string, Wall>> = {
   rsm: { code: [...common, "core", "npm:zod"] },
   host: { code: [...common, "core", "rsm", "npm:zod"] },
   member: {
-    code: [
-      ...common,
-      "host",
-      "storage/tools",
-      "transports/node",
-      "transports/tcp",
-      "node:",
-    ],
+    code: [...common, "host", "storage/tools", "transports/tcp", "npm:zod"],
     types: ["core"],
   },
-  workers: { code: [...common, "core", "host", "node:"] },
+  workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
-  admin: { code: common, types: ["core"] },
+  admin: { code: [...common, "npm:zod"], types: ["core"] },
   testing: {
     code: [
       ...common,
@@ -105,7 +98,7 @@ const walls: Readonly<Record<string, Wall>> = {
   internal: {
     code: [...common, "rsm", "machines", "transports/http", "transports/node"],
   },
-  root: { code: [...common, "core", "rsm", "host", "machines"] },
+  root: { code: [...common, "core", "rsm", "host", "member", "machines"] },
 };
 
 /**
@@ -315,6 +308,14 @@ describe("A program", () => {
       );
       assertEquals(foreign, []);
     }
+  });
+
+  it("loads no storage and no transport if it imports member but brings its own", () => {
+    const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
+    const loaded = [...loadedBy({ ...graph, imports }, "src/member/mod.ts")];
+    assert(loaded.includes("src/host/raft_host.ts"));
+    const parts = /^node:|^storage\/|^transports\//;
+    assertEquals(loaded.filter((name) => parts.test(name)), []);
   });
 
   it("loads no node: module if it imports storage/kv but opens no file", () => {

@@ -5,7 +5,6 @@
  */
 import {
   checkOptions,
-  describeFound,
   interruptible,
   joinSignals,
   KeptLease,
@@ -33,7 +32,12 @@ import type {
   KvSingleResult,
 } from "./machine_types.ts";
 import { Batches, type BatchesOptions } from "./batches.ts";
-import { type KvClientOptions, KvError, Members } from "./members.ts";
+import {
+  type KvClientOptions,
+  KvError,
+  Members,
+  parseClientOptions,
+} from "./members.ts";
 import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";
 import { WatchSet } from "./watch_set.ts";
 
@@ -123,13 +127,6 @@ export interface KvLease {
   revoke(): Promise<void>;
 }
 
-const OPTIONS: OptionTable<KvClientOptions> = {
-  endpoints: null,
-  token: null,
-  group: null,
-  timeoutMs: null,
-  fetch: null,
-};
 const CALL_OPTIONS: OptionTable<KvCallOptions> = { signal: null };
 const READ_OPTIONS: OptionTable<KvReadOptions> = {
   ...CALL_OPTIONS,
@@ -153,7 +150,6 @@ const TXN_PARTS: OptionTable<KvTransaction> = {
   then: null,
   else: null,
 };
-const DEFAULT_TIMEOUT_MS = 10_000;
 /** Time limit for the first attempt of a request. */
 const ATTEMPT_MS = 2_000;
 /**
@@ -202,20 +198,12 @@ export class KvClient {
   /**
    * Creates a client. Connects with the first call.
    *
-   * @throws {TypeError} If an option is wrong.
+   * @throws {TypeError | RangeError} If an option is wrong.
    */
   constructor(options: KvClientOptions) {
-    checkOptions("Cannot create a client", options, OPTIONS);
-    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
-    const isNumber = typeof timeoutMs === "number";
-    if (!(isNumber && timeoutMs > 0 && timeoutMs < 2 ** 31)) {
-      throw new TypeError(
-        `Cannot create a client: timeoutMs is ${
-          describeFound(timeoutMs)
-        }, expected a positive number`,
-      );
-    }
-    this.#members = new Members(options);
+    const settings = parseClientOptions(options);
+    const { timeoutMs } = settings;
+    this.#members = new Members(settings);
     this.#watches = new WatchSet(this.#members, timeoutMs);
     const { count } = this.#members;
     // Leave enough time to try every other member.
@@ -239,7 +227,7 @@ export class KvClient {
       // Locks and leases choose their member separately. If a member stalls for
       // a moment, only locks and leases switch to another member, and watches
       // stay connected.
-      members: new Members(options),
+      members: new Members(settings),
       attemptMs: Math.min(attemptMs, LOCK_ATTEMPT_MS),
     };
     this.#lockWrites = new Batches({

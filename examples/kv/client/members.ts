@@ -5,7 +5,13 @@
  * @module
  */
 import * as z from "zod";
-import { messageOf } from "@balsa/raft/internal";
+import {
+  callback,
+  messageOf,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "@balsa/raft/internal";
 import type { ProposalOutcome } from "@balsa/raft";
 
 /** An HTTP request of the client. */
@@ -53,6 +59,33 @@ export interface KvClientOptions {
   readonly fetch?:
     | ((url: string, request: KvRequest) => Promise<Response>)
     | undefined;
+}
+
+/** The options of a client with their defaults. */
+export interface ClientSettings extends KvClientOptions {
+  readonly group: number;
+  readonly timeoutMs: number;
+}
+
+/** Timers fire immediately if their delay is longer. */
+const MAX_TIMEOUT_MS = 2 ** 31 - 1;
+
+const OPTIONS = z.strictObject(
+  {
+    endpoints: z.array(z.string()).min(1),
+    token: z.union(
+      [z.string(), callback<() => string>()],
+      "a string or a function",
+    ).optional(),
+    group: wholeNumber().default(1),
+    timeoutMs: z.number().positive().max(MAX_TIMEOUT_MS).default(10_000),
+    fetch: callback<NonNullable<KvClientOptions["fetch"]>>().optional(),
+  } satisfies OptionShape<KvClientOptions>,
+);
+
+/** @throws {TypeError | RangeError} If an option is wrong. */
+export function parseClientOptions(options: KvClientOptions): ClientSettings {
+  return parseOptions("Cannot create a client", OPTIONS, options);
 }
 
 /** The parts of a {@linkcode KvError}. */
@@ -124,16 +157,8 @@ export class Members {
   #at = 0;
   #leaving = new AbortController();
 
-  /** @throws {TypeError} If an option is wrong. */
-  constructor({ endpoints, fetch, group = 1, token }: KvClientOptions) {
-    if (!Number.isSafeInteger(group) || group < 1) {
-      throw new TypeError(
-        `Cannot create a client: group is ${group}, expected an integer of at least 1`,
-      );
-    }
-    if (endpoints.length === 0) {
-      throw new TypeError("Cannot create a client: endpoints is empty");
-    }
+  /** @throws {TypeError} If an endpoint is not the URL of a member. */
+  constructor({ endpoints, fetch, group, token }: ClientSettings) {
     const prefix = group === 1 ? "" : `/groups/${group}`;
     this.#urls = endpoints.map((endpoint) => baseOf(endpoint) + prefix);
     this.#token = token;

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import * as z from "zod";
 import type { GroupId, Role } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type {
@@ -10,7 +11,12 @@ import type {
   MeasuredGroup,
   MeasuredWrite,
 } from "../../contracts/host_metrics.ts";
-import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  withMethods,
+} from "../../codec/options.ts";
 import type {
   GroupEvent,
   GroupStatus,
@@ -43,7 +49,12 @@ export interface RaftMetricsOptions {
   readonly nameOf?: ((group: GroupId) => string | number | null) | undefined;
 }
 
-const OPTIONS: OptionTable<RaftMetricsOptions> = { tracer: null, nameOf: null };
+const OPTIONS = z.strictObject(
+  {
+    tracer: withMethods<WriteTracer>("startSpan").optional(),
+    nameOf: callback<(group: GroupId) => string | number | null>().optional(),
+  } satisfies OptionShape<RaftMetricsOptions>,
+);
 
 /**
  * Largest number of groups with time series of their own. A host can have
@@ -272,12 +283,16 @@ export class RaftMetrics implements HostMetrics {
   /**
    * Creates empty metrics.
    *
-   * @throws {TypeError} If an option does not exist.
+   * @throws {TypeError} If an option is wrong.
    */
   constructor(options: RaftMetricsOptions = {}) {
-    checkOptions("Cannot create metrics", options, OPTIONS);
-    this.#tracer = options.tracer;
-    this.#nameOf = options.nameOf ?? ((group) => group);
+    const { nameOf, tracer } = parseOptions(
+      "Cannot create metrics",
+      OPTIONS,
+      options,
+    );
+    this.#tracer = tracer;
+    this.#nameOf = nameOf ?? ((group) => group);
     // Prometheus notices the first event only if the counter was 0 before.
     for (const [name, labels] of FIRST_COUNTS) this.#count(name, labels, 0);
   }

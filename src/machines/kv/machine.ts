@@ -1,3 +1,9 @@
+import * as z from "zod";
+import {
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../../codec/options.ts";
 import { interruptible } from "../../util/aborts.ts";
 import { hashInteger } from "../../codec/hash.ts";
 import { toItem, toLeaseItem, toRevisions, watchMachine } from "./answers.ts";
@@ -47,7 +53,6 @@ import type {
 
 const DEFAULT_LIST_LIMIT = 100;
 const DEFAULT_LIST_BYTES = 1024 * 1024;
-const DEFAULT_HISTORY = 10_000;
 /** The commands that a full store refuses. Transactions check their writes. */
 const ADDING: ReadonlySet<string> = new Set(["put", "grant", "lock"]);
 
@@ -84,6 +89,21 @@ export interface KvOptions {
   readonly shareValues?: boolean | undefined;
 }
 
+/** A number of bytes. `Infinity` means no limit. */
+const BYTES = z.custom<number>(
+  (bytes) => typeof bytes === "number" && bytes > 0,
+  "a number above 0",
+);
+
+const OPTIONS = z.strictObject(
+  {
+    history: wholeNumber().default(10_000),
+    historyBytes: BYTES.default(KV_LIMITS.maxHistoryBytes),
+    maxBytes: BYTES.default(Infinity),
+    shareValues: z.boolean().default(false),
+  } satisfies OptionShape<KvOptions>,
+);
+
 const encoder = new TextEncoder();
 
 /**
@@ -114,29 +134,12 @@ export class KvMachine
   #content: Content = new Content();
 
   /** Creates an empty store. */
-  constructor(
-    {
-      history = DEFAULT_HISTORY,
-      historyBytes = KV_LIMITS.maxHistoryBytes,
-      maxBytes = Infinity,
-      shareValues = false,
-    }: KvOptions = {},
-  ) {
-    if (!Number.isSafeInteger(history) || history < 1) {
-      throw new RangeError(
-        `Cannot create a key-value store: history is ${history}, expected an integer of at least 1`,
-      );
-    }
-    if (!(historyBytes > 0)) {
-      throw new RangeError(
-        `Cannot create a key-value store: historyBytes is ${historyBytes}, expected a number above 0`,
-      );
-    }
-    if (!(maxBytes > 0)) {
-      throw new RangeError(
-        `Cannot create a key-value store: maxBytes is ${maxBytes}, expected a number above 0`,
-      );
-    }
+  constructor(options: KvOptions = {}) {
+    const { history, historyBytes, maxBytes, shareValues } = parseOptions(
+      "Cannot create a key-value store",
+      OPTIONS,
+      options,
+    );
     this.maxBytes = maxBytes;
     this.#history = { changes: history, bytes: historyBytes };
     this.#shareValues = shareValues;

@@ -3,9 +3,14 @@
  *
  * @module
  */
+import * as z from "zod";
 import { joinSignals } from "../../util/aborts.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
+import {
+  abortSignal,
+  type OptionShape,
+  parseOptions,
+} from "../../codec/options.ts";
 import { KV_LIMITS, type KvResult, type KvSingleCommand } from "./types.ts";
 
 /** Time between two renewals while this process waits for a lock. */
@@ -40,12 +45,17 @@ export interface WithLockOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-const OPTIONS: OptionTable<WithLockOptions> = {
-  name: null,
-  owner: null,
-  ttlMs: null,
-  signal: null,
-};
+// The store checks the values, as it does for every command.
+const OPTIONS = z.strictObject(
+  {
+    name: z.string(),
+    owner: z.string(),
+    ttlMs: z.number().default(10_000),
+    signal: abortSignal().optional(),
+  } satisfies OptionShape<WithLockOptions>,
+);
+
+type LockSettings = z.output<typeof OPTIONS>;
 
 /** The group of a `KvMachine`, as `startGroup` returns it. */
 export interface LockGroup {
@@ -108,15 +118,14 @@ export async function withLock<T>(
   options: WithLockOptions,
   work: (signal: AbortSignal, token: number) => T | Promise<T>,
 ): Promise<T> {
-  checkOptions("Cannot take a lock", options, OPTIONS);
-  const { ttlMs = 10_000, signal } = options;
-  const lock = new HeldLock(group, machine, { ...options, ttlMs });
+  const settings = parseOptions("Cannot take a lock", OPTIONS, options);
+  const lock = new HeldLock(group, machine, settings);
   const { lost, token } = await lock.take().catch((error) => {
     // Do not wait for the release, because no member may answer.
     void lock.release();
     throw error;
   });
-  const end = joinSignals(signal, lost);
+  const end = joinSignals(settings.signal, lost);
   try {
     const result = await work(end.signal, token);
     lock.check();
@@ -131,13 +140,13 @@ export async function withLock<T>(
 class HeldLock {
   readonly #group: LockGroup;
   readonly #machine: LockMachine;
-  readonly #options: WithLockOptions & { readonly ttlMs: number };
+  readonly #options: LockSettings;
   #lease: KeptLease | undefined;
 
   constructor(
     group: LockGroup,
     machine: LockMachine,
-    options: WithLockOptions & { readonly ttlMs: number },
+    options: LockSettings,
   ) {
     this.#group = group;
     this.#machine = machine;

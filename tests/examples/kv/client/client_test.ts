@@ -182,7 +182,7 @@ describe("KvClient", () => {
       [{ endpoints, group: 0 }, "group"],
     ];
     for (const [options, name] of wrong) {
-      assertThrows(() => new KvClient(options), TypeError, name);
+      assertThrows(() => new KvClient(options), Error, name);
     }
   });
 
