@@ -34,7 +34,7 @@ import {
   MAX_MESSAGE_ENTRIES,
 } from "../codec/schema.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import { parseLimits, type SessionLimitOptions } from "../rsm/limits.ts";
+import { SESSION_LIMITS, type SessionLimits } from "../rsm/limits.ts";
 import {
   DEFAULT_STATE_CHECK_MS,
   type GroupOptions,
@@ -71,6 +71,7 @@ export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
   readonly join: boolean;
   readonly limits: Checked<GroupLimits>;
   readonly snapshots: SnapshotSettings;
+  readonly sessions?: SessionLimits | undefined;
   readonly tuning: Checked<GroupTuning>;
   readonly recovery: WithDefaults<GroupRecovery>;
 }
@@ -202,7 +203,7 @@ export const GROUP_OPTIONS: OptionShape<
       trailing: wholeNumber(0).default(10_000),
     } satisfies OptionShape<NonNullable<AnyGroupOptions["snapshots"]>>,
   ).prefault({}),
-  sessions: z.custom<SessionLimitOptions>().optional(),
+  sessions: SESSION_LIMITS.optional(),
   tuning: z.strictObject(GROUP_TUNING).prefault({}),
   recovery: z.strictObject(GROUP_RECOVERY).prefault({}),
 };
@@ -327,7 +328,7 @@ export function groupSettings(
     snapshots,
     stateCheckMs: tuning.stateCheckMs,
     recheck: options.recovery.recheck,
-    sessions: sessions && parseLimits(sessions),
+    sessions,
     core: resolveConfig({
       ...Object.fromEntries(coreTuning),
       ...sizeLimits(options, maxCommandBytes),

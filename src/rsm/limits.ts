@@ -3,11 +3,12 @@
  *
  * @module
  */
+import * as z from "zod";
 import {
-  checkCount,
-  checkOptions,
-  type OptionTable,
-} from "../util/option_checks.ts";
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../codec/options.ts";
 
 /**
  * Limits on the data that a group stores about its session clients. The limits
@@ -76,39 +77,44 @@ export type SessionLimits = {
   readonly [Name in keyof SessionLimitOptions]-?: number;
 };
 
-const OPTIONS: OptionTable<SessionLimitOptions> = {
-  maxClients: null,
-  maxRetiredClients: null,
-  maxResultsPerClient: null,
-  maxResults: null,
-  maxResultBytes: null,
-};
+/**
+ * Every group uses the defaults until its log contains other limits. So they
+ * must never change, or members that run different versions would disagree.
+ */
+export const SESSION_LIMITS: z.ZodType<SessionLimits, SessionLimitOptions> = z
+  .strictObject(
+    {
+      maxClients: wholeNumber().default(10_000),
+      maxRetiredClients: wholeNumber(0).optional(),
+      maxResultsPerClient: wholeNumber().default(1_024),
+      maxResults: wholeNumber().optional(),
+      maxResultBytes: wholeNumber().default(64 << 20),
+    } satisfies OptionShape<SessionLimitOptions>,
+  )
+  .transform((given, { issues }) => {
+    const { maxClients, maxResultsPerClient } = given;
+    const {
+      maxRetiredClients = Math.min(10 * maxClients, Number.MAX_SAFE_INTEGER),
+      maxResults = Math.max(262_144, maxResultsPerClient),
+    } = given;
+    if (maxResults < maxResultsPerClient) {
+      issues.push({
+        code: "custom",
+        path: ["maxResults"],
+        input: maxResults,
+        message: `at least maxResultsPerClient ${maxResultsPerClient}`,
+      });
+    }
+    return { ...given, maxRetiredClients, maxResults };
+  });
 
 /**
- * Fills in the defaults. Every group uses the defaults until its log contains
- * other limits. The defaults must never change. Otherwise, members that run
- * different versions would disagree.
+ * Fills in the defaults.
  *
  * @throws {RangeError} If an option is out of range.
  */
 export function parseLimits(options: SessionLimitOptions): SessionLimits {
-  const action = "Cannot limit sessions";
-  checkOptions(action, options, OPTIONS);
-  const maxClients = options.maxClients ?? 10_000;
-  const maxResultsPerClient = options.maxResultsPerClient ?? 1_024;
-  const limits: SessionLimits = {
-    maxClients,
-    maxRetiredClients: options.maxRetiredClients ?? 10 * maxClients,
-    maxResultsPerClient,
-    maxResults: options.maxResults ?? Math.max(262_144, maxResultsPerClient),
-    maxResultBytes: options.maxResultBytes ?? 64 * 1024 * 1024,
-  };
-  checkCount(action, "maxClients", maxClients);
-  checkCount(action, "maxRetiredClients", limits.maxRetiredClients, 0);
-  checkCount(action, "maxResultsPerClient", maxResultsPerClient);
-  checkCount(action, "maxResults", limits.maxResults, maxResultsPerClient);
-  checkCount(action, "maxResultBytes", limits.maxResultBytes);
-  return limits;
+  return parseOptions("Cannot limit sessions", SESSION_LIMITS, options);
 }
 
 /** Converts limits to their form in the log and in snapshots. */

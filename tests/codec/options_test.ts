@@ -54,6 +54,12 @@ describe("parseOptions", () => {
     assertThrows(() => parse(undefined), TypeError, "options are missing");
   });
 
+  it("names the function to which a foreign option belongs", () => {
+    const foreign = { owner: "stop()", names: ["force"] };
+    const go = () => parseOptions("Cannot go", OPTIONS, { force: 1 }, foreign);
+    assertThrows(go, TypeError, "it belongs to stop()");
+  });
+
   const cases: readonly [object, typeof TypeError, string][] = [
     [{ name: undefined }, TypeError, "name is missing, expected a string"],
     [{ name: "top secret" }, RangeError, "has 10 characters, expected 1 to 8"],

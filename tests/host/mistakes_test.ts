@@ -82,6 +82,8 @@ describe("startMember()", () => {
     [{ tickMS: 10 }, 'did you mean "tuning.tickMs"?'],
     [{ snapshotEntries: 10 }, 'did you mean "snapshots.entries"?'],
     [{ tuning: { timeoutMs: 1 } }, 'did you mean "limits.timeoutMs"?'],
+    [{ maxClients: 1 }, 'did you mean "sessions.maxClients"?'],
+    [{ sessions: { maxResults: 1 } }, "sessions.maxResults is 1, expected"],
     [{ colour: 1 }, 'there is no option "colour", expected one of '],
     [{ tuning: { electionTicks: "10" } }, 'electionTicks is "10" (a string)'],
     [{ limits: { timeoutMs: 10n } }, "limits.timeoutMs is 10 (a bigint)"],
