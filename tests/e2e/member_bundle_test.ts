@@ -1,4 +1,4 @@
-/** Bundles programs that call `startMember`, and runs them. */
+/** Bundles programs that start a member, and runs them. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { bundle, compile, run } from "../../tools/programs.ts";
@@ -14,7 +14,7 @@ const pathOf = (file: string) => JSON.stringify(Deno.realPathSync(file));
  * Calls `use` with the folder and the path of the bundle.
  */
 async function withBundle(
-  entry: string,
+  [start, entry]: readonly [name: string, file: string],
   options: (folder: string) => string,
   use: (folder: string, file: string) => Promise<void>,
 ): Promise<void> {
@@ -22,7 +22,7 @@ async function withBundle(
   try {
     await Deno.writeTextFile(
       `${folder}/main.ts`,
-      `import { startMember } from ${pathOf(entry)};
+      `import { ${start} } from ${pathOf(entry)};
       import { defineMachine } from ${pathOf("mod.ts")};
       import { MemoryStorage } from ${pathOf("storage/memory.ts")};
       import { MemoryNetwork } from ${pathOf("transports/memory.ts")};
@@ -32,7 +32,7 @@ async function withBundle(
         apply: (_, command) => command,
         query: () => null,
       });
-      const group = await startMember({
+      const group = await ${start}({
         id: 1,
         machine: newEcho(),
         ${options(folder)}
@@ -47,10 +47,10 @@ async function withBundle(
   }
 }
 
-describe("A bundle with startMember", () => {
-  it("of the root module contains neither the write-ahead log nor TCP", () =>
+describe("A bundle", () => {
+  it("with startCustomMember contains neither the write-ahead log nor TCP", () =>
     withBundle(
-      "mod.ts",
+      ["startCustomMember", "mod.ts"],
       () =>
         `members: ["one:1"], storage: new MemoryStorage(),
         transport: new MemoryNetwork().transport()`,
@@ -60,10 +60,10 @@ describe("A bundle with startMember", () => {
       },
     ));
 
-  it("of the module member finds both in an executable of Bun", async () => {
+  it("with startMember finds both in an executable of Bun", async () => {
     const address = await freeAddress();
     await withBundle(
-      "src/member/mod.ts",
+      ["startMember", "src/member/mod.ts"],
       (folder) => `members: ["${address}"], directory: "${folder}/data"`,
       async (folder, file) => {
         assert(DEFAULT_PARTS.test(await Deno.readTextFile(file)));

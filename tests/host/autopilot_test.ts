@@ -497,7 +497,7 @@ describe("the options of runAutopilot()", () => {
     for (
       const [options, message] of [
         [{ voters: 2 }, "voters is 2, expected a whole number of at least 3"],
-        [{ voters: 3, keep: [4, 0] }, "an id in keep is 0"],
+        [{ voters: 3, keep: [4, 0] }, "keep[1] is 0"],
         [{ voters: 3, goneMs: 9_999 }, "goneMs is 9999"],
         [{ voters: 3, goneMs: Infinity }, "goneMs is Infinity"],
       ] as const
