@@ -74,15 +74,6 @@ export interface RaftHostOptions {
    */
   readonly features?: readonly string[] | undefined;
   /**
-   * Whether the members keep their latest inputs in memory, so that
-   * `RaftGroup.recording` can return them after a fault. The recorder needs 8 MiB
-   * per host. It adds about a third to the processor time of a proposal, and less
-   * if the host uses a disk and a network.
-   *
-   * @default {false}
-   */
-  readonly flightRecorder?: boolean | undefined;
-  /**
    * Provides time, timers and random numbers.
    *
    * @default {systemClock()}
@@ -99,26 +90,35 @@ export interface RaftHostOptions {
     readonly tickMs?: number | undefined;
     /**
      * Whether this host transfers the leadership of some of its groups to hosts
-     * that have restarted. So after a rolling restart, all hosts lead some groups
-     * again. Groups whose members have a `priority` keep their leaders.
+     * that have restarted. So after a rolling restart, all hosts lead some
+     * groups again. Groups whose members have a `priority` keep their leaders.
      *
      * @default {true}
      */
     readonly spreadLeaders?: boolean | undefined;
+    /**
+     * Whether the members keep their latest inputs in memory, so that
+     * `RaftGroup.recording` can return them after a fault. The recorder needs 8
+     * MiB per host. It adds about a third to the processor time of a proposal,
+     * and less if the host uses a disk and a network.
+     *
+     * @default {false}
+     */
+    readonly flightRecorder?: boolean | undefined;
   } | undefined;
   /** Options for a start after a move or an incident. */
   readonly recovery?: {
     /**
-     * Set this if the address of this host or of another member has changed since
-     * the last start. Then `address` replaces the stored address of this host. The
-     * addresses in `members` of {@linkcode GroupOptions} replace those of the other
-     * members.
+     * Set this if the address of this host or of another member has changed
+     * since the last start. Then `address` replaces the stored address of this
+     * host. The addresses in `members` of {@linkcode GroupOptions} replace
+     * those of the other members.
      *
-     * The group records the new addresses in its log, so the next start does not
-     * need this option. Remove the option after the move, because the addresses in
-     * `members` can become outdated. To move a whole cluster, use this option for
-     * the first start of every member after the move. The start fails if the
-     * storage has no groups.
+     * The group records the new addresses in its log, so the next start does
+     * not need this option. Remove the option after the move, because the
+     * addresses in `members` can become outdated. To move a whole cluster, use
+     * this option for the first start of every member after the move. The start
+     * fails if the storage has no groups.
      *
      * @default {false}
      */
@@ -207,7 +207,8 @@ export interface GroupOptions<C, R, Q, A> {
      */
     readonly maxPendingCount?: number | undefined;
     /**
-     * Largest total size in bytes of the commands that can wait at the same time.
+     * Largest total size in bytes of the commands that can wait at the same
+     * time.
      *
      * @default {33_554_432}
      */
@@ -273,13 +274,14 @@ export interface GroupOptions<C, R, Q, A> {
        */
       readonly leaseReads?: boolean | undefined;
       /**
-       * The members compare their states this many milliseconds after a write, if
-       * the machine has the method `checksum`. A member whose state differs from
-       * that of the majority stops with `diverged`. If all voters have reported and
-       * there is no majority, they all stop. A state from another member's snapshot
-       * counts as a separate vote only after a comparison has confirmed it. A
-       * member whose machine has its own disk also requests a comparison when it
-       * starts. 0 turns the comparison off. The group uses the leader's value.
+       * The members compare their states this many milliseconds after a write,
+       * if the machine has the method `checksum`. A member whose state differs
+       * from that of the majority stops with `diverged`. If all voters have
+       * reported and there is no majority, they all stop. A state from another
+       * member's snapshot counts as a separate vote only after a comparison has
+       * confirmed it. A member whose machine has its own disk also requests a
+       * comparison when it starts. 0 turns the comparison off. The group uses
+       * the leader's value.
        *
        * @default {10_000}
        */
@@ -289,17 +291,18 @@ export interface GroupOptions<C, R, Q, A> {
   /** Options for a start after a move or an incident. */
   readonly recovery?: {
     /**
-     * Starts a member that has stopped with `diverged`, after you have removed the
-     * cause. Every storage remembers that verdict, and without this option the
-     * start rejects with `diverged`. The value is the `index` of that error, a log
-     * index. So the option has no effect on a later verdict, and can stay set.
+     * Starts a member that has stopped with `diverged`, after you have removed
+     * the cause. Every storage remembers that verdict, and without this option
+     * the start rejects with `diverged`. The value is the `index` of that
+     * error, a log index. So the option has no effect on a later verdict, and
+     * can stay set.
      *
-     * The member computes its state again from its snapshot and its log. It votes
-     * and stores entries, but it is not `ready` and rejects calls with the
-     * retryable code `rechecking` until a comparison with the other voters has
-     * confirmed its state. If the state is still wrong, it stops again. If the
-     * machine returns no checksum, nothing can confirm the state, and calls reject
-     * with `diverged`.
+     * The member computes its state again from its snapshot and its log. It
+     * votes and stores entries, but it is not `ready` and rejects calls with
+     * the retryable code `rechecking` until a comparison with the other voters
+     * has confirmed its state. If the state is still wrong, it stops again. If
+     * the machine returns no checksum, nothing can confirm the state, and calls
+     * reject with `diverged`.
      *
      * @default {0, which names no verdict}
      */

@@ -243,7 +243,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * hundreds of groups, some recordings are empty.
    *
    * @throws {RaftError} `unsupported` unless the host has the option
-   * `flightRecorder`.
+   * `tuning.flightRecorder`.
    */
   recording(): Promise<Uint8Array>;
 

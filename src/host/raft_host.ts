@@ -248,7 +248,7 @@ export class LocalHost implements RaftHost {
     this.#options = options;
     this.#use = use;
     this.#seams = seams;
-    if (options.flightRecorder) this.#recorder = new FlightRecorder();
+    if (options.tuning.flightRecorder) this.#recorder = new FlightRecorder();
     this.#engine = engine;
     this.#tombstones = new Tombstones((write) => this.#write(write));
     if (!options.tuning.spreadLeaders) return;

@@ -53,7 +53,6 @@ type GroupRecovery = NonNullable<AnyGroupOptions["recovery"]>;
 /** The checked options of a host. */
 export interface HostSettings extends RaftHostOptions {
   readonly features: readonly string[];
-  readonly flightRecorder: boolean;
   readonly tuning: WithDefaults<HostTuning>;
   readonly recovery: WithDefaults<HostRecovery>;
 }
@@ -94,6 +93,7 @@ export const CLOCK: z.ZodType<Clock, Clock> = withMethods<Clock>(
 export const HOST_TUNING: OptionShape<HostTuning, HostSettings["tuning"]> = {
   tickMs: wholeNumber().default(50),
   spreadLeaders: z.boolean().default(true),
+  flightRecorder: z.boolean().default(false),
 };
 
 export const HOST_RECOVERY: OptionShape<
@@ -130,7 +130,6 @@ export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
   features: z.array(
     z.string().regex(FEATURE_NAME, "1 to 32 visible ASCII characters"),
   ).max(MAX_FEATURES).default([]),
-  flightRecorder: z.boolean().default(false),
   clock: CLOCK.optional(),
   tuning: z.strictObject(HOST_TUNING).prefault({}),
   recovery: z.strictObject(HOST_RECOVERY).prefault({}),

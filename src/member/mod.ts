@@ -82,26 +82,27 @@ export interface ServerMemberOptions<C, R, Q, A>
       /**
        * Creates the data of this member from a backup, as the command `balsa
        * restore` does. This happens only if `directory` is missing or empty.
-       * Otherwise, the member continues from its data and ignores the backup. So
-       * you can use the same options for every start.
+       * Otherwise, the member continues from its data and ignores the backup.
+       * So you can use the same options for every start.
        *
        * The backup becomes a new cluster with the name `deployment`, which must
-       * differ from the old name. Start all of its `members` with the same backup.
+       * differ from the old name. Start all of its `members` with the same
+       * backup.
        */
       readonly restore?: RestoreAtStart | undefined;
       /**
-       * Creates a new cluster from the data of one member, after a quorum was lost
-       * forever. **Acknowledged writes can be lost.** Read the section "Lost
-       * quorum" of `docs/operations.md` first, and use this option for one member
-       * only.
+       * Creates a new cluster from the data of one member, after a quorum was
+       * lost forever. **Acknowledged writes can be lost.** Read the section
+       * "Lost quorum" of `docs/operations.md` first, and use this option for
+       * one member only.
        *
-       * `id` and `deployment` must be new. The old directory is renamed and kept. The
-       * start fails if another process uses it.
+       * `id` and `deployment` must be new. The old directory is renamed and
+       * kept. The start fails if another process uses it.
        *
-       * The new cluster is created only if `directory` has the given `incarnation`.
-       * The new directory has another incarnation, so later starts with the same
-       * options continue from the new data. Remove the option before you restore a
-       * copy of the old directory.
+       * The new cluster is created only if `directory` has the given
+       * `incarnation`. The new directory has another incarnation, so later
+       * starts with the same options continue from the new data. Remove the
+       * option before you restore a copy of the old directory.
        */
       readonly forceNewCluster?: ForceAtStart | undefined;
     }

@@ -160,7 +160,7 @@ class GroupRunner<D> {
     worker: number,
     options: SharedOptions & { readonly data: D },
   ): Promise<WorkerStarted> {
-    this.#isRecording = options.flightRecorder;
+    this.#isRecording = options.tuning.flightRecorder;
     this.#host = this.#start(worker, options);
     const host = await this.#host;
     const { address } = host;

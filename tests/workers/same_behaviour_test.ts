@@ -154,8 +154,7 @@ describe("RaftGroup in a worker", () => {
       const shared = {
         deployment: "workers",
         address,
-        flightRecorder,
-        tuning: { tickMs: 10 },
+        tuning: { flightRecorder, tickMs: 10 },
       };
       const members = [{ id: 1, address }];
       const options = { group: 1, id: 1, members };

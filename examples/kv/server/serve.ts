@@ -359,10 +359,10 @@ async function startHost(
       deployment: config.deployment,
       tuning: {
         tickMs: Math.round(config.electionMs / DEFAULT_CONFIG.electionTicks),
+        flightRecorder: true,
       },
       address: config.raft ?? undefined,
       recovery: { moved: config.moved },
-      flightRecorder: true,
       ...parts,
     });
   } catch (error) {

@@ -199,7 +199,7 @@ export interface RecordedMember {
 export function recorderIsOff(): RaftError {
   return new RaftError(
     "unsupported",
-    "Cannot return a recording: the flight recorder is off. Start the host with `flightRecorder: true`",
+    "Cannot return a recording: the flight recorder is off. Start the host with `tuning: { flightRecorder: true }`",
   );
 }
 

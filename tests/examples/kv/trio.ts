@@ -90,9 +90,8 @@ export class Trio {
         clientAddress: clientAddress(id),
         storage: new MemoryStorage(),
         transport: network.transport(),
-        tuning: { tickMs: 10 },
+        tuning: { tickMs: 10, flightRecorder: true },
         metrics: app.metrics.raft,
-        flightRecorder: true,
       });
       const machine = new KvMachine({ history, maxBytes, shareValues: true });
       const group = await host.startGroup({

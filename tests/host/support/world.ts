@@ -112,8 +112,7 @@ export class World {
       storage: disk.storage(),
       transport: this.network.transport(),
       clock: this.clock,
-      tuning: { tickMs: TICK_MS },
-      flightRecorder: this.flightRecorder,
+      tuning: { tickMs: TICK_MS, flightRecorder: this.flightRecorder },
     });
     recordEvents(host, events);
     return host;
