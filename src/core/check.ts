@@ -1,45 +1,69 @@
 /**
- * Checks the invariants of one member. Takes time in proportion to the entries
- * that the member holds in memory.
+ * Checks the invariants of one member. Every Ready asserts the cheap ones, so a
+ * broken state is neither written nor sent. Tests and the simulator check all.
  *
  * @module
  */
 import { checkMembership } from "./check_conf.ts";
-import { assertInvariant } from "./invariant.ts";
+import { assertInvariant, assertOrder } from "./invariant.ts";
 import { isSettled } from "./quiesce.ts";
 import { payloadBytes, type Raft } from "./raft.ts";
+import type { HardState } from "./types.ts";
 
 /**
- * Verifies all invariants of a member.
+ * Verifies all invariants of a member. Takes time in proportion to the entries
+ * that the member holds in memory.
  *
  * @throws {InvariantError} If an invariant is broken.
  */
 export function checkRaft(raft: Raft): void {
   raft.log.check();
-  checkRole(raft);
+  assertRole(raft);
   checkTail(raft);
   checkTime(raft);
   checkMembership(raft);
   if (raft.role === "leader") checkLeader(raft);
 }
 
-function checkRole(raft: Raft): void {
+/** Asserts the invariants that take constant time. */
+export function assertConsistent(raft: Raft): void {
+  raft.log.assertIndexes();
+  assertRole(raft);
+  assertOrder(
+    raft.confIndex,
+    raft.log.commitIndex,
+    "index of the configuration <= commitIndex",
+  );
+}
+
+/** Asserts that `next` may replace `last` on disk (thesis §3.8, H02). */
+export function assertSuccessor(last: HardState, next: HardState): void {
+  assertOrder(last.term, next.term, "stored term <= new term");
+  assertOrder(last.commit, next.commit, "stored commit index <= new one");
+  assertInvariant(
+    next.term > last.term || last.vote === null || last.vote === next.vote,
+    "the vote changed within a term",
+  );
+}
+
+function assertRole(raft: Raft): void {
   const { role, leader, id, vote } = raft;
   assertInvariant(
     (role === "leader") === (leader === id),
-    `the ${role} ${id} believes that ${leader} is the leader`,
+    "a member must name itself as leader if and only if it leads",
   );
   assertInvariant(
     role === "leader" || role === "follower" || leader === null,
-    `a ${role} believes that ${leader} is the leader`,
+    "a candidate has a leader",
   );
   assertInvariant(
     (role !== "leader" && role !== "candidate") || vote === id,
-    `a ${role} voted for ${vote}`,
+    "a leader or candidate has not voted for itself",
   );
-  assertInvariant(
-    raft.log.lastId.term <= raft.term,
-    `the last entry has term ${raft.log.lastId.term}, above the current term ${raft.term}`,
+  assertOrder(
+    raft.log.runs.lastTerm,
+    raft.term,
+    "last term of the log <= term",
   );
   const { preference, readOnly, lease, transferTarget } = raft;
   assertInvariant(
@@ -47,7 +71,7 @@ function checkRole(raft: Raft): void {
       (transferTarget === null && readOnly.count === 0 &&
         raft.uncommittedBytes === 0 && !lease.isForfeited &&
         !preference.isSought && preference.target === null),
-    `a ${role} has state that only a leader may have`,
+    "a member that does not lead has the state of a leader",
   );
 }
 

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { assertInvariant } from "./invariant.ts";
 import type {
   RequestPreVote,
   RequestPreVoteResponse,
@@ -63,6 +64,7 @@ function needsAllVotes({ config, log, profile, tracker }: Raft): boolean {
 }
 
 function campaign(raft: Raft, kind: CampaignKind): void {
+  assertInvariant(raft.promotable, "a member that must not lead campaigns");
   if (kind === "preVote") raft.becomePreCandidate();
   else raft.becomeCandidate();
   const term = kind === "preVote" ? raft.term + 1 : raft.term;
@@ -150,6 +152,10 @@ export function handleVoteRequest(
       index: message.lastLogIndex,
     });
   if (grant && !pre) {
+    assertInvariant(
+      message.term === raft.term,
+      "a vote was granted for another term",
+    );
     raft.electionElapsed = 0;
     raft.vote = message.from;
     raft.fresh = false;

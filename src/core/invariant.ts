@@ -1,5 +1,9 @@
 /**
- * Checks of conditions that must always hold.
+ * Assertions, which also run in production. Each takes constant time and builds
+ * no text unless it fails; `check.ts` has the expensive ones.
+ *
+ * An assertion is about this member's own state or about its caller. A message
+ * must never make one fail: `validate_message.ts` rejects it first.
  *
  * @module
  */
@@ -22,4 +26,14 @@ export function assertInvariant(
   message: string,
 ): asserts condition {
   if (!condition) throw new InvariantError(message);
+}
+
+/**
+ * Throws {@linkcode InvariantError} unless `low <= high`.
+ *
+ * @param rule Names the two numbers, such as `"commitIndex <= lastIndex"`.
+ */
+export function assertOrder(low: number, high: number, rule: string): void {
+  if (low <= high) return;
+  throw new InvariantError(`expected ${rule}, but they are ${low} and ${high}`);
 }

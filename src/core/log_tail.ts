@@ -65,8 +65,6 @@ export class Tail {
 
   /** Appends an entry. */
   push(entry: Entry): void {
-    // Do not use `assertInvariant` here. It would need the message for each
-    // entry, and building the message is too slow for this hot code.
     if (entry.index !== this.lastIndex + 1) {
       throw new InvariantError(
         `entry ${entry.index} appended after entry ${this.lastIndex}`,

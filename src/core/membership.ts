@@ -5,11 +5,10 @@
  *
  * @module
  */
-import { isValidConf } from "./check_conf.ts";
 import { applyChange, isJoint, leavesJoint } from "./conf_change.ts";
 import { isHandingOver, rememberRemoved } from "./removal.ts";
-import { InvariantError } from "./invariant.ts";
-import type { DropReason, InstallSnapshot } from "./message.ts";
+import { assertInvariant, assertOrder } from "./invariant.ts";
+import type { DropReason } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import {
   afterCommit,
@@ -176,31 +175,10 @@ export function maybePromote(raft: Raft): void {
   });
 }
 
-/**
- * Returns true if a correct leader can send this message. Members ignore all
- * other snapshots.
- */
-export function isValidSnapshot({ snapshot, term }: InstallSnapshot): boolean {
-  // No entry of a leader has a higher term than the leader (thesis §3.5).
-  return snapshot.term <= term && isValidConf(snapshot.conf);
-}
-
-/**
- * Returns true if this member should install a snapshot that it received.
- *
- * @throws {InvariantError} If the snapshot contradicts a committed entry (H64).
- */
+/** Returns true if this member should install a snapshot that it received. */
 export function isRestorable(raft: Raft, snapshot: SnapshotMeta): boolean {
   const { log } = raft;
-  if (snapshot.index <= log.commitIndex) {
-    const term = log.runs.termAt(snapshot.index);
-    if (term !== undefined && term !== snapshot.term) {
-      throw new InvariantError(
-        `a snapshot has term ${snapshot.term} for entry ${snapshot.index}, but the committed entry has term ${term}`,
-      );
-    }
-    return false;
-  }
+  if (snapshot.index <= log.commitIndex) return false;
   if (log.matches(snapshot)) return false;
   // Leaders send snapshots only to members. So ignore a snapshot whose
   // configuration does not contain this member, except in two cases:
@@ -218,6 +196,11 @@ export function isRestorable(raft: Raft, snapshot: SnapshotMeta): boolean {
 
 /** Installs a snapshot, which replaces the log and the configuration. */
 export function restoreSnapshot(raft: Raft, snapshot: SnapshotMeta): void {
+  assertInvariant(
+    raft.role === "follower",
+    "only a follower may restore a snapshot",
+  );
+  assertOrder(snapshot.term, raft.term, "term of a snapshot <= term");
   raft.log.restore(snapshot);
   raft.confIndex = snapshot.index;
   raft.receivedSnapshot = snapshot.index;

@@ -361,5 +361,12 @@ export type Message =
   | Removed
   | Quiesce;
 
-/** Result of passing a message to a member. */
-export type StepResult = "accepted" | "unknownPeer" | "proposalDropped";
+/**
+ * Result of passing a message to a member. `invalid`: no correct member sends
+ * this message, and it had no effect.
+ */
+export type StepResult =
+  | "accepted"
+  | "invalid"
+  | "unknownPeer"
+  | "proposalDropped";

@@ -16,6 +16,7 @@
  *
  * @module
  */
+import { assertInvariant } from "./invariant.ts";
 import { isJoint } from "./conf_change.ts";
 import { isHandingOver } from "./removal.ts";
 import type { Message, Quiesce } from "./message.ts";
@@ -31,6 +32,10 @@ import type { MemberId } from "./types.ts";
  * @returns True if the leader is now quiesced.
  */
 export function maybeQuiesce(raft: Raft): boolean {
+  assertInvariant(
+    raft.role === "leader",
+    "only a leader may quiesce its group",
+  );
   const { quiescence, log } = raft;
   const { quiesceTicks } = raft.config;
   if (quiesceTicks === 0) return false;

@@ -12,7 +12,7 @@
  */
 import type { StateVisitor } from "./state_dump.ts";
 import { type CoreConfig, profileOf, resolveConfig } from "./config.ts";
-import { assertInvariant } from "./invariant.ts";
+import { assertInvariant, assertOrder } from "./invariant.ts";
 import { RemovalState } from "./state/removal.ts";
 import { DiskWatch } from "./disk_watch.ts";
 import { LeaderLease, ReadOnly } from "./state/reads.ts";
@@ -312,6 +312,7 @@ export class Raft {
    * (H02).
    */
   becomeFollower(term: Term, leader: MemberId | null): void {
+    assertInvariant(leader !== this.id, "a follower cannot be its own leader");
     this.#reset(term);
     this.role = "follower";
     this.leader = leader;
@@ -344,7 +345,16 @@ export class Raft {
   becomeLeader(): void {
     assertInvariant(
       this.role === "candidate",
-      `a ${this.role} cannot become leader`,
+      "only a candidate can become leader",
+    );
+    assertInvariant(
+      this.vote === this.id,
+      "a new leader has not voted for itself",
+    );
+    assertOrder(
+      this.log.runs.lastTerm,
+      this.term,
+      "last term of the log <= term",
     );
     this.#reset(this.term);
     this.role = "leader";
@@ -365,6 +375,14 @@ export class Raft {
 
   /** Appends commands to the leader's log. `bytes` is their total size. */
   appendCommands(commands: readonly Uint8Array[], bytes: number): EntryId {
+    assertInvariant(
+      this.role === "leader",
+      "only a leader may append commands",
+    );
+    assertInvariant(
+      this.transferTarget === null,
+      "commands were appended during a leadership transfer",
+    );
     const first = this.log.lastIndex + 1;
     const { term } = this;
     let index = first;
@@ -390,6 +408,7 @@ export class Raft {
     for (let i = counted; i <= index; i++) {
       this.uncommittedBytes -= payloadBytes(this.log.tail.at(i));
     }
+    assertOrder(0, this.uncommittedBytes, "0 <= uncommittedBytes");
     return this.log.commitTo(index);
   }
 
@@ -408,10 +427,7 @@ export class Raft {
   }
 
   #reset(term: Term): void {
-    assertInvariant(
-      term >= this.term,
-      `the term must not decrease from ${this.term} to ${term}`,
-    );
+    assertOrder(this.term, term, "current term <= new term");
     if (term > this.term) {
       this.term = term;
       this.vote = null;

@@ -5,7 +5,7 @@
  * @module
  */
 import type { StateVisitor } from "./state_dump.ts";
-import { assertInvariant, InvariantError } from "./invariant.ts";
+import { assertInvariant, assertOrder, InvariantError } from "./invariant.ts";
 import type { Load, RestoredState } from "./ready.ts";
 import { type Slice, Tail } from "./log_tail.ts";
 import { TermRuns } from "./term_runs.ts";
@@ -247,6 +247,15 @@ export class RaftLog {
   takeUnwritten(number: number): readonly Entry[] {
     const from = this.writtenIndex + 1;
     const { entries } = this.tail.slice(from, this.lastIndex, Infinity);
+    assertInvariant(
+      this.writtenIndex + entries.length === this.lastIndex,
+      "a write does not contain all unwritten entries",
+    );
+    assertOrder(
+      (this.#writes.at(-1)?.number ?? 0) + 1,
+      number,
+      "number of the previous write + 1 <= number of the next one",
+    );
     this.writtenIndex = this.lastIndex;
     this.#writes.push({
       number,
@@ -313,6 +322,15 @@ export class RaftLog {
     this.applyingIndex += page.entries.length;
     this.#applying.push({ lastIndex: this.applyingIndex, bytes: page.bytes });
     this.#applyingBytes += page.bytes;
+    assertInvariant(
+      page.entries.at(-1)?.index === this.applyingIndex,
+      "committed entries were not handed out in order",
+    );
+    assertOrder(
+      this.applyingIndex,
+      this.#applicable,
+      "applyingIndex <= last applicable index",
+    );
     return page.entries;
   }
 
@@ -405,6 +423,7 @@ export class RaftLog {
     while ((this.#applying[0]?.lastIndex ?? Infinity) <= index) {
       this.#applyingBytes -= this.#applying.shift()?.bytes ?? 0;
     }
+    assertOrder(0, this.#applyingBytes, "0 <= bytes being applied");
     while ((this.#confIndexes[0] ?? Infinity) <= index) {
       this.#confIndexes.shift();
     }
@@ -453,6 +472,11 @@ export class RaftLog {
 
   /** Replaces the log by a received snapshot. */
   restore(snapshot: SnapshotMeta): void {
+    assertOrder(
+      this.commitIndex + 1,
+      snapshot.index,
+      "commitIndex + 1 <= index of a restored snapshot",
+    );
     this.bootstrapConf = null;
     this.pendingBootstrapConf = undefined;
     this.runs.reset(snapshot);
@@ -475,9 +499,11 @@ export class RaftLog {
 
   /** Removes entries that a newer snapshot of this member contains. */
   compact(snapshot: SnapshotMeta, through: LogIndex): void {
-    assertInvariant(
-      through <= snapshot.index && snapshot.index <= this.appliedIndex,
-      `cannot compact up to ${through} with a snapshot of index ${snapshot.index}`,
+    assertOrder(through, snapshot.index, "compacted index <= snapshot index");
+    assertOrder(
+      snapshot.index,
+      this.appliedIndex,
+      "snapshot index <= appliedIndex",
     );
     this.snapshot = snapshot;
     if (through < this.firstIndex) return;
@@ -485,40 +511,40 @@ export class RaftLog {
     this.tail.evict(through, 0);
   }
 
-  /** Verifies the order of the indexes. */
+  /** Verifies the terms and the order of the indexes. */
   check(): void {
     this.runs.check();
-    const order: readonly (readonly [string, LogIndex])[] = [
-      ["snapshotIndex", this.snapshot.index],
-      ["appliedIndex", this.appliedIndex],
-      ["applyingIndex", this.applyingIndex],
-      ["commitIndex", this.commitIndex],
-      ["lastIndex", this.lastIndex],
-    ];
-    let before = "0";
-    let low = 0;
-    for (const [name, value] of order) {
-      assertInvariant(
-        low <= value,
-        `${before} ${low} is above ${name} ${value}`,
-      );
-      before = name;
-      low = value;
-    }
-    assertInvariant(
-      this.stableIndex <= this.writtenIndex &&
-        this.writtenIndex <= this.lastIndex &&
-        this.applyingIndex <=
-          (this.#limits.asyncStorageWrites
-            ? this.stableIndex
-            : this.writtenIndex),
-      `stable ${this.stableIndex}, written ${this.writtenIndex}, applying ${this.applyingIndex}, last ${this.lastIndex}`,
+    this.assertIndexes();
+    assertOrder(
+      this.applyingIndex,
+      this.#limits.asyncStorageWrites ? this.stableIndex : this.writtenIndex,
+      "applyingIndex <= last stored index",
+    );
+  }
+
+  /** Asserts the order of the indexes, in constant time. */
+  assertIndexes(): void {
+    const { appliedIndex, applyingIndex, commitIndex, lastIndex } = this;
+    const { snapshot, stableIndex, tail, writtenIndex } = this;
+    assertOrder(
+      this.firstIndex - 1,
+      snapshot.index,
+      "firstIndex - 1 <= snapshotIndex",
+    );
+    assertOrder(snapshot.index, appliedIndex, "snapshotIndex <= appliedIndex");
+    assertOrder(appliedIndex, applyingIndex, "appliedIndex <= applyingIndex");
+    assertOrder(applyingIndex, commitIndex, "applyingIndex <= commitIndex");
+    assertOrder(commitIndex, lastIndex, "commitIndex <= lastIndex");
+    assertOrder(stableIndex, writtenIndex, "stableIndex <= writtenIndex");
+    assertOrder(writtenIndex, lastIndex, "writtenIndex <= lastIndex");
+    assertOrder(
+      tail.firstIndex,
+      stableIndex + 1,
+      "first index in memory <= stableIndex + 1",
     );
     assertInvariant(
-      this.tail.lastIndex === this.lastIndex &&
-        this.tail.firstIndex <= this.stableIndex + 1 &&
-        this.snapshot.index >= this.firstIndex - 1,
-      `tail ${this.tail.firstIndex}..${this.tail.lastIndex}, first ${this.firstIndex}, last ${this.lastIndex}`,
+      tail.lastIndex === lastIndex,
+      "the entries in memory do not end at lastIndex",
     );
   }
 
@@ -564,10 +590,11 @@ export class RaftLog {
   }
 
   #truncate(from: LogIndex): void {
-    assertInvariant(
-      from > this.commitIndex,
-      `entry ${from} conflicts with a committed entry (commit index ${this.commitIndex})`,
-    );
+    if (from <= this.commitIndex) {
+      throw new InvariantError(
+        `entry ${from} conflicts with a committed entry (commit index ${this.commitIndex})`,
+      );
+    }
     this.runs.truncate(from);
     this.tail.truncate(from);
     this.stableIndex = Math.min(this.stableIndex, from - 1);

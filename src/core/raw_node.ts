@@ -4,7 +4,8 @@
  *
  * @module
  */
-import { checkRaft } from "./check.ts";
+import { assertOrder } from "./invariant.ts";
+import { assertConsistent, assertSuccessor, checkRaft } from "./check.ts";
 import { saveOrRestoreFields, type StateVisitor } from "./state_dump.ts";
 import { confirmRemovals } from "./removal.ts";
 import { timeoutCampaign } from "./election.ts";
@@ -55,6 +56,7 @@ import type {
   SoftState,
   Term,
 } from "./types.ts";
+import { isValidMessage } from "./validate_message.ts";
 
 /** What a node needs to start. */
 export type RawNodeOptions = RaftOptions;
@@ -227,13 +229,18 @@ export class RawNode {
    * Draws a new election timeout from the random source. The core does this
    * itself at every change of term or role. This method is for tests that
    * choose the timeout.
+   *
+   * @ignore
    */
   drawElectionTimeout(): void {
     this.#raft.drawElectionTimeout();
   }
 
   /**
-   * Handles a message of another member.
+   * Handles a message of another member. No content makes this call fail: a
+   * message that no correct member sends has no effect. Your decoder must only
+   * ensure that the message fits its type, with natural numbers and with entries
+   * that are numbered from `prevLogIndex + 1` on.
    *
    * @param timestamp A number that identifies the time of this call; 0 for
    * none. The response to a heartbeat contains this timestamp, and the leader
@@ -241,6 +248,7 @@ export class RawNode {
    */
   step(message: Message, timestamp = 0): StepResult {
     this.#raft.timestamp = timestamp;
+    if (!isValidMessage(this.#raft, message)) return "invalid";
     return step(this.#raft, message);
   }
 
@@ -404,7 +412,10 @@ export class RawNode {
     if (raft.readOnly.isRoundDue) beginRound(raft);
     const before = this.#hardState;
     const hardState = this.#hardStateChanged() ? raft.hardState : undefined;
-    if (hardState !== undefined) this.#hardState = hardState;
+    if (hardState !== undefined) {
+      assertSuccessor(before, hardState);
+      this.#hardState = hardState;
+    }
     const softState = this.#softStateChanged() ? raft.softState : undefined;
     if (softState !== undefined) this.#softState = softState;
     const snapshot = log.pendingSnapshot;
@@ -446,6 +457,7 @@ export class RawNode {
     raft.messagesAfterPersist = [];
     raft.readStates = [];
     raft.loads = [];
+    assertConsistent(raft);
     return ready;
   }
 
@@ -470,6 +482,11 @@ export class RawNode {
     while ((this.#flushes[0]?.number ?? Infinity) <= number) {
       raft.durableCommit = this.#flushes.shift()?.commitIndex ?? 0;
     }
+    assertOrder(
+      raft.durableCommit,
+      raft.log.commitIndex,
+      "durable commit index <= commitIndex",
+    );
     raft.disk.flushed(number);
     while ((this.#own[0]?.number ?? Infinity) <= number) {
       for (const message of this.#own.shift()?.messages ?? []) {

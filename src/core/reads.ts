@@ -13,6 +13,7 @@
  *
  * @module
  */
+import { assertInvariant, assertOrder } from "./invariant.ts";
 import type { ReadRequest } from "./state/reads.ts";
 import type {
   HeartbeatResponse,
@@ -50,6 +51,7 @@ export function requestRead(raft: Raft, context: number): boolean {
  * @returns False if too many reads are waiting.
  */
 export function takeRead(raft: Raft, request: ReadRequest): boolean {
+  assertInvariant(raft.role === "leader", "only a leader may confirm reads");
   const { readOnly, log } = raft;
   raft.quiescence.idleTicks = 0;
   if (readOnly.count >= raft.config.maxPendingReads) return false;
@@ -113,6 +115,11 @@ function releaseReads(raft: Raft): void {
 }
 
 function respondToRead(raft: Raft, read: ReadRequest, index: LogIndex): void {
+  assertInvariant(
+    raft.committedInTerm,
+    "a read was confirmed before the first commit of the term",
+  );
+  assertOrder(index, raft.log.commitIndex, "read index <= commitIndex");
   const { from, context } = read;
   if (from === raft.id) raft.readStates.push({ context, index });
   else {
@@ -143,6 +150,7 @@ function isLoneVoter(raft: Raft): boolean {
  * @param round The read round that the responses confirm; 0 for none.
  */
 export function broadcastHeartbeat(raft: Raft, round: number): void {
+  assertInvariant(raft.role === "leader", "only a leader may send heartbeats");
   const certainAt = ledAt(raft);
   for (const id of raft.tracker.members) {
     if (id === raft.id) continue;

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { assertInvariant } from "./invariant.ts";
 import type { Message, Removed } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { isVoter } from "./tracker.ts";
@@ -129,6 +130,10 @@ export function notifyRemoved(raft: Raft): void {
  *   target.
  */
 function appendProof(raft: Raft): void {
+  assertInvariant(
+    raft.role === "leader",
+    "only a leader may append a proof of removals",
+  );
   const { log, pendingConfIndex, term, transferTarget } = raft;
   if (pendingConfIndex > log.commitIndex || transferTarget !== null) return;
   log.append({ type: "noop", term, index: log.lastIndex + 1 });

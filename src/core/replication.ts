@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { assertInvariant, assertOrder } from "./invariant.ts";
 import { isValidConf } from "./check_conf.ts";
 import { isHandingOver, notifyRemoved } from "./removal.ts";
 import { withoutPayload } from "./witness_filter.ts";
@@ -118,6 +119,21 @@ function sendAppend(
   entries: readonly Entry[],
   bytes: number,
 ): void {
+  assertInvariant(raft.role === "leader", "only a leader may send entries");
+  assertOrder(
+    progress.matchIndex + 1,
+    progress.nextIndex,
+    "matchIndex + 1 <= nextIndex",
+  );
+  assertOrder(
+    progress.nextIndex,
+    raft.log.lastIndex + 1,
+    "nextIndex <= lastIndex + 1",
+  );
+  assertInvariant(
+    (entries[0]?.index ?? progress.nextIndex) === progress.nextIndex,
+    "an append does not start at nextIndex",
+  );
   const { log } = raft;
   const prevLogIndex = progress.nextIndex - 1;
   const sent = isWitness(raft.tracker.conf, to)
@@ -248,6 +264,7 @@ function maybeSendSnapshot(
   to: MemberId,
   progress: Progress,
 ): boolean {
+  assertInvariant(raft.role === "leader", "only a leader may send a snapshot");
   if (!progress.recentActive) return false;
   const { snapshot } = raft.log;
   progress.becomeSnapshot(snapshot.index);
@@ -293,6 +310,10 @@ export function reportSnapshot(raft: Raft, peer: MemberId, ok: boolean): void {
  * own copy count in a commit (H41).
  */
 export function acknowledgeOwn(raft: Raft): void {
+  assertInvariant(
+    raft.role === "leader",
+    "only a leader may count its own entries",
+  );
   const own = raft.tracker.progress.get(raft.id);
   if (own?.maybeUpdate(raft.log.stableIndex)) {
     if (raft.maybeCommit()) afterCommit(raft);
@@ -316,6 +337,14 @@ export function sendToWitnesses(raft: Raft): void {
 
 /** Called when the leader's commit index has moved. */
 export function afterCommit(raft: Raft): void {
+  assertInvariant(
+    raft.role === "leader",
+    "only a leader may commit by a quorum",
+  );
+  assertInvariant(
+    raft.committedInTerm,
+    "a quorum committed an entry of an earlier term",
+  );
   notifyRemoved(raft);
   releaseHeldReads(raft);
   broadcastAppend(raft);
@@ -442,6 +471,14 @@ export function handleHeartbeatResponse(
  * leader gives up its lease for the rest of the term.
  */
 export function sendTimeoutNow(raft: Raft, to: MemberId): void {
+  assertInvariant(
+    raft.role === "leader",
+    "only a leader may transfer leadership",
+  );
+  assertInvariant(
+    raft.transferTarget === to,
+    "timeoutNow is not for the target of the transfer",
+  );
   raft.lease.isForfeited = true;
   raft.send({ type: "timeoutNow", from: raft.id, to, term: raft.term });
 }
@@ -481,6 +518,10 @@ export function mustFlushChange(
 
 /** Handles an append on a follower. */
 export function handleAppendEntries(raft: Raft, message: AppendEntries): void {
+  assertInvariant(
+    raft.role === "follower" && raft.term === message.term,
+    "only a follower of the sender's term may store its entries",
+  );
   const { log } = raft;
   const { prevLogIndex, prevLogTerm, entries, commitIndex } = message;
   if (prevLogIndex < log.commitIndex) {
@@ -589,6 +630,7 @@ export function noteRefilled(
 
 /** Acknowledges all entries up to `index`, once they are durable. */
 export function acknowledge(raft: Raft, to: MemberId, index: LogIndex): void {
+  assertOrder(index, raft.log.lastIndex, "acknowledged index <= lastIndex");
   raft.sendAfterPersist({
     type: "appendEntriesResponse",
     from: raft.id,

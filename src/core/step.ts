@@ -13,7 +13,6 @@ import {
 import { holdPreVote, maybeTakeTurn, settleTie } from "./failover.ts";
 import {
   isRestorable,
-  isValidSnapshot,
   proposeChange,
   proposeForwardedChange,
   restoreSnapshot,
@@ -66,15 +65,7 @@ type TermMessage = Exclude<
   }
 >;
 
-/**
- * The term of a message may exceed this member's term by at most this number.
- * The terms of working members differ only by a few elections. A damaged or
- * forged message could otherwise use up all terms, and no member could ever
- * campaign again.
- */
-const MAX_TERM_LEAD = 2 ** 32;
-
-/** Handles one message. */
+/** Handles one message that `isValidMessage` has accepted. */
 export function step(raft: Raft, message: Message): StepResult {
   if (message.to !== raft.id) return "unknownPeer";
   if (rejectRemoved(raft, message)) {
@@ -110,10 +101,6 @@ export function step(raft: Raft, message: Message): StepResult {
  * §3.3).
  */
 function stepTerm(raft: Raft, message: TermMessage): StepResult {
-  if (message.term - raft.term > MAX_TERM_LEAD) return "accepted";
-  if (message.type === "installSnapshot" && !isValidSnapshot(message)) {
-    return "accepted";
-  }
   if (isResponse(message) && !raft.tracker.progress.has(message.from)) {
     return "unknownPeer";
   }

@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { assertInvariant } from "./invariant.ts";
 import { isHandingOver } from "./removal.ts";
 import { maybeCampaign } from "./election.ts";
 import type { TransferLeadership } from "./message.ts";
@@ -83,6 +84,7 @@ export function isTransferable(raft: Raft, target: MemberId): boolean {
  * `target` is this leader itself, cancels the current transfer.
  */
 export function transfer(raft: Raft, target: MemberId): void {
+  assertInvariant(raft.role === "leader", "only a leader may start a transfer");
   if (target === raft.id) raft.transferTarget = null;
   const progress = raft.tracker.progress.get(target);
   if (progress === undefined || !isTransferable(raft, target)) return;

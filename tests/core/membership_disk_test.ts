@@ -1,9 +1,8 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import {
   EMPTY_CONF,
   INITIAL_HARD_STATE,
-  InvariantError,
   type MemberId,
   type Message,
   RawNode,
@@ -549,14 +548,10 @@ describe("a snapshot", () => {
     assertEquals([node.commitIndex, node.conf.version], [4, 0]);
   });
 
-  it("stops the member if it contradicts a committed entry (H64)", () => {
+  it("is neither installed nor acknowledged if it contradicts a committed entry (H64)", () => {
     const node = follower();
-    assertThrows(
-      () => install(node, { index: 3, term: 2, conf }),
-      InvariantError,
-      "the committed entry has term 1",
-    );
-    assertEquals(node.lastIndex, 4);
+    assertEquals(install(node, { index: 3, term: 2, conf }), undefined);
+    assertEquals([node.lastIndex, node.termAt(3)], [4, 1]);
   });
 
   it("is ignored if its configuration lacks the receiver, unless the receiver is new (H69)", () => {

@@ -7,7 +7,7 @@
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type { SnapshotTransfer } from "../../contracts/transport.ts";
-import { isValidSnapshot } from "../../core/membership.ts";
+import { isValidSnapshot } from "../../core/validate_message.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import { isOfSecondLeader } from "../../core/step.ts";
 import type { SnapshotMeta } from "../../core/types.ts";

@@ -111,7 +111,7 @@ describe("a received snapshot", () => {
       assertEquals(world.disk(follower.id).snapshotEvents, []);
     }));
 
-  it("that contradicts a committed entry stops the member (H64)", () =>
+  it("that contradicts a committed entry is not installed (H64)", () =>
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower, leader } = scene;
@@ -120,13 +120,9 @@ describe("a received snapshot", () => {
       const { commitIndex: index } = follower.status();
       const meta = { ...transfer.meta, index, term };
       const fate = watch(inject(world, scene, { ...transfer, meta }));
-      await world.until(
-        "the follower stopped",
-        () => follower.status().stopped !== null,
-      );
-      assertEquals(follower.status().stopped?.code, "invariantBroken");
-      await world.settle();
-      assertEquals(fate().type, "rejected");
+      await world.until("the transfer ends", () => fate().type !== "pending");
+      const { commitIndex, stopped, term: ownTerm } = follower.status();
+      assertEquals([commitIndex, ownTerm, stopped], [index, term - 1, null]);
     }));
 
   it("replaces an older one that is still being received (H73)", () =>

@@ -173,11 +173,9 @@ const APPENDS: readonly Mutant[] = [
     what: "a follower acknowledges entries before they are on disk",
     patches: [{
       file: REPLICATION,
-      find:
-        `function acknowledge(raft: Raft, to: MemberId, index: LogIndex): void {
+      find: `"acknowledged index <= lastIndex");
   raft.sendAfterPersist({`,
-      replace:
-        `function acknowledge(raft: Raft, to: MemberId, index: LogIndex): void {
+      replace: `"acknowledged index <= lastIndex");
   raft.send({`,
     }],
   },

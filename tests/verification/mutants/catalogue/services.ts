@@ -18,6 +18,17 @@ const TRANSFER = "src/core/transfer.ts";
 /** Snapshots. */
 const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   {
+    id: "contradicting-snapshot-acknowledged",
+    hazard: "H64",
+    what: "a member acknowledges a snapshot that contradicts a committed entry",
+    tests: ["tests/core/membership_disk_test.ts"],
+    patches: [{
+      file: "src/core/validate_message.ts",
+      find: `return index <= log.commitIndex &&`,
+      replace: `return index <= 0 &&`,
+    }],
+  },
+  {
     id: "stale-snapshot-installed",
     hazard: "H63",
     what: "a member installs a snapshot that is older than its commit index",
@@ -28,8 +39,8 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     ],
     patches: [{
       file: MEMBERSHIP,
-      find: `if (snapshot.index <= log.commitIndex) {`,
-      replace: `if (snapshot.index <= 0) {`,
+      find: `if (snapshot.index <= log.commitIndex) return false;`,
+      replace: `if (snapshot.index <= 0) return false;`,
     }],
   },
   {
