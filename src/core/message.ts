@@ -16,7 +16,11 @@ import type {
   Term,
 } from "./types.ts";
 
-/** Fields of every message. */
+/**
+ * Fields of every message.
+ *
+ * @internal
+ */
 export interface MessageHeader {
   /** Id of the sender. */
   readonly from: MemberId;
@@ -35,7 +39,11 @@ export interface MessageHeader {
   readonly term: Term;
 }
 
-/** Asks for a vote (thesis §3.4). */
+/**
+ * Asks for a vote (thesis §3.4).
+ *
+ * @internal
+ */
 export interface RequestVote extends MessageHeader {
   /** The kind of message. */
   readonly type: "requestVote";
@@ -50,7 +58,11 @@ export interface RequestVote extends MessageHeader {
   readonly transfer: boolean;
 }
 
-/** Responds to a {@linkcode RequestVote}. */
+/**
+ * Responds to a {@linkcode RequestVote}.
+ *
+ * @internal
+ */
 export interface RequestVoteResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "requestVoteResponse";
@@ -65,6 +77,8 @@ export interface RequestVoteResponse extends MessageHeader {
 
 /**
  * Asks whether the receiver would grant a vote (thesis §9.6). Changes no term.
+ *
+ * @internal
  */
 export interface RequestPreVote extends MessageHeader {
   /** The kind of message. */
@@ -77,7 +91,11 @@ export interface RequestPreVote extends MessageHeader {
   readonly lastLogTerm: Term;
 }
 
-/** Responds to a {@linkcode RequestPreVote}. */
+/**
+ * Responds to a {@linkcode RequestPreVote}.
+ *
+ * @internal
+ */
 export interface RequestPreVoteResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "requestPreVoteResponse";
@@ -90,6 +108,8 @@ export interface RequestPreVoteResponse extends MessageHeader {
 /**
  * Replicates entries (thesis §3.5). Without entries, it finds the point where
  * the logs match, or transmits the commit index.
+ *
+ * @internal
  */
 export interface AppendEntries extends MessageHeader {
   /** The kind of message. */
@@ -115,7 +135,11 @@ export interface AppendEntries extends MessageHeader {
   readonly recheck?: true | undefined;
 }
 
-/** Responds to an {@linkcode AppendEntries} or {@linkcode InstallSnapshot}. */
+/**
+ * Responds to an {@linkcode AppendEntries} or {@linkcode InstallSnapshot}.
+ *
+ * @internal
+ */
 export interface AppendEntriesResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "appendEntriesResponse";
@@ -137,7 +161,11 @@ export interface AppendEntriesResponse extends MessageHeader {
   readonly recheck?: true | undefined;
 }
 
-/** Prevents elections and tells a follower the commit index. */
+/**
+ * Prevents elections and tells a follower the commit index.
+ *
+ * @internal
+ */
 export interface Heartbeat extends MessageHeader {
   /** The kind of message. */
   readonly type: "heartbeat";
@@ -169,7 +197,11 @@ export interface Heartbeat extends MessageHeader {
   readonly echoedTimestamp?: number | undefined;
 }
 
-/** Responds to a {@linkcode Heartbeat}. */
+/**
+ * Responds to a {@linkcode Heartbeat}.
+ *
+ * @internal
+ */
 export interface HeartbeatResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "heartbeatResponse";
@@ -193,7 +225,11 @@ export interface HeartbeatResponse extends MessageHeader {
   readonly timestamp?: number | undefined;
 }
 
-/** Replaces the receiver's log and state by a snapshot (thesis §5.3). */
+/**
+ * Replaces the receiver's log and state by a snapshot (thesis §5.3).
+ *
+ * @internal
+ */
 export interface InstallSnapshot extends MessageHeader {
   /** The kind of message. */
   readonly type: "installSnapshot";
@@ -201,13 +237,21 @@ export interface InstallSnapshot extends MessageHeader {
   readonly snapshot: SnapshotMeta;
 }
 
-/** Tells the receiver to campaign immediately (thesis §3.10). */
+/**
+ * Tells the receiver to campaign immediately (thesis §3.10).
+ *
+ * @internal
+ */
 export interface TimeoutNow extends MessageHeader {
   /** The kind of message. */
   readonly type: "timeoutNow";
 }
 
-/** Asks the leader to transfer leadership to `target` (thesis §3.10). */
+/**
+ * Asks the leader to transfer leadership to `target` (thesis §3.10).
+ *
+ * @internal
+ */
 export interface TransferLeadership extends MessageHeader {
   /** The kind of message. */
   readonly type: "transferLeadership";
@@ -215,7 +259,11 @@ export interface TransferLeadership extends MessageHeader {
   readonly target: MemberId;
 }
 
-/** Forwards commands or a membership change to the leader. */
+/**
+ * Forwards commands or a membership change to the leader.
+ *
+ * @internal
+ */
 export interface Propose extends MessageHeader {
   /** The kind of message. */
   readonly type: "propose";
@@ -263,6 +311,8 @@ export type DropReason =
 
 /**
  * Responds to a {@linkcode Propose} once the leader has accepted or refused it.
+ *
+ * @internal
  */
 export interface ProposeResponse extends MessageHeader {
   /** The kind of message. */
@@ -280,7 +330,11 @@ export interface ProposeResponse extends MessageHeader {
   readonly entryTerm: Term;
 }
 
-/** Asks the leader for a read index (thesis §6.4). */
+/**
+ * Asks the leader for a read index (thesis §6.4).
+ *
+ * @internal
+ */
 export interface ReadIndex extends MessageHeader {
   /** The kind of message. */
   readonly type: "readIndex";
@@ -288,7 +342,11 @@ export interface ReadIndex extends MessageHeader {
   readonly context: number;
 }
 
-/** Responds to a {@linkcode ReadIndex}. */
+/**
+ * Responds to a {@linkcode ReadIndex}.
+ *
+ * @internal
+ */
 export interface ReadIndexResponse extends MessageHeader {
   /** The kind of message. */
   readonly type: "readIndexResponse";
@@ -302,6 +360,8 @@ export interface ReadIndexResponse extends MessageHeader {
  * Tells the receiver that it is not a member of the group (thesis §4.2.3). A
  * removal is final, because the group never uses the id of a removed member
  * again.
+ *
+ * @internal
  */
 export interface Removed extends MessageHeader {
   /** The kind of message. */
@@ -333,6 +393,8 @@ export type RemovalReason = "removed" | "replacedDisk";
 /**
  * An idle leader tells a follower to quiesce. The follower stops its election
  * timer if its log ends at `commitIndex`. Later events wake it again.
+ *
+ * @internal
  */
 export interface Quiesce extends MessageHeader {
   /** The kind of message. */
@@ -341,7 +403,10 @@ export interface Quiesce extends MessageHeader {
   readonly commitIndex: LogIndex;
 }
 
-/** All messages of the protocol. */
+/**
+ * All messages of the protocol. To name one kind, write for example
+ * `Extract<Message, { type: "heartbeat" }>`.
+ */
 export type Message =
   | RequestVote
   | RequestVoteResponse

@@ -43,13 +43,17 @@
  * @module
  */
 export { type CoreConfig, DEFAULT_CONFIG } from "./config.ts";
-export { applyChange, isJoint } from "./conf_change.ts";
 export { InvariantError } from "./invariant.ts";
 export type { Removal } from "./state/removal.ts";
-export type * from "./message.ts";
+export type {
+  DropReason,
+  Message,
+  RemovalReason,
+  StepResult,
+} from "./message.ts";
 export type { ProgressState } from "./progress.ts";
-export { RawNode, type RawNodeOptions } from "./raw_node.ts";
-export type { RaftOptions } from "./raft.ts";
+export { RawNode } from "./raw_node.ts";
+export type { RawNodeOptions } from "./raft.ts";
 export type {
   Load,
   ProposeAnswer,
@@ -59,5 +63,27 @@ export type {
   RestoredState,
 } from "./ready.ts";
 export type { CoreStatus, ProgressStatus } from "./status.ts";
-export * from "./types.ts";
-export { MAX_MEMBERS, validateChange } from "./validate_change.ts";
+export {
+  type AppliedConf,
+  type ChangeGuard,
+  type ConfChange,
+  type ConfChangeStep,
+  type ConfState,
+  EMPTY_CONF,
+  type Entry,
+  entryBytes,
+  type EntryId,
+  type GroupId,
+  type HardState,
+  INITIAL_HARD_STATE,
+  type LogIndex,
+  type MemberAddress,
+  type MemberId,
+  type MemberIncarnation,
+  type ProposedChange,
+  type Role,
+  type SnapshotMeta,
+  type SoftState,
+  type Term,
+  type TermRun,
+} from "./types.ts";

@@ -37,7 +37,7 @@ import type {
 import type { Profile } from "./profile.ts";
 
 /** What a member needs to start. */
-export interface RaftOptions {
+export interface RawNodeOptions {
   /** Identity of this member. */
   readonly id: MemberId;
   /** Options that differ from the defaults. */
@@ -181,7 +181,7 @@ export class Raft {
   #lastLoadId = 0;
   readonly #random: () => number;
 
-  constructor(options: RaftOptions) {
+  constructor(options: RawNodeOptions) {
     const { id, restored } = options;
     assertInvariant(
       Number.isSafeInteger(id) && id > 0,

@@ -18,7 +18,7 @@ import {
   maybeLeaveJoint,
 } from "./membership.ts";
 import type { Message, StepResult } from "./message.ts";
-import { Raft, type RaftOptions } from "./raft.ts";
+import { Raft, type RawNodeOptions } from "./raft.ts";
 import { wake, wakeWithout } from "./quiesce.ts";
 import {
   beginRound,
@@ -58,8 +58,7 @@ import type {
 } from "./types.ts";
 import { isValidMessage } from "./validate_message.ts";
 
-/** What a node needs to start. */
-export type RawNodeOptions = RaftOptions;
+export type { RawNodeOptions };
 
 /**
  * Messages of this member to itself. They wait until the write of their Ready

@@ -69,7 +69,9 @@ type TermMessage = Exclude<
 export function step(raft: Raft, message: Message): StepResult {
   if (message.to !== raft.id) return "unknownPeer";
   if (rejectRemoved(raft, message)) {
-    if (message.type === "propose") answerProposal(raft, message, "notMember");
+    if (message.type === "propose") {
+      respondToProposal(raft, message, "notMember");
+    }
     return "accepted";
   }
   if (raft.quiescence.isQuiesced && isWaking(raft, message)) {
@@ -320,7 +322,7 @@ function stepCandidate(raft: Raft, message: Message): StepResult {
       handleVoteResponse(raft, message);
       return "accepted";
     case "propose":
-      return answerProposal(raft, message, "noLeader");
+      return respondToProposal(raft, message, "noLeader");
     default:
       return "accepted";
   }
@@ -491,12 +493,12 @@ function takeForwarded(raft: Raft, message: Propose): StepResult {
   const { change, commands, leaderTerm = raft.term, requestId } = message;
   // The sender may have seen an entry of this term and proposed it all again.
   if (leaderTerm !== raft.term) {
-    return answerProposal(raft, message, "notLeader");
+    return respondToProposal(raft, message, "notLeader");
   }
   const outcome = change === null
     ? appendProposal(raft, commands, requestId === 0 ? 0 : REQUEST_HEADER_BYTES)
     : proposeForwardedChange(raft, change);
-  return answerProposal(raft, message, outcome);
+  return respondToProposal(raft, message, outcome);
 }
 
 /**
@@ -508,7 +510,7 @@ function forward(raft: Raft, message: Propose): StepResult {
   if (
     raft.leader === null || message.requestId !== 0 ||
     !raft.config.forwardProposals
-  ) return answerProposal(raft, message, "notLeader");
+  ) return respondToProposal(raft, message, "notLeader");
   raft.send({ ...message, to: raft.leader });
   return "accepted";
 }
@@ -517,7 +519,7 @@ function forward(raft: Raft, message: Propose): StepResult {
  * Sends the result of a forwarded proposal to the sender, if the sender wants
  * a response.
  */
-function answerProposal(
+function respondToProposal(
   raft: Raft,
   message: Propose,
   outcome: EntryId | DropReason,

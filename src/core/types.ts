@@ -8,6 +8,8 @@
 /**
  * Lets the type checker distinguish types such as `Term` and `LogIndex`, which
  * are both numbers. A plain number can be used as either type.
+ *
+ * @internal
  */
 export type Flavor<T, Name extends string> = T & { readonly __flavor?: Name };
 
@@ -30,7 +32,11 @@ export interface EntryId {
   readonly index: LogIndex;
 }
 
-/** A command of the application. The core does not interpret it. */
+/**
+ * A command of the application. The core does not interpret it.
+ *
+ * @internal
+ */
 export interface CommandEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "command";
@@ -42,13 +48,19 @@ export interface CommandEntry extends EntryId {
  * An empty entry. Every leader appends one at the start of its term (thesis
  * §6.4, §3.6.2). It may append more later, for example after the removal of a
  * member.
+ *
+ * @internal
  */
 export interface NoopEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "noop";
 }
 
-/** A membership change (thesis §4). It takes effect when it is applied. */
+/**
+ * A membership change (thesis §4). It takes effect when it is applied.
+ *
+ * @internal
+ */
 export interface ConfChangeEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "confChange";
@@ -59,6 +71,8 @@ export interface ConfChangeEntry extends EntryId {
 /**
  * A command without its payload, as witnesses store it (thesis §11.7.2). Occurs
  * only in the logs of witnesses and in messages to witnesses. Never applied.
+ *
+ * @internal
  */
 export interface OmittedEntry extends EntryId {
   /** The kind of entry. */

@@ -6,11 +6,10 @@ import {
   type ConfState,
   type DropReason,
   EMPTY_CONF,
-  MAX_MEMBERS,
   type MemberId,
   type ProposedChange,
-  validateChange,
 } from "../../src/core/mod.ts";
+import { MAX_MEMBERS, validateChange } from "../../src/core/validate_change.ts";
 
 const CONF: ConfState = {
   ...EMPTY_CONF,

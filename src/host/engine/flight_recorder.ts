@@ -36,7 +36,8 @@
 import { CborWriter } from "../../codec/cbor_writer.ts";
 import { crc32 } from "../../codec/checksum.ts";
 import type { CoreConfig } from "../../core/config.ts";
-import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
+import { RawNode } from "../../core/raw_node.ts";
+import type { RawNodeOptions } from "../../core/raft.ts";
 import type { Ready } from "../../core/ready.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import type { StopReason } from "../../contracts/status.ts";

@@ -4,8 +4,8 @@
  * count as one state. `explore_test.ts` verifies the rules with the core.
  * @module
  */
+import type { AppendEntries } from "../../../src/core/message.ts";
 import type {
-  AppendEntries,
   LogIndex,
   MemberId,
   Message,

@@ -1,7 +1,8 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertGreater } from "@std/assert";
 import type { Message } from "../../../src/core/mod.ts";
-import { RawNode, type RawNodeOptions } from "../../../src/core/raw_node.ts";
+import { RawNode } from "../../../src/core/raw_node.ts";
+import type { RawNodeOptions } from "../../../src/core/raft.ts";
 import {
   type SimOverrides,
   type SimResult,

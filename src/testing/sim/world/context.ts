@@ -5,7 +5,8 @@
  * @module
  */
 import type { InstallSnapshot, Message } from "../../../core/message.ts";
-import type { RawNode, RawNodeOptions } from "../../../core/raw_node.ts";
+import type { RawNode } from "../../../core/raw_node.ts";
+import type { RawNodeOptions } from "../../../core/raft.ts";
 import type { Ready, RestoredState } from "../../../core/ready.ts";
 import type { GroupId, MemberId } from "../../../core/types.ts";
 import type { MarkCounter } from "../base/marks.ts";

@@ -7,7 +7,8 @@
 import { isRaftError } from "../../../contracts/errors.ts";
 import type { CoreConfig } from "../../../core/config.ts";
 import type { Message } from "../../../core/message.ts";
-import { RawNode, type RawNodeOptions } from "../../../core/raw_node.ts";
+import { RawNode } from "../../../core/raw_node.ts";
+import type { RawNodeOptions } from "../../../core/raft.ts";
 import type { Ready } from "../../../core/ready.ts";
 import type { GroupId, LogIndex, MemberId } from "../../../core/types.ts";
 import type { MachineDisk } from "../base/workload.ts";

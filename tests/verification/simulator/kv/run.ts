@@ -8,7 +8,8 @@ import type {
   CommittedCommand,
   DueCommands,
 } from "../../../../src/contracts/state_machine.ts";
-import { RawNode, type RawNodeOptions } from "../../../../src/core/raw_node.ts";
+import { RawNode } from "../../../../src/core/raw_node.ts";
+import type { RawNodeOptions } from "../../../../src/core/raft.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
 import {
   type KvAnswer,
