@@ -103,14 +103,12 @@ export type {
   Session,
   SessionProposeOptions,
 } from "./src/host/calls/session.ts";
-export type { LeaderWork } from "./src/host/calls/while_leading.ts";
 export type { MemberAddress } from "./src/core/types.ts";
 export type {
   MembershipChange,
   MembershipOptions,
   NewMember,
 } from "./src/host/calls/membership_change.ts";
-export type { MembershipOutcome } from "./src/host/calls/memberships.ts";
 export type { Admission, Newcomer } from "./src/host/calls/admission.ts";
 export {
   type AutopilotEvent,
@@ -121,7 +119,6 @@ export {
   combineBackups,
   type GroupBackup,
 } from "./src/host/snapshots/backup.ts";
-export type { BackupManifest } from "./src/codec/backup_format.ts";
 export type {
   Explanation,
   GroupEvent,

@@ -62,7 +62,11 @@ export interface MemoryNetworkOptions {
   readonly random?: (() => number) | undefined;
 }
 
-/** Fault probabilities in `[0, 1]`. */
+/**
+ * Fault probabilities in `[0, 1]`.
+ *
+ * @internal
+ */
 export interface MemoryFaults {
   /** Probability that a frame is lost. Default 0. */
   readonly loss?: number | undefined;

@@ -42,7 +42,11 @@ const MAGIC: Uint8Array = new TextEncoder().encode("BALSABAK");
 const HEAD_BYTES = 12;
 const DIGEST_NAME = "sha-256";
 
-/** Describes the content of a backup. */
+/**
+ * Describes the content of a backup.
+ *
+ * @internal
+ */
 export interface BackupManifest {
   /** Name of the deployment from which the backup was taken. */
   readonly deployment: string;

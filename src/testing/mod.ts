@@ -22,7 +22,6 @@ export {
   type MemoryStorageOptions,
 } from "../../storage/memory.ts";
 export {
-  type MemoryFaults,
   MemoryNetwork,
   type MemoryNetworkOptions,
 } from "../../transports/memory.ts";

@@ -3,12 +3,11 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
-import { freePorts, sleep } from "./chaos/cluster.ts";
+import { assertEquals } from "@std/assert";
+import { freePorts } from "./chaos/cluster.ts";
 import { bundle, findBun } from "../../tools/programs.ts";
 import { freeAddress } from "../support/ports.ts";
-
-const PATIENCE_MS = 60_000;
+import { until } from "../support/waiting.ts";
 
 /** Returns a program that adds 1 to a counter, and starts its member again. */
 function programOf(version: string, address: string): string {
@@ -96,11 +95,10 @@ describe("bun --hot", () => {
       return `${response.status} ${await response.text()}`;
     };
     const load = async (version: string) => {
-      const deadline = performance.now() + PATIENCE_MS;
-      while (await ask("/readyz").catch(() => "") !== `200 ${version}`) {
-        assert(performance.now() < deadline, `Cannot load "${version}"`);
-        await sleep(50);
-      }
+      await until(
+        async () => await ask("/readyz").catch(() => "") === `200 ${version}`,
+        { what: `load "${version}"`, everyMs: 50 },
+      );
     };
     await save("first");
     const args = ["service.ts", "1", `${port}`, `127.0.0.1:${peerPort}`];

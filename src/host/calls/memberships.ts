@@ -45,7 +45,11 @@ import type { Proposals } from "./proposals.ts";
  */
 const ANSWER_MS = 500;
 
-/** A configuration that is in force on this member. */
+/**
+ * A configuration that is in force on this member.
+ *
+ * @internal
+ */
 export interface MembershipOutcome {
   /** The configuration in force. */
   readonly conf: ConfState;
