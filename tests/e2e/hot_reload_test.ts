@@ -3,11 +3,12 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { describe, it } from "node:test";
-import { assertEquals } from "@std/assert";
-import { freePorts } from "./chaos/cluster.ts";
+import { assert, assertEquals } from "@std/assert";
+import { freePorts, sleep } from "./chaos/cluster.ts";
 import { bundle, findBun } from "../../tools/programs.ts";
 import { freeAddress } from "../support/ports.ts";
-import { until } from "../support/waiting.ts";
+
+const PATIENCE_MS = 60_000;
 
 /** Returns a program that adds 1 to a counter, and starts its member again. */
 function programOf(version: string, address: string): string {
@@ -95,10 +96,11 @@ describe("bun --hot", () => {
       return `${response.status} ${await response.text()}`;
     };
     const load = async (version: string) => {
-      await until(
-        async () => await ask("/readyz").catch(() => "") === `200 ${version}`,
-        { what: `load "${version}"`, everyMs: 50 },
-      );
+      const deadline = performance.now() + PATIENCE_MS;
+      while (await ask("/readyz").catch(() => "") !== `200 ${version}`) {
+        assert(performance.now() < deadline, `Cannot load "${version}"`);
+        await sleep(50);
+      }
     };
     await save("first");
     const args = ["service.ts", "1", `${port}`, `127.0.0.1:${peerPort}`];

@@ -13,7 +13,6 @@ import { eachLine } from "../../../examples/kv/server/launcher.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import type { Network } from "./network.ts";
 import type { Program } from "./program.ts";
-import { until } from "../../support/waiting.ts";
 
 /** What the members run, and how they are connected. */
 export interface MemberOptions {
@@ -330,10 +329,16 @@ export class ProcessCluster {
     what: string,
     probe: () => Promise<T | undefined>,
   ): Promise<T> {
-    try {
-      return await until(probe, { what, limitMs: START_MS, everyMs: POLL_MS });
-    } catch (cause) {
-      throw new Error(`${cause}\n${this.log.join("\n")}`, { cause });
+    const deadline = performance.now() + START_MS;
+    for (;;) {
+      const found = await probe();
+      if (found !== undefined) return found;
+      if (performance.now() > deadline) {
+        throw new Error(
+          `Cannot ${what} within ${START_MS} ms\n${this.log.join("\n")}`,
+        );
+      }
+      await sleep(POLL_MS);
     }
   }
 

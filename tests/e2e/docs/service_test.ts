@@ -6,8 +6,7 @@ import { isRaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
 import { assert, assertEquals, assertExists } from "@std/assert";
-import { freePorts, sendSignal, withTimeout } from "../chaos/cluster.ts";
-import { until } from "../../support/waiting.ts";
+import { freePorts, sendSignal, sleep, withTimeout } from "../chaos/cluster.ts";
 
 const PATIENCE_MS = 60_000;
 const SECRET = "the secret of all members of the service";
@@ -19,7 +18,11 @@ async function repeat(
   goal: string,
   attempt: () => Promise<boolean>,
 ): Promise<void> {
-  await until(attempt, { what: goal, limitMs: PATIENCE_MS, everyMs: 50 });
+  const deadline = performance.now() + PATIENCE_MS;
+  while (!await attempt()) {
+    assert(performance.now() < deadline, `Cannot ${goal} in time`);
+    await sleep(50);
+  }
 }
 
 describe("the program in docs/service.md", () => {

@@ -25,7 +25,6 @@ import {
   type TestGroup,
 } from "../support/world.ts";
 import { until } from "../support/real_members.ts";
-import { sleep, until } from "../../support/waiting.ts";
 
 const GIVE_UP_MS = 30_000;
 const LINE_BYTES = 64 << 10;
@@ -96,7 +95,7 @@ class Trio {
       const { leader } = group.status();
       const from = leader === null ? undefined : this.#members.get(leader);
       await from?.group.transferLeadership(id).catch(() => {});
-      await sleep(5);
+      await pause();
     }
   }
 
@@ -116,12 +115,12 @@ class Trio {
       return role === "leader" && stopped === null;
     });
     try {
-      if (leader === undefined) return await sleep(5);
+      if (leader === undefined) return await pause();
       await leader.group.propose(line);
       this.acknowledged.push(line);
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      await sleep(5);
+      await pause();
     }
   }
 
@@ -138,6 +137,10 @@ class Trio {
     await Promise.all(hosts);
     rmSync(this.#directory, { recursive: true });
   }
+}
+
+function pause(): Promise<void> {
+  return new Promise((go) => systemClock().setTimer(go, 5));
 }
 
 function isStopped({ group }: Member): boolean {
