@@ -9,12 +9,13 @@ import { setImmediate } from "node:timers/promises";
 import type { Transport } from "@balsa/raft";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport } from "@balsa/raft/transports/tcp";
-import { freePorts } from "../tests/e2e/chaos/cluster.ts";
 import { HOSTS } from "../tests/support/certificates.ts";
 import { startBench } from "./processes.ts";
 import type { Context } from "./servers.ts";
 import { concat, connect, listen, type Receiver } from "./sockets.ts";
 import { formatRatio, spread, type Table } from "./stats.ts";
+import { freePorts } from "../tests/support/ports.ts";
+import { sleep } from "../tests/support/waiting.ts";
 
 /** What sends the frames. Each socket is the baseline of the next two. */
 const CARRIERS = [
@@ -195,8 +196,4 @@ async function start(
     { receive, peerState: () => {}, refused: () => {} },
   );
   return port;
-}
-
-function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }

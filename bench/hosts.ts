@@ -10,6 +10,7 @@ import { type RaftGroup, RaftHost, type StateMachine } from "@balsa/raft";
 import { MemoryStorage } from "../storage/memory.ts";
 import { MemoryNetwork } from "../transports/memory.ts";
 import { type Cell, formatRatio, rate, spread, type Table } from "./stats.ts";
+import { sleep } from "../tests/support/waiting.ts";
 
 const NODES = [1, 2, 3];
 const IN_FLIGHT = [1, 64, 1_024];
@@ -89,7 +90,7 @@ async function leaderOf<C, R, Q, A>(
   for (;;) {
     const leader = groups.find((group) => group.status().role === "leader");
     if (leader !== undefined) return leader;
-    await new Promise((resolve) => setTimeout(resolve, 20));
+    await sleep(20);
   }
 }
 

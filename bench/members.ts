@@ -23,6 +23,7 @@ import {
   type Table,
 } from "./stats.ts";
 import type { Subject } from "./subjects.ts";
+import { sleep } from "../tests/support/waiting.ts";
 
 const WRITERS = 256;
 const MIB = 1 << 20;
@@ -58,7 +59,7 @@ export async function measureMemory(
       });
       const after = await memoryOf(subject);
       const elections = (await subject.leader()).term - term;
-      await pause(1_000 * idleSeconds);
+      await sleep(1_000 * idleSeconds);
       const idle = await memoryOf(subject);
       const perKey = (after.median - before.median) * MIB / writes;
       const overhead = Math.round(perKey - KEY_LENGTH - VALUE_BYTES);
@@ -176,17 +177,17 @@ async function longestGap(subject: Subject): Promise<number> {
         writtenAt = now;
       } else {
         member++;
-        await pause(RETRY_MS);
+        await sleep(RETRY_MS);
       }
     }
   });
-  await pause(LOAD_BEFORE_MS);
+  await sleep(LOAD_BEFORE_MS);
   const leader = pids[(await subject.leader()).position];
   if (leader === undefined) throw new Error("Cannot measure: no leader");
   process.kill(leader, "SIGKILL");
   killedAt = performance.now();
-  await pause(LOAD_AFTER_MS);
-  while (writtenAt < killedAt) await pause(RETRY_MS);
+  await sleep(LOAD_AFTER_MS);
+  while (writtenAt < killedAt) await sleep(RETRY_MS);
   isOver = true;
   await Promise.all(clients);
   return longest;
@@ -242,8 +243,4 @@ async function withServer(
     await subject.stop();
     await rm(directory, { recursive: true, force: true });
   }
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }

@@ -6,10 +6,11 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
-import { freePorts } from "../tests/e2e/chaos/cluster.ts";
 import { Child, type Runtime, startBench } from "./processes.ts";
 import type { NullOptions } from "./null_replicated.ts";
 import type { Api } from "./requests.ts";
+import { freePorts } from "../tests/support/ports.ts";
+import { sleep } from "../tests/support/waiting.ts";
 
 /** A server under load. */
 export interface Subject {
@@ -180,7 +181,7 @@ async function leaderOf(gateways: readonly number[]): Promise<Leader> {
     const terms = await Promise.all(gateways.map(leaderTerm));
     const term = Math.max(...terms);
     if (term > 0) return { position: terms.indexOf(term), term };
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    await sleep(RETRY_MS);
   }
   throw new Error(`Cannot measure: no leader within ${ELECTION_WAIT_MS} ms`);
 }

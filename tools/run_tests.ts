@@ -9,7 +9,14 @@
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
 import { basename, join, relative } from "node:path";
 import process from "node:process";
 import { chooseConfig } from "./choose_config.ts";
@@ -88,6 +95,10 @@ function bunCommand(
   flags: readonly string[],
 ): string[] {
   setUpBun();
+  // Bun's workers end without an event, so they cannot remove their own files.
+  const temporary = mkdtempSync(join(tmpdir(), "balsa-bun-"));
+  process.env["TMPDIR"] = temporary;
+  process.on("exit", () => rmSync(temporary, { recursive: true }));
   return [
     ...[findBun(), "test", `--parallel=${jobsFor(files)}`],
     ...[`--timeout=${TIMEOUT_MS.bun}`, ...flags],

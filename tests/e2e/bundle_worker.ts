@@ -1,9 +1,10 @@
 /** Bundles the workers that miniflare runs in tests. */
 import { run } from "../../tools/programs.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 /** Returns the script of the worker in `module`, with all of its imports. */
 export async function bundleWorker(module: URL): Promise<string> {
-  const folder = await Deno.makeTempDir({ prefix: "balsa-worker-" });
+  const folder = temporaryDirectory();
   try {
     const script = `${folder}/worker.mjs`;
     const options = ["--quiet", "--platform=browser", "-o", script];

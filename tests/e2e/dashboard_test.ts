@@ -1,15 +1,17 @@
 /** Tests the dashboard of the key-value server in a browser. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import axe from "axe-core";
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { type Browser, chromium, type Page } from "playwright-core";
-import { freePorts, ProcessCluster, sleep } from "./chaos/cluster.ts";
+import { ProcessCluster } from "./chaos/cluster.ts";
 import { ownProgram } from "./chaos/program.ts";
 import { ServerProcess } from "./kv/server_process.ts";
 import { bundleWorker } from "./bundle_worker.ts";
+import { freePorts } from "../support/ports.ts";
+import { sleep } from "../support/waiting.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 const PATIENCE_MS = 60_000;
 /** Installs Chromium from the npm registry, and prints its path. */
@@ -322,11 +324,10 @@ describe("the dashboard of a cluster", () => {
 });
 
 describe("the dashboard of a server with tokens", () => {
-  const directory = mkdtempSync(join(tmpdir(), "balsa-dashboard-"));
+  const directory = temporaryDirectory();
   let server: ServerProcess | undefined;
   after(async () => {
     await server?.signal("SIGKILL");
-    rmSync(directory, { recursive: true, force: true });
   });
 
   it("asks for a client's token, and for the administrator's token", async () => {

@@ -8,6 +8,7 @@ import {
   range,
 } from "../examples/kv/etcd/client.ts";
 import { type EtcdMember, withMembers } from "../examples/kv/etcd/cluster.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 /**
  * A program with the npm package `etcd3`. It runs on Node, because Deno 2.9 can
@@ -52,7 +53,7 @@ process.exit();
 
 describe("the client etcd3 from npm", () => {
   it("reads, writes, locks, and watches while a member stops", async () => {
-    const folder = await Deno.makeTempDir();
+    const folder = temporaryDirectory();
     const file = `${folder}/program.mjs`;
     await Deno.writeTextFile(file, PROGRAM);
     const installed = await new Deno.Command("npm", {
@@ -86,7 +87,6 @@ describe("the client etcd3 from npm", () => {
         Array.from({ length: 20 }, (_, at) => at),
       ]);
     });
-    await Deno.remove(folder, { recursive: true });
   });
 });
 

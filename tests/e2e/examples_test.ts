@@ -1,7 +1,8 @@
 /** Runs the example programs. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { freePorts } from "./chaos/cluster.ts";
+import { freePorts } from "../support/ports.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 /** With this configuration, the programs import the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
@@ -15,22 +16,18 @@ async function runs(
   expected: readonly string[],
   withPorts: (code: string, ports: readonly number[]) => string,
 ): Promise<void> {
-  const directory = await Deno.makeTempDir();
-  try {
-    const before = await Deno.readTextFile(program);
-    const code = withPorts(before, await freePorts(3));
-    assert(code !== before);
-    await Deno.writeTextFile(`${directory}/program.ts`, code);
-    for (const output of expected) {
-      const { stdout, stderr } = await new Deno.Command(Deno.execPath(), {
-        args: ["run", "-A", "--config", CONFIG, "program.ts"],
-        cwd: directory,
-      }).output();
-      const error = new TextDecoder().decode(stderr);
-      assertEquals(new TextDecoder().decode(stdout), output, error);
-    }
-  } finally {
-    await Deno.remove(directory, { recursive: true });
+  const directory = temporaryDirectory();
+  const before = await Deno.readTextFile(program);
+  const code = withPorts(before, await freePorts(3));
+  assert(code !== before);
+  await Deno.writeTextFile(`${directory}/program.ts`, code);
+  for (const output of expected) {
+    const { stdout, stderr } = await new Deno.Command(Deno.execPath(), {
+      args: ["run", "-A", "--config", CONFIG, "program.ts"],
+      cwd: directory,
+    }).output();
+    const error = new TextDecoder().decode(stderr);
+    assertEquals(new TextDecoder().decode(stdout), output, error);
   }
 }
 

@@ -3,12 +3,11 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
-import { freePorts, sleep } from "./chaos/cluster.ts";
+import { assertEquals } from "@std/assert";
 import { bundle, findBun } from "../../tools/programs.ts";
-import { freeAddress } from "../support/ports.ts";
-
-const PATIENCE_MS = 60_000;
+import { freeAddress, freePorts } from "../support/ports.ts";
+import { until } from "../support/waiting.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 /** Returns a program that adds 1 to a counter, and starts its member again. */
 function programOf(version: string, address: string): string {
@@ -41,7 +40,7 @@ function programOf(version: string, address: string): string {
 
 describe("bun --hot", () => {
   it("restarts a member with the new code and its data, but refuses a second start by the same code", async () => {
-    const cwd = await Deno.makeTempDir({ prefix: "balsa-hot-" });
+    const cwd = temporaryDirectory();
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, "src/member/mod.ts");
     const address = await freeAddress();
     const save = (version: string) =>
@@ -63,12 +62,11 @@ describe("bun --hot", () => {
     } finally {
       child.kill("SIGKILL");
       await exited;
-      await Deno.remove(cwd, { recursive: true });
     }
   });
 
   it("reloads the program in docs/service.md, which keeps its data", async () => {
-    const cwd = await Deno.makeTempDir({ prefix: "balsa-hot-" });
+    const cwd = temporaryDirectory();
     // One bundle, so that the three entry points share their classes.
     const library = ["mod.ts", "src/member/mod.ts", "src/machines/kv/mod.ts"]
       .map((
@@ -96,11 +94,10 @@ describe("bun --hot", () => {
       return `${response.status} ${await response.text()}`;
     };
     const load = async (version: string) => {
-      const deadline = performance.now() + PATIENCE_MS;
-      while (await ask("/readyz").catch(() => "") !== `200 ${version}`) {
-        assert(performance.now() < deadline, `Cannot load "${version}"`);
-        await sleep(50);
-      }
+      await until(
+        async () => await ask("/readyz").catch(() => "") === `200 ${version}`,
+        { what: `load "${version}"`, everyMs: 50 },
+      );
     };
     await save("first");
     const args = ["service.ts", "1", `${port}`, `127.0.0.1:${peerPort}`];
@@ -120,7 +117,6 @@ describe("bun --hot", () => {
     } finally {
       child.kill("SIGKILL");
       await exited;
-      await Deno.remove(cwd, { recursive: true });
     }
   });
 });

@@ -1,19 +1,13 @@
 /** Builds the npm form of the packages, installs it in a project and uses it. */
 import { spawnSync } from "node:child_process";
-import {
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, before, describe, it } from "node:test";
+import { before, describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackages } from "../../tools/build_npm.ts";
 import { readEntryPoints } from "../../tools/packages.ts";
 import { findBun } from "../../tools/programs.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 const PROGRAMS = ["@balsa/raft/cli", "@balsa/kv"];
 const IMPORTS = [...readEntryPoints().keys()]
@@ -70,15 +64,13 @@ function run(command: string, ...args: string[]): string {
 }
 
 before(() => {
-  project = mkdtempSync(join(tmpdir(), "balsa-project-"));
+  project = temporaryDirectory();
   writeFileSync(join(project, "package.json"), "{}");
   writeFileSync(join(project, "program.mjs"), PROGRAM);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
   const others = ["zod@4", "typescript@5", "@types/node@20"];
   run("npm", "install", ...flags, ...buildNpmPackages(project), ...others);
 });
-
-after(() => rmSync(project, { recursive: true }));
 
 describe("The npm packages", () => {
   for (const runtime of ["Node", "Bun"]) {

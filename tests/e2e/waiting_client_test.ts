@@ -6,6 +6,7 @@ import { after, before, describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { Trio } from "../examples/kv/trio.ts";
 import { bundle } from "../../tools/programs.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 const PROGRAM = `
 import { KvClient } from "./client.mjs";
@@ -17,13 +18,12 @@ let folder = "";
 let trio: Trio;
 before(async () => {
   trio = await Trio.start({ timeoutMs: 20_000 });
-  folder = await Deno.makeTempDir({ prefix: "balsa-client-" });
+  folder = temporaryDirectory();
   bundle("-o", `${folder}/client.mjs`, "examples/kv/client/mod.ts");
   await Deno.writeTextFile(`${folder}/program.mjs`, PROGRAM);
 });
 after(async () => {
   await trio.stop();
-  await Deno.remove(folder, { recursive: true });
 });
 
 describe("KvClient.withLock() on Node", () => {

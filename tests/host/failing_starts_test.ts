@@ -2,8 +2,7 @@
  * Tests of starts that fail. They use real files and sockets, and check which
  * files remain.
  */
-import { existsSync, mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
@@ -13,21 +12,19 @@ import { RaftHost } from "../../src/host/raft_host.ts";
 import { startCustomMember } from "../../src/member/start_member.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
-import { freeAddress, RawListener } from "../support/ports.ts";
+import { freeAddress } from "../support/ports.ts";
 import { Journal } from "./support/machines.ts";
 import { tell } from "./support/outcomes.ts";
+import { RawListener } from "../support/raw_sockets.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 type Options = RaftHostOptions & GroupOptions<string, number, null, string[]>;
 
 async function inFolder(
   body: (directory: string) => Promise<void>,
 ): Promise<void> {
-  const root = mkdtempSync(join(tmpdir(), "balsa-start-"));
-  try {
-    await body(join(root, "data"));
-  } finally {
-    rmSync(root, { recursive: true });
-  }
+  const root = temporaryDirectory();
+  await body(join(root, "data"));
 }
 
 function optionsFor(directory: string, address: string): Options {

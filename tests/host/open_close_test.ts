@@ -1,8 +1,5 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { startMember } from "../../src/member/mod.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type {
@@ -13,6 +10,7 @@ import { MemoryNetwork } from "../../transports/memory.ts";
 import { Journal } from "./support/machines.ts";
 import { tell } from "./support/outcomes.ts";
 import { watch, withWorld, write } from "./support/world.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 const NEVER = new Promise<never>(() => {});
 
@@ -62,7 +60,7 @@ function broken(): Promise<never> {
 
 describe("StateMachine.open() and close()", () => {
   it("run while the directory is locked, and not in a second process", async () => {
-    const directory = mkdtempSync(join(tmpdir(), "balsa-open-"));
+    const directory = temporaryDirectory();
     const start = (machine: Opened) =>
       startMember({
         id: 1,
@@ -77,14 +75,10 @@ describe("StateMachine.open() and close()", () => {
       assertEquals(error.code, "locked");
     };
     const first = new Opened({ open: startSecond, close: startSecond });
-    try {
-      const group = await start(first);
-      await group.propose("a").finally(() => group.stop());
-      assertEquals(first.calls, ["open", "apply", "close"]);
-      assertEquals(second.calls, []);
-    } finally {
-      rmSync(directory, { recursive: true });
-    }
+    const group = await start(first);
+    await group.propose("a").finally(() => group.stop());
+    assertEquals(first.calls, ["open", "apply", "close"]);
+    assertEquals(second.calls, []);
   });
 
   it("surround all other calls, and stop() waits for close()", () =>

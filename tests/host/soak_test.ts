@@ -1,12 +1,12 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../src/contracts/errors.ts";
-import { systemClock } from "../../src/util/clock.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { Journal } from "./support/machines.ts";
 import type { TestGroup } from "./support/world.ts";
+import { sleep, until } from "../support/waiting.ts";
 
 const IDS = [1, 2, 3];
 const GROUPS = [1, 2, 3, 4];
@@ -109,17 +109,12 @@ async function client(
         break;
       } catch (error) {
         assert(isRaftError(error) && attempt < 1_000);
-        await pause(5);
+        await sleep(5);
       }
     }
     written.push(line);
   }
   return written;
-}
-
-function pause(ms: number): Promise<void> {
-  const clock = systemClock();
-  return new Promise((resolve) => clock.setTimer(resolve, ms));
 }
 
 describe("three hosts with four groups on the runtime's clock", () => {
@@ -131,18 +126,15 @@ describe("three hosts with four groups on the runtime's clock", () => {
     );
     const trouble = async () => {
       for (const id of IDS) {
-        await pause(30);
+        await sleep(30);
         await deployment.stop(id);
         await deployment.start(id);
         deployment.cut(id, id % 3 + 1);
-        await pause(150);
+        await sleep(150);
         deployment.heal();
       }
       // On a busy computer the members may have written little until now.
-      for (let attempt = 0; !deployment.allHaveSnapshots; attempt++) {
-        assert(attempt < 2_000, "A member never took a snapshot");
-        await pause(10);
-      }
+      await until(() => deployment.allHaveSnapshots);
       deployment.calm = true;
     };
     const [written] = await Promise.all([Promise.all(clients), trouble()]);

@@ -10,7 +10,6 @@ import { TcpTransport } from "@balsa/raft/transports/tcp";
 import { EMPTY_CONF } from "../../src/core/mod.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import { freePorts } from "../e2e/chaos/cluster.ts";
 import { FakeNetwork } from "./support/fake_network.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import { Journal } from "./support/machines.ts";
@@ -26,6 +25,7 @@ import {
   withWorld,
   type World,
 } from "./support/world.ts";
+import { freePorts } from "../support/ports.ts";
 
 const PLACES = [1, 2].map(memberAt);
 

@@ -19,12 +19,12 @@ import {
   command,
   createGroup,
 } from "../../src/testing/suites/storage_samples.ts";
-import { Random } from "../verification/crash/random.ts";
 import {
   FakeFileSystem,
   SystemError,
 } from "../storage/wal/fake_file_system.ts";
 import { DEPLOYMENT, walOn } from "../storage/wal/bench.ts";
+import { Random } from "../support/random.ts";
 
 /** Number of entries in a run. They fill several segments. */
 const ENTRY_COUNT = 12;

@@ -1,14 +1,45 @@
-/** Raw sockets for tests. They use `node:net` on every runtime. */
-import { connect, createServer, type Server, type Socket } from "node:net";
-import { connect as connectTls, type ConnectionOptions } from "node:tls";
-import { freePorts } from "../e2e/chaos/cluster.ts";
-import { parseAddress } from "../../transports/link/channel.ts";
+/** Free ports for tests that run at the same time. */
+import { createServer } from "node:net";
 
 /**
  * Options for hosts that must connect at the first attempt. The machine can pause
  * for two seconds, which is the default time limit.
  */
 export const PATIENT = { dialTimeoutMs: 5_000 } as const;
+
+/**
+ * The lowest and the highest port for members. The operating system does not
+ * assign ports in this range automatically. The range starts above port 10080
+ * because `fetch` refuses that port.
+ */
+const LOWEST_PORT = 11_000;
+const HIGHEST_PORT = 30_000;
+/** Number of ports that a test process reserves at a time. */
+const BLOCK_SIZE = 1_000;
+
+let nextPort = 0;
+let endOfBlock = 0;
+
+/**
+ * Returns free ports outside of the range that the system assigns
+ * automatically. Otherwise the system could assign the port of a stopped member
+ * to another process. It could even assign the port to a peer that tries to
+ * connect to the stopped member. The peer would then be connected to itself.
+ *
+ * No port is returned twice, and no other test process gets the same ports.
+ */
+export async function freePorts(count: number): Promise<number[]> {
+  const ports: number[] = [];
+  while (ports.length < count) {
+    if (nextPort === endOfBlock) {
+      nextPort = await reserveBlock();
+      endOfBlock = nextPort + BLOCK_SIZE - 1;
+    }
+    const port = nextPort++;
+    if (await isPortFree(port)) ports.push(port);
+  }
+  return ports;
+}
 
 /** Returns an address on this machine with a free port. */
 export async function freeAddress(): Promise<string> {
@@ -17,121 +48,31 @@ export async function freeAddress(): Promise<string> {
 }
 
 /**
- * A connection that records the received data. Its errors do not fail a test.
+ * Reserves a block of ports until this process ends, by listening on the first
+ * one. Returns the second one.
  */
-export class RawSocket {
-  readonly #socket: Socket;
-  readonly #closed: Promise<void>;
-  #received = new Uint8Array(0);
-  #woken: () => void = () => {};
-
-  private constructor(socket: Socket) {
-    this.#socket = socket;
-    socket.on("error", () => {});
-    // Send each piece immediately, so that the receiver gets them separately.
-    socket.setNoDelay(true);
-    socket.on("data", (chunk: Uint8Array) => {
-      const joined = new Uint8Array(this.#received.length + chunk.length);
-      joined.set(this.#received);
-      joined.set(chunk, this.#received.length);
-      this.#received = joined;
-      this.#woken();
+async function reserveBlock(): Promise<number> {
+  const blocks = (HIGHEST_PORT - LOWEST_PORT) / BLOCK_SIZE;
+  for (;;) {
+    const first = LOWEST_PORT + BLOCK_SIZE * Math.floor(Math.random() * blocks);
+    const guard = createServer();
+    const isReserved = await new Promise<boolean>((resolve) => {
+      guard.once("error", () => resolve(false));
+      guard.listen(first, "127.0.0.1", () => resolve(true));
     });
-    this.#closed = new Promise((resolve) => {
-      socket.once("close", () => {
-        resolve();
-        this.#woken();
-      });
-    });
-  }
-
-  /**
-   * Connects to an address, with TLS if `tls` is given. Rejects if the
-   * connection is refused.
-   */
-  static open(address: string, tls?: ConnectionOptions): Promise<RawSocket> {
-    const at = { ...parseAddress(address) };
-    return new Promise((resolve, reject) => {
-      const socket = tls === undefined
-        ? connect(at)
-        : connectTls({ ...tls, ...at });
-      socket.once("error", reject);
-      socket.once(tls === undefined ? "connect" : "secureConnect", () => {
-        socket.off("error", reject);
-        resolve(new RawSocket(socket));
-      });
-    });
-  }
-
-  /** Sends raw bytes. */
-  write(bytes: Uint8Array): void {
-    this.#socket.write(bytes);
-  }
-
-  /**
-   * Waits for the first `count` bytes. Returns fewer if the connection closes.
-   */
-  async read(count: number): Promise<Uint8Array> {
-    while (this.#received.length < count && !this.#socket.destroyed) {
-      await new Promise<void>((resolve) => {
-        this.#woken = resolve;
-      });
-    }
-    return this.#received.slice(0, count);
-  }
-
-  /** Resolves when either side has closed the connection. */
-  closed(): Promise<void> {
-    return this.#closed;
-  }
-
-  /** Closes the connection. */
-  destroy(): Promise<void> {
-    this.#socket.destroy();
-    return this.#closed;
+    if (!isReserved) continue;
+    guard.unref();
+    return first + 1;
   }
 }
 
-/** A listener whose connections the test handles. */
-export class RawListener {
-  readonly #server: Server;
-  readonly #sockets = new Set<Socket>();
-  readonly address: string;
-  /** Number of accepted connections. */
-  accepted = 0;
-  /** Called with each received chunk. */
-  onData: (socket: Socket, bytes: Uint8Array) => void = () => {};
-
-  private constructor(server: Server, address: string) {
-    this.#server = server;
-    this.address = address;
-    server.on("connection", (socket) => {
-      this.accepted++;
-      this.#sockets.add(socket);
-      socket.on("error", () => {});
-      socket.on("close", () => this.#sockets.delete(socket));
-      socket.on("data", (bytes: Uint8Array) => this.onData(socket, bytes));
-    });
-  }
-
-  /** Listens on a free port of this machine. */
-  static open(): Promise<RawListener> {
+/** Returns true if no process listens on a local port. */
+export function isPortFree(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
     const server = createServer();
-    return new Promise((resolve, reject) => {
-      server.once("error", reject);
-      server.listen(0, "127.0.0.1", () => {
-        const at = server.address();
-        const port = typeof at === "object" && at !== null ? at.port : 0;
-        resolve(new RawListener(server, `127.0.0.1:${port}`));
-      });
+    server.once("error", () => resolve(false));
+    server.listen(port, "127.0.0.1", () => {
+      server.close(() => resolve(true));
     });
-  }
-
-  /** Closes the listener and all its connections. */
-  close(): Promise<void> {
-    return new Promise((resolve) => {
-      this.#server.close(() => resolve());
-      for (const socket of this.#sockets) socket.destroy();
-    });
-  }
+  });
 }

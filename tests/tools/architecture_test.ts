@@ -246,6 +246,14 @@ describe("Module graph", () => {
     assertEquals(breaches(), []);
   });
 
+  it("has no imports from bench into tests, except for tests/support", () => {
+    const found = graph.imports.filter(({ from, to }) =>
+      /^(?:bench|tests\/support)\//.test(from) &&
+      /^tests\/(?!support\/)/.test(to)
+    );
+    assertEquals(found.map(describeImport), []);
+  });
+
   it("has no imports from lower to higher layers in src/host", () => {
     const levelOf = (path: string) =>
       hostOrder.findLastIndex((names) =>

@@ -1,8 +1,8 @@
 /** An attacker between two hosts of the TCP transport. */
 import { connect, type Socket } from "node:net";
 import { readLength } from "../../src/codec/wire.ts";
-import { RawListener } from "../support/ports.ts";
 import { parseAddress } from "../../transports/link/channel.ts";
+import { RawListener } from "../support/raw_sockets.ts";
 
 /**
  * Changes a frame of a connection. Returns the bytes to pass on.

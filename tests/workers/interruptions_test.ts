@@ -14,6 +14,7 @@ import { WorkerHost, type WorkerHostOptions } from "../../src/workers/mod.ts";
 import { ViewClock } from "../../src/workers/remote_group.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
+import { sleep } from "../support/waiting.ts";
 
 /** A list of words. The commands `["throw"]` and `["abort"]` stop the member. */
 const machines = {
@@ -409,7 +410,7 @@ describe("RaftGroup in a worker", () => {
       const waiting = [1, 2, 3].map(() => errorOf(list.propose(["a"])));
       let error: unknown;
       list.propose(["a"]).catch((thrown) => error = thrown);
-      await new Promise((next) => setTimeout(next, 0));
+      await sleep(0);
       assert(isRaftError(error, "overloaded"));
       assertEquals(error.outcome, "notAppended");
       for (const thread of rig.threads) thread.unblock();
@@ -436,7 +437,7 @@ describe("RaftGroup in a worker", () => {
     }
     let error: unknown;
     list.propose(["a"]).catch((thrown) => error = thrown);
-    await new Promise((next) => setTimeout(next, 0));
+    await sleep(0);
     assert(isRaftError(error, "overloaded"));
     for (const thread of rig.threads) thread.unblock();
     await list.read(undefined);
@@ -457,7 +458,7 @@ describe("RaftGroup in a worker", () => {
     const waiting = [1, 2, 3].map(() => errorOf(list.session().propose(["a"])));
     let error: unknown;
     list.session().propose(["a"]).catch((thrown) => error = thrown);
-    await new Promise((next) => setTimeout(next, 0));
+    await sleep(0);
     assert(isRaftError(error, "overloaded"));
     assertEquals(error.outcome, "notAppended");
     for (const thread of rig.threads) thread.unblock();

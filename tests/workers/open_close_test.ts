@@ -5,6 +5,7 @@ import { WorkerHost } from "../../src/workers/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { Journal } from "../host/support/machines.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
+import { sleep } from "../support/waiting.ts";
 
 const address = "127.0.0.1:1";
 
@@ -17,7 +18,7 @@ async function start(closeError?: Error) {
         open: () => void calls.push("open"),
         async close() {
           // Let the worker report the stop of the member first.
-          await new Promise((resolve) => setTimeout(resolve, 200));
+          await sleep(200);
           calls.push("close");
           if (closeError !== undefined) throw closeError;
         },

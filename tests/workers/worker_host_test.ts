@@ -1,5 +1,3 @@
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -17,6 +15,8 @@ import { bundleOf } from "../../tools/programs.ts";
 import { freeAddress } from "../support/ports.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
+import { until } from "../support/waiting.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 type Machines = typeof machines;
 
@@ -29,7 +29,7 @@ function newWorker(from: URL = file): WorkerThread {
   return isNode ? new NodeWorker(from) : new Worker(from, { type: "module" });
 }
 
-const directory = mkdtempSync(join(tmpdir(), "balsa-workers-"));
+const directory = temporaryDirectory();
 const deployment = "workers";
 
 function startHost(
@@ -90,13 +90,6 @@ function transportWithout(blocked: string): Transport {
   transport.send = (address, envelopes) =>
     address !== blocked && send(address, envelopes);
   return transport;
-}
-
-after(() => rmSync(directory, { recursive: true, force: true }));
-
-/** Waits until the status of a group fulfils a condition. */
-async function until(holds: () => boolean): Promise<void> {
-  while (!holds()) await new Promise((go) => setTimeout(go, 5));
 }
 
 describe("WorkerHost", () => {

@@ -15,6 +15,7 @@ import { RaftMetrics } from "@balsa/raft/metrics";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import * as z from "zod";
 import { formatLabels } from "../../../src/admin/metrics/text.ts";
+import { sleep, until } from "../../support/waiting.ts";
 
 const newCounter = defineMachine({
   command: z.int(),
@@ -146,7 +147,7 @@ describe("RaftMetrics", () => {
     const [group] = await startGroup([place]);
     for (let count = 0; count < 3; count++) {
       await group?.propose(1);
-      await new Promise((resolve) => setTimeout(resolve, 110));
+      await sleep(110);
     }
     for (const stage of ["queue", "disk", "quorum", "apply"]) {
       const series = `balsa_raft_write_stage_seconds_count{stage="${stage}"}`;
@@ -158,7 +159,7 @@ describe("RaftMetrics", () => {
   it("measures one of 16 writes if there are many", async () => {
     const metrics = new RaftMetrics();
     metrics.add(fakeGroup(1, [{ type: "role", role: "leader", term: 1 }]));
-    await new Promise((resolve) => setTimeout(resolve));
+    await sleep(0);
     const start = performance.now();
     let count = 0;
     for (let write = 0; write < 16_000; write++) {
@@ -175,9 +176,7 @@ describe("RaftMetrics", () => {
     const before = places.map(({ metrics }) => valueOf(metrics, name) ?? 0);
     await group?.propose(1);
     await Promise.all(places.map(async ({ metrics }, at) => {
-      while ((valueOf(metrics, name) ?? 0) <= (before[at] ?? 0)) {
-        await new Promise((resolve) => setTimeout(resolve, 5));
-      }
+      await until(() => (valueOf(metrics, name) ?? 0) > (before[at] ?? 0));
     }));
     await Promise.all(places.map(({ host }) => host.stop()));
   });
@@ -368,7 +367,7 @@ describe("RaftMetrics", () => {
     metrics.add(fakeGroup(1, events));
     const series = 'balsa_raft_snapshot_transfer_bytes_total{direction="sent"}';
     // Each event takes a few microtasks.
-    await new Promise((resolve) => setTimeout(resolve));
+    await sleep(0);
     assertEquals(valueOf(metrics, series), 130);
   });
 });

@@ -5,7 +5,6 @@
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
@@ -13,6 +12,9 @@ import { eachLine } from "../../../examples/kv/server/launcher.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import type { Network } from "./network.ts";
 import type { Program } from "./program.ts";
+import { until, withTimeout } from "../../support/waiting.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sendSignal } from "../../support/processes.ts";
 
 /** What the members run, and how they are connected. */
 export interface MemberOptions {
@@ -56,16 +58,6 @@ interface Running {
 const START_MS = 60_000;
 const POLL_MS = 25;
 const LOG_LINES = 200;
-
-/**
- * The lowest and the highest port for members. The operating system does not
- * assign ports in this range automatically. The range starts above port 10080
- * because `fetch` refuses that port.
- */
-const LOWEST_PORT = 11_000;
-const HIGHEST_PORT = 30_000;
-/** Number of ports that a test process reserves at a time. */
-const BLOCK_SIZE = 1_000;
 
 /** Members as processes. All their data is in one temporary directory. */
 export class ProcessCluster {
@@ -329,116 +321,15 @@ export class ProcessCluster {
     what: string,
     probe: () => Promise<T | undefined>,
   ): Promise<T> {
-    const deadline = performance.now() + START_MS;
-    for (;;) {
-      const found = await probe();
-      if (found !== undefined) return found;
-      if (performance.now() > deadline) {
-        throw new Error(
-          `Cannot ${what} within ${START_MS} ms\n${this.log.join("\n")}`,
-        );
-      }
-      await sleep(POLL_MS);
+    try {
+      return await until(probe, { what, limitMs: START_MS, everyMs: POLL_MS });
+    } catch (cause) {
+      throw new Error(`${cause}\n${this.log.join("\n")}`, { cause });
     }
   }
 
   #note(line: string): void {
     this.log.push(line);
     if (this.log.length > LOG_LINES) this.log.shift();
-  }
-}
-
-/**
- * Sends a signal. Does not use `child.kill`, because Deno then reports the
- * signal instead of the exit code.
- */
-export function sendSignal(
-  child: ChildProcess,
-  signal: NodeJS.Signals,
-): void {
-  if (child.pid === undefined || child.exitCode !== null) return;
-  try {
-    process.kill(child.pid, signal);
-  } catch {
-    // The process has just ended.
-  }
-}
-
-/** Resolves after `ms` milliseconds. */
-export function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
-}
-
-let nextPort = 0;
-let endOfBlock = 0;
-
-/**
- * Returns free ports outside of the range that the system assigns
- * automatically. Otherwise the system could assign the port of a stopped member
- * to another process. It could even assign the port to a peer that tries to
- * connect to the stopped member. The peer would then be connected to itself.
- *
- * No port is returned twice, and no other test process gets the same ports.
- */
-export async function freePorts(count: number): Promise<number[]> {
-  const ports: number[] = [];
-  while (ports.length < count) {
-    if (nextPort === endOfBlock) {
-      nextPort = await reserveBlock();
-      endOfBlock = nextPort + BLOCK_SIZE - 1;
-    }
-    const port = nextPort++;
-    if (await isPortFree(port)) ports.push(port);
-  }
-  return ports;
-}
-
-/**
- * Reserves a block of ports until this process ends, by listening on the first
- * one. Returns the second one.
- */
-async function reserveBlock(): Promise<number> {
-  const blocks = (HIGHEST_PORT - LOWEST_PORT) / BLOCK_SIZE;
-  for (;;) {
-    const first = LOWEST_PORT + BLOCK_SIZE * Math.floor(Math.random() * blocks);
-    const guard = createServer();
-    const isReserved = await new Promise<boolean>((resolve) => {
-      guard.once("error", () => resolve(false));
-      guard.listen(first, "127.0.0.1", () => resolve(true));
-    });
-    if (!isReserved) continue;
-    guard.unref();
-    return first + 1;
-  }
-}
-
-/** Returns true if no process listens on a local port. */
-export function isPortFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once("error", () => resolve(false));
-    server.listen(port, "127.0.0.1", () => {
-      server.close(() => resolve(true));
-    });
-  });
-}
-
-/** Rejects if `work` takes longer than `limitMs`. */
-export async function withTimeout<T>(
-  work: Promise<T>,
-  limitMs: number,
-  what: string,
-): Promise<T> {
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(
-      () => reject(new Error(`Cannot ${what} within ${limitMs} ms`)),
-      limitMs,
-    );
-  });
-  try {
-    return await Promise.race([work, late]);
-  } finally {
-    clearTimeout(timer);
   }
 }

@@ -9,7 +9,8 @@ import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { ServerProcess } from "../kv/server_process.ts";
-import { freePorts, sleep } from "./cluster.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** Options for starting a member. */
 export interface ServeOptions {

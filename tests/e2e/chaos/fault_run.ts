@@ -7,7 +7,7 @@
  */
 import { spawnSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
-import { type MemberOptions, ProcessCluster, sleep } from "./cluster.ts";
+import { type MemberOptions, ProcessCluster } from "./cluster.ts";
 import {
   DELAY_FAULT,
   DISK_FAULT,
@@ -20,6 +20,7 @@ import {
 import { isSandboxed, Network } from "./network.ts";
 import { CLIENT_FLAGS, RegisterClients } from "./register_clients.ts";
 import { seededRandom } from "../../support/random.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** Options of a run. */
 export interface FaultRunOptions extends MemberOptions {

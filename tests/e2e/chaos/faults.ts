@@ -5,8 +5,9 @@
  */
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { type ProcessCluster, sleep } from "./cluster.ts";
+import type { ProcessCluster } from "./cluster.ts";
 import { DELAY_MS, type Loss, type Network } from "./network.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** The cluster at the start of a fault. */
 export interface Stage {

@@ -6,12 +6,13 @@
  */
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import { type ProcessCluster, sleep } from "./cluster.ts";
+import type { ProcessCluster } from "./cluster.ts";
 import {
   RegisterHistory,
   type RegisterInput,
   type Value,
 } from "./register_history.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /**
  * Flags that the members need. The check at the end of a run reads the changes

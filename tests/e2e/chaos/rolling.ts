@@ -7,8 +7,9 @@
 import { runRestartPlan } from "../../../examples/kv/cli/restart_plan.ts";
 import { Servers } from "../../../examples/kv/http/servers.ts";
 import { Connection, NotSeen } from "../kv/balancer.ts";
-import { ProcessCluster, sleep } from "./cluster.ts";
+import { ProcessCluster } from "./cluster.ts";
 import type { Program } from "./program.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** Time limit for a member to become ready after its restart. */
 const PATIENCE_MS = 60_000;

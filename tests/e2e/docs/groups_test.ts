@@ -1,7 +1,8 @@
 /** Runs the program with worker threads in docs/groups.md. */
 import { describe, it } from "node:test";
 import { assertEquals, assertExists } from "@std/assert";
-import { freePorts } from "../chaos/cluster.ts";
+import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
@@ -25,19 +26,15 @@ async function writeProgram(directory: string): Promise<void> {
 
 describe("the program with worker threads in docs/groups.md", () => {
   it("prints the output that its comment describes, in the first and in the second run", async () => {
-    const directory = await Deno.makeTempDir();
-    try {
-      await writeProgram(directory);
-      for (const expected of ["3 0\n", "6 0\n"]) {
-        const { stdout, stderr } = await new Deno.Command(Deno.execPath(), {
-          args: ["run", "-A", "--config", CONFIG, "main.ts"],
-          cwd: directory,
-        }).output();
-        const error = new TextDecoder().decode(stderr);
-        assertEquals(new TextDecoder().decode(stdout), expected, error);
-      }
-    } finally {
-      await Deno.remove(directory, { recursive: true });
+    const directory = temporaryDirectory();
+    await writeProgram(directory);
+    for (const expected of ["3 0\n", "6 0\n"]) {
+      const { stdout, stderr } = await new Deno.Command(Deno.execPath(), {
+        args: ["run", "-A", "--config", CONFIG, "main.ts"],
+        cwd: directory,
+      }).output();
+      const error = new TextDecoder().decode(stderr);
+      assertEquals(new TextDecoder().decode(stdout), expected, error);
     }
   });
 });

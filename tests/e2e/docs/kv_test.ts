@@ -3,8 +3,9 @@ import { spawnSync } from "node:child_process";
 import process from "node:process";
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { ProcessCluster, sleep } from "../chaos/cluster.ts";
+import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** How long to repeat a read command until its output is as expected. */
 const READ_MS = 20_000;

@@ -4,9 +4,10 @@
  */
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { freePorts } from "../chaos/cluster.ts";
 import { ServerProcess } from "../kv/server_process.ts";
 import { Trio } from "../../examples/kv/trio.ts";
+import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const FOLDER = "examples/kv/deploy/monitoring";
 
@@ -58,7 +59,7 @@ describe("docs/monitoring.md", () => {
   let server: ServerProcess;
   let text: string;
   before(async () => {
-    directory = await Deno.makeTempDir({ prefix: "balsa-metrics-" });
+    directory = temporaryDirectory();
     const [http, raft] = await freePorts(2);
     server = new ServerProcess([
       "serve",
@@ -70,7 +71,6 @@ describe("docs/monitoring.md", () => {
   });
   after(async () => {
     await server.signal("SIGKILL");
-    await Deno.remove(directory, { recursive: true });
   });
 
   it("lists exactly the metrics of a server, with type and meaning", async () => {

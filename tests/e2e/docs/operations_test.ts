@@ -7,9 +7,10 @@
  */
 import { after, before, describe, it } from "node:test";
 import { assertEquals, fail } from "@std/assert";
-import { sleep } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { freeRange } from "../kv/server_process.ts";
+import { sleep } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /**
  * The sections with commands, and the shell commands that cause the situation
@@ -199,7 +200,7 @@ function isShown(shown: string, output: string, flags: "m" | "s"): boolean {
 
 /** The machines and the members of one or several sections. */
 class Site {
-  readonly #directory = Deno.makeTempDirSync({ prefix: "balsa-page-" });
+  readonly #directory = temporaryDirectory();
   readonly #alive: Deno.FsFile;
   /** The real beginnings of {@linkcode ADDRESSES}. */
   readonly #local: readonly string[];

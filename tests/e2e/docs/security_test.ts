@@ -1,7 +1,8 @@
 /** Runs the commands of docs/security.md. */
 import { it } from "node:test";
 import { assert, assertStringIncludes } from "@std/assert";
-import { freePorts } from "../chaos/cluster.ts";
+import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 it("docs/security.md creates the files for a member and its clients", async () => {
   const root = Deno.cwd();
@@ -15,7 +16,7 @@ it("docs/security.md creates the files for a member and its clients", async () =
       .replaceAll("127.0.0.1:9001", `127.0.0.1:${raft}`)
       .replaceAll("127.0.0.1:8001", `127.0.0.1:${http}`)
   );
-  const cwd = await Deno.makeTempDir();
+  const cwd = temporaryDirectory();
   const shell = (code: string) =>
     new Deno.Command("sh", {
       args: ["-ec", code],
@@ -47,6 +48,5 @@ it("docs/security.md creates the files for a member and its clients", async () =
   } finally {
     member?.kill("SIGKILL");
     await member?.output();
-    await Deno.remove(cwd, { recursive: true });
   }
 });

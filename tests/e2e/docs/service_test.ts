@@ -6,7 +6,10 @@ import { isRaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
 import { assert, assertEquals, assertExists } from "@std/assert";
-import { freePorts, sendSignal, sleep, withTimeout } from "../chaos/cluster.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sendSignal } from "../../support/processes.ts";
+import { until, withTimeout } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const PATIENCE_MS = 60_000;
 const SECRET = "the secret of all members of the service";
@@ -18,11 +21,7 @@ async function repeat(
   goal: string,
   attempt: () => Promise<boolean>,
 ): Promise<void> {
-  const deadline = performance.now() + PATIENCE_MS;
-  while (!await attempt()) {
-    assert(performance.now() < deadline, `Cannot ${goal} in time`);
-    await sleep(50);
-  }
+  await until(attempt, { what: goal, limitMs: PATIENCE_MS, everyMs: 50 });
 }
 
 describe("the program in docs/service.md", () => {
@@ -84,7 +83,7 @@ describe("the program in docs/service.md", () => {
     const block = /```ts ignore\n(?<code>.*?)```/s.exec(text);
     const code = block?.groups?.["code"];
     assertExists(code);
-    directory = await Deno.makeTempDir();
+    directory = temporaryDirectory();
     await Deno.writeTextFile(`${directory}/service.ts`, code);
     await Deno.writeTextFile(`${directory}/secret`, `${SECRET}\n`);
     const check = await new Deno.Command(Deno.execPath(), {
@@ -98,7 +97,6 @@ describe("the program in docs/service.md", () => {
 
   after(async () => {
     for (const id of running.keys()) await stop(id, "SIGKILL");
-    await Deno.remove(directory, { recursive: true });
   });
 
   it("answers through every member and reports errors", async () => {

@@ -10,15 +10,16 @@
  */
 import { assertEquals } from "@std/assert";
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
-import { freePorts } from "../chaos/cluster.ts";
 import { TestClient } from "../../examples/kv/etcd/client.ts";
 import { withMembers } from "../../examples/kv/etcd/cluster.ts";
 import { operations, watchAll } from "./operations.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sleep } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /**
  * Commands of etcdctl, and what their output must contain. `LEASE` stands for the
@@ -69,7 +70,7 @@ if (missing.length > 0) {
 /** Returns true if both servers give the same answers. */
 async function compare(seed: number, count: number): Promise<boolean> {
   console.log(`Comparing ${count} operations with etcd, seed ${seed}`);
-  const directory = mkdtempSync(join(tmpdir(), "etcd-"));
+  const directory = temporaryDirectory();
   const [client = 0, peer = 0] = await freePorts(2);
   const etcd = startEtcd(directory, client, peer);
   const other = await connect(client);
@@ -127,7 +128,7 @@ async function connect(port: number): Promise<TestClient> {
       .catch(() => undefined);
     const text = await response?.text();
     if (text?.includes("true")) return new TestClient(port);
-    await new Promise((resolve) => setTimeout(resolve, 50));
+    await sleep(50);
   }
 }
 
@@ -155,7 +156,7 @@ async function runCommands(): Promise<boolean> {
 
 /** Returns true if etcd has the same keys after it has restored a snapshot. */
 async function moveToEtcd(endpoint: string): Promise<boolean> {
-  const directory = mkdtempSync(join(tmpdir(), "etcd-"));
+  const directory = temporaryDirectory();
   const [file, data] = [join(directory, "snapshot"), join(directory, "data")];
   const [client = 0, peer = 0] = await freePorts(2);
   await run(endpoint, ["snapshot", "save", file]);

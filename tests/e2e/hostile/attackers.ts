@@ -15,14 +15,14 @@ import {
   encodeFrame,
   FRAME_HEADER_BYTES,
 } from "../../../src/codec/wire.ts";
-import { sleep } from "../chaos/cluster.ts";
 import { leave, openStream, PATH } from "../../transports/http/http_peer.ts";
-import { RawListener, RawSocket } from "../../support/ports.ts";
 import { SecretDialler } from "../../transports/link/secret_peer.ts";
 import { helloOf } from "../../transports/tcp/tcp_peer.ts";
 import { damage } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import type { Draw } from "../../support/random.ts";
+import { sleep } from "../../support/waiting.ts";
+import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
 
 /** The member under attack, and what the attackers know about its cluster. */
 export interface Target {

@@ -4,7 +4,6 @@
  * @module
  */
 import { drawFrom } from "../../support/random.ts";
-import { sleep } from "../chaos/cluster.ts";
 import {
   attack,
   leaveQuickly,
@@ -14,6 +13,7 @@ import {
   stopHalfway,
   type Target,
 } from "./attackers.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** What to send. */
 export interface FrameOptions {

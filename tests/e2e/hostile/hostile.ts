@@ -7,7 +7,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { ProcessCluster, sleep } from "../chaos/cluster.ts";
+import { ProcessCluster } from "../chaos/cluster.ts";
 import type { Program } from "../chaos/program.ts";
 import { CLIENT_FLAGS, RegisterClients } from "../chaos/register_clients.ts";
 import {
@@ -21,6 +21,7 @@ import {
 import { type Attackers, crowd } from "./crowd.ts";
 import { seededRandom } from "../../support/random.ts";
 import { HOSTS } from "../../support/certificates.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** Options of a run. */
 export interface HostileOptions {

@@ -1,13 +1,14 @@
 /** Tests members with translated, wrong or changed addresses. */
 import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { freePorts, sleep } from "../chaos/cluster.ts";
 import { type Ended, occupy, ServerProcess } from "./server_process.ts";
 import { locationOf } from "../../examples/kv/trio.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sleep } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const IDS = [1, 2, 3];
 
@@ -16,14 +17,13 @@ let running: ServerProcess[] = [];
 let forwarders: Forwarder[] = [];
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), "balsa-addresses-"));
+  directory = temporaryDirectory();
 });
 
 afterEach(async () => {
   await stopAll("SIGKILL");
   await Promise.all(forwarders.map((forwarder) => forwarder.close()));
   forwarders = [];
-  rmSync(directory, { recursive: true, force: true });
 });
 
 function start(...args: string[]): ServerProcess {

@@ -5,7 +5,7 @@
  * @module
  */
 import { connect, type Socket } from "node:net";
-import { sleep } from "../chaos/cluster.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** The parts of a response that the tests check. */
 export interface BalancedAnswer {

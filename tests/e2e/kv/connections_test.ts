@@ -4,9 +4,7 @@ import {
   assertGreater,
   assertStringIncludes,
 } from "@std/assert";
-import { mkdtempSync, rmSync } from "node:fs";
 import { connect, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import {
@@ -15,8 +13,9 @@ import {
   type HttpServer,
   listen,
 } from "../../../examples/kv/http/listen.ts";
-import { freePorts } from "../chaos/cluster.ts";
 import { ServerProcess } from "./server_process.ts";
+import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
 const HALF_HEAD = "GET / HTTP/1.1\r\nHos";
@@ -446,7 +445,7 @@ describe("a member that may open only 128 files", () => {
   ];
   for (const [what, sent] of kinds) {
     it(`accepts writes while there are 300 ${what}`, async () => {
-      const directory = mkdtempSync(join(tmpdir(), "balsa-files-"));
+      const directory = temporaryDirectory();
       const [http = 0, raft = 0] = await freePorts(2);
       const server = new ServerProcess(
         [
@@ -475,7 +474,6 @@ describe("a member that may open only 128 files", () => {
       } finally {
         for (const client of clients) client.end();
         await server.signal("SIGKILL");
-        rmSync(directory, { recursive: true, force: true });
       }
     });
   }

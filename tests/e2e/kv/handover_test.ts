@@ -1,7 +1,8 @@
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import { it } from "node:test";
-import { freePorts, ProcessCluster } from "../chaos/cluster.ts";
+import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
+import { freePorts } from "../../support/ports.ts";
 
 it("a stopping leader transfers its leadership before it exits (§3.10)", async () => {
   // A transfer fails if it takes longer than an election timeout.

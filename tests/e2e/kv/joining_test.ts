@@ -5,12 +5,13 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { freePorts, sleep } from "../chaos/cluster.ts";
 import { ServerProcess } from "./server_process.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sleep } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const TOKEN = "token-of-operators";
 const HEADERS = { authorization: `Bearer ${TOKEN}` };
@@ -23,7 +24,7 @@ let http: string[] = [];
 let raft: string[] = [];
 
 beforeEach(async () => {
-  directory = mkdtempSync(join(tmpdir(), "balsa-joining-"));
+  directory = temporaryDirectory();
   writeFileSync(join(directory, "token"), TOKEN);
   const ports = (await freePorts(8)).map((port) => `127.0.0.1:${port}`);
   http = ports.slice(0, 4);
@@ -33,7 +34,6 @@ beforeEach(async () => {
 afterEach(async () => {
   await Promise.all(running.map((server) => server.signal("SIGKILL")));
   running = [];
-  rmSync(directory, { recursive: true, force: true });
 });
 
 /** Starts a machine. Its number selects its ports and its data directory. */

@@ -1,15 +1,14 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { Log } from "../../../examples/kv/util/log.ts";
-import { freePorts } from "../chaos/cluster.ts";
 import { type Ended, ServerProcess } from "./server_process.ts";
+import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** Runs a cluster of one member until it is ready, and stops it. */
 async function runServer(flags: readonly string[]): Promise<Ended> {
-  const directory = mkdtempSync(join(tmpdir(), "balsa-log-"));
+  const directory = temporaryDirectory();
   const [http = 0, raft = 0] = await freePorts(2);
   const server = new ServerProcess([
     "serve",
@@ -26,7 +25,6 @@ async function runServer(flags: readonly string[]): Promise<Ended> {
     return await server.signal("SIGTERM");
   } finally {
     await server.signal("SIGKILL");
-    rmSync(directory, { recursive: true, force: true });
   }
 }
 

@@ -1,21 +1,14 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { spawnSync } from "node:child_process";
-import {
-  closeSync,
-  constants,
-  mkdtempSync,
-  openSync,
-  readSync,
-  rmSync,
-  writeSync,
-} from "node:fs";
+import { closeSync, constants, openSync, readSync, writeSync } from "node:fs";
 import { connect } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { LineWriter } from "../../../examples/kv/util/process_io.ts";
-import { freePorts, sleep } from "../chaos/cluster.ts";
 import { ServerProcess } from "./server_process.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sleep, until } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** A reader that reads nothing until `takeAll` is called. */
 class SlowReader {
@@ -128,7 +121,7 @@ function causeLine(raftPort: number, data: string): Promise<void> {
 
 describe("a member whose standard error is a full pipe", () => {
   it("keeps serving, writes the log lines later and counts dropped ones", async () => {
-    const directory = mkdtempSync(join(tmpdir(), "balsa-log-"));
+    const directory = temporaryDirectory();
     const log = join(directory, "log");
     const pipe = openFullPipe(log);
     const [http = 0, raft = 0] = await freePorts(2);
@@ -161,12 +154,11 @@ describe("a member whose standard error is a full pipe", () => {
       // A frame without content.
       await causeLine(raft, "\0\0\0\x01\x01");
       const lost = /^balsa_kv_log_lines_dropped_total ([1-9]\d*)$/m;
-      while (!lost.test(await call("/metrics"))) await sleep(10);
+      await until(async () => lost.test(await call("/metrics")));
       assertEquals((await server.signal("SIGTERM")).code, 0);
     } finally {
       await server.signal("SIGKILL");
       if (isOpen) closeSync(pipe);
-      rmSync(directory, { recursive: true, force: true });
     }
   });
 });

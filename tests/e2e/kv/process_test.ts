@@ -12,7 +12,6 @@ import {
   rmSync,
   writeFileSync,
 } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { after, afterEach, before, describe, it } from "node:test";
@@ -20,13 +19,15 @@ import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
-import { freePorts, isPortFree } from "../chaos/cluster.ts";
 import {
   containerScript,
   freeRange,
   occupy,
   ServerProcess,
 } from "./server_process.ts";
+import { freePorts, isPortFree } from "../../support/ports.ts";
+import { sleep, until } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** The running processes of the current test. They are killed after it. */
 let running: ServerProcess[] = [];
@@ -106,9 +107,7 @@ async function diverge(data: string, id = 1): Promise<number | undefined> {
   const group = await start(1);
   const { index } = await group.propose({ type: "delete", key: "none" });
   // The check and the checksum follow the command.
-  while (group.status().appliedIndex < index + 2) {
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
+  await until(() => group.status().appliedIndex >= index + 2);
   await group.stop();
   const reason = await (await start(2)).closed;
   await host.stop();
@@ -117,13 +116,12 @@ async function diverge(data: string, id = 1): Promise<number | undefined> {
 
 function hooks(): void {
   before(() => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-process-"));
+    directory = temporaryDirectory();
   });
   afterEach(async () => {
     await Promise.all(running.map((server) => server.signal("SIGKILL")));
     running = [];
   });
-  after(() => rmSync(directory, { recursive: true, force: true }));
 }
 
 describe("the command line", () => {
@@ -339,9 +337,9 @@ describe("serve", () => {
     assertEquals(code, 3, err);
     assertStringIncludes(err, `add 7=${other} to --recheck`);
     await start([...args, "--recheck", `1=${first},7=${other}`]).line(/^ready/);
-    while (await get(`${url}/7/kv/key`) !== "c") {
-      await new Promise((resolve) => setTimeout(resolve, 20));
-    }
+    await until(async () => await get(`${url}/7/kv/key`) === "c", {
+      everyMs: 20,
+    });
   });
 
   it("exits with 3 if a later release has written its log", async () => {
@@ -486,7 +484,7 @@ describe("the cluster of `deno task kv`", () => {
     await cluster.signal("SIGKILL");
     const deadline = performance.now() + 20_000;
     while (pids.some(isAlive) && performance.now() < deadline) {
-      await new Promise((resolve) => setTimeout(resolve, 50));
+      await sleep(50);
     }
     assertEquals(pids.filter(isAlive), []);
   });

@@ -4,9 +4,10 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { it } from "node:test";
 import { forceNewCluster, restore } from "@balsa/raft/tools";
-import { freePorts, ProcessCluster } from "../chaos/cluster.ts";
+import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { ServerProcess } from "./server_process.ts";
+import { freePorts } from "../../support/ports.ts";
 
 interface Written {
   readonly status: number;

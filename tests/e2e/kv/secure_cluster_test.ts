@@ -7,15 +7,16 @@ import {
 } from "@std/assert";
 import { fetchWithCa, runTool } from "@balsa/raft/tools";
 import type { FetchWithCaOptions } from "../../../storage/tools/fetch_with_ca.ts";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { connect } from "node:tls";
-import { freePorts, sleep } from "../chaos/cluster.ts";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { ServerProcess } from "./server_process.ts";
 import { locationOf } from "../../examples/kv/trio.ts";
+import { freePorts } from "../../support/ports.ts";
+import { until } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const CLIENT = "token-of-clients";
 const ADMIN = "token-of-operators";
@@ -80,7 +81,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
   let first: ServerProcess;
 
   before(async () => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-secure-"));
+    directory = temporaryDirectory();
     const ports = await freePorts(6);
     http = ports.slice(0, 3);
     raft = ports.slice(3);
@@ -105,7 +106,6 @@ describe("a cluster with TLS, tokens and a secret", () => {
 
   after(async () => {
     await Promise.all(running.map((server) => server.signal("SIGKILL")));
-    rmSync(directory, { recursive: true, force: true });
   });
 
   it("serves the client commands", async () => {
@@ -222,11 +222,13 @@ describe("a cluster with TLS, tokens and a secret", () => {
     // The member also notices the change without a request.
     await first.errorLine(/uses the new content of .*\/token-file$/);
     for (const token of ["next-token-of-clients", CLIENT]) {
-      while ((await ask("/kv/a", token)).status !== 200) await sleep(50);
+      await until(async () => (await ask("/kv/a", token)).status === 200, {
+        everyMs: 50,
+      });
     }
     write("http-tls-cert", HOSTS.renewed.cert);
     write("http-tls-key", HOSTS.renewed.key);
-    while (await shownName() !== "renewed") await sleep(50);
+    await until(async () => await shownName() === "renewed", { everyMs: 50 });
     write("http-tls-cert", "damaged");
     let isTold = false;
     const told = /cannot use the new content of .*one: (?!The certificate and)/;

@@ -7,8 +7,10 @@ import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { createServer } from "node:net";
 import process from "node:process";
 import { eachLine } from "../../../examples/kv/server/launcher.ts";
-import { freePorts, sendSignal, withTimeout } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sendSignal } from "../../support/processes.ts";
+import { withTimeout } from "../../support/waiting.ts";
 
 /** Exit status and output of a process. */
 export interface Ended {

@@ -6,8 +6,8 @@ import { createServer } from "node:net";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { onSignal } from "../../../examples/kv/util/signals.ts";
-import { freePorts } from "../chaos/cluster.ts";
 import { containerScript, ServerProcess } from "./server_process.ts";
+import { freePorts } from "../../support/ports.ts";
 
 describe("a client command as the first process of a container", () => {
   for (const [signal, code] of [["INT", 130], ["TERM", 143]] as const) {

@@ -1,13 +1,14 @@
 import { assertEquals, assertMatch } from "@std/assert";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { freePorts, ProcessCluster, sleep } from "../chaos/cluster.ts";
+import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { Balancer } from "./balancer.ts";
 import { exchange, RawClient } from "../../examples/kv/raw_client.ts";
 import { ServerProcess } from "./server_process.ts";
+import { freePorts } from "../../support/ports.ts";
+import { until } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const CLIENTS = 4;
 /** Number of successful writes between two restarts. */
@@ -49,7 +50,7 @@ it("no request fails during a rolling restart behind a load balancer", async () 
       const others = cluster.ids.filter((id) => id !== leader);
       for (const id of [leader, ...others]) {
         const enough = writes + WRITES_BETWEEN;
-        while (writes < enough) await sleep(10);
+        await until(() => writes >= enough);
         const [ending] = await cluster.signal([id], "SIGTERM");
         assertEquals(ending?.code, 0, cluster.log.join("\n"));
         await cluster.start(id);
@@ -76,7 +77,7 @@ describe("a stopping member", () => {
       at: { readonly address: { host: string; port: number } },
     ) => Promise<void>,
   ): Promise<void> {
-    const directory = mkdtempSync(join(tmpdir(), "balsa-stop-"));
+    const directory = temporaryDirectory();
     const [http = 0, raft = 0] = await freePorts(2);
     const server = new ServerProcess([
       "serve",
@@ -88,7 +89,6 @@ describe("a stopping member", () => {
       await use(server, { address: { host: "127.0.0.1", port: http } });
     } finally {
       await server.signal("SIGKILL");
-      rmSync(directory, { recursive: true, force: true });
     }
   }
 

@@ -2,10 +2,11 @@
  * Tests the lock between processes on different runtimes. These tests run only
  * on Deno, which can bundle and start the program for the other runtimes.
  */
-import { after, before, describe, it } from "node:test";
+import { before, describe, it } from "node:test";
 import { assert } from "@std/assert";
 import { fileURLToPath } from "node:url";
 import { bundle, findBun } from "../../../tools/programs.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const SOURCE = fileURLToPath(new URL("./lock_holder.ts", import.meta.url));
 
@@ -74,15 +75,11 @@ function tryKill(pid: number): void {
   }
 }
 
-before(async () => {
-  folder = await Deno.makeTempDir({ prefix: "balsa-lock-" });
+before(() => {
+  folder = temporaryDirectory();
   program = `${folder}/lock_holder.mjs`;
   bundle("-o", program, SOURCE);
   bun = findBun();
-});
-
-after(async () => {
-  await Deno.remove(folder, { recursive: true });
 });
 
 describe("the directory lock", () => {

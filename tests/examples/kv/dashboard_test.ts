@@ -18,9 +18,9 @@ import {
   type Reports,
   sumTraffic,
 } from "../../../examples/kv/dashboard/view.ts";
-import { pause } from "../../../examples/kv/util/pause.ts";
 import { EventReader } from "./event_reader.ts";
 import { assertError, Trio } from "./trio.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** Returns the report of member 1 in a cluster of three, which it leads. */
 function leading(changes: Partial<Report> = {}): Report {
@@ -510,9 +510,9 @@ describe("the dashboard", () => {
     }
     assert(count <= 4, `${count} computations for 3 updates`);
     for (const reader of readers) await reader.cancel();
-    await pause(1_100);
+    await sleep(1_100);
     const last = count;
-    await pause(2_200);
+    await sleep(2_200);
     assertEquals(count, last);
     app.close();
   });
@@ -569,7 +569,7 @@ describe("the dashboard", () => {
     // The report contains only time slots that are over.
     let found = [0, 0];
     while ((found[1] ?? 0) < 2) {
-      await pause(50);
+      await sleep(50);
       found = await counts();
     }
     assertEquals(found, [4, 2]);

@@ -16,7 +16,7 @@ import {
   type RunningGroup,
 } from "../../../examples/kv/groups/groups.ts";
 import { listen } from "../../../examples/kv/http/listen.ts";
-import { pause } from "../../../examples/kv/util/pause.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** A response with its whole body. */
 export interface Reply {
@@ -100,7 +100,7 @@ export class GroupServers {
     for (;;) {
       const reply = await this.call(method, path, { body, headers });
       if (reply.status !== 503) return reply;
-      await pause(20);
+      await sleep(20);
     }
   }
 

@@ -1,7 +1,6 @@
 /** Tests `kv lock` with clocks that the test moves forward. */
 import { assertEquals, assertRejects } from "@std/assert";
-import { existsSync, mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { afterEach, beforeEach, describe, it, mock } from "node:test";
@@ -10,6 +9,7 @@ import { runLocked } from "../../../examples/kv/cli/lock_command.ts";
 import { pause } from "../../../examples/kv/util/pause.ts";
 import { processIo } from "../../../examples/kv/util/process_io.ts";
 import { type CallInit, Servers } from "../../../examples/kv/http/servers.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const TTL_MS = 60_000;
 
@@ -115,7 +115,7 @@ describe("the command of kv lock (runLocked)", () => {
   let sleptMs = 0;
 
   beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-lock-"));
+    directory = temporaryDirectory();
     skippedMs = 0;
     sleptMs = 0;
     performance.now = () => now.call(performance) + skippedMs;
@@ -130,7 +130,6 @@ describe("the command of kv lock (runLocked)", () => {
       const listener = process.listeners(signal).at(-1);
       if (listener !== undefined) process.off(signal, listener);
     }
-    rmSync(directory, { recursive: true, force: true });
   });
 
   /** Runs a command that creates a file and then runs `next`. */

@@ -1,10 +1,10 @@
 /** Tests what commands, redirects and dashboards learn about other members. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { afterEach, describe, it, mock } from "node:test";
-import { pause } from "../../../examples/kv/util/pause.ts";
 import { EventReader } from "./event_reader.ts";
 import { GroupServers, type StartOptions } from "./group_servers.ts";
 import { run } from "./run_client.ts";
+import { sleep } from "../../support/waiting.ts";
 
 const clusters: GroupServers[] = [];
 
@@ -49,7 +49,7 @@ async function untilVerdict(
 
 /** Returns the target of a redirect by one of the followers. */
 async function redirectOf(cluster: GroupServers, path: string) {
-  for (;; await pause(20)) {
+  for (;; await sleep(20)) {
     for (const { address } of cluster.running.values()) {
       const response = await fetch(`http://${address}${path}`, {
         redirect: "manual",
@@ -72,7 +72,7 @@ describe("members whose HTTP addresses lead to another server", () => {
     const { group } = serverOf(cluster, 1);
     while (group.status().members.some((one) => one.clientAddress === null)) {
       await cluster.settle("POST", "/leader", '{"to":1}');
-      await pause(20);
+      await sleep(20);
     }
     return cluster;
   }

@@ -1,5 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
@@ -13,6 +12,7 @@ import type {
 } from "../../../src/contracts/state_machine.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 type Node = RaftGroup<number, number, null, number>;
 
@@ -68,29 +68,25 @@ async function inLives(
   machineIn: (directory: string) => Sum,
   lives: readonly ((node: Node) => Promise<void>)[],
 ): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), "balsa-sessions-"));
+  const directory = temporaryDirectory();
   const address = "host-1:1";
-  try {
-    for (const live of lives) {
-      const node = await startCustomMember<number, number, null, number>({
-        deployment: "sessions",
-        address,
-        group: 1,
-        id: 1,
-        members: [{ id: 1, address }],
-        machine: machineIn(directory),
-        storage: new WalStorage({ directory: join(directory, "wal") }),
-        transport: new MemoryNetwork().transport(),
-        tuning: { tickMs: 10 },
-      });
-      try {
-        await live(node);
-      } finally {
-        await node.stop();
-      }
+  for (const live of lives) {
+    const node = await startCustomMember<number, number, null, number>({
+      deployment: "sessions",
+      address,
+      group: 1,
+      id: 1,
+      members: [{ id: 1, address }],
+      machine: machineIn(directory),
+      storage: new WalStorage({ directory: join(directory, "wal") }),
+      transport: new MemoryNetwork().transport(),
+      tuning: { tickMs: 10 },
+    });
+    try {
+      await live(node);
+    } finally {
+      await node.stop();
     }
-  } finally {
-    rmSync(directory, { recursive: true });
   }
 }
 

@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
@@ -24,7 +23,8 @@ import {
   recordEvents,
   type TestGroup,
 } from "../support/world.ts";
-import { until } from "../support/real_members.ts";
+import { sleep, until } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const GIVE_UP_MS = 30_000;
 const LINE_BYTES = 64 << 10;
@@ -45,7 +45,7 @@ interface Member {
 /** Three members with separate directories on one network in memory. */
 class Trio {
   readonly #network = new MemoryNetwork();
-  readonly #directory = mkdtempSync(join(tmpdir(), "balsa-disks-"));
+  readonly #directory = temporaryDirectory();
   readonly #members = new Map<number, Member>();
   #lineCount = 0;
   /** Lines whose proposals were acknowledged. */
@@ -90,12 +90,12 @@ class Trio {
   /** Makes a member the leader. */
   async lead(id: number): Promise<void> {
     const { group } = this.member(id);
-    await until("the group has a leader", () => group.status().leader !== null);
+    await until(() => group.status().leader !== null);
     while (group.status().role !== "leader") {
       const { leader } = group.status();
       const from = leader === null ? undefined : this.#members.get(leader);
       await from?.group.transferLeadership(id).catch(() => {});
-      await pause();
+      await sleep(5);
     }
   }
 
@@ -115,12 +115,12 @@ class Trio {
       return role === "leader" && stopped === null;
     });
     try {
-      if (leader === undefined) return await pause();
+      if (leader === undefined) return await sleep(5);
       await leader.group.propose(line);
       this.acknowledged.push(line);
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      await pause();
+      await sleep(5);
     }
   }
 
@@ -137,10 +137,6 @@ class Trio {
     await Promise.all(hosts);
     rmSync(this.#directory, { recursive: true });
   }
-}
-
-function pause(): Promise<void> {
-  return new Promise((go) => systemClock().setTimer(go, 5));
 }
 
 function isStopped({ group }: Member): boolean {
@@ -171,10 +167,7 @@ async function fillUp(disk: SmallDisk, role: "leader" | "follower") {
     disk.grow();
     const again = await trio.start(2, disk);
     const { commitIndex } = trio.member(3).group.status();
-    await until(
-      "the member has caught up",
-      () => again.group.status().appliedIndex >= commitIndex,
-    );
+    await until(() => again.group.status().appliedIndex >= commitIndex);
     await trio.check(2);
   } finally {
     await trio.stop();
@@ -232,7 +225,7 @@ async function withFault(
   make: Faulty,
   test: (trio: Trio, fault: Fault, place: Place) => Promise<void>,
 ): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), "balsa-faulty-"));
+  const directory = temporaryDirectory();
   const fault: Fault = { isOn: false };
   const fileSystem = replaceOperations((real) => make(real, fault));
   const place = { directory, fileSystem };
@@ -247,7 +240,6 @@ async function withFault(
   } finally {
     fault.isOn = false;
     await trio.stop();
-    rmSync(directory, { recursive: true });
   }
 }
 
@@ -262,7 +254,7 @@ async function writeMore(trio: Trio): Promise<void> {
 describe("a disk that cannot be written at the start", () => {
   for (const code of ["EROFS", "EACCES", "ENOSPC"]) {
     it(`(${code}) prevents the start with an error that contains the cause, and leaves no file open`, async () => {
-      const directory = mkdtempSync(join(tmpdir(), "balsa-faulty-"));
+      const directory = temporaryDirectory();
       const fileSystem = replaceOperations((real) => ({
         open: (path, mode) => {
           if (mode !== "read") throw systemError(code, "open");
@@ -280,7 +272,6 @@ describe("a disk that cannot be written at the start", () => {
         await trio.start(1, { directory });
       } finally {
         await trio.stop();
-        rmSync(directory, { recursive: true });
       }
     });
   }
@@ -296,13 +287,11 @@ describe("a failing disk of a leader", () => {
         const reason = sick.group.status().stopped;
         assertEquals(reason?.code, "storageFailed");
         assertStringIncludes(reason?.message ?? "", name.slice(0, 3));
-        await until(
-          "another host notices that this host has stopped",
-          () =>
-            trio.member(1).events.some((event) =>
-              event.type === "peer" && event.address === addressOf(2) &&
-              event.state.type === "unreachable"
-            ),
+        await until(() =>
+          trio.member(1).events.some((event) =>
+            event.type === "peer" && event.address === addressOf(2) &&
+            event.state.type === "unreachable"
+          )
         );
         // The fault is over, but the member cannot know which writes were lost,
         // so it must stay stopped (H44).
@@ -312,10 +301,7 @@ describe("a failing disk of a leader", () => {
         await sick.host.stop();
         const again = await trio.start(2, place);
         const { commitIndex } = trio.member(3).group.status();
-        await until(
-          "the member has caught up",
-          () => again.group.status().appliedIndex >= commitIndex,
-        );
+        await until(() => again.group.status().appliedIndex >= commitIndex);
         await trio.check(2);
       }));
   }
@@ -334,10 +320,7 @@ describe("a failing disk of a leader", () => {
       const lost = group.propose("hung".padEnd(LINE_BYTES, "."));
       // On a slow disk, the deadline can pass before the test awaits the outcome.
       lost.catch(() => {});
-      await until(
-        "the leader stepped down",
-        () => group.status().role !== "leader",
-      );
+      await until(() => group.status().role !== "leader");
       await writeMore(trio);
       fault.isOn = false;
       for (const go of waiting.splice(0)) go();
@@ -351,10 +334,7 @@ describe("a failing disk of a leader", () => {
       const isThere = lines.some((line) => line.startsWith("hung"));
       assert(outcome === "unknown" || (outcome === "written") === isThere);
       const { commitIndex } = trio.member(1).group.status();
-      await until(
-        "the member has caught up",
-        () => group.status().appliedIndex >= commitIndex,
-      );
+      await until(() => group.status().appliedIndex >= commitIndex);
       await trio.check(2);
       assertEquals(group.status().stopped, null);
     });

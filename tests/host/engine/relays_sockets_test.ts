@@ -91,7 +91,7 @@ describe("A member whose packets to the leader vanish", () => {
       leader.filter.blocked = follower.address;
       follower.filter.blocked = leader.address;
       // The first call can get lost before the hosts notice the problem.
-      await until(() => follower.group.read(null, { timeoutMs: 1_000 }));
+      await retry(() => follower.group.read(null, { timeoutMs: 1_000 }));
       await follower.group.propose("c");
       await leader.group.propose("d");
       assertEquals(await follower.group.read(null), ["a", "b", "c", "d"]);
@@ -105,7 +105,7 @@ describe("A member whose packets to the leader vanish", () => {
 });
 
 /** Repeats a call until it succeeds, but at most 20 times. */
-async function until(call: () => Promise<unknown>): Promise<void> {
+async function retry(call: () => Promise<unknown>): Promise<void> {
   for (let count = 1;; count++) {
     try {
       await call();

@@ -1,5 +1,4 @@
-import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -8,7 +7,8 @@ import { WalStorage } from "../../../storage/wal/mod.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { Journal } from "../support/machines.ts";
 import { lines, type TestGroup } from "../support/world.ts";
-import { until } from "../support/real_members.ts";
+import { until } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const IDS = [1, 2, 3];
 /** This group compacts its log often. */
@@ -29,7 +29,7 @@ interface Member {
 /** Three hosts with two groups each, in real files. */
 class Trio {
   readonly #network = new MemoryNetwork({ wire: true });
-  readonly #directory = mkdtempSync(join(tmpdir(), "balsa-snapshots-"));
+  readonly #directory = temporaryDirectory();
   readonly #members = new Map<number, Member>();
 
   async start(id: number): Promise<void> {
@@ -143,7 +143,7 @@ describe("hosts with files", () => {
       // times their size plus six segments.
       const most = 4 * 33 * (LINE_BYTES + 100) + 6 * SEGMENT_BYTES;
       for (const id of [1, 2]) {
-        await until("segments are deleted", () => {
+        await until(() => {
           const { bytes, numbers } = trio.segments(id);
           return (numbers[0] ?? 0) > 1 && bytes < most;
         });
@@ -152,21 +152,12 @@ describe("hosts with files", () => {
       // because either of them may be the leader.
       for (const id of [1, 2]) {
         const early = trio.member(id, BUSY);
-        await until(
-          "the log is compacted",
-          () => early.status().firstIndex > 200,
-        );
+        await until(() => early.status().firstIndex > 200);
       }
       await trio.start(3);
       const late = trio.member(3, BUSY);
-      await until(
-        "the member has caught up",
-        () => late.status().appliedIndex >= 300,
-      );
-      await until(
-        "the snapshot is restored",
-        () => late.status().snapshotIndex > 200,
-      );
+      await until(() => late.status().appliedIndex >= 300);
+      await until(() => late.status().snapshotIndex > 200);
       for (const id of IDS) {
         await trio.stop(id);
         await trio.start(id);

@@ -3,9 +3,7 @@
  * breaks repeatedly. The snapshot must arrive, and hardly any byte may be sent
  * twice (H66).
  */
-import { mkdtempSync, rmSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -13,11 +11,9 @@ import { WalStorage } from "../../../storage/wal/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { lines } from "../support/world.ts";
-import {
-  startReal,
-  stopAfterBootstrap,
-  until,
-} from "../support/real_members.ts";
+import { startReal, stopAfterBootstrap } from "../support/real_members.ts";
+import { until } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const LINE_BYTES = 1 << 20;
 const LINES = 24;
@@ -103,7 +99,7 @@ function countingStorage(
 
 describe("a large snapshot over a connection that breaks", () => {
   it("arrives despite a restart of its receiver, and hardly any byte is sent twice", async () => {
-    const directory = mkdtempSync(join(tmpdir(), "balsa-"));
+    const directory = temporaryDirectory();
     const [first, second, third, behind] = await Promise.all(
       [freeAddress(), freeAddress(), freeAddress(), freeAddress()],
     );
@@ -133,23 +129,17 @@ describe("a large snapshot over a connection that breaks", () => {
       }
       // Either member can send the snapshot, because a slow disk can cause an
       // election. So both snapshots must contain all lines.
-      await until(
-        "both members have applied all lines",
-        () => two.group.status().appliedIndex >= last,
-      );
+      await until(() => two.group.status().appliedIndex >= last);
       await Promise.all([one.group.snapshot(), two.group.snapshot()]);
       const { term } = one.group.status();
       const before = await start(3, behind);
       members.push(before);
-      await until("the connection broke twice", () => line.cuts >= 2);
+      await until(() => line.cuts >= 2);
       await before.host.stop();
       const after = await start(3, behind);
       members.push(after);
       const { group } = after;
-      await until(
-        "the snapshot is installed",
-        () => group.status().snapshotIndex > 0,
-      );
+      await until(() => group.status().snapshotIndex > 0);
       assertEquals(
         (await group.read(null, { consistency: "stale" })).slice(0, LINES),
         written,
@@ -164,7 +154,6 @@ describe("a large snapshot over a connection that breaks", () => {
     } finally {
       await Promise.all(members.map(({ host }) => host.stop()));
       await line.close();
-      rmSync(directory, { recursive: true });
     }
   });
 });

@@ -6,11 +6,8 @@ import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { lines } from "../support/world.ts";
-import {
-  startReal,
-  stopAfterBootstrap,
-  until,
-} from "../support/real_members.ts";
+import { startReal, stopAfterBootstrap } from "../support/real_members.ts";
+import { until } from "../../support/waiting.ts";
 
 const transports: Readonly<Record<string, () => Transport>> = {
   TCP: () => new TcpTransport(),
@@ -36,10 +33,7 @@ describe("a member that was away", () => {
         const third = await start(3, disk);
         hosts.push(third.host);
         const state = third.group;
-        await until(
-          "the snapshot is installed",
-          () => state.status().snapshotIndex > 0,
-        );
+        await until(() => state.status().snapshotIndex > 0);
         await first.group.propose("b");
         const { snapshotIndex } = state.status();
         assert(snapshotIndex >= written.length);

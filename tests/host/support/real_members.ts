@@ -3,13 +3,10 @@
  *
  * @module
  */
-import { systemClock } from "../../../src/util/clock.ts";
 import type { RaftHostOptions } from "../../../src/host/options.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
 import { Journal } from "./machines.ts";
 import type { TestGroup } from "./world.ts";
-
-const GIVE_UP_MS = 60_000;
 
 /** A host with one member. */
 export interface RealMember {
@@ -48,14 +45,4 @@ export async function stopAfterBootstrap(
 ): Promise<void> {
   await group.ready;
   await host.stop();
-}
-
-/** Waits until a condition is met. */
-export async function until(what: string, holds: () => boolean): Promise<void> {
-  const clock = systemClock();
-  const giveUpAt = clock.now() + GIVE_UP_MS;
-  while (!holds()) {
-    if (clock.now() > giveUpAt) throw new Error(`Timeout: ${what}`);
-    await new Promise<void>((go) => clock.setTimer(go, 5));
-  }
 }

@@ -14,6 +14,7 @@ import {
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { microtasks } from "../../host/support/world.ts";
+import { sleep } from "../../support/waiting.ts";
 
 let host: RaftHost;
 const machine = new KvMachine();
@@ -82,7 +83,7 @@ describe("KeptLease", () => {
     await lease.keep();
     // Timers with a longer delay than the runtime allows would fire at once.
     for (let turn = 0; turn < 10; turn++) {
-      await new Promise((resolve) => setTimeout(resolve, 1));
+      await sleep(1);
     }
     assertEquals(renewals, 1);
     await lease.revoke();

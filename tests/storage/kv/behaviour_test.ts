@@ -20,6 +20,7 @@ import {
 import { numberedKey, PART } from "../../../storage/kv/keys.ts";
 import { SystemError } from "../wal/fake_file_system.ts";
 import { inspect, SMALL_LIMITS, storageOn } from "./kv_bench.ts";
+import { sleep } from "../../support/waiting.ts";
 
 async function opened(data: MemoryKv): Promise<KvStorage> {
   const storage = storageOn(data);
@@ -37,7 +38,7 @@ async function rest(data: MemoryKv): Promise<void> {
   let quiet = 0;
   for (let last = -1; quiet < 20; last = data.commits) {
     // The storage pauses with such timers, too. They fire in order.
-    await new Promise((resolve) => setTimeout(resolve, 0));
+    await sleep(0);
     quiet = data.commits === last ? quiet + 1 : 0;
   }
 }

@@ -10,7 +10,6 @@ import {
   MemoryKv,
   type OrderedKv,
 } from "../../../storage/kv/mod.ts";
-import { Random } from "../../verification/crash/random.ts";
 import {
   carryOut,
   lookInto,
@@ -21,6 +20,7 @@ import {
 import { recordedBatches } from "../wal/bench.ts";
 import { scaled } from "../../support/effort.ts";
 import { SMALL_LIMITS, storageOn } from "./kv_bench.ts";
+import { Random } from "../../support/random.ts";
 
 /**
  * The commit during which the process dies, and whether that commit is durable.

@@ -3,13 +3,11 @@ import {
   copyFileSync,
   cpSync,
   mkdirSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { assertEquals } from "@std/assert";
 import type { StorageUnderTest } from "../../../src/testing/mod.ts";
@@ -17,6 +15,7 @@ import { KvStorage, type OrderedKv } from "../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import { damageEntry, Fault, faulty } from "./kv_bench.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** Opens an engine with its data in `directory`. */
 export type EngineOpener = (directory: string) => Promise<OrderedKv>;
@@ -43,7 +42,7 @@ export async function hasSqlite(): Promise<boolean> {
 export async function checkUnflushedCommit(
   open: (path: string) => Promise<OrderedKv>,
 ): Promise<void> {
-  const folder = mkdtempSync(join(tmpdir(), "balsa-unflushed-"));
+  const folder = temporaryDirectory();
   const first = join(folder, "first.db");
   const second = join(folder, "second.db");
   const third = join(folder, "third.db");
@@ -85,7 +84,7 @@ function copyDatabase(from: string, to: string): void {
  */
 export class FilesUnderTest implements StorageUnderTest {
   readonly #open: EngineOpener;
-  readonly #root = mkdtempSync(join(tmpdir(), "balsa-kv-"));
+  readonly #root = temporaryDirectory();
   readonly #fault = new Fault();
   readonly #attached: KvStorage[] = [];
   #generation = 0;

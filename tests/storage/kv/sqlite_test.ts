@@ -1,8 +1,7 @@
 /** Tests SQLite as an engine if the runtime has it. */
 import { describe, it } from "node:test";
 import { Buffer } from "node:buffer";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { assert, assertEquals, assertRejects } from "@std/assert";
@@ -31,6 +30,7 @@ import {
   hasSqlite,
   openSqlite,
 } from "./engines.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /**
  * Returns a driver that simulates a full disk: the database can have only
@@ -80,7 +80,7 @@ if (await hasSqlite()) {
 
   describe("openSqliteKv", () => {
     it("returns complete data or an error for a file with a damaged byte (H60)", async () => {
-      const folder = mkdtempSync(join(tmpdir(), "balsa-rot-"));
+      const folder = temporaryDirectory();
       const path = join(folder, "raft.db");
       const storage = () =>
         new KvStorage({ open: () => openSqliteKv({ path }) });
@@ -116,13 +116,12 @@ if (await hasSqlite()) {
     });
 
     it("creates the folder of the database", async () => {
-      const folder = mkdtempSync(join(tmpdir(), "balsa-folder-"));
+      const folder = temporaryDirectory();
       await (await openSqlite(join(folder, "data", "member-1"))).close();
-      rmSync(folder, { recursive: true });
     });
 
     it("rejects a database that cannot move its log to the main file", async () => {
-      const folder = mkdtempSync(join(tmpdir(), "balsa-busy-"));
+      const folder = temporaryDirectory();
       const path = join(folder, "raft.db");
       const error = await assertRejects(
         () => openSqliteKv({ path, driver: busy }),
@@ -130,11 +129,10 @@ if (await hasSqlite()) {
         "move its log",
       );
       assertEquals(error.code, "storageFailed");
-      rmSync(folder, { recursive: true });
     });
 
     it("continues without a snapshot that does not fit on the disk (H56)", async () => {
-      const folder = mkdtempSync(join(tmpdir(), "balsa-full-"));
+      const folder = temporaryDirectory();
       const path = join(folder, "raft.db");
       const storage = new KvStorage({
         open: () => openSqliteKv({ path, driver: limited(100) }),
@@ -151,11 +149,10 @@ if (await hasSqlite()) {
         await storage.write([append(1, [command(1, index, 1_000)])]);
       }
       await storage.close();
-      rmSync(folder, { recursive: true });
     });
 
     it("rejects all later writes after the disk was full, and works again after a restart (H56)", async () => {
-      const folder = mkdtempSync(join(tmpdir(), "balsa-full-"));
+      const folder = temporaryDirectory();
       const path = join(folder, "raft.db");
       const storage = (pages: number) =>
         new KvStorage({
@@ -188,11 +185,10 @@ if (await hasSqlite()) {
       assertEquals(groups[0]?.lastIndex, index);
       await second.write([append(1, [command(1, index + 1, 10_000)])]);
       await second.close();
-      rmSync(folder, { recursive: true });
     });
 
     it("rejects a database with other tables and does not change it", async () => {
-      const folder = mkdtempSync(join(tmpdir(), "balsa-foreign-"));
+      const folder = temporaryDirectory();
       const path = join(folder, "other.db");
       const database = runtimeDriver()(path);
       database.exec("CREATE TABLE users (name)");
@@ -206,7 +202,6 @@ if (await hasSqlite()) {
       );
       assertEquals(error.code, "corrupt");
       assertEquals(readFileSync(path), before);
-      rmSync(folder, { recursive: true });
     });
 
     it("uses WAL mode and flushes every commit", async () => {
@@ -216,7 +211,7 @@ if (await hasSqlite()) {
         asked.push(database);
         return database;
       };
-      const folder = mkdtempSync(join(tmpdir(), "balsa-mode-"));
+      const folder = temporaryDirectory();
       const kv = await openSqliteKv({ path: join(folder, "raft.db"), driver });
       const modes = ["synchronous", "journal_mode", "locking_mode"].map(
         (name) => {
@@ -228,11 +223,10 @@ if (await hasSqlite()) {
       );
       assertEquals(modes, [2, "wal", "exclusive"]);
       await kv.close();
-      rmSync(folder, { recursive: true });
     });
 
     it("rejects a database whose table has another name and does not change it", async () => {
-      const folder = mkdtempSync(join(tmpdir(), "balsa-other-"));
+      const folder = temporaryDirectory();
       const path = join(folder, "other.db");
       const kv = await openSqliteKv({ path });
       await kv.close();
@@ -246,7 +240,6 @@ if (await hasSqlite()) {
       writeFileSync(path, whole);
       await assertRejects(() => openSqliteKv({ path }), RaftError);
       assertEquals(readFileSync(path), whole);
-      rmSync(folder, { recursive: true });
     });
   });
 } else {

@@ -9,7 +9,6 @@ import fs, { existsSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { RaftError } from "@balsa/raft";
 import { dump, inspect, planRepair, repair, verify } from "@balsa/raft/tools";
 import { KvMachine } from "@balsa/raft/machines/kv";
@@ -28,6 +27,7 @@ import {
   openLog,
 } from "./logs.ts";
 import { contents, fill, founders, type Site, withSite } from "./support.ts";
+import { until } from "../../support/waiting.ts";
 
 /** Returns the paths of all files with this ending, sorted by name. */
 function files(directory: string, ending: ".wal" | ".idx"): string[] {
@@ -114,7 +114,7 @@ describe("repair, if the log is damaged but its snapshots are intact", () => {
         await storage.compact(group, index);
       }
       const [first = ""] = files(directory, ".wal");
-      while (existsSync(first)) await delay(5);
+      await until(() => !existsSync(first));
       await storage.close();
       breakSecond(directory);
       const { lostGroups } = await repair(directory);

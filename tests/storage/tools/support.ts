@@ -3,14 +3,7 @@
  *
  * @module
  */
-import {
-  cpSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-} from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import {
   type GroupOptions,
@@ -29,6 +22,7 @@ import {
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { recordEvents } from "../../host/support/world.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** A group with the key-value machine. */
 export type KvGroup = RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
@@ -56,7 +50,7 @@ export function founders(count: number): MemberAddress[] {
 
 /** A temporary directory, a network and the hosts that run there. */
 export class Site {
-  readonly directory: string = mkdtempSync(join(tmpdir(), "balsa-tools-"));
+  readonly directory: string = temporaryDirectory();
   readonly network: MemoryNetwork = new MemoryNetwork();
   readonly #running = new Set<RaftHost>();
 

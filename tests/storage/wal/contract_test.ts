@@ -5,13 +5,11 @@ import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import {
   cpSync,
-  mkdtempSync,
   readdirSync,
   readFileSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
-import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { setImmediate } from "node:timers";
 import {
@@ -23,6 +21,7 @@ import { WalStorage } from "../../../storage/wal/mod.ts";
 import { commands } from "../../../src/testing/suites/storage_samples.ts";
 import { FakeFileSystem, SystemError } from "./fake_file_system.ts";
 import { DIRECTORY, walOn } from "./bench.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** Flips a bit in the payload that the contract suite wrote at `index`. */
 function spoil(content: Uint8Array, index: number): void {
@@ -69,7 +68,7 @@ function onFakeDisk(segmentBytes: number): StorageUnderTest {
 
 /** A real disk. A crash kills only the process, so the page cache survives. */
 class RealDisk implements StorageUnderTest {
-  readonly #root = mkdtempSync(join(tmpdir(), "balsa-wal-"));
+  readonly #root = temporaryDirectory();
   #generation = 0;
   #isFailing = false;
   #last: WalStorage | undefined;

@@ -2,15 +2,7 @@
  * Tests the flush mode `dsync`, in which a write is durable when it returns.
  */
 import { describe, it } from "node:test";
-import {
-  constants,
-  existsSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-} from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { constants, existsSync, readFileSync } from "node:fs";
 import process from "node:process";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -24,6 +16,7 @@ import {
 import { FakeFileSystem, SystemError } from "./fake_file_system.ts";
 import { DEPLOYMENT, inspect, segmentFile } from "./bench.ts";
 import { newLog, openOn } from "./steps.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** Returns the flags of an open file if the system provides them. */
 function flagsOf(file: number): number | undefined {
@@ -90,7 +83,7 @@ describe("WalStorage with flush dsync", () => {
   });
 
   it("is rejected on macOS, where O_DSYNC leaves data in the cache of the disk (H129)", async () => {
-    const directory = mkdtempSync(join(tmpdir(), "balsa-macos-"));
+    const directory = temporaryDirectory();
     const platform = Object.getOwnPropertyDescriptor(process, "platform");
     assert(platform !== undefined);
     Object.defineProperty(process, "platform", {
@@ -107,12 +100,11 @@ describe("WalStorage with flush dsync", () => {
       await storage.close();
     } finally {
       Object.defineProperty(process, "platform", platform);
-      rmSync(directory, { recursive: true });
     }
   });
 
   it("sets O_DSYNC on real segments and on no other files", async () => {
-    const directory = mkdtempSync(join(tmpdir(), "balsa-dsync-"));
+    const directory = temporaryDirectory();
     const real = nodeFileSystem();
     const seen: string[] = [];
     const fileSystem = {
@@ -128,21 +120,17 @@ describe("WalStorage with flush dsync", () => {
         return file;
       },
     };
-    try {
-      const options = { directory, fileSystem, segmentBytes: 4096 };
-      const storage = new WalStorage({ ...options, flush: "dsync" });
-      await storage.open({ deployment: DEPLOYMENT });
-      await storage.write([createGroup(1), append(1, [command(1, 1, 5000)])]);
-      await storage.write([append(1, [command(1, 2, 5000)])]);
-      await storage.close();
-      assert(seen.length > 1);
-      assert(seen.every((path) => path.endsWith(".wal")), `${seen}`);
-      const again = new WalStorage({ directory });
-      const { groups } = await again.open({ deployment: DEPLOYMENT });
-      assertEquals(groups[0]?.lastIndex, 2);
-      await again.close();
-    } finally {
-      rmSync(directory, { recursive: true });
-    }
+    const options = { directory, fileSystem, segmentBytes: 4096 };
+    const storage = new WalStorage({ ...options, flush: "dsync" });
+    await storage.open({ deployment: DEPLOYMENT });
+    await storage.write([createGroup(1), append(1, [command(1, 1, 5000)])]);
+    await storage.write([append(1, [command(1, 2, 5000)])]);
+    await storage.close();
+    assert(seen.length > 1);
+    assert(seen.every((path) => path.endsWith(".wal")), `${seen}`);
+    const again = new WalStorage({ directory });
+    const { groups } = await again.open({ deployment: DEPLOYMENT });
+    assertEquals(groups[0]?.lastIndex, 2);
+    await again.close();
   });
 });

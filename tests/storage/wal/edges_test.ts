@@ -1,6 +1,5 @@
 /** Tests rare combinations in the log, such as a crash during a rotation. */
 import fs from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
@@ -34,6 +33,7 @@ import {
   openOn,
   takeSnapshot,
 } from "./steps.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const SNAPSHOTS = join(DIRECTORY, "snapshots");
 
@@ -139,7 +139,7 @@ describe("WalStorage.close during the removal of a group", () => {
 
 describe("WalStorage on Windows", () => {
   it("opens a log, although directories cannot be flushed", async () => {
-    const directory = fs.mkdtempSync(join(tmpdir(), "balsa-windows-"));
+    const directory = temporaryDirectory();
     const { platform } = process;
     Object.defineProperty(process, "platform", { value: "win32" });
     const fsync = mock.method(
@@ -156,7 +156,6 @@ describe("WalStorage on Windows", () => {
     } finally {
       fsync.mock.restore();
       Object.defineProperty(process, "platform", { value: platform });
-      fs.rmSync(directory, { recursive: true });
     }
   });
 });

@@ -3,7 +3,6 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import { describe, it, mock } from "node:test";
-import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import process from "node:process";
 import { setImmediate } from "node:timers/promises";
@@ -20,8 +19,9 @@ import {
   lockHolder,
 } from "../../../storage/node/lock.ts";
 import { createGroup } from "../../../src/testing/suites/storage_samples.ts";
-import { sendSignal } from "../../e2e/chaos/cluster.ts";
 import { DEPLOYMENT } from "./bench.ts";
+import { sendSignal } from "../../support/processes.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** Short lock intervals, so that the tests do not wait long. */
 const TIMING = { renewMs: 20, trustMs: 100, patienceMs: 200 };
@@ -32,14 +32,10 @@ async function inFolder(
   body: (folder: string) => Promise<void>,
   name = "data",
 ): Promise<void> {
-  const root = fs.mkdtempSync(join(tmpdir(), "balsa-lock-"));
+  const root = temporaryDirectory();
   const folder = join(root, name);
   fs.mkdirSync(folder);
-  try {
-    await body(folder);
-  } finally {
-    fs.rmSync(root, { recursive: true });
-  }
+  await body(folder);
 }
 
 async function open(directory: string): Promise<WalStorage> {

@@ -24,6 +24,7 @@ import {
   newTime,
 } from "../../verification/simulator/bench.ts";
 import { newRealLinks } from "../../verification/simulator/real_links.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** The id of the host at an address. */
 function hostAt(address: string): MemberId {
@@ -126,7 +127,7 @@ async function drive(time: VirtualTime, work: Promise<void>): Promise<void> {
   work.then(end, end);
   while (!isOver) {
     await time.runUntil(time.now + 100);
-    await new Promise((resolve) => setTimeout(resolve, 0));
+    await sleep(0);
   }
   await work;
 }

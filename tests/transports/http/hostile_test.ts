@@ -23,14 +23,10 @@ import { damagedFrame } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import { repeatCall, START } from "./http2/raw_client.ts";
 import { leave, openStream, PATH } from "./http_peer.ts";
-import {
-  freeAddress,
-  PATIENT,
-  RawListener,
-  RawSocket,
-} from "../../support/ports.ts";
+import { freeAddress, PATIENT } from "../../support/ports.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
 import { drawFrom } from "../../support/random.ts";
+import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
 
 const DEPLOYMENT = "d";
 const CONTENT_TYPE = "application/vnd.balsa.frames";

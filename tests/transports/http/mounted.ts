@@ -10,6 +10,7 @@ import type {
 } from "../../../src/contracts/transport.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { PATIENT } from "../../support/ports.ts";
+import { sleep } from "../../support/waiting.ts";
 
 /** A running web server. */
 export interface Server {
@@ -42,7 +43,7 @@ export async function denoServe(
     } catch (error) {
       // The port of a server that was just shut down may not be free yet.
       if (!(error instanceof Deno.errors.AddrInUse)) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 10));
+      await sleep(10);
     }
   }
 }
@@ -80,7 +81,7 @@ async function listen(
       const isBusy = error instanceof Error && "code" in error &&
         error.code === "EADDRINUSE";
       if (!isBusy) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 10));
+      await sleep(10);
     }
   }
 }

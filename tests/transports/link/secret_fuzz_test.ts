@@ -10,12 +10,13 @@ import { encodeFrame } from "../../../src/codec/wire.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { damage, usedBytes } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
-import { freeAddress, RawSocket } from "../../support/ports.ts";
+import { freeAddress } from "../../support/ports.ts";
 import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
 import type { Draw } from "../../support/random.ts";
 import { drawFrom } from "../../support/random.ts";
 import { scaled } from "../../support/effort.ts";
+import { RawSocket } from "../../support/raw_sockets.ts";
 
 const ATTACKERS = scaled(3_000);
 const PARALLEL = 20;

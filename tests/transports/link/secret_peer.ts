@@ -7,8 +7,8 @@ import { createHmac, randomBytes } from "node:crypto";
 import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
 import { FRAME_KIND } from "../../../src/codec/wire.ts";
 import { leave, openStream } from "../http/http_peer.ts";
-import { RawSocket } from "../../support/ports.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
+import { RawSocket } from "../../support/raw_sockets.ts";
 
 /** The secret of all hosts in the tests, unless a test says otherwise. */
 export const SECRET = "a shared secret with 32 bytes or more";

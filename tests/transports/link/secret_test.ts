@@ -26,15 +26,11 @@ import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import type { TcpTransportOptions } from "../../../transports/tcp/mod.ts";
 import { leave, openStream } from "../http/http_peer.ts";
-import {
-  freeAddress,
-  PATIENT,
-  RawListener,
-  RawSocket,
-} from "../../support/ports.ts";
+import { freeAddress, PATIENT } from "../../support/ports.ts";
 import { type Edit, Relay } from "../relay.ts";
 import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
+import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
 
 const DEPLOYMENT = "secret-plans";
 const OTHER = "another secret with 32 bytes or more";

@@ -27,12 +27,13 @@ import {
   INTERMEDIATE,
   OTHER_CA,
 } from "../../support/certificates.ts";
-import { freeAddress, PATIENT, RawSocket } from "../../support/ports.ts";
+import { freeAddress, PATIENT } from "../../support/ports.ts";
 import type {
   TcpTransportOptions,
   TlsCredentials,
 } from "../../../transports/tcp/mod.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
+import { RawSocket } from "../../support/raw_sockets.ts";
 
 /** Options that both transports have. */
 type Options = Omit<TcpTransportOptions, "sockets">;

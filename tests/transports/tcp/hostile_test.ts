@@ -20,15 +20,11 @@ import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import type { TcpTransportOptions } from "../../../transports/tcp/mod.ts";
 import { damagedFrame } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
-import {
-  freeAddress,
-  PATIENT,
-  RawListener,
-  RawSocket,
-} from "../../support/ports.ts";
+import { freeAddress, PATIENT } from "../../support/ports.ts";
 import { completeHandshake, helloOf } from "./tcp_peer.ts";
 import { usedBytes } from "../../codec/wire_fuzz.ts";
 import { drawFrom } from "../../support/random.ts";
+import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
 
 const DEPLOYMENT = "d";
 const FROM = "attacker:1";

@@ -7,7 +7,7 @@ import {
   FRAME_KIND,
   PROTOCOL_VERSIONS,
 } from "../../../src/codec/wire.ts";
-import { RawSocket } from "../../support/ports.ts";
+import { RawSocket } from "../../support/raw_sockets.ts";
 
 /** Returns the hello of a correct peer. */
 export function helloOf(peer: Omit<RawPeer, "bytes">): Uint8Array {

@@ -1,8 +1,8 @@
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const KIT = "tests/verification/conformance/kit";
 
@@ -40,26 +40,22 @@ describe("deno task conformance", () => {
   });
 
   it("prints one line for each failed case and exits with 1", async () => {
-    const folder = await mkdtemp(join(tmpdir(), "balsa-kit-"));
-    try {
-      const text = await readFile(`${KIT}/confchange/zero.txt`, "utf8");
-      const changed = text.replaceAll("voters=(1)", "voters=(2)");
-      assert(changed !== text);
-      await writeFile(join(folder, "zero.txt"), changed);
-      const { code, lines } = await conformance(folder);
-      assertEquals(code, 1);
-      assert(lines.length > 1);
-      for (const line of lines.slice(0, -1)) {
-        assertEquals(line.slice(0, 15), "FAILED zero.txt");
-        assert(line.includes("expected") && line.includes("found"), line);
-      }
-      assertEquals(
-        lines.at(-1)?.split(" passed, ")[1],
-        `${lines.length - 1} failed`,
-      );
-    } finally {
-      await rm(folder, { recursive: true });
+    const folder = temporaryDirectory();
+    const text = await readFile(`${KIT}/confchange/zero.txt`, "utf8");
+    const changed = text.replaceAll("voters=(1)", "voters=(2)");
+    assert(changed !== text);
+    await writeFile(join(folder, "zero.txt"), changed);
+    const { code, lines } = await conformance(folder);
+    assertEquals(code, 1);
+    assert(lines.length > 1);
+    for (const line of lines.slice(0, -1)) {
+      assertEquals(line.slice(0, 15), "FAILED zero.txt");
+      assert(line.includes("expected") && line.includes("found"), line);
     }
+    assertEquals(
+      lines.at(-1)?.split(" passed, ")[1],
+      `${lines.length - 1} failed`,
+    );
   });
 
   it("exits with 2 for a missing directory and for unknown arguments", async () => {

@@ -1,5 +1,4 @@
-import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
@@ -12,6 +11,7 @@ import type { ScenarioFile } from "./kit_types.ts";
 import { type Outcome, runKit } from "./run_kit.ts";
 import { runStatistics } from "./statistics.ts";
 import { parseTxt } from "./txt.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const KIT = "tests/verification/conformance/kit";
 const CONFIG = { electionTicks: 10, heartbeatTicks: 1 };
@@ -288,16 +288,12 @@ async function withFolder(
   files: Readonly<Record<string, string>>,
   use: (folder: string) => Promise<void>,
 ): Promise<void> {
-  const folder = await mkdtemp(join(tmpdir(), "balsa-kit-"));
-  try {
-    await mkdir(join(folder, "sub"));
-    for (const [path, text] of Object.entries(files)) {
-      await writeFile(join(folder, path), text);
-    }
-    await use(folder);
-  } finally {
-    await rm(folder, { recursive: true });
+  const folder = temporaryDirectory();
+  await mkdir(join(folder, "sub"));
+  for (const [path, text] of Object.entries(files)) {
+    await writeFile(join(folder, path), text);
   }
+  await use(folder);
 }
 
 describe("the command line", () => {

@@ -5,10 +5,10 @@
  * @module
  */
 import { PossibleDisks } from "./possible_disks.ts";
-import { Random } from "./random.ts";
 import type { DiskEvent } from "./recorder.ts";
 import { recordRun } from "./run.ts";
 import { EMPTY_DISK, fingerprint, judge, judgeKilled } from "./trial.ts";
+import { Random } from "../../support/random.ts";
 
 const DISKS_PER_MOMENT = 40;
 

@@ -10,10 +10,10 @@ import { RECORD } from "../../../storage/wal/format.ts";
 import { typesIn } from "../../storage/wal/bench.ts";
 import { runCampaign } from "./campaign.ts";
 import { PossibleDisks } from "./possible_disks.ts";
-import { Random } from "./random.ts";
 import { type Image, Recorder } from "./recorder.ts";
 import { recordRun } from "./run.ts";
 import { EMPTY_DISK, fingerprint } from "./trial.ts";
+import { Random } from "../../support/random.ts";
 
 /** Number of cases to test. `deno task crash` can test more. */
 const STATES = 500;

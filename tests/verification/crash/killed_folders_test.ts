@@ -14,10 +14,10 @@ import {
 } from "../../../src/testing/suites/storage_samples.ts";
 import { DEPLOYMENT, DIRECTORY } from "../../storage/wal/bench.ts";
 import { PossibleDisks } from "./possible_disks.ts";
-import { Random } from "./random.ts";
 import { type Image, Recorder } from "./recorder.ts";
 import { carryOut } from "./steps.ts";
 import { EMPTY_DISK, logOn } from "./trial.ts";
+import { Random } from "../../support/random.ts";
 
 const random = new Random(1);
 

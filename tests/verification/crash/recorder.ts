@@ -11,7 +11,7 @@ import type {
   WalFileSystem,
 } from "../../../storage/node/file_system.ts";
 import { SystemError } from "../../storage/wal/fake_file_system.ts";
-import type { Random } from "./random.ts";
+import type { Random } from "../../support/random.ts";
 
 /** Number of a file. It stays the same when the file is renamed. */
 export type FileId = number;

@@ -5,7 +5,6 @@
  */
 import type { Storage } from "../../../src/contracts/storage.ts";
 import { DEPLOYMENT } from "../../storage/wal/bench.ts";
-import { Random } from "./random.ts";
 import { type DiskEvent, Recorder } from "./recorder.ts";
 import {
   carryOut,
@@ -15,6 +14,7 @@ import {
   StepDrawer,
 } from "./steps.ts";
 import { EMPTY_DISK, logOn, type LogOptions } from "./trial.ts";
+import { Random } from "../../support/random.ts";
 
 const STEPS_PER_LIFE = 9;
 const LIVES = 2;

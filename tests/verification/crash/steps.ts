@@ -18,7 +18,7 @@ import {
   RICH_CONF,
 } from "../../../src/testing/suites/storage_samples.ts";
 import { DEPLOYMENT } from "../../storage/wal/bench.ts";
-import type { Random } from "./random.ts";
+import type { Random } from "../../support/random.ts";
 
 /** A step of a run. */
 export type Step =

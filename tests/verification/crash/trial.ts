@@ -10,7 +10,6 @@ import {
 } from "../../../storage/wal/mod.ts";
 import { DEPLOYMENT, DIRECTORY, INCARNATION } from "../../storage/wal/bench.ts";
 import { PossibleDisks } from "./possible_disks.ts";
-import type { Random } from "./random.ts";
 import { type Image, Recorder } from "./recorder.ts";
 import {
   afterNext,
@@ -19,6 +18,7 @@ import {
   nextSnapshot,
 } from "./second_life.ts";
 import { carryOut, describe, lookInto } from "./steps.ts";
+import type { Random } from "../../support/random.ts";
 
 /** Options for the logs of a run. */
 export type LogOptions = Pick<

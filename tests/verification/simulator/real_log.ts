@@ -16,9 +16,9 @@ import type { DirectoryLock } from "../../../storage/node/lock.ts";
 import type { FlushMode } from "../../../storage/wal/log_tail.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { PossibleDisks } from "../crash/possible_disks.ts";
-import { Random } from "../crash/random.ts";
 import { type DiskEvent, type Image, Recorder } from "../crash/recorder.ts";
 import { OperationTracker } from "./operation_tracker.ts";
+import { Random } from "../../support/random.ts";
 
 const DIRECTORY = "/log";
 const EMPTY_DISK: Image = { files: new Map(), folders: new Set() };

@@ -5,9 +5,8 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { createServer, type IncomingHttpHeaders, type Server } from "node:http";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import {
@@ -19,10 +18,12 @@ import {
   it,
   mock,
 } from "node:test";
-import { freePorts, ProcessCluster } from "../../chaos/cluster.ts";
+import { ProcessCluster } from "../../chaos/cluster.ts";
 import { ownProgram } from "../../chaos/program.ts";
 import { run, runOn } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
+import { freePorts } from "../../../support/ports.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const READY = `{"ready":true}`;
 
@@ -41,7 +42,7 @@ describe("the requests of the client commands", () => {
   ];
 
   before(async () => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-client-"));
+    directory = temporaryDirectory();
     server = createServer(async (request, response) => {
       let body = "";
       for await (const chunk of request) body += chunk;
@@ -62,7 +63,6 @@ describe("the requests of the client commands", () => {
   after(() => {
     server.closeAllConnections();
     server.close();
-    rmSync(directory, { recursive: true, force: true });
   });
 
   const requests: readonly (readonly [string, string])[] = [
@@ -377,7 +377,7 @@ describe("the client commands", () => {
   }
 
   before(async () => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-client-"));
+    directory = temporaryDirectory();
     const file = join(directory, "token");
     writeFileSync(file, "secret-token");
     const flags = ["--admin-token-file", file];
@@ -398,7 +398,6 @@ describe("the client commands", () => {
   });
   after(async () => {
     await cluster.remove();
-    rmSync(directory, { recursive: true, force: true });
   });
 
   it("run a transaction from a file", async () => {

@@ -1,13 +1,14 @@
 /** Tests the client commands with wrong settings and unusual servers. */
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, writeFileSync } from "node:fs";
 import { createServer, type RequestListener, type Server } from "node:http";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, afterEach, before, describe, it } from "node:test";
+import { afterEach, before, describe, it } from "node:test";
 import { buffer } from "node:stream/consumers";
 import { run } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
+import { until } from "../../../support/waiting.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 describe("the client commands", () => {
   let directory = "";
@@ -26,7 +27,7 @@ describe("the client commands", () => {
   }
 
   before(() => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-mistakes-"));
+    directory = temporaryDirectory();
   });
   afterEach(() => {
     for (const server of servers) {
@@ -35,7 +36,6 @@ describe("the client commands", () => {
     }
     servers = [];
   });
-  after(() => rmSync(directory, { recursive: true, force: true }));
 
   it("refuse an empty flag, which a script may pass by mistake", async () => {
     for (const flag of ["endpoint", "token-file", "ca"]) {
@@ -116,9 +116,7 @@ describe("the client commands", () => {
         ...["backup", join(folder, "kv.backup")],
         ...["--endpoint", endpoint],
       ]);
-      while (readdirSync(folder).length === 0) {
-        await new Promise((resolve) => setTimeout(resolve, 20));
-      }
+      await until(() => readdirSync(folder).length !== 0, { everyMs: 20 });
       const { code, err } = await backup.signal(signal);
       assertEquals([code, readdirSync(folder)], [1, []]);
       assertStringIncludes(err, "Cannot finish: the command was interrupted");

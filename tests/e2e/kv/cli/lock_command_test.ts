@@ -1,22 +1,17 @@
 /** Tests `kv lock` with real processes. */
 import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
 import { spawnSync } from "node:child_process";
-import {
-  closeSync,
-  constants,
-  mkdtempSync,
-  openSync,
-  readSync,
-  rmSync,
-} from "node:fs";
+import { closeSync, constants, openSync, readSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { after, afterEach, before, beforeEach, describe, it } from "node:test";
-import { freePorts, ProcessCluster, sleep } from "../../chaos/cluster.ts";
+import { ProcessCluster } from "../../chaos/cluster.ts";
 import { ownProgram } from "../../chaos/program.ts";
 import { containerScript, ServerProcess } from "../server_process.ts";
+import { freePorts } from "../../../support/ports.ts";
+import { until } from "../../../support/waiting.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const POLL_MS = 25;
 
@@ -55,7 +50,9 @@ async function waitingLock(
   const before = await newestLease(host);
   const started = lock(script, settings);
   // Each client in the queue of a lock has a lease.
-  while (await newestLease(host) === before) await sleep(POLL_MS);
+  await until(async () => await newestLease(host) !== before, {
+    everyMs: POLL_MS,
+  });
   return started;
 }
 
@@ -150,7 +147,7 @@ class Cable {
 
 describe("kv lock", () => {
   before(async () => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-lock-"));
+    directory = temporaryDirectory();
     const [http = 0, raft = 0] = await freePorts(2);
     port = http;
     member = new ServerProcess([
@@ -170,7 +167,6 @@ describe("kv lock", () => {
   });
   after(async () => {
     await member.signal("SIGKILL");
-    rmSync(directory, { recursive: true, force: true });
   });
 
   it("sets BALSA_LOCK_TOKEN, and releases the lock when the command ends", async () => {
@@ -250,7 +246,7 @@ describe("kv lock", () => {
     const tracker = new Tracker();
     const holder = lock(`${tracker.open}; sleep 600 & exit 3`);
     assertEquals((await holder.end()).code, 3);
-    while (!tracker.hasEnded) await sleep(POLL_MS);
+    await until(() => tracker.hasEnded, { everyMs: POLL_MS });
   });
 
   /** Prefixes that take a job out of the process group of the command. */

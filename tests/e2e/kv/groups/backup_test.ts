@@ -2,11 +2,13 @@
 import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { join } from "node:path";
 import { it } from "node:test";
-import { freePorts, ProcessCluster, sleep } from "../../chaos/cluster.ts";
+import { ProcessCluster } from "../../chaos/cluster.ts";
 import { ownProgram } from "../../chaos/program.ts";
 import { GroupServers } from "../../../examples/kv/group_servers.ts";
 import { run } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
+import { freePorts } from "../../../support/ports.ts";
+import { sleep } from "../../../support/waiting.ts";
 
 let lastSequence = 0;
 

@@ -1,11 +1,13 @@
 /** Tests the groups that clients create and delete, with real processes. */
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import { freePorts, ProcessCluster, sleep } from "../../chaos/cluster.ts";
+import { ProcessCluster } from "../../chaos/cluster.ts";
 import { ownProgram } from "../../chaos/program.ts";
+import { freePorts } from "../../../support/ports.ts";
+import { until } from "../../../support/waiting.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const TOKEN = "token-of-operators";
 const WITH_TOKEN = { authorization: `Bearer ${TOKEN}` };
@@ -19,7 +21,7 @@ let cluster: ProcessCluster;
 let directory: string;
 
 before(async () => {
-  directory = mkdtempSync(join(tmpdir(), "balsa-groups-"));
+  directory = temporaryDirectory();
   const file = join(directory, "token");
   writeFileSync(file, `${TOKEN}\n`);
   const flags = ["--admin-token-file", file];
@@ -33,7 +35,6 @@ before(async () => {
 
 after(async () => {
   await cluster.remove();
-  rmSync(directory, { recursive: true });
 });
 
 let lastSequence = 0;
@@ -63,7 +64,7 @@ async function call(
 }
 
 /** Repeats the same request until it returns this status. */
-async function until(
+async function untilStatus(
   status: number,
   member: number,
   method: string,
@@ -71,11 +72,10 @@ async function until(
   body?: string,
 ): Promise<Reply> {
   const headers = once();
-  for (;;) {
+  return await until(async () => {
     const reply = await call(member, method, path, body, headers);
-    if (reply.status === status) return reply;
-    await sleep(50);
-  }
+    return reply.status === status && reply;
+  }, { everyMs: 50 });
 }
 
 describe("groups of the KV server", () => {
@@ -104,7 +104,7 @@ describe("groups of the KV server", () => {
     const roles = () =>
       cluster.log.filter((line) => line.includes(" of group "));
     // The log can arrive later than the response.
-    while (roles().length === 0) await sleep(20);
+    await until(() => roles().length > 0);
     for (const line of roles()) assertStringIncludes(line, " of group 7 is ");
     assertEquals((await call(3, "DELETE", "/groups/7")).status, 200);
     assertEquals((await metrics()).includes('group="7"'), false);
@@ -151,7 +151,7 @@ describe("groups of the KV server", () => {
     assertEquals((await call(1, "PUT", "/groups/8/kv/a", "8")).status, 200);
     // Member 3 is killed below. If it were the leader, the outcome of the
     // deletion could be unknown.
-    await until(200, 1, "POST", "/leader", '{"to":1}');
+    await untilStatus(200, 1, "POST", "/leader", '{"to":1}');
     await cluster.signal([3], "SIGKILL");
     const deleted = await call(1, "DELETE", "/groups/8");
     assertEquals(deleted.status, 200, deleted.text);
@@ -161,12 +161,15 @@ describe("groups of the KV server", () => {
     await cluster.start(3);
     // The member answers when it has started the group.
     assertEquals((await call(3, "GET", "/groups/9/kv/a")).text, "9");
-    assertEquals((await until(404, 3, "GET", "/groups/8/kv/a")).status, 404);
+    assertEquals(
+      (await untilStatus(404, 3, "GET", "/groups/8/kv/a")).status,
+      404,
+    );
   });
 
   it("are created while a member does not respond", async () => {
     await cluster.caughtUp();
-    await until(200, 1, "POST", "/leader", '{"to":1}');
+    await untilStatus(200, 1, "POST", "/leader", '{"to":1}');
     cluster.pause(3);
     try {
       const created = await call(2, "POST", "/groups", '{"group":10}');
@@ -201,12 +204,12 @@ describe("groups of the KV server", () => {
   });
 
   it("refuse a change of their members, because they follow the first group", async () => {
-    await until(201, 1, "POST", "/groups", '{"group":30}');
+    await untilStatus(201, 1, "POST", "/groups", '{"group":30}');
     const path = "/groups/30/members";
     const { status, text } = await call(1, "POST", path, '{"remove":[3]}');
     assertEquals(status, 409, text);
     assertStringIncludes(text, "notFirstGroup");
-    await until(200, 1, "DELETE", "/groups/30");
+    await untilStatus(200, 1, "DELETE", "/groups/30");
   });
 
   it("allow every member to transfer the leadership of the first group", async () => {
@@ -214,7 +217,7 @@ describe("groups of the KV server", () => {
     for (const member of [1, 2, 3]) {
       const before = (await cluster.view(member, 30_000))?.term ?? 0;
       // A transfer fails if it takes longer than an election timeout.
-      const { text } = await until(200, member, "POST", "/leader", "{}");
+      const { text } = await untilStatus(200, member, "POST", "/leader", "{}");
       const { leader } = JSON.parse(text);
       // Each transfer begins a new term.
       const { term = 0 } = await cluster.view(leader, 30_000) ?? {};

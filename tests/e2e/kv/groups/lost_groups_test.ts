@@ -2,15 +2,15 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { inspect } from "@balsa/raft/tools";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { it } from "node:test";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import { newestConf } from "../../../../src/contracts/storage.ts";
-import { freePorts, sleep } from "../../chaos/cluster.ts";
 import { run } from "../../../examples/kv/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
+import { freePorts } from "../../../support/ports.ts";
+import { sleep } from "../../../support/waiting.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 async function request(url: string, init?: RequestInit): Promise<string> {
   const response = await fetch(url, init);
@@ -33,7 +33,7 @@ interface Stopped {
 async function withStopped(
   test: (stopped: Stopped) => Promise<void>,
 ): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), "balsa-lost-groups-"));
+  const directory = temporaryDirectory();
   const data = join(directory, "member");
   const [http = 0, raft = 0] = await freePorts(2);
   const url = `http://127.0.0.1:${http}`;
@@ -58,7 +58,6 @@ async function withStopped(
     await test({ data, groups, start, url });
   } finally {
     await Promise.all(servers.map((server) => server.signal("SIGKILL")));
-    rmSync(directory, { recursive: true });
   }
 }
 

@@ -21,6 +21,7 @@ import {
   checkUnflushedCommit,
   FilesUnderTest,
 } from "../../../storage/kv/engines.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 /** Returns an instance that calls `onCommit` before every commit. */
 function failing(kv: Deno.Kv, onCommit: () => void): DenoKvInstance {
@@ -54,9 +55,8 @@ describe("KvStorage in Deno KV after a crash", () => {
 
 describe("openDenoKv", () => {
   it("creates the folder of the database", async () => {
-    const folder = await Deno.makeTempDir();
+    const folder = temporaryDirectory();
     await (await openDenoKv(`${folder}/data/member-1/raft.kv`)).close();
-    await Deno.remove(folder, { recursive: true });
   });
 
   it("keeps all later commits if a killed process left a commit that is not on the disk (H44)", async () => {
@@ -64,7 +64,7 @@ describe("openDenoKv", () => {
   });
 
   it("rejects a database that cannot move its log to the main file", async () => {
-    const folder = await Deno.makeTempDir();
+    const folder = temporaryDirectory();
     const path = `${folder}/raft.kv`;
     // SQLite moves the log when the last connection closes.
     const other = await Deno.openKv(path);
@@ -76,7 +76,6 @@ describe("openDenoKv", () => {
     assertEquals(error.code, "storageFailed");
     other.close();
     await (await openDenoKv(path)).close();
-    await Deno.remove(folder, { recursive: true });
   });
 });
 

@@ -2,22 +2,21 @@
  * Tests that a member in a Durable Object keeps its data. miniflare runs the
  * worker.
  */
-import { after, before, describe, it } from "node:test";
+import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Miniflare } from "miniflare";
 import { bundleWorker } from "../../bundle_worker.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 let folder = "";
 let worker = "";
 
 before(async () => {
-  folder = await Deno.makeTempDir({ prefix: "balsa-edge-" });
+  folder = temporaryDirectory();
   worker = await bundleWorker(
     new URL("./durable_object_worker.ts", import.meta.url),
   );
 });
-
-after(() => Deno.remove(folder, { recursive: true }));
 
 /** Calls `action` with a workerd process that stores its data in `folder`. */
 async function withWorker<T>(

@@ -1,9 +1,10 @@
 /** Tests that a killed process loses no acknowledged writes. */
-import { after, before, describe, it } from "node:test";
+import { before, describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import { bundle, findBun } from "../../../../tools/programs.ts";
 import { entryOf, storageIn } from "./kill_child.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const childPath = new URL("./kill_child.ts", import.meta.url).pathname;
 const rounds = [1, 2, 3, 4, 5];
@@ -11,14 +12,12 @@ const rounds = [1, 2, 3, 4, 5];
 let folder = "";
 let bunChild: readonly string[] = [];
 
-before(async () => {
-  folder = await Deno.makeTempDir({ prefix: "balsa-kill-" });
+before(() => {
+  folder = temporaryDirectory();
   const program = `${folder}/kill_child.mjs`;
   bundle("-o", program, childPath);
   bunChild = [findBun(), program];
 });
-
-after(() => Deno.remove(folder, { recursive: true }));
 
 /** The output of a child before it was killed. */
 interface Said {
@@ -113,7 +112,7 @@ function denoChild(): readonly string[] {
 
 describe("the lock of a storage engine", () => {
   it("excludes other processes after its owner has read the SQLite file", async () => {
-    const directory = await Deno.makeTempDir({ dir: folder });
+    const directory = temporaryDirectory();
     const owner = storageIn("sqlite", directory);
     await owner.open({ deployment: "kill" });
     await Deno.readFile(`${directory}/raft.db`);
@@ -137,7 +136,7 @@ describe("the lock of a storage engine", () => {
 
   for (const [name, engine, command] of children) {
     it(`excludes other processes until its owner is killed: ${name}`, async () => {
-      const directory = await Deno.makeTempDir({ dir: folder });
+      const directory = temporaryDirectory();
       let code = "";
       await killAfter(5, [...command(), engine, directory, "1"], async () => {
         const second = storageIn(engine, directory);
@@ -160,7 +159,7 @@ describe("the lock of a storage engine", () => {
 describe("a storage engine whose process is killed (H45, H47)", () => {
   for (const [name, engine, command] of children) {
     it(`keeps all acknowledged entries: ${name}`, async () => {
-      const directory = await Deno.makeTempDir({ dir: folder });
+      const directory = temporaryDirectory();
       const terms: number[] = [0];
       for (const term of rounds) {
         const line = [...command(), engine, directory, `${term}`];

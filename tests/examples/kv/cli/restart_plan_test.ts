@@ -8,7 +8,7 @@ import {
   runRestartPlan,
 } from "../../../../examples/kv/cli/restart_plan.ts";
 import { Servers } from "../../../../examples/kv/http/servers.ts";
-import { freePorts } from "../../../e2e/chaos/cluster.ts";
+import { freePorts } from "../../../support/ports.ts";
 
 /**
  * Describes members: `V` voter, `L` leader, `l` learner, `W` witness; `-` is not

@@ -1,8 +1,8 @@
 import { assertEquals, assertNotEquals, assertThrows } from "@std/assert";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, before, describe, it } from "node:test";
+import { before, describe, it } from "node:test";
 import { SECTIONS } from "../../../../examples/kv/cli/commands.ts";
 import {
   formatHostPort,
@@ -12,6 +12,7 @@ import {
 } from "../../../../examples/kv/config/config.ts";
 import { EXIT, ExitError } from "../../../../examples/kv/util/exit.ts";
 import type { ConfigSources } from "../../../../examples/kv/config/settings.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const MEMBERS = "1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003";
 
@@ -314,9 +315,8 @@ describe("readServeConfig()", () => {
 describe("the configuration file", () => {
   let directory = "";
   before(() => {
-    directory = mkdtempSync(join(tmpdir(), "balsa-config-"));
+    directory = temporaryDirectory();
   });
-  after(() => rmSync(directory, { recursive: true }));
 
   function file(contents: unknown): string {
     const path = join(directory, "kv.json");

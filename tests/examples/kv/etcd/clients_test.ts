@@ -16,6 +16,7 @@ import {
 } from "../../../transports/http/http2/raw_client.ts";
 import { put, TestClient, watch } from "./client.ts";
 import { onOneMember } from "./cluster.ts";
+import { until } from "../../../support/waiting.ts";
 
 const LENGTH = 100_000;
 const key = new TextEncoder().encode("k");
@@ -50,10 +51,6 @@ async function listen(server: Server): Promise<number> {
   const address = server.address();
   assert(typeof address === "object" && address !== null);
   return address.port;
-}
-
-async function until(test: () => boolean): Promise<void> {
-  while (!test()) await new Promise((resolve) => setTimeout(resolve, 1));
 }
 
 /** Sends a part of a request to the gateway. Resolves when the server closes. */

@@ -11,7 +11,8 @@ import {
   type GroupsOptions,
   type RunningGroup,
 } from "../../../../examples/kv/groups/groups.ts";
-import { nextTask, pause } from "../../../../examples/kv/util/pause.ts";
+import { nextTask } from "../../../../examples/kv/util/pause.ts";
+import { sleep, until } from "../../../support/waiting.ts";
 
 const MEMBERS = [1, 2, 3].map((id) => ({ id, address: `host-${id}:1` }));
 const PATIENCE_MS = 20_000;
@@ -257,7 +258,7 @@ describe("the groups of a KV server", () => {
     for (let number = 7; tries < 5; number++) {
       const key = `/groups/${number === 7 ? 7 : `change-${number}`}`;
       await server.first.group.propose({ type: "put", key, value });
-      await new Promise((resolve) => setTimeout(resolve, 10));
+      await sleep(10);
     }
     await server.stop();
     assertEquals(LOG.filter((line) => line.includes("no memory")), [
@@ -560,7 +561,7 @@ describe("the groups of a KV server", () => {
       const value = new Uint8Array();
       await server.first.group.propose({ type: "put", key, value });
     }
-    while (server.storedGroups().includes(3)) await pause(10);
+    await until(() => !server.storedGroups().includes(3));
     assertEquals(server.storedGroups(), [1, 2]);
     assert(LOG.some((line) => line.includes("internal number 2")));
     await server.stop();

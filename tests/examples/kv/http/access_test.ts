@@ -5,16 +5,9 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import {
-  mkdtempSync,
-  rmSync,
-  statSync,
-  utimesSync,
-  writeFileSync,
-} from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, before, describe, it, mock } from "node:test";
+import { before, describe, it, mock } from "node:test";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { readCredentials } from "../../../../examples/kv/server/credentials.ts";
@@ -26,6 +19,7 @@ import {
   INTERMEDIATE,
   OTHER_CA,
 } from "../../../support/certificates.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const client = () => ["token-of-clients", "next-token-of-clients"];
 const admin = () => ["token-of-operators"];
@@ -82,9 +76,8 @@ describe("KvApp", () => {
 
 let directory = "";
 before(() => {
-  directory = mkdtempSync(join(tmpdir(), "balsa-access-"));
+  directory = temporaryDirectory();
 });
-after(() => rmSync(directory, { recursive: true, force: true }));
 
 function write(name: string, text: string): string {
   const path = join(directory, name);

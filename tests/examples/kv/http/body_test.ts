@@ -23,6 +23,7 @@ import {
   Problem,
 } from "../../../../examples/kv/http/replies.ts";
 import { RawClient } from "../raw_client.ts";
+import { until } from "../../../support/waiting.ts";
 
 const MINUTE_MS = 60_000;
 
@@ -123,9 +124,7 @@ describe("BodyReader behind a server", () => {
   });
 
   async function held(isSo: (bytes: number) => boolean): Promise<void> {
-    while (!isSo(bodies.heldBytes)) {
-      await new Promise((resolve) => setTimeout(resolve, 1));
-    }
+    await until(() => isSo(bodies.heldBytes));
   }
 
   const most = "0123456789".repeat(6_000);

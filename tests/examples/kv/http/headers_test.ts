@@ -6,19 +6,17 @@ import {
   assertNotMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
-import { freePorts } from "../../../e2e/chaos/cluster.ts";
 import { exchange } from "../raw_client.ts";
 import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 import { Trio } from "../trio.ts";
+import { freePorts } from "../../../support/ports.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 let trio: Trio;
 let app: KvApp;
@@ -295,7 +293,7 @@ describe("a program that sends costly reads", () => {
 
 describe("serve --host-names", () => {
   it("sets the host names that browsers may use", async () => {
-    const directory = mkdtempSync(join(tmpdir(), "balsa-names-"));
+    const directory = temporaryDirectory();
     const [raft = 0] = await freePorts(1);
     const member = new ServerProcess([
       "serve",
@@ -317,7 +315,6 @@ describe("serve --host-names", () => {
       }
     } finally {
       await member.signal("SIGKILL");
-      rmSync(directory, { recursive: true, force: true });
     }
   });
 });

@@ -21,6 +21,7 @@ import {
   OTHER_CA,
 } from "../../../support/certificates.ts";
 import { RawClient } from "../raw_client.ts";
+import { until } from "../../../support/waiting.ts";
 
 const LOCAL = { host: "127.0.0.1", port: 0 };
 
@@ -92,9 +93,7 @@ describe("fetchWithCa()", () => {
 
   it("closes an idle connection even if nobody has read the last response", async () => {
     assertEquals((await fetchWithCa(url, { ca })).status, 200);
-    while (server.connections.open > 0) {
-      await new Promise((resolve) => setTimeout(resolve, 50));
-    }
+    await until(() => server.connections.open === 0, { everyMs: 50 });
   });
 
   it("refuses a server of another authority", async () => {

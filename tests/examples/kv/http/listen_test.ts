@@ -26,6 +26,7 @@ import {
 } from "../../../../examples/kv/http/request.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
 import { exchange, RawClient, type RawTarget } from "../raw_client.ts";
+import { until } from "../../../support/waiting.ts";
 
 const LIMIT = 1 << 20;
 const bodies = new BodyReader();
@@ -354,9 +355,7 @@ describe("a client that disconnects before the response", () => {
     await running;
     // Unlike a normal disconnect, a reset is visible to the server at once.
     socket.resetAndDestroy();
-    while (server.connections.open > 0) {
-      await new Promise((resolve) => setTimeout(resolve, 5));
-    }
+    await until(() => server.connections.open === 0);
     await new Promise<void>((cancel) => {
       respond(new Response(new ReadableStream({ cancel: () => cancel() })));
     });

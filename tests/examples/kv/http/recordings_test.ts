@@ -4,14 +4,12 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
-  rmSync,
   writeFileSync,
 } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, before, describe, it } from "node:test";
+import { before, describe, it } from "node:test";
 import {
   assert,
   assertEquals,
@@ -30,14 +28,13 @@ import {
 } from "../../../../examples/kv/http/recordings.ts";
 import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 import { assertError, Trio } from "../trio.ts";
+import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 let directory = "";
 
 before(() => {
-  directory = mkdtempSync(join(tmpdir(), "balsa-recordings-"));
+  directory = temporaryDirectory();
 });
-
-after(() => rmSync(directory, { recursive: true, force: true }));
 
 /** Runs a test with three members. */
 async function withTrio(test: (trio: Trio) => Promise<void>): Promise<void> {

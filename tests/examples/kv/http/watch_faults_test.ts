@@ -9,6 +9,7 @@ import {
 } from "../event_reader.ts";
 import { assertError, revisionOf, Trio, type TrioMember } from "../trio.ts";
 import { below, seededRandom } from "../../../support/random.ts";
+import { until } from "../../../support/waiting.ts";
 
 /**
  * Opens a watch. Repeats the request while the member answers 503 because it is
@@ -43,10 +44,6 @@ async function write(
     if (answer.status === 200) return revisionOf(answer.json);
     assertEquals(answer.status, 503, answer.text);
   }
-}
-
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await new Promise((resolve) => setTimeout(resolve, 5));
 }
 
 describe("a watch", () => {

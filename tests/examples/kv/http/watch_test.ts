@@ -9,6 +9,7 @@ import {
 import { changeAt, EventReader, put, readyAt } from "../event_reader.ts";
 import { RawClient } from "../raw_client.ts";
 import { assertError, type Call, revisionOf, Trio } from "../trio.ts";
+import { until } from "../../../support/waiting.ts";
 
 /** Sends a write and returns the revision after it. */
 async function send(trio: Trio, path: string, call: Call): Promise<number> {
@@ -305,9 +306,7 @@ describe("GET /watch through a socket", () => {
   /** Waits until the member has this number of watches. */
   async function watches(count: number): Promise<void> {
     const line = `\nbalsa_kv_watches ${count}\n`;
-    while (!(await trio.call("/metrics")).text.includes(line)) {
-      await new Promise((resolve) => setTimeout(resolve, 5));
-    }
+    await until(async () => (await trio.call("/metrics")).text.includes(line));
   }
 
   /** Writes until the member has noticed that its clients have gone. */

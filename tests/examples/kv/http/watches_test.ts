@@ -4,6 +4,7 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { Problem } from "../../../../examples/kv/http/replies.ts";
 import { Watches } from "../../../../examples/kv/http/watch.ts";
 import { changeAt, EventReader, put, readyAt } from "../event_reader.ts";
+import { until } from "../../../support/waiting.ts";
 
 const MIB = 1 << 20;
 const LIMIT_BYTES = 4 * MIB;
@@ -24,11 +25,6 @@ function write(
       command: { type: "put", key, value },
     })),
   );
-}
-
-/** Waits until the server has noticed something for which there is no event. */
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await new Promise((resolve) => setTimeout(resolve, 5));
 }
 
 /** Reads events and compares their revisions. */

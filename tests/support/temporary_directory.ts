@@ -1,0 +1,28 @@
+/** Temporary directories that no test has to remove. */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import process from "node:process";
+
+const created: string[] = [];
+
+function removeAll(): void {
+  for (const path of created.splice(0)) {
+    rmSync(path, { recursive: true, force: true, maxRetries: 3 });
+  }
+}
+
+// `deno test` ends each file with `unload` instead of `exit`. The workers of
+// `bun test --parallel` send neither, so tools/run_tests.ts cleans up for them.
+process.once("exit", removeAll);
+globalThis.addEventListener?.("unload", removeAll);
+
+/**
+ * Creates an empty directory, which is removed when the test file or the
+ * program ends.
+ */
+export function temporaryDirectory(): string {
+  const path = mkdtempSync(join(tmpdir(), "balsa-test-"));
+  created.push(path);
+  return path;
+}
