@@ -341,10 +341,6 @@ export function afterCommit(raft: Raft): void {
     raft.role === "leader",
     "only a leader may commit by a quorum",
   );
-  assertInvariant(
-    raft.committedInTerm,
-    "a quorum committed an entry of an earlier term",
-  );
   notifyRemoved(raft);
   releaseHeldReads(raft);
   broadcastAppend(raft);

@@ -168,7 +168,7 @@ describe("Simulator with a broken protocol", () => {
     const overrides = busyWith("addWitness");
     await withPatch(
       WitnessFilter.prototype,
-      "of",
+      "strip",
       { value: of },
       () => assertFinds("witnessPayload", { overrides }),
     );
