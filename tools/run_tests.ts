@@ -31,6 +31,7 @@ const DENO_ONLY: readonly RegExp[] = [
   // These tests use the API or the command line of Deno.
   /^tests\/tools\/(?!std_assert)/,
   /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/)/,
+  /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:dashboard|waiting_client))_test/,
   /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,
   // These long searches find errors in logic that is the same on every runtime.
   /^tests\/verification\/explore\//,

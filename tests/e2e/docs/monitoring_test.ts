@@ -5,7 +5,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import { ServerProcess } from "../kv/server_process.ts";
-import { Trio } from "../../examples/kv/trio.ts";
+import { Trio } from "../../examples/kv/support/trio.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 

@@ -5,7 +5,7 @@ import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { type Ended, occupy, ServerProcess } from "./server_process.ts";
-import { locationOf } from "../../examples/kv/trio.ts";
+import { locationOf } from "../../examples/kv/support/trio.ts";
 import { freePorts } from "../../support/ports.ts";
 import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";

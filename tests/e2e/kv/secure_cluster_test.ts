@@ -13,7 +13,7 @@ import { after, before, describe, it } from "node:test";
 import { connect } from "node:tls";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { ServerProcess } from "./server_process.ts";
-import { locationOf } from "../../examples/kv/trio.ts";
+import { locationOf } from "../../examples/kv/support/trio.ts";
 import { freePorts } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";

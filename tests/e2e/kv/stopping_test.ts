@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { Balancer } from "./balancer.ts";
-import { exchange, RawClient } from "../../examples/kv/raw_client.ts";
+import { exchange, RawClient } from "../../examples/kv/support/raw_client.ts";
 import { ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";

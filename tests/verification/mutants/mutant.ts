@@ -37,6 +37,7 @@ export interface Mutant {
 const TEST_FOLDERS: Readonly<Record<string, string>> = {
   "src/core/": "tests/core",
   "src/host/": "tests/host",
+  "src/member/": "tests/member",
   "src/rsm/": "tests/rsm",
   "storage/": "tests/storage",
   "transports/": "tests/transports",

@@ -20,7 +20,7 @@ import {
 } from "node:test";
 import { ProcessCluster } from "../../chaos/cluster.ts";
 import { ownProgram } from "../../chaos/program.ts";
-import { run, runOn } from "../../../examples/kv/run_client.ts";
+import { run, runOn } from "../../../examples/kv/support/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";

@@ -5,7 +5,7 @@ import { createServer, type RequestListener, type Server } from "node:http";
 import { join } from "node:path";
 import { afterEach, before, describe, it } from "node:test";
 import { buffer } from "node:stream/consumers";
-import { run } from "../../../examples/kv/run_client.ts";
+import { run } from "../../../examples/kv/support/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 import { until } from "../../../support/waiting.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";

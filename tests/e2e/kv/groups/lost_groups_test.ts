@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { it } from "node:test";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import { newestConf } from "../../../../src/contracts/storage.ts";
-import { run } from "../../../examples/kv/run_client.ts";
+import { run } from "../../../examples/kv/support/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { sleep } from "../../../support/waiting.ts";

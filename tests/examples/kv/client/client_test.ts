@@ -8,7 +8,7 @@ import {
   type KvItem,
   type KvRequest,
 } from "../../../../examples/kv/client/mod.ts";
-import { clientAddress, Trio } from "../trio.ts";
+import { clientAddress, Trio } from "../support/trio.ts";
 
 type Send = (url: string, request: KvRequest) => Promise<Response>;
 

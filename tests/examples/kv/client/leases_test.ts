@@ -6,7 +6,7 @@ import {
   KvError,
   type KvRequest,
 } from "../../../../examples/kv/client/mod.ts";
-import { Trio } from "../trio.ts";
+import { Trio } from "../support/trio.ts";
 import { withoutPauses } from "../../../support/pauses.ts";
 
 let trio: Trio;

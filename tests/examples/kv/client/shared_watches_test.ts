@@ -11,7 +11,7 @@ import {
   type KvWatchEvent,
 } from "../../../../examples/kv/client/mod.ts";
 import { MAX_WATCH_COUNT } from "../../../../examples/kv/client/format.ts";
-import { Trio } from "../trio.ts";
+import { Trio } from "../support/trio.ts";
 
 const HISTORY = 1_000;
 

@@ -10,7 +10,7 @@ import { RaftHost } from "../../../../mod.ts";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
-import { Trio } from "../trio.ts";
+import { Trio } from "../support/trio.ts";
 
 /** Not changed by {@linkcode withFastTimers}. */
 const { setTimeout: setRealTimeout } = globalThis;

@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import type { CommittedCommand } from "@balsa/raft";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { createdAt } from "../../../../examples/kv/http/group_list.ts";
-import { GroupServers } from "../group_servers.ts";
+import { GroupServers } from "../support/group_servers.ts";
 
 /** Holds the replay of group 1 at the first list that contains group 7. */
 class HeldReplay {

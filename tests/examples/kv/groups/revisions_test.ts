@@ -1,7 +1,7 @@
 /** Tests that a group number never uses a revision, token or lease id twice. */
 import { assertEquals, assertGreater } from "@std/assert";
 import { describe, it } from "node:test";
-import { GroupServers } from "../group_servers.ts";
+import { GroupServers } from "../support/group_servers.ts";
 
 /** The numbers that group 7 hands out. */
 interface Numbers {

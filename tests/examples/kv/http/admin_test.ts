@@ -10,7 +10,7 @@ import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/testing";
 import { BackupReader } from "../../../../src/codec/backup_format.ts";
-import { type Answer, assertError, Trio } from "../trio.ts";
+import { type Answer, assertError, Trio } from "../support/trio.ts";
 
 let trio: Trio;
 

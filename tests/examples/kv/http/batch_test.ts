@@ -19,7 +19,7 @@ import {
   type Call,
   clientAddress,
   Trio,
-} from "../trio.ts";
+} from "../support/trio.ts";
 
 let trio: Trio;
 before(async () => {

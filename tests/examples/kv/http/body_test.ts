@@ -22,7 +22,7 @@ import {
   failureResponse,
   Problem,
 } from "../../../../examples/kv/http/replies.ts";
-import { RawClient } from "../raw_client.ts";
+import { RawClient } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
 
 const MINUTE_MS = 60_000;

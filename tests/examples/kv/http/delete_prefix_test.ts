@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { runCommand } from "../../../../examples/kv/cli/command_line.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
 import { Log } from "../../../../examples/kv/util/log.ts";
-import { Trio } from "../trio.ts";
+import { Trio } from "../support/trio.ts";
 
 describe("kv delete --prefix", () => {
   it("deletes all keys with the prefix, even if the store is full", async () => {

@@ -11,7 +11,7 @@ import {
   encodeRequest,
 } from "../../../../examples/kv/client/format.ts";
 import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
-import { type Answer, assertError, type Call, Trio } from "../trio.ts";
+import { type Answer, assertError, type Call, Trio } from "../support/trio.ts";
 
 describe("A full store", () => {
   let trio: Trio;

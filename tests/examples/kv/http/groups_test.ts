@@ -10,7 +10,7 @@ import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
-import { assertError, Trio } from "../trio.ts";
+import { assertError, Trio } from "../support/trio.ts";
 
 const PATIENCE_MS = 20_000;
 

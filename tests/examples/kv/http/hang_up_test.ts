@@ -6,8 +6,8 @@ import {
   listen,
 } from "../../../../examples/kv/http/listen.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
-import { exchange, RawClient, type RawTarget } from "../raw_client.ts";
-import { Trio } from "../trio.ts";
+import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
+import { Trio } from "../support/trio.ts";
 
 const context = createSecureContext(HOSTS.host);
 

@@ -12,9 +12,9 @@ import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
-import { exchange } from "../raw_client.ts";
+import { exchange } from "../support/raw_client.ts";
 import { ServerProcess } from "../../../e2e/kv/server_process.ts";
-import { Trio } from "../trio.ts";
+import { Trio } from "../support/trio.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 

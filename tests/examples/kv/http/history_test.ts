@@ -11,7 +11,7 @@ import {
   locationOf,
   revisionOf,
   Trio,
-} from "../trio.ts";
+} from "../support/trio.ts";
 
 let trio: Trio;
 before(async () => {

@@ -4,7 +4,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/testing";
-import { type Answer, assertError, Trio } from "../trio.ts";
+import { type Answer, assertError, Trio } from "../support/trio.ts";
 
 let trio: Trio;
 

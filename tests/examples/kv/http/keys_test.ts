@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { assertError, revisionOf, Trio } from "../trio.ts";
+import { assertError, revisionOf, Trio } from "../support/trio.ts";
 
 describe("the HTTP API for keys", () => {
   let trio: Trio;

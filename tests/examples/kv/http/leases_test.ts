@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { after, before, describe, it, mock } from "node:test";
-import { type Answer, assertError, Trio } from "../trio.ts";
+import { type Answer, assertError, Trio } from "../support/trio.ts";
 
 /** Returns a number in a JSON response. */
 function numberIn({ json, text }: Answer, field: string): number {

@@ -25,7 +25,7 @@ import {
   targetOf,
 } from "../../../../examples/kv/http/request.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
-import { exchange, RawClient, type RawTarget } from "../raw_client.ts";
+import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
 
 const LIMIT = 1 << 20;

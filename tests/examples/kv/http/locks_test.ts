@@ -13,7 +13,7 @@ import {
   clientAddress,
   Trio,
   type TrioMember,
-} from "../trio.ts";
+} from "../support/trio.ts";
 
 /** The body of a request to take a lock. */
 interface LockBody {

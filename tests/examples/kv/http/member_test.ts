@@ -12,7 +12,7 @@ import {
   clientAddress,
   locationOf,
   Trio,
-} from "../trio.ts";
+} from "../support/trio.ts";
 
 /** Returns the number of error responses by code. */
 function errorsIn(metrics: string): Map<string, number> {

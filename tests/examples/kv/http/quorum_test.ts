@@ -1,6 +1,6 @@
 import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { assertError, Trio } from "../trio.ts";
+import { assertError, Trio } from "../support/trio.ts";
 
 describe("without a quorum", () => {
   let trio: Trio;

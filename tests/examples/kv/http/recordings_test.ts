@@ -27,7 +27,7 @@ import {
   recordingFile,
 } from "../../../../examples/kv/http/recordings.ts";
 import { ServerProcess } from "../../../e2e/kv/server_process.ts";
-import { assertError, Trio } from "../trio.ts";
+import { assertError, Trio } from "../support/trio.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 let directory = "";

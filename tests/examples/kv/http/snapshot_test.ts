@@ -2,7 +2,7 @@ import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
-import { assertError, Trio } from "../trio.ts";
+import { assertError, Trio } from "../support/trio.ts";
 
 describe("POST /snapshot", () => {
   let trio: Trio;

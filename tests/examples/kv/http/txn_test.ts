@@ -8,7 +8,7 @@ import {
   locationOf,
   revisionOf,
   Trio,
-} from "../trio.ts";
+} from "../support/trio.ts";
 
 /** A step of a transaction as JSON. */
 type Step = Readonly<Record<string, unknown>>;

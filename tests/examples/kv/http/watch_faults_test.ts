@@ -6,8 +6,13 @@ import {
   put,
   readyAt,
   type ServerEvent,
-} from "../event_reader.ts";
-import { assertError, revisionOf, Trio, type TrioMember } from "../trio.ts";
+} from "../support/event_reader.ts";
+import {
+  assertError,
+  revisionOf,
+  Trio,
+  type TrioMember,
+} from "../support/trio.ts";
 import { below, seededRandom } from "../../../support/random.ts";
 import { until } from "../../../support/waiting.ts";
 

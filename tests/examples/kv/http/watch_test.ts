@@ -6,9 +6,14 @@ import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
-import { changeAt, EventReader, put, readyAt } from "../event_reader.ts";
-import { RawClient } from "../raw_client.ts";
-import { assertError, type Call, revisionOf, Trio } from "../trio.ts";
+import {
+  changeAt,
+  EventReader,
+  put,
+  readyAt,
+} from "../support/event_reader.ts";
+import { RawClient } from "../support/raw_client.ts";
+import { assertError, type Call, revisionOf, Trio } from "../support/trio.ts";
 import { until } from "../../../support/waiting.ts";
 
 /** Sends a write and returns the revision after it. */

@@ -3,7 +3,12 @@ import { describe, it, mock } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { Problem } from "../../../../examples/kv/http/replies.ts";
 import { Watches } from "../../../../examples/kv/http/watch.ts";
-import { changeAt, EventReader, put, readyAt } from "../event_reader.ts";
+import {
+  changeAt,
+  EventReader,
+  put,
+  readyAt,
+} from "../support/event_reader.ts";
 import { until } from "../../../support/waiting.ts";
 
 const MIB = 1 << 20;

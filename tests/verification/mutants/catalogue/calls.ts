@@ -226,7 +226,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     id: "request-ids-start-at-zero",
     hazard: "H96, H105",
     what: "a restarted member reuses the request ids of its earlier proposals",
-    tests: ["tests/host/lives_test.ts"],
+    tests: ["tests/host/calls/request_ids_test.ts"],
     patches: [{
       file: "src/host/calls/proposals.ts",
       find: `this.#lastRequestId = requestNumberBase(clock);`,
@@ -327,7 +327,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     id: "read-contexts-start-at-zero",
     hazard: "H96",
     what: "a restarted member reuses the context numbers of its earlier reads",
-    tests: ["tests/host/lives_test.ts"],
+    tests: ["tests/host/calls/request_ids_test.ts"],
     patches: [{
       file: "src/host/calls/reads.ts",
       find: `this.#lastContext = requestNumberBase(context.clock);`,
@@ -397,7 +397,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     id: "follower-notifies-without-proof",
     hazard: "H79",
     what: "a follower stops a removed member whose vote may still be needed",
-    tests: ["tests/core/membership_removal_test.ts"],
+    tests: ["tests/core/removal/removal_test.ts"],
     patches: [{
       file: "src/core/removal.ts",
       find: `return !removal.lastRemoved.includes(removed) || hasProof(raft);`,

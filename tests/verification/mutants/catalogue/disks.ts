@@ -29,7 +29,7 @@ const EMPTIED: readonly Mutant[] = [
     id: "wiped-member-elects",
     hazard: "H80",
     what: "a founder with an empty disk votes for a candidate that has entries",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: ELECTION,
       find:
@@ -41,7 +41,7 @@ const EMPTIED: readonly Mutant[] = [
     id: "wiped-member-campaigns",
     hazard: "H80",
     what: "a founder that may have lost its disk campaigns with a partial log",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: RAFT,
       find: `!(this.fresh && this.log.lastIndex > 0) &&`,
@@ -52,7 +52,7 @@ const EMPTIED: readonly Mutant[] = [
     id: "wiped-member-refilled-by-any-entry",
     hazard: "H80",
     what: "a founder with an empty disk counts as recovered after one entry",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: REPLICATION,
       find: `if (holdsTerm && matched >= leaderCommit) raft.fresh = false;`,
@@ -67,7 +67,7 @@ const LOST: readonly Mutant[] = [
     id: "lost-log-unnoticed",
     hazard: "H80",
     what: "a leader never notices that a member has lost its log",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: PROGRESS,
       find: `return this.loss === "proven";`,
@@ -79,7 +79,7 @@ const LOST: readonly Mutant[] = [
     hazard: "H80",
     what:
       "a leader does not pause between probes of a member that lost its log",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: REPLICATION,
       find: `if (progress.maybeDeny(index, message.recheck === true)) {`,
@@ -90,7 +90,7 @@ const LOST: readonly Mutant[] = [
     id: "lost-log-at-first-denial",
     hazard: "H26, H80",
     what: "a leader concludes from one rejection that a member lost its log",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: PROGRESS,
       find: `this.loss = "suspected";`,
@@ -101,7 +101,7 @@ const LOST: readonly Mutant[] = [
     id: "lost-log-by-copies",
     hazard: "H26, H80",
     what: "a leader takes copies of one rejection as proof of a lost log",
-    tests: ["tests/regressions/replayed_rejection_test.ts"],
+    tests: ["tests/core/replication_replayed_rejection_test.ts"],
     patches: [{
       file: PROGRESS,
       find: `else if (isRecheck) this.loss = "proven";`,

@@ -24,7 +24,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "message-one-write-early",
     hazard: "H45, §3.8",
     what: "messages wait only for the previous write, not for their own",
-    tests: ["tests/host/faults_test.ts"],
+    tests: ["tests/host/engine/failing_storage_test.ts"],
     patches: [{
       file: "src/host/member/durability.ts",
       find: `if (written && number > this.#durableNumber) break;`,
@@ -83,7 +83,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "a host continues to write after its storage has failed",
     tests: [
       "tests/host/engine/write_pipeline_test.ts",
-      "tests/host/faults_test.ts",
+      "tests/host/engine/failing_storage_test.ts",
     ],
     patches: [{
       file: PIPELINE,
@@ -96,7 +96,10 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "configuration-not-stored",
     hazard: "H69, H88",
     what: "a member does not store a configuration that it has applied",
-    tests: ["tests/host/changes_test.ts", "tests/host/member/moving_test.ts"],
+    tests: [
+      "tests/host/member/applied_changes_test.ts",
+      "tests/host/member/moving_test.ts",
+    ],
     patches: [{
       file: MEMBER,
       find: `this.#durability.storeConf({ index: entry.index, conf });`,
@@ -107,7 +110,10 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "unreadable-log-ignored",
     hazard: "H42",
     what: "a member ignores a failed read of entries that it must apply",
-    tests: ["tests/host/changes_test.ts", "tests/host/member/loads_test.ts"],
+    tests: [
+      "tests/host/member/loads_from_storage_test.ts",
+      "tests/host/member/loads_test.ts",
+    ],
     patches: [{
       file: "src/host/member/loads.ts",
       find: `else if (load.through > core.appliedIndex) context.fail(error);`,
@@ -162,7 +168,10 @@ const PEER_MUTANTS: readonly Mutant[] = [
     id: "member-believed-anywhere",
     hazard: "H58, H131",
     what: "a host accepts messages of a member from any address",
-    tests: ["tests/host/faults_test.ts", "tests/host/member/moving_test.ts"],
+    tests: [
+      "tests/host/member/message_gate_test.ts",
+      "tests/host/member/moving_test.ts",
+    ],
     patches: [{
       file: PEERS,
       find: `return "wrongAddress";
@@ -178,7 +187,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     hazard: "H80",
     what:
       "a host accepts messages of a member whose data directory was replaced",
-    tests: ["tests/host/member/disks_test.ts"],
+    tests: ["tests/host/member/data_directory_test.ts"],
     patches: [{
       file: PEERS,
       find: `) return "replacedDisk";`,
@@ -189,7 +198,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     id: "other-group-believed",
     hazard: "H87",
     what: "a member accepts messages of another group with the same id",
-    tests: ["tests/host/founding_test.ts"],
+    tests: ["tests/host/bootstrap_mistakes_test.ts"],
     patches: [{
       file: PEERS,
       find: `if (this.#isOther(origin)) return "otherGroup";`,
@@ -243,7 +252,7 @@ const APPLY_MUTANTS: readonly Mutant[] = [
     id: "applies-overlap",
     hazard: "H123",
     what: "a machine gets new entries before it has applied the previous ones",
-    tests: ["tests/host/cluster_test.ts"],
+    tests: ["tests/host/raft_group_test.ts"],
     patches: [{
       file: APPLIER,
       find:
@@ -299,7 +308,7 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     id: "snapshot-resumed-by-index",
     hazard: "H65",
     what: "a transfer resumes with data of another snapshot at the same index",
-    tests: ["tests/host/snapshots/parts_test.ts"],
+    tests: ["tests/host/snapshots/receiver_test.ts"],
     patches: [{
       file: RECEIVER,
       find: `const { token } = transfer;`,
@@ -321,7 +330,7 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     id: "short-snapshot-sent-as-whole",
     hazard: "H65",
     what: "a leader sends an incomplete stored snapshot as a complete one",
-    tests: ["tests/host/snapshots/parts_test.ts"],
+    tests: ["tests/host/snapshots/sender_test.ts"],
     patches: [{
       file: SENDER,
       find: `if (end < reader.bytes) throw tooShort(reader, end);`,
@@ -332,7 +341,7 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     id: "lost-snapshot-reported-taken",
     hazard: "H75, H34",
     what: "a failed snapshot transfer is reported to the core as successful",
-    tests: ["tests/host/snapshots/parts_test.ts"],
+    tests: ["tests/host/snapshots/sender_test.ts"],
     patches: [{
       file: SENDER,
       find: `core.reportSnapshot(to, false);`,
@@ -423,7 +432,10 @@ const START_MUTANTS: readonly Mutant[] = [
     id: "founders-disagree",
     hazard: "H87",
     what: "founders with differently ordered member lists create two groups",
-    tests: ["tests/host/founding_test.ts", "tests/host/starting_test.ts"],
+    tests: [
+      "tests/host/bootstrap_mistakes_test.ts",
+      "tests/host/raft_host/starting_test.ts",
+    ],
     patches: [{
       file: FIRST_START,
       find: `.sort((left, right) => left.id - right.id);`,

@@ -245,7 +245,7 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     id: "replaced-term-stays",
     hazard: "H53, H29",
     what: "the term of a replaced entry remains in the table of terms",
-    tests: ["tests/storage/wal/edges_test.ts"],
+    tests: ["tests/storage/wal/recovery_test.ts"],
     patches: [{
       file: BOUNDS,
       find: `?.firstIndex ?? 0) >= index) count--;`,
@@ -267,7 +267,7 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     id: "old-configuration-in-checkpoints",
     hazard: "H69",
     what: "a checkpoint contains an outdated configuration",
-    tests: ["tests/storage/wal/edges_test.ts"],
+    tests: ["tests/storage/wal/recovery_test.ts"],
     patches: [{
       file: GROUPS,
       find: `state.conf = readConf(record);
@@ -332,7 +332,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     id: "waiting-snapshot-counts",
     hazard: "H54, H63",
     what: "a snapshot becomes current although the log lacks its last entry",
-    tests: ["tests/storage/wal/snapshots_test.ts"],
+    tests: ["tests/storage/wal/snapshots/storage_test.ts"],
     patches: [{
       file: CONTENTS,
       find: `if (!holdsEntry(before.bounds, meta)) return`,
@@ -344,7 +344,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     hazard: "H54",
     what: "a group is created while the snapshots of a destroyed one are left",
     tests: [
-      "tests/storage/wal/snapshots_test.ts",
+      "tests/storage/wal/snapshots/storage_test.ts",
     ],
     patches: [{
       file: ACCEPTED,
@@ -357,7 +357,7 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     hazard: "H54",
     what: "an old snapshot is deleted while a restart may still need it",
     tests: [
-      "tests/storage/wal/snapshots_test.ts",
+      "tests/storage/wal/snapshots/storage_test.ts",
       "tests/verification/crash/crash_states_test.ts",
     ],
     patches: [{

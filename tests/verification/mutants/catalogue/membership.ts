@@ -34,7 +34,10 @@ const CHANGES: readonly Mutant[] = [
     id: "inherited-change-overlooked",
     hazard: "H76, H83",
     what: "a new leader ignores pending membership changes of earlier leaders",
-    tests: ["tests/core/membership_test.ts", "tests/core/election_test.ts"],
+    tests: [
+      "tests/core/membership/changes_test.ts",
+      "tests/core/election_test.ts",
+    ],
     patches: [{
       file: RAFT,
       find: `this.pendingConfIndex = this.log.lastIndex;`,
@@ -254,7 +257,7 @@ const MEMBERS: readonly Mutant[] = [
     id: "removed-member-campaigns",
     hazard: "H09",
     what: "a member that knows of its removal still campaigns",
-    tests: ["tests/core/membership_removal_test.ts"],
+    tests: ["tests/core/removal/removal_test.ts"],
     patches: [{
       file: RAFT,
       find: `this.removal.notice === null &&
@@ -409,7 +412,7 @@ const WITNESSES: readonly Mutant[] = [
     id: "witness-reads",
     hazard: "H89",
     what: "a witness can request reads although it has no data",
-    tests: ["tests/core/membership_witness_test.ts"],
+    tests: ["tests/core/membership/witness_test.ts"],
     patches: [{
       file: READS,
       find:
@@ -426,7 +429,7 @@ const WITNESSES: readonly Mutant[] = [
     id: "transfer-to-witness",
     hazard: "H89, H113",
     what: "a leader transfers its leadership to a witness",
-    tests: ["tests/core/membership_witness_test.ts"],
+    tests: ["tests/core/membership/witness_test.ts"],
     patches: [{
       file: TRANSFER,
       find: `target !== raft.id &&

@@ -40,7 +40,10 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     id: "query-during-an-apply",
     hazard: "H101, H123",
     what: "a query reads the state while an apply is running",
-    tests: ["tests/rsm/machine_runner_test.ts", "tests/host/cluster_test.ts"],
+    tests: [
+      "tests/rsm/machine_runner_test.ts",
+      "tests/host/raft_group_test.ts",
+    ],
     patches: [{
       file: RUNNER,
       find: `return this.#pending.then(() => this.query(query));`,

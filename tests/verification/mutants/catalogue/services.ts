@@ -21,7 +21,7 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     id: "contradicting-snapshot-acknowledged",
     hazard: "H64",
     what: "a member acknowledges a snapshot that contradicts a committed entry",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: "src/core/validate_message.ts",
       find: `return index <= log.commitIndex &&`,
@@ -34,7 +34,7 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member installs a snapshot that is older than its commit index",
     tests: [
       "tests/core/lease_test.ts",
-      "tests/core/membership_disk_test.ts",
+      "tests/core/membership/disk_test.ts",
       "tests/core/progress_test.ts",
     ],
     patches: [{
@@ -150,7 +150,7 @@ const READ_MUTANTS: readonly Mutant[] = [
     id: "read-confirmed-by-lost-log",
     hazard: "H80",
     what: "a member that lost its log confirms reads",
-    tests: ["tests/core/membership_disk_test.ts"],
+    tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: READS,
       find:

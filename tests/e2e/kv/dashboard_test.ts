@@ -1,0 +1,375 @@
+/** Tests the dashboard of the key-value server in a browser. */
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import axe from "axe-core";
+import { existsSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, describe, it } from "node:test";
+import { type Browser, chromium, type Page } from "playwright-core";
+import { ProcessCluster } from "../chaos/cluster.ts";
+import { ownProgram } from "../chaos/program.ts";
+import { ServerProcess } from "./server_process.ts";
+import { bundleWorker } from "../bundle_worker.ts";
+import { freePorts } from "../../support/ports.ts";
+import { sleep } from "../../support/waiting.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+
+const PATIENCE_MS = 60_000;
+/** Installs Chromium from the npm registry, and prints its path. */
+const INSTALL = `
+import chromium from "npm:@sparticuz/chromium@153.0.0";
+console.log(await chromium.executablePath());`;
+
+/**
+ * Starts the browser in `BALSA_BROWSER`, or an installed one. If there is none,
+ * installs Chromium, which works on Linux for x64.
+ *
+ * @throws {Error} If this is impossible, so that the tests fail.
+ */
+async function startBrowser(): Promise<Browser> {
+  const names = ["chromium", "chromium-browser", "google-chrome", "chrome"];
+  const folders = (Deno.env.get("PATH") ?? "").split(":");
+  const found = Deno.env.get("BALSA_BROWSER") ??
+    folders.flatMap((folder) => names.map((name) => join(folder, name)))
+      .find((path) => existsSync(path));
+  const args = ["--no-sandbox"];
+  if (found !== undefined) {
+    return await chromium.launch({ executablePath: found, args });
+  }
+  const executablePath = await installBrowser();
+  const env = { ...Deno.env.toObject(), LD_LIBRARY_PATH: "/tmp/al2023/lib" };
+  return await chromium.launch({ executablePath, args, env });
+}
+
+/** Returns the path. The libraries of the browser are in `/tmp/al2023/lib`. */
+async function installBrowser(): Promise<string> {
+  const { stdout, stderr, success } = await new Deno.Command(Deno.execPath(), {
+    args: ["eval", "--no-lock", INSTALL],
+    // With this variable, the package also installs the libraries.
+    env: { AWS_EXECUTION_ENV: "AWS_Lambda_nodejs22.x" },
+  }).output();
+  if (success) return new TextDecoder().decode(stdout).trim();
+  throw new Error(
+    `Cannot find a browser: install Chromium, or set BALSA_BROWSER to its path. ${
+      new TextDecoder().decode(stderr)
+    }`,
+  );
+}
+
+let browser: Browser;
+
+/** Opens a page. Fails if the browser reports an error. */
+async function open(url: string): Promise<Page> {
+  const page = await browser.newPage();
+  page.setDefaultTimeout(PATIENCE_MS);
+  page.on("pageerror", (error) => errors.push(error.message));
+  await page.goto(url);
+  return page;
+}
+
+const errors: string[] = [];
+
+/** Waits until the page shows this verdict. */
+async function verdict(page: Page, name: string | RegExp): Promise<void> {
+  await page.getByRole("heading", { level: 1, name, exact: true }).waitFor();
+}
+
+function card(page: Page, id: number) {
+  const heading = page.getByRole("heading", { name: `Member ${id}` });
+  return page.getByRole("listitem").filter({ has: heading });
+}
+
+/** Chooses an action on a member, and confirms it. */
+async function act(page: Page, id: number, label: string): Promise<void> {
+  const isOpen = await card(page, id).locator("details[open]").count() > 0;
+  if (!isOpen) await card(page, id).getByText(`Change member ${id}`).click();
+  await card(page, id).getByRole("button", { name: label }).click();
+  await confirm(page);
+}
+
+/** Confirms the dialog and waits until its action has succeeded. */
+async function confirm(page: Page): Promise<void> {
+  await page.locator("#confirm").click();
+  await finish(page);
+}
+
+/**
+ * Waits until the action of the dialog has succeeded. An action can fail if the
+ * leader changes, or if the page does not know the last change of the members
+ * yet. Then the dialog stays open, and this function repeats the action.
+ */
+async function finish(page: Page): Promise<void> {
+  const deadline = performance.now() + PATIENCE_MS;
+  const failed = page.locator("#confirm:enabled");
+  while (await page.getByRole("dialog").isVisible()) {
+    const outcome = await page.locator("#outcome").textContent();
+    assert(performance.now() < deadline, `${outcome}`);
+    if (await failed.isVisible()) await failed.click();
+    await sleep(100);
+  }
+}
+
+before(async () => {
+  browser = await startBrowser();
+});
+
+after(async () => {
+  await browser.close();
+  assertEquals(errors, []);
+});
+
+/** Returns the first event of a stream: its beginning and its data. */
+async function firstState(url: string) {
+  const { body } = await fetch(`${url}/dashboard/stream`);
+  assert(body !== null);
+  let stream = "";
+  for await (const text of body.pipeThrough(new TextDecoderStream())) {
+    stream += text;
+    if (stream.includes("\n\n")) break;
+  }
+  const [head = "", json = ""] = stream.split(/(?<=data: )|\n\n/);
+  return { head, state: JSON.parse(json) };
+}
+
+describe("the dashboard of a cluster", () => {
+  let cluster: ProcessCluster;
+  let page: Page;
+
+  before(async () => {
+    const options = {
+      program: ownProgram(),
+      size: 3,
+      transport: "tcp",
+    } as const;
+    cluster = await ProcessCluster.create(options);
+    await cluster.startAll();
+    page = await open(cluster.url(1));
+  });
+  after(() => cluster.remove());
+
+  /** Opens a page that receives only this part of the stream. */
+  async function openOnce(body: string): Promise<Page> {
+    const page = await browser.newPage();
+    await page.route("**/dashboard/stream", (route) => route.abort());
+    await page.route(
+      "**/dashboard/stream",
+      (route) => route.fulfill({ body }),
+      { times: 1 },
+    );
+    await page.goto(cluster.url(1));
+    return page;
+  }
+
+  it("says that writes work, and shows all members", async () => {
+    await verdict(page, "Writes work. All 3 members are running.");
+    for (const id of [1, 2, 3]) {
+      await card(page, id).getByText("Running").waitFor();
+      // Only the member itself reports its term.
+      await card(page, id).getByText("Term", { exact: true }).waitFor();
+    }
+    await page.getByText("is the leader of term").waitFor();
+  });
+
+  for (const colorScheme of ["light", "dark"] as const) {
+    for (const width of [360, 1_280]) {
+      it(`follows the accessibility rules with a width of ${width} and ${colorScheme} colours`, async () => {
+        await page.emulateMedia({ colorScheme });
+        await page.setViewportSize({ width, height: 800 });
+        await page.evaluate(axe.source);
+        const found = await page.evaluate<string[]>(`axe.run().then((result) =>
+          result.violations.flatMap(({ id, nodes }) =>
+            nodes.map(({ html }) => id + ": " + html)))`);
+        assertEquals(found, []);
+        const inner = await page.evaluate("document.body.scrollWidth");
+        assertEquals(Number(inner) <= width, true, `content of ${inner} px`);
+      });
+    }
+  }
+
+  it("has the origin that KvClient needs in a browser", async () => {
+    const client = new URL(
+      "../../../examples/kv/client/mod.ts",
+      import.meta.url,
+    );
+    const context = await browser.newContext({ bypassCSP: true });
+    const other = await context.newPage();
+    await other.route("**/client.mjs", async (route) => {
+      const body = await bundleWorker(client);
+      await route.fulfill({ contentType: "text/javascript", body });
+    });
+    await other.goto(cluster.url(1));
+    const found = await other.evaluate(`(async () => {
+      const { KvClient } = await import("/client.mjs");
+      const kv = new KvClient({ endpoints: [location.origin] });
+      const from = await kv.put("browser", "hello");
+      await kv.put("browser", "world");
+      for await (const { changes } of kv.watch({ from })) {
+        const { value } = await kv.get("browser");
+        return [changes.length, new TextDecoder().decode(value)];
+      }
+    })()`);
+    assertEquals(found, [1, "world"]);
+    await context.close();
+  });
+
+  it("hands over the leadership by keyboard", async () => {
+    const target = await cluster.leader() === 2 ? 3 : 2;
+    const summary = card(page, target).locator("summary");
+    await summary.focus();
+    await page.keyboard.press("Enter");
+    await page.keyboard.press("Tab");
+    await page.keyboard.press("Enter");
+    await page.getByRole("dialog", { name: `Make leader: member ${target}` })
+      .waitFor();
+    await page.keyboard.press("Enter");
+    await finish(page);
+    await card(page, target).getByText("Leader", { exact: true }).waitFor();
+    await summary.click();
+  });
+
+  it("takes snapshots of all members, and changes the roles of one", async () => {
+    for (const id of [1, 2]) {
+      await act(page, id, "Take snapshot");
+      await card(page, id).getByText(/^\d+ B$/).waitFor();
+    }
+    const follower = await cluster.leader() === 2 ? 3 : 2;
+    await act(page, follower, "Demote to learner");
+    await card(page, follower).getByText("Learner", { exact: true }).waitFor();
+    await act(page, follower, "Promote to voter");
+    await card(page, follower).getByText("Follower", { exact: true }).waitFor();
+  });
+
+  it("adds a member and removes it", async () => {
+    await page.getByRole("button", { name: "Add a member" }).click();
+    await page.getByLabel("Id").fill("9");
+    await page.getByLabel("Address").fill("new.example:9001");
+    await page.getByLabel("Role").selectOption("learner");
+    await confirm(page);
+    await card(page, 9).getByText("new.example:9001").waitFor();
+    await verdict(page, "Writes work, but member 9 is down.");
+    await act(page, 9, "Remove");
+    await verdict(page, "Writes work. All 3 members are running.");
+  });
+
+  it("shows the progress of snapshots, and everything else as text", async () => {
+    const { head, state } = await firstState(cluster.url(1));
+    const script = "<img src=x onerror=alert()>\u2028";
+    Object.assign(state.members[1], {
+      address: script,
+      transfers: [
+        { kind: "receiving", id: 1, bytes: 3 * 2 ** 20, total: 4 * 2 ** 20 },
+        { kind: "taking", id: null, bytes: 512, total: null },
+      ],
+    });
+    state.verdict.advice = [script];
+    const changed = await browser.newPage();
+    await changed.route(
+      "**/dashboard/stream",
+      (route) => route.fulfill({ body: `${head}${JSON.stringify(state)}\n\n` }),
+    );
+    await changed.goto(cluster.url(1));
+    const bar = changed.getByRole("progressbar", {
+      name: "Receiving a snapshot from member 1: 3 MiB of 4 MiB",
+    });
+    assertEquals(await bar.getAttribute("value"), "0.75");
+    await changed.getByText("Storing a snapshot: 512 B").waitFor();
+    assertEquals(await changed.getByRole("progressbar").count(), 1);
+    assertEquals(await changed.getByText("<img src=x").count(), 2);
+    assertEquals(await changed.locator("img").count(), 0);
+    await changed.close();
+  });
+
+  it("says why its own member has stopped", async () => {
+    const { head, state } = await firstState(cluster.url(1));
+    state.members[0].stopped = "the disk is full";
+    const left = await openOnce(`${head}${JSON.stringify(state)}\n\n`);
+    await verdict(left, "Member 1 stopped: the disk is full.");
+    await left.getByText("Solve this problem. Then restart").waitFor();
+    await left.close();
+  });
+
+  it("says that it cannot reach a member that has not joined yet", async () => {
+    const { head, state } = await firstState(cluster.url(1));
+    state.members = [];
+    const left = await openOnce(`${head}${JSON.stringify(state)}\n\n`);
+    await verdict(left, /^This page cannot reach member 1: /);
+    await left.getByText("If member 1 does not run, restart").waitFor();
+    await left.close();
+  });
+
+  it("says which member was killed, and notices its return", async () => {
+    await cluster.signal([3], "SIGKILL");
+    await verdict(page, "Writes work, but member 3 is down.");
+    await card(page, 3).getByText("Down").waitFor();
+    await cluster.start(3);
+    await verdict(page, "Writes work. All 3 members are running.");
+  });
+
+  it("links to the other members when its own member is killed", async () => {
+    await cluster.signal([1], "SIGKILL");
+    await verdict(page, /^This page cannot reach member 1: /);
+    await page.getByText("Writes probably still work.").waitFor();
+    await page.getByRole("link", { name: "Open member 2" }).click();
+    await page.waitForURL(`${cluster.url(2)}/`);
+    await verdict(page, "Writes work, but member 1 is down.");
+  });
+
+  it("links to the members that its own member cannot reach", async () => {
+    await cluster.signal([3], "SIGKILL");
+    await verdict(
+      page,
+      "Writes do not work here: member 2 cannot reach members 1 and 3.",
+    );
+    await page.getByRole("link", { name: "Open member 3" }).waitFor();
+    await page.getByText("Then restart them").waitFor();
+    await page.getByText("Details").click();
+    await page.getByText("no quorum").waitFor();
+  });
+});
+
+describe("the dashboard of a server with tokens", () => {
+  const directory = temporaryDirectory();
+  let server: ServerProcess | undefined;
+  after(async () => {
+    await server?.signal("SIGKILL");
+  });
+
+  it("asks for a client's token, and for the administrator's token", async () => {
+    const [http = 0, raft = 0] = await freePorts(2);
+    const files = ["token-file", "admin-token-file"].flatMap((name) => {
+      writeFileSync(join(directory, name), `secret-of-${name}`);
+      return [`--${name}`, join(directory, name)];
+    });
+    server = new ServerProcess([
+      ...["serve", "--id", "1", "--members", `1=127.0.0.1:${raft}`],
+      ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
+      ...files,
+    ]);
+    const [, url = ""] = await server.errorLine(/dashboard is at (\S+)$/);
+    await server.line(/^ready/);
+    assertMatch(url, new RegExp(`^http://127.0.0.1:${http}/$`));
+    const page = await open(url);
+    const dialog = page.getByRole("dialog");
+    const enter = async (token: string) => {
+      await dialog.getByLabel("Token").fill(token);
+      await dialog.getByRole("button", { name: "Continue" }).click();
+    };
+    await dialog.waitFor();
+    await page.keyboard.press("Escape");
+    await page.getByRole("button", { name: "Enter the token" }).click();
+    await enter("wrong-token");
+    await dialog.getByText("The server refuses this token.").waitFor();
+    await enter("secret-of-token-file");
+    await verdict(page, "Writes work. The only member is running.");
+    await page.getByText("Change member 1").click();
+    await page.getByRole("button", { name: "Take snapshot" }).click();
+    await dialog.getByRole("button", { name: "Continue" }).click();
+    await dialog.getByText("expected the administrator's token").waitFor();
+    await enter("secret-of-admin-token-file");
+    await dialog.waitFor({ state: "hidden" });
+    await card(page, 1).getByText(/^\d+ B$/).waitFor();
+    await page.getByText(/^Live: /).waitFor();
+    writeFileSync(join(directory, "token-file"), "a-newer-token");
+    writeFileSync(join(directory, "admin-token-file"), "a-newer-admin-token");
+    await page.getByText(/^Not live since /).waitFor();
+  });
+});

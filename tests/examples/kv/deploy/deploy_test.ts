@@ -1,0 +1,98 @@
+/**
+ * Checks the time and memory limits in the files of `examples/kv/deploy`, and
+ * their flags for members that join. operations_document_test.ts runs the files.
+ */
+import { readFileSync } from "node:fs";
+import { it } from "node:test";
+import { assert, assertEquals, assertExists } from "@std/assert";
+import { checkArguments } from "../../../../examples/kv/cli/command_line.ts";
+import { COMMANDS } from "../../../../examples/kv/cli/commands.ts";
+import {
+  readServeConfig,
+  type ServeConfig,
+} from "../../../../examples/kv/config/config.ts";
+import {
+  parseFlags,
+  SERVE_FLAGS,
+} from "../../../../examples/kv/config/flags.ts";
+
+/** How long a member may take to stop after `--drain` and `--timeout`. */
+const STOP_MS = 15_000;
+
+/** Reads the settings of one member from a file, as the program does. */
+function configIn(text: string, env: Record<string, string>): ServeConfig {
+  const args = [...text.matchAll(/^ +(?:- )?(--\S+)/gm)].map(([, flag]) =>
+    `${flag}`.replaceAll("$(POD)", `kv-${env["BALSA_ID"]}`)
+  );
+  assert(args.length > 0);
+  return readServeConfig({ flags: parseFlags(args, SERVE_FLAGS).flags, env });
+}
+
+/** The settings that differ between members. */
+const OWN = {
+  BALSA_ID: "1",
+  BALSA_MEMBERS: "1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001",
+  BALSA_ADVERTISE: "10.0.0.1:8000",
+};
+
+/** The files, and where they set the time that a member gets to stop. */
+const files = {
+  "compose.yaml": /stop_grace_period: (\d+)s/,
+  "kubernetes.yaml": /terminationGracePeriodSeconds: (\d+)/,
+  "kv.service": /TimeoutStopSec=(\d+)s/,
+};
+
+for (const [name, grace] of Object.entries(files)) {
+  it(`examples/kv/deploy/${name} gives a member enough time to stop`, () => {
+    const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
+    const seconds = Number(grace.exec(text)?.[1]);
+    const { drainMs, timeoutMs } = configIn(text, OWN);
+    assert(seconds * 1_000 >= drainMs + timeoutMs + STOP_MS, `${seconds}`);
+  });
+}
+
+const memory = {
+  "compose.yaml": /mem_limit: (\d+)g/,
+  "kubernetes.yaml": /limits:\s+memory: (\d+)Gi/,
+};
+
+for (const [name, limit] of Object.entries(memory)) {
+  it(`examples/kv/deploy/${name} limits the store to a third of the memory`, () => {
+    const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
+    const bytes = Number(limit.exec(text)?.[1]) * 2 ** 30;
+    const { maxStoreBytes } = configIn(text, OWN);
+    assert(3 * maxStoreBytes <= bytes, `${maxStoreBytes} of ${bytes}`);
+  });
+}
+
+it("examples/kv/deploy/kubernetes.yaml has valid settings for pods that join by themselves", () => {
+  const text = readFileSync("examples/kv/deploy/kubernetes.yaml", "utf8");
+  const joinAt = /# (--join-at=\S+)/.exec(text)?.[1];
+  assertExists(joinAt);
+  const changed = text.replace(/--members=\S+/, joinAt);
+  const config = configIn(changed, {});
+  assertEquals([config.id, config.joinAt], [null, "https://kv:8000"]);
+});
+
+it("examples/kv/deploy/recovery.yaml has valid commands", () => {
+  const text = readFileSync("examples/kv/deploy/recovery.yaml", "utf8");
+  const lines = [...text.matchAll(/args: \[(\S+), (.*)\]/g)];
+  const names = ["inspect", "force-new-cluster", "restore"];
+  assertEquals(lines.map(([, name]) => name), names);
+  for (const [, name = "", rest = ""] of lines) {
+    const command = COMMANDS[name];
+    assertExists(command);
+    const flags = parseFlags(rest.split(", "), command.flags);
+    checkArguments(name, command, flags);
+  }
+});
+
+it("the build of the image reads no private keys, data or build results", () => {
+  const ignored = readFileSync(".gitignore", "utf8").split("\n")
+    .filter((line) => line !== "" && !line.startsWith("#"));
+  assert(ignored.includes("secrets/"));
+  const excluded = readFileSync(".dockerignore", "utf8").split("\n");
+  for (const folder of ignored) {
+    assert(excluded.includes(`**/${folder.replace(/\/$/, "")}`), folder);
+  }
+});

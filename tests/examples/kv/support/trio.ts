@@ -1,0 +1,210 @@
+/**
+ * Three members of a KV cluster in one process, for tests of the HTTP API.
+ *
+ * @module
+ */
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { RaftHost } from "@balsa/raft";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+import {
+  KvApp,
+  type KvAppOptions,
+  type KvGroup,
+} from "../../../../examples/kv/server/app.ts";
+
+/** One member. */
+export interface TrioMember {
+  readonly id: number;
+  readonly app: KvApp;
+  readonly group: KvGroup;
+  readonly host: RaftHost;
+  readonly machine: KvMachine;
+}
+
+/** Options of the members. */
+export interface TrioOptions extends KvAppOptions {
+  readonly history?: number | undefined;
+  /** See `KvOptions`. */
+  readonly maxBytes?: number | undefined;
+  readonly snapshotEntries?: number | undefined;
+  readonly snapshotTrailing?: number | undefined;
+}
+
+/** Options of a request. By default, it is a GET without a body. */
+export interface Call {
+  readonly method?: string | undefined;
+  readonly body?: string | Uint8Array<ArrayBuffer> | undefined;
+  readonly headers?: Readonly<Record<string, string>> | undefined;
+  /** Id of the member that receives the request. Default 1. */
+  readonly member?: number | undefined;
+}
+
+/** A response with its whole body. */
+export interface Answer {
+  readonly status: number;
+  readonly headers: Headers;
+  readonly bytes: Uint8Array;
+  readonly text: string;
+  /** The body as JSON. `undefined` if it is not JSON. */
+  readonly json: unknown;
+}
+
+/**
+ * Returns the address at which a member serves clients. Redirects contain this
+ * address.
+ */
+export function clientAddress(id: number): string {
+  return `127.0.0.1:800${id}`;
+}
+
+/** Returns the target of a redirect without the name of its receiver. */
+export function locationOf(
+  { headers }: Pick<Answer, "headers">,
+): string | null {
+  return headers.get("location")?.replace(/&receiver=[^&]*$/, "") ?? null;
+}
+
+/** A cluster in memory. */
+export class Trio {
+  readonly members: readonly TrioMember[];
+  readonly network: MemoryNetwork;
+
+  constructor(members: readonly TrioMember[], network: MemoryNetwork) {
+    this.members = members;
+    this.network = network;
+  }
+
+  /** Starts three members and waits until all of them are ready. */
+  static async start(options: TrioOptions): Promise<Trio> {
+    const { history, maxBytes, snapshotEntries, snapshotTrailing } = options;
+    const network = new MemoryNetwork();
+    const ids = [1, 2, 3];
+    const members = ids.map((id) => ({ id, address: `member-${id}:1` }));
+    const started: TrioMember[] = [];
+    for (const { id, address } of members) {
+      const app = new KvApp(options);
+      const host = await RaftHost.start({
+        deployment: "trio",
+        address,
+        clientAddress: clientAddress(id),
+        storage: new MemoryStorage(),
+        transport: network.transport(),
+        tuning: { tickMs: 10, flightRecorder: true },
+        metrics: app.metrics.raft,
+      });
+      const machine = new KvMachine({ history, maxBytes, shareValues: true });
+      const group = await host.startGroup({
+        group: 1,
+        id,
+        members,
+        machine,
+        snapshots: { entries: snapshotEntries, trailing: snapshotTrailing },
+      });
+      app.attach(group, machine);
+      started.push({ id, app, group, host, machine });
+    }
+    const trio = new Trio(started, network);
+    await Promise.all(started.map((member) => trio.#ready(member)));
+    return trio;
+  }
+
+  /** Id of the leader. */
+  get leader(): number {
+    const leading = this.members.find(({ group }) =>
+      group.status().role === "leader"
+    );
+    if (leading === undefined) throw new Error("Cannot find a leader");
+    return leading.id;
+  }
+
+  /** Id of a follower. */
+  get follower(): number {
+    return this.leader === 1 ? 2 : 1;
+  }
+
+  /** Passes a request directly to the app of a member. */
+  async call(path: string, options: Call = {}): Promise<Answer> {
+    const { method = "GET", body, headers = {}, member = 1 } = options;
+    const app = this.members[member - 1]?.app;
+    if (app === undefined) throw new Error(`Cannot find member ${member}`);
+    const response = await app.fetch(
+      new Request(`http://${clientAddress(member)}${path}`, {
+        method,
+        headers: { ...headers },
+        ...(body === undefined ? {} : { body }),
+      }),
+    );
+    const bytes = new Uint8Array(await response.arrayBuffer());
+    const text = new TextDecoder().decode(bytes);
+    return {
+      status: response.status,
+      headers: response.headers,
+      bytes,
+      text,
+      json: parseJson(text),
+    };
+  }
+
+  /** Writes the key at `path` and returns its revision. */
+  async put(path: string, body: string, call: Call = {}): Promise<number> {
+    const answer = await this.call(path, { ...call, method: "PUT", body });
+    assertEquals(answer.status, 200, answer.text);
+    return revisionOf(answer.json);
+  }
+
+  /** Separates a member from the others until the network heals. */
+  isolate(id: number): void {
+    const addresses = this.members.map((member) => `member-${member.id}:1`);
+    const own = `member-${id}:1`;
+    const others = addresses.filter((address) => address !== own);
+    this.network.partition([own], others);
+  }
+
+  /** Stops the given members. The others keep running. */
+  async stop(ids: readonly number[] = [1, 2, 3]): Promise<void> {
+    for (const { id, app, host } of this.members) {
+      if (!ids.includes(id)) continue;
+      app.close();
+      await host.stop();
+    }
+  }
+
+  /** Waits until a member is ready, without polling. */
+  async #ready({ group }: TrioMember): Promise<void> {
+    // The member can serve a linearizable read only after it has caught up.
+    await group.read({ type: "get", key: "any" }, { timeoutMs: 30_000 });
+  }
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Asserts that a response is an error in the standard format. */
+export function assertError(
+  answer: { status: number; json: unknown; headers: Headers },
+  status: number,
+  code: string,
+): void {
+  const { json } = answer;
+  assertEquals(answer.status, status, JSON.stringify(json));
+  assert(typeof json === "object" && json !== null && "error" in json);
+  const { error } = json;
+  assert(typeof error === "object" && error !== null && "code" in error);
+  assertEquals(error.code, code);
+  assert("message" in error && typeof error.message === "string");
+  assertMatch(error.message, /^[A-Z]/);
+  assertEquals(answer.headers.get("content-type"), "application/json");
+}
+
+/** Returns the revision in the response to a successful write. */
+export function revisionOf(json: unknown): number {
+  assert(typeof json === "object" && json !== null && "revision" in json);
+  assert(typeof json.revision === "number");
+  return json.revision;
+}

@@ -1,0 +1,165 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import {
+  HostEngine,
+  type Participant,
+} from "../../../src/host/engine/turns.ts";
+import type { GroupWrite } from "../../../src/contracts/storage.ts";
+import { FakeNetwork } from "../support/fake_network.ts";
+import { MemoryDisk } from "../support/memory_disk.ts";
+import { Journal } from "../support/machines.ts";
+import { ManualClock } from "../support/manual_clock.ts";
+import { memberAt, microtasks, TICK_MS, withWorld } from "../support/world.ts";
+
+function newEngine(clock: ManualClock): HostEngine {
+  return new HostEngine({
+    clock,
+    storage: new MemoryDisk().storage(),
+    transport: new FakeNetwork().transport(),
+    tickMs: TICK_MS,
+    address: "a:1",
+    clientAddress: null,
+  });
+}
+
+/**
+ * Creates a participant of the engine. Functions that `parts` does not contain
+ * do nothing.
+ */
+function participant(group: number, parts: Partial<Participant>): Participant {
+  const idle: Participant = {
+    group,
+    id: 1,
+    peers: {
+      addresses: [],
+      addressOf: () => undefined,
+      isBootstrapping: false,
+      takeRequest: () => true,
+    },
+    marked: false,
+    applying: false,
+    isQuiesced: false,
+    absent: [],
+    pendingCount: 0,
+    hasApplies: false,
+    receive: () => null,
+    receiveSnapshot: () => Promise.resolve(),
+    tick: () => {},
+    checkAbsentMembers: () => {},
+    collect: () => {},
+    applySlice: () => {},
+    undelivered: () => {},
+    peerState: () => {},
+    clockJumped: () => {},
+    fail: (error) => {
+      throw error;
+    },
+  };
+  return Object.defineProperties(idle, Object.getOwnPropertyDescriptors(parts));
+}
+
+function bytesOf({ entries }: GroupWrite): number {
+  return entries.reduce(
+    (sum, entry) => sum + (entry.type === "command" ? entry.data.length : 0),
+    0,
+  );
+}
+
+describe("HostEngine", () => {
+  it("does not tell its observer about other hosts after it was closed", () => {
+    const told: string[] = [];
+    const engine = newEngine(new ManualClock());
+    engine.observer = {
+      peerReturned: (address) => told.push(address),
+      close: () => told.push("closed"),
+    };
+    const comeBack = () => {
+      const reason = "refused";
+      engine.peerState("b:1", { type: "unreachable", refused: true, reason });
+      engine.peerState("b:1", {
+        type: "connected",
+        clientAddress: null,
+        incarnation: null,
+      });
+    };
+    comeBack();
+    engine.close();
+    comeBack();
+    assertEquals(told, ["b:1", "closed"]);
+  });
+
+  it("handles at most two ticks at once after a pause of the process (H95)", () => {
+    const clock = new ManualClock();
+    clock.random = () => 0;
+    const engine = newEngine(clock);
+    const ticks: number[] = [];
+    engine.add(participant(1, { tick: (now) => ticks.push(now) }));
+    clock.fireNext(TICK_MS);
+    // The process is blocked after the timer of the first tick has fired.
+    clock.skip(2 * TICK_MS - 4);
+    while (clock.now() < 5 * TICK_MS) {
+      clock.runScheduled();
+      clock.fireNext(5 * TICK_MS);
+    }
+    clock.runScheduled();
+    assertEquals(ticks, [146, 146, 200, 250]);
+    engine.close();
+  });
+});
+
+describe("HostEngine with many groups", () => {
+  it("applies entries of many groups in each turn, even if other work makes the turn slow (H110)", () => {
+    const clock = new ManualClock();
+    const engine = newEngine(clock);
+    let applied = 0;
+    const slow = participant(1, {
+      collect: () => {
+        clock.skip(100);
+        engine.wake(slow);
+      },
+    });
+    engine.add(slow);
+    for (let group = 2; group <= 1_001; group++) {
+      let hasApplies = true;
+      engine.add(participant(group, {
+        get hasApplies() {
+          return hasApplies;
+        },
+        applySlice: () => {
+          clock.skip(1);
+          applied++;
+          hasApplies = false;
+        },
+      }));
+    }
+    while (applied < 1_000) clock.runScheduled();
+    assertEquals(engine.counters.turnCount, 10);
+    engine.close();
+  });
+
+  it("writes a small batch of one group together with a part of another group's large batch", () =>
+    withWorld(1, async (world) => {
+      const members = [memberAt(1)];
+      const open = async (group: number) =>
+        await world.leader([
+          await world.member(1, new Journal(), { group, members }),
+        ]);
+      const [busy, quiet] = [await open(1), await open(2)];
+      const { disk } = world.place(1);
+      disk.writes.length = 0;
+      const line = "x".repeat(10_000);
+      const much = Array.from({ length: 2_000 }, () => busy.propose(line));
+      await microtasks();
+      const little = quiet.propose("a");
+      await world.value(Promise.all([little, ...much]));
+      const sizes = disk.writes.map(({ batch }) =>
+        batch.reduce((sum, write) => sum + bytesOf(write), 0)
+      );
+      const at = disk.writes.findIndex(({ batch }) =>
+        batch.some(({ entries, group }) => group === 2 && entries.length > 0)
+      );
+      assert(at >= 0 && at <= 1, `the small batch was in write ${at}`);
+      assert(Math.max(...sizes) < 4 << 20, `a write has ${Math.max(...sizes)}`);
+      assertEquals((await world.value(busy.read(null))).length, 2_000);
+    }));
+});

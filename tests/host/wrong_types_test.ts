@@ -1,0 +1,87 @@
+/** Tests that errors name the invalid value and its type. */
+import { describe, it } from "node:test";
+import { assertStringIncludes } from "@std/assert";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { WalStorage } from "../../storage/wal/mod.ts";
+import { Journal } from "./support/machines.ts";
+import { withWorld } from "./support/world.ts";
+
+async function messageOf(work: () => unknown): Promise<string> {
+  try {
+    await work();
+  } catch (error) {
+    if (error instanceof TypeError || error instanceof RangeError) {
+      return error.message;
+    }
+    if (error instanceof RaftError) return `${error.message} ${error.cause}`;
+    throw error;
+  }
+  throw new Error("The mistake was accepted");
+}
+
+describe("new WalStorage()", () => {
+  it("names the type of options that are not an object", async () => {
+    const create = () => Reflect.construct(WalStorage, ["data"]);
+    const message = await messageOf(create);
+    assertStringIncludes(message, 'the options are "data" (a string)');
+  });
+});
+
+describe("a machine", () => {
+  const mistakes: readonly (readonly [string, object, string])[] = [
+    ["apply", { apply: () => {} }, "returned undefined, expected an array"],
+    ["apply", { apply: () => "one" }, 'returned "one" (a string)'],
+    ["snapshot", { snapshot: () => "state" }, '"state" (a string)'],
+    [
+      "snapshot",
+      { snapshot: () => Promise.resolve({}) },
+      "returned a promise as its snapshot",
+    ],
+    [
+      "dueCommands",
+      { dueCommands: () => Promise.resolve() },
+      "returned a promise from dueCommands",
+    ],
+    [
+      "dueCommands",
+      { dueCommands: () => ({ commands: [7] }) },
+      "Cannot propose a due command: ",
+    ],
+  ];
+  for (const [name, methods, message] of mistakes) {
+    it(`with a wrong ${name}() causes the error: ${message}`, () =>
+      withWorld(1, async (world) => {
+        const machine = Object.assign(new Journal(), methods);
+        const group = await world.member(1, machine);
+        const found = await messageOf(async () => {
+          await world.value(group.propose("a"));
+          await world.value(group.snapshot());
+        });
+        assertStringIncludes(found, message);
+      }));
+  }
+});
+
+describe("a group", () => {
+  it("refuses a timeout or a client name of the wrong type", () =>
+    withWorld(1, async (world) => {
+      const group = await world.member(1);
+      const timeoutMs = "500" as unknown as number;
+      assertStringIncludes(
+        await messageOf(() => group.propose("a", { timeoutMs })),
+        'timeoutMs is "500" (a string)',
+      );
+      for (const missing of [null, undefined]) {
+        const client = missing as unknown as string;
+        assertStringIncludes(
+          await messageOf(() => group.session(client)),
+          `the name of the client is ${missing}`,
+        );
+      }
+      const unnumbered: object = { sequence: undefined };
+      assertStringIncludes(
+        await messageOf(() => group.session("till").propose("a", unnumbered)),
+        "sequence is undefined",
+      );
+    }));
+});
