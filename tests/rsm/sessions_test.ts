@@ -254,6 +254,17 @@ describe("Sessions.clear()", () => {
 });
 
 describe("Sessions.fork()", () => {
+  it("does not change when a table evicts its clients (H103)", () => {
+    const original = new Sessions(small);
+    admit(original, "a", 1, 2, 3);
+    for (const table of [original.fork(), original]) {
+      admit(table, "b", 1, 2);
+      assertEquals(keysOf(table), [["a", "b"], []]);
+      admit(table, "b", 3);
+      assertEquals(keysOf(table), [["b"], ["a"]]);
+    }
+  });
+
   it("returns a table that makes the same decisions, independently of the original (H68)", () => {
     const change = (table: Sessions) => {
       admit(table, "a", 4, 5);
