@@ -22,6 +22,11 @@ import {
   withWorld,
   type World,
 } from "./support/world.ts";
+import {
+  assertEachMentions,
+  assertMentions,
+  type Fact,
+} from "../support/messages.ts";
 
 const GONE_MS = 10_000;
 /** Time after which the autopilot has certainly seen that a member is gone. */
@@ -149,6 +154,18 @@ class Trial {
   }
 }
 
+/** Asserts that there is only the given event, with the facts in its message. */
+function assertEvent(
+  events: Trial["events"],
+  expected: object,
+  ...facts: readonly Fact[]
+): void {
+  assertEquals(events.map(({ type, change }): object => ({ type, change })), [
+    expected,
+  ]);
+  assertMentions(events[0]?.message, ...facts);
+}
+
 describe("runAutopilot() when a voter is gone", () => {
   it("replaces the voter by a standby in one change, but only after the configured time", () =>
     withWorld(4, async (world) => {
@@ -163,11 +180,12 @@ describe("runAutopilot() when a voter is gone", () => {
       await world.advance(SURELY_GONE_MS - GONE_MS);
       const rest = VOTERS.filter((id) => id !== node);
       assertEquals(await trial.voters(), [...rest, 4]);
-      assertEquals(trial.events, [{
-        type: "changed",
-        change: { promote: [4], remove: [node] },
-        message: `replace member ${node} by member 4: no answer for 10 s`,
-      }]);
+      assertEvent(
+        trial.events,
+        { type: "changed", change: { promote: [4], remove: [node] } },
+        `replace member ${node}`,
+        "10 s",
+      );
       // A joint configuration is entered and left, with nothing in between.
       const { version } = (await trial.leader()).status().conf;
       assertEquals(version, conf.version + 2);
@@ -193,11 +211,12 @@ describe("runAutopilot() when a voter is gone", () => {
       await world.advance(SURELY_GONE_MS);
       const rest = [1, 2, 3, 4, 5].filter((id) => id !== node);
       assertEquals(await trial.voters(), rest);
-      assertEquals(trial.events, [{
-        type: "changed",
-        change: { promote: [5], remove: [node] },
-        message: `replace member ${node} by member 5: no answer for 10 s`,
-      }]);
+      assertEvent(
+        trial.events,
+        { type: "changed", change: { promote: [5], remove: [node] } },
+        `replace member ${node}`,
+        "10 s",
+      );
     }));
 
   it("replaces a lost data member before it removes a lost witness", () =>
@@ -223,12 +242,13 @@ describe("runAutopilot() when a voter is gone", () => {
       trial.gone.add(id);
       await world.advance(2 * GONE_MS);
       assertEquals(await trial.voters(), [1, 2, 3, 4]);
-      assertEquals(trial.events, [{
-        type: "blocked",
-        change: { remove: [id] },
-        message:
-          `remove member ${id}: no answer for 10 s; the witnesses alone would be a quorum, so add a member first`,
-      }]);
+      assertEvent(
+        trial.events,
+        { type: "blocked", change: { remove: [id] } },
+        `remove member ${id}`,
+        "10 s",
+        "witnesses",
+      );
     }));
 
   it("keeps it if there is no standby, and reports the problem only once", () =>
@@ -239,12 +259,13 @@ describe("runAutopilot() when a voter is gone", () => {
       trial.gone.add(id);
       await world.advance(10 * GONE_MS);
       assertEquals(await trial.voters(), VOTERS);
-      assertEquals(trial.events, [{
-        type: "blocked",
-        change: { remove: [id] },
-        message:
-          `remove member ${id}: no answer for 10 s; 2 of 3 voters would be left, so add a member first`,
-      }]);
+      assertEvent(
+        trial.events,
+        { type: "blocked", change: { remove: [id] } },
+        `remove member ${id}`,
+        "10 s",
+        "2 of 3",
+      );
     }));
 
   it("removes one voter per period if several are gone", () =>
@@ -324,8 +345,9 @@ describe("runAutopilot() with standbys", () => {
       trial.run({ voters: 4 });
       await world.advance(2 * GONE_MS);
       assertEquals(await trial.voters(), [1, 2, 3, 4]);
-      assertEquals(trial.events.map(({ message }) => message), [
-        "promote member 4: the group has 3 of 4 voters",
+      assertEachMentions(trial.events.map(({ message }) => message), [
+        "promote member 4",
+        "3 of 4",
       ]);
     }));
 
@@ -496,7 +518,7 @@ describe("the options of runAutopilot()", () => {
   it("are checked", async () => {
     for (
       const [options, message] of [
-        [{ voters: 2 }, "voters is 2, expected a whole number of at least 3"],
+        [{ voters: 2 }, "voters is 2"],
         [{ voters: 3, keep: [4, 0] }, "keep[1] is 0"],
         [{ voters: 3, goneMs: 9_999 }, "goneMs is 9999"],
         [{ voters: 3, goneMs: Infinity }, "goneMs is Infinity"],

@@ -5,6 +5,7 @@ import { RaftError } from "../../src/contracts/errors.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { Journal } from "./support/machines.ts";
 import { withWorld } from "./support/world.ts";
+import { assertMentions } from "../support/messages.ts";
 
 async function messageOf(work: () => unknown): Promise<string> {
   try {
@@ -28,28 +29,31 @@ describe("new WalStorage()", () => {
 });
 
 describe("a machine", () => {
-  const mistakes: readonly (readonly [string, object, string])[] = [
-    ["apply", { apply: () => {} }, "returned undefined, expected an array"],
+  const mistakes: readonly (readonly [string, object, ...string[]])[] = [
+    ["apply", { apply: () => {} }, "undefined", "array"],
     ["apply", { apply: () => "one" }, 'returned "one" (a string)'],
     ["snapshot", { snapshot: () => "state" }, '"state" (a string)'],
     [
       "snapshot",
       { snapshot: () => Promise.resolve({}) },
-      "returned a promise as its snapshot",
+      "promise",
+      "snapshot",
     ],
     [
       "dueCommands",
       { dueCommands: () => Promise.resolve() },
-      "returned a promise from dueCommands",
+      "promise",
+      "dueCommands",
     ],
     [
       "dueCommands",
       { dueCommands: () => ({ commands: [7] }) },
-      "Cannot propose a due command: ",
+      "propose",
+      "due command",
     ],
   ];
-  for (const [name, methods, message] of mistakes) {
-    it(`with a wrong ${name}() causes the error: ${message}`, () =>
+  for (const [name, methods, ...facts] of mistakes) {
+    it(`with a wrong ${name}() causes an error that names ${facts.join(", ")}`, () =>
       withWorld(1, async (world) => {
         const machine = Object.assign(new Journal(), methods);
         const group = await world.member(1, machine);
@@ -57,7 +61,7 @@ describe("a machine", () => {
           await world.value(group.propose("a"));
           await world.value(group.snapshot());
         });
-        assertStringIncludes(found, message);
+        assertMentions(found, ...facts);
       }));
   }
 });

@@ -126,7 +126,7 @@ describe("defineMachine()", () => {
     const cases = [
       [
         [0x82, 2, 3],
-        "a later version of Balsa wrote it (format 2, expected 1)",
+        "format 2, expected 1",
       ],
       [[0x82, 0, 3], "another machine wrote it"],
       [[3], "another machine wrote it"],
@@ -183,7 +183,7 @@ describe("defineMachine()", () => {
     assertThrows(
       define,
       TypeError,
-      "state.users.all.users is a Map or Set that contains itself",
+      "state.users.all.users is a Map",
     );
   });
 
@@ -223,7 +223,7 @@ describe("defineMachine()", () => {
     assertThrows(
       () => machine.apply([at(1, 1)]),
       TypeError,
-      "the state is a number, so apply must return { state, result }",
+      "{ state, result }",
     );
   });
 

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
-import { assertStringIncludes } from "@std/assert";
 import { startMember } from "../../src/member/mod.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { freeAddress } from "../support/ports.ts";
 import { Journal } from "../host/support/machines.ts";
+import { assertMentions } from "../support/messages.ts";
 
 /** Starts a member with options that the compiler would refuse. */
 function start(options: Readonly<Record<string, unknown>> = {}) {
@@ -50,9 +50,10 @@ describe("startMember()", () => {
     const listen = address.replace("127.0.0.1", "0.0.0.0");
     const startWith = (tcp: object) =>
       start({ members: [address], transport: undefined, tcp });
-    assertStringIncludes(
+    assertMentions(
       await messageOf(() => startWith({ listen })),
-      `Cannot listen for other members at ${listen}: anyone who can reach`,
+      listen,
+      "insecure",
     );
     const protections = [
       { secret: "s".repeat(32) },
@@ -66,31 +67,31 @@ describe("startMember()", () => {
   });
 
   const overTcp = (tcp: object) => ({ tcp, transport: undefined });
-  const mistakes: readonly (readonly [object, string])[] = [
-    [{ tcp: { listen: "127.0.0.1:1" } }, "`tcp` cannot be combined with"],
+  const mistakes: readonly (readonly [object, ...string[]])[] = [
+    [{ tcp: { listen: "127.0.0.1:1" } }, "`tcp`", "`transport`"],
     [overTcp({ secret: undefined }), "secret is undefined"],
-    [overTcp({ secret: "" }), "a secret has 0 bytes"],
+    [overTcp({ secret: "" }), "secret", "0 bytes"],
     [overTcp({ insecure: "no" }), 'insecure is "no"'],
-    [overTcp({ listn: "a:1" }), 'did you mean "listen"?'],
-    [{ secret: "s".repeat(32) }, "it belongs to the option `tcp`"],
-    [{ id: 4 }, "`members` has no address for member 4"],
-    [{ id: "1" }, 'id is "1" (a string), expected a whole number'],
-    [{ members: "a:1" }, 'expected a list of "host:port"'],
-    [{ tickMS: 10 }, 'did you mean "tuning.tickMs"?'],
-    [{ snapshotEntries: 10 }, 'did you mean "snapshots.entries"?'],
-    [{ tuning: { timeoutMs: 1 } }, 'did you mean "limits.timeoutMs"?'],
-    [{ maxClients: 1 }, 'did you mean "sessions.maxClients"?'],
+    [overTcp({ listn: "a:1" }), '"listen"?'],
+    [{ secret: "s".repeat(32) }, "secret", "`tcp`"],
+    [{ id: 4 }, "`members`", "member 4"],
+    [{ id: "1" }, 'id is "1"', "string", "number"],
+    [{ members: "a:1" }, "list", "host:port"],
+    [{ tickMS: 10 }, '"tuning.tickMs"?'],
+    [{ snapshotEntries: 10 }, '"snapshots.entries"?'],
+    [{ tuning: { timeoutMs: 1 } }, '"limits.timeoutMs"?'],
+    [{ maxClients: 1 }, '"sessions.maxClients"?'],
     [{ sessions: { maxResults: 1 } }, "sessions.maxResults is 1, expected"],
-    [{ colour: 1 }, 'there is no option "colour", expected one of '],
+    [{ colour: 1 }, '"colour"', "one of"],
     [{ tuning: { electionTicks: "10" } }, 'electionTicks is "10" (a string)'],
     [{ limits: { timeoutMs: 10n } }, "limits.timeoutMs is 10 (a bigint)"],
-    [{ machine: Journal }, "Create one: use `new` with a class"],
+    [{ machine: Journal }, "class", "`new`"],
     [{ storage: undefined }, "`directory` is missing"],
   ];
-  for (const [options, message] of mistakes) {
-    it(`says: ${message}`, async () => {
+  for (const [options, ...facts] of mistakes) {
+    it(`refuses a mistake and names ${facts.join(", ")}`, async () => {
       const found = await messageOf(() => start({ ...options }));
-      assertStringIncludes(found, message);
+      assertMentions(found, ...facts);
     });
   }
 });

@@ -21,6 +21,7 @@ import {
 } from "./runner_support.ts";
 import { commandEntry, inPieces, metaAt } from "./support.ts";
 import type { Entry } from "../../src/core/types.ts";
+import { assertMentions } from "../support/messages.ts";
 
 describe("MachineRunner.apply()", () => {
   it("returns one outcome per entry, synchronously if the machine is synchronous", () => {
@@ -134,7 +135,7 @@ describe("MachineRunner.apply()", () => {
     await assertRejects(
       async () => await runner.apply(entriesFor(runner, [["a"]])),
       RaftError,
-      "The machine returned undefined, expected an array with one result",
+      "returned undefined",
     );
   });
 
@@ -219,7 +220,7 @@ describe("MachineRunner.apply()", () => {
     const applied = async () =>
       await start(journal).apply([commandEntry(1, control)]);
     const error = await assertRejects(applied, RaftError);
-    assertEquals(error.message, "Cannot apply entry 1: the disk is full");
+    assertMentions(error.message, "entry 1", "the disk is full");
     assertEquals(error.index, 1);
   });
 

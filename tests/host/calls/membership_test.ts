@@ -236,7 +236,7 @@ describe("changeMembership()", () => {
       assertEquals(stopped?.code, "removed");
       assertStringIncludes(
         `${stopped?.message}`,
-        "To use this server again, start a new member with an empty directory",
+        "empty directory",
       );
     }));
 

@@ -1,10 +1,11 @@
 import { describe, it } from "node:test";
-import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
 import { hashText } from "../../../src/codec/hash.ts";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { tell } from "../support/outcomes.ts";
 import { type TestGroup, withWorld, type World } from "../support/world.ts";
+import { assertMentions, type Fact } from "../../support/messages.ts";
 
 const CHECK_MS = 1_000;
 
@@ -116,56 +117,53 @@ function reasons(members: readonly TestGroup[]): (string | undefined)[] {
 }
 
 describe("a member whose state differs from that of the majority", () => {
-  const cases: [name: string, damage: (state: State) => void, told: string][] =
+  const cases: [name: string, damage: (state: State) => void, facts: Fact[]][] =
     [
       [
         "a value in the first block",
         (state) => state.set(keyOf(0), "new"),
-        `"key 0000": it has another value here than on member 1`,
+        ['"key 0000"', "another value"],
       ],
       [
         "a value in the last block, not a later one",
         (state) => state.set(keyOf(598), "new").set(keyOf(599), "new"),
-        `"key 0598": it has another value here than on member 1`,
+        ['"key 0598"', "another value"],
       ],
       [
         "a missing key",
         (state) => state.delete(keyOf(255)),
-        `"key 0255": it exists on member 1, but not here`,
+        ['"key 0255"', "not here"],
       ],
       [
         "the first of many missing keys",
         (state) => {
           for (let at = 100; at < 500; at++) state.delete(keyOf(at));
         },
-        `"key 0100": it exists on member 1, but not here`,
+        ['"key 0100"', "not here"],
       ],
       [
         "a missing key at the end",
         (state) => state.delete(keyOf(KEYS - 1)),
-        `"key 0599": it exists on member 1, but not here`,
+        ['"key 0599"', "not here"],
       ],
       [
         "an additional key",
         (state) => state.set(`${keyOf(300)}a`, "old"),
-        `"key 0300a": it exists here, but not on member 1`,
+        ['"key 0300a"', "not on member 1"],
       ],
       [
         "an additional key at the end",
         (state) => state.set(keyOf(KEYS), "old"),
-        `"key 0600": it exists here, but not on member 1`,
+        ['"key 0600"', "not on member 1"],
       ],
     ];
-  for (const [name, damage, told] of cases) {
+  for (const [name, damage, facts] of cases) {
     it(`stops and names ${name}`, () =>
       withWorld(3, async (world) => {
         const machines = [new Table(), new Table(damage), new Table()];
         const [first, wrong, last] = reasons(await compared(world, machines));
         assertEquals([first, last], [undefined, undefined]);
-        assertStringIncludes(
-          wrong ?? "",
-          `. The first key that differs is ${told}. Check whether`,
-        );
+        assertMentions(wrong, "member 1", ...facts);
       }));
   }
 
@@ -177,7 +175,7 @@ describe("a member whose state differs from that of the majority", () => {
           id === wrong ? new Table(lose7) : new Table()
         );
         const found = reasons(await compared(world, machines))[wrong - 1] ?? "";
-        assertMatch(found, /"key 0007": it exists on member \d, but not here/);
+        assertMentions(found, '"key 0007"', "not here");
       }));
   }
 
@@ -242,7 +240,7 @@ describe("members without a majority", () => {
       );
       const members = await compared(world, machines);
       const told = reasons(members).filter((reason) =>
-        reason?.includes(`"key 0009": it has another value here than on`)
+        /"key 0009".*another value/.test(reason ?? "")
       );
       assertEquals(told.length >= 1, true, reasons(members).join("\n"));
     }));

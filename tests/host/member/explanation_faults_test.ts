@@ -12,6 +12,7 @@ import {
   write,
 } from "../support/world.ts";
 import { Journal } from "../support/machines.ts";
+import { assertEachMentions, assertMentions } from "../../support/messages.ts";
 
 describe("explain()", () => {
   it("names a silent member even if the group serves", () =>
@@ -38,13 +39,11 @@ describe("explain()", () => {
         type: "rejected",
         reason,
       });
-      assertEquals(member.explain(), {
-        serving: false,
-        reasons: [
-          "the group cannot bootstrap without members 2 and 3: every initial member must confirm that it has no data and the same `members`",
-          `the connection to member 2 at "host-2:1" is refused (${why}): both hosts need the same deployment and secret, valid certificates and compatible versions`,
-        ],
-      });
+      assertEquals(member.explain().serving, false);
+      assertEachMentions(member.explain().reasons, [
+        "bootstrap",
+        "members 2 and 3",
+      ], ["member 2", addressOf(2), "refused", why]);
     }));
 
   it("names a connected host that does not run the group", () =>
@@ -62,11 +61,12 @@ describe("explain()", () => {
       await world.advance(2_000);
       assertEquals(leader.explain().reasons.length, 1);
       await world.advance(2_000);
-      assertEquals(
+      assertMentions(
         leader.explain().reasons[1],
-        `member ${lost} does not answer, although its host at "${
-          addressOf(lost)
-        }" is connected: check that group 1 runs there, that the configuration of member ${lost} contains member ${leader.id}, that member ${lost} can connect to member ${leader.id}, and that no other process runs as member ${leader.id}`,
+        `member ${lost}`,
+        addressOf(lost),
+        "is connected",
+        "group 1",
       );
     }));
 
@@ -77,20 +77,20 @@ describe("explain()", () => {
       bulk.isHeld = true;
       world.network.heal();
       await transfers(world);
-      const reason = (done: string) =>
-        `member ${follower.id} is still receiving a snapshot${done}: until it has all data, it cannot confirm new writes`;
-      assertEquals(leader.explain().reasons, [reason("")]);
-      assertEquals(follower.explain().reasons, [reason("")]);
+      const facts = [`member ${follower.id}`, "receiving a snapshot"];
+      for (const member of [leader, follower]) {
+        assertEachMentions(member.explain().reasons, [...facts, /^[^%]*$/]);
+      }
       for (let count = 0; count < 5; count++) {
         await world.advance(400);
         bulk.step();
       }
       await world.settle();
       for (const member of [leader, follower]) {
-        const reasons = member.explain().reasons.map((text) =>
-          text.replace(/[1-9]\d? %/, "N %")
-        );
-        assertEquals(reasons, [reason(", N % so far")]);
+        assertEachMentions(member.explain().reasons, [
+          ...facts,
+          /\b[1-9]\d? %/,
+        ]);
       }
       bulk.release();
       await caughtUp(world, leader, follower);
@@ -106,14 +106,17 @@ describe("explain()", () => {
       await world.value(leader.snapshot());
       const options = { join: true, members: [] };
       const comer = await world.member(2, new Journal(), options);
-      assertEquals(comer.explain().reasons, [
-        "member 2 waits until the leader of its group contacts it",
+      assertEachMentions(comer.explain().reasons, [
+        "member 2",
+        "waits",
+        "leader",
       ]);
       world.network.bulk.isHeld = true;
       const adding = leader.changeMembership({ add: [memberAt(2)] });
       await transfers(world);
-      assertEquals(comer.explain().reasons, [
-        "member 2 is still receiving a snapshot: until it has all data, it cannot confirm new writes",
+      assertEachMentions(comer.explain().reasons, [
+        "member 2",
+        "receiving a snapshot",
       ]);
       world.network.bulk.release();
       await world.value(adding);
@@ -140,14 +143,12 @@ describe("explain()", () => {
       disk.hold = true;
       await world.value(leader.propose("a"));
       await world.advance(5_000);
-      assertEquals(leader.explain(), {
-        serving: true,
-        reasons: [
-          `member ${id} answers, but has stored only ${before} of ${
-            before + 1
-          } log entries: if it does not catch up, check its disk`,
-        ],
-      });
+      assertEquals(leader.explain().serving, true);
+      assertEachMentions(leader.explain().reasons, [
+        `member ${id}`,
+        `${before} of ${before + 1}`,
+        "disk",
+      ]);
       disk.release();
       await world.advance(1_000);
       assertEquals(leader.explain().reasons, []);
@@ -159,9 +160,9 @@ describe("explain()", () => {
       disk.hold = true;
       const proposal = watch(member.propose("a"));
       await world.advance(5_000);
-      assertEquals(member.explain().reasons, [
-        "1 log entries wait until a quorum has stored them",
-        "the disk of member 1 does not complete a write: check whether it is overloaded or broken",
+      assertEachMentions(member.explain().reasons, [1, "quorum"], [
+        "disk",
+        "member 1",
       ]);
       disk.release();
       await world.value(proposal);

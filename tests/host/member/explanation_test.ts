@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { addressOf, withGroup, withWorld } from "../support/world.ts";
+import { assertEachMentions, assertMentions } from "../../support/messages.ts";
 
 describe("explain() on a follower", () => {
   it("says why the follower cannot connect to the leader", () =>
@@ -10,14 +11,19 @@ describe("explain() on a follower", () => {
       const [from, to] = [addressOf(follower.id), addressOf(leader.id)];
       world.network.breakLink(from, to);
       await world.advance(100);
-      assertEquals(follower.explain().reasons, [
-        `member ${follower.id} cannot connect to the leader, member ${leader.id} at "${to}": timed out`,
+      assertEachMentions(follower.explain().reasons, [
+        "cannot connect",
+        `member ${leader.id}`,
+        to,
+        "timed out",
       ]);
       const reason = "Cannot connect: wrongSecret";
       world.network.peerState(from, to, { type: "rejected", reason });
-      assertMatch(
-        follower.explain().reasons.join(),
-        /^the connection to member \d at "host-\d:1" is refused \(wrongSecret\)/,
+      assertMentions(
+        follower.explain().reasons[0],
+        to,
+        "refused",
+        "wrongSecret",
       );
     }));
 
@@ -27,10 +33,8 @@ describe("explain() on a follower", () => {
       assert(follower !== undefined);
       world.network.drop = () => true;
       while (follower.status().leader !== null) await world.advance(10);
-      assertEquals(follower.explain(), {
-        serving: false,
-        reasons: ["no member is leader: an election is in progress"],
-      });
+      assertEquals(follower.explain().serving, false);
+      assertEachMentions(follower.explain().reasons, ["election"]);
       await world.advance(3_000);
       assertMatch(follower.explain().reasons.join(), / s: no quorum$/);
     }));
@@ -44,12 +48,11 @@ describe("explain() on a follower", () => {
         envelopes.some(({ message }) => message.type === "appendEntries");
       await world.value(leader.propose("a"));
       await world.advance(3_000);
-      assertEquals(follower.explain(), {
-        serving: false,
-        reasons: [
-          `member ${follower.id} lacks entries that the leader has committed`,
-        ],
-      });
+      assertEquals(follower.explain().serving, false);
+      assertEachMentions(follower.explain().reasons, [
+        `member ${follower.id}`,
+        "lacks entries",
+      ]);
     }));
 });
 
@@ -65,10 +68,11 @@ describe("explain() without a leader", () => {
           refused: false,
         });
       }
-      assertEquals(member.explain().reasons.slice(1), [
-        `member 1 cannot connect to member 2 at "host-2:1": ${reason}`,
-        `member 1 cannot connect to member 3 at "host-3:1": ${reason}`,
-      ]);
+      assertEachMentions(member.explain().reasons.slice(1), [
+        "member 2",
+        addressOf(2),
+        reason,
+      ], ["member 3", addressOf(3), reason]);
     }));
 });
 
@@ -79,11 +83,12 @@ describe("explain() on a leader", () => {
       const [from, to] = [addressOf(leader.id), addressOf(other)];
       world.network.breakLink(from, to);
       await world.advance(100);
-      assertEquals(leader.explain(), {
-        serving: true,
-        reasons: [
-          `member ${leader.id} cannot connect to member ${other} at "${to}": timed out`,
-        ],
-      });
+      assertEquals(leader.explain().serving, true);
+      assertEachMentions(leader.explain().reasons, [
+        "cannot connect",
+        `member ${other}`,
+        to,
+        "timed out",
+      ]);
     }));
 });

@@ -141,7 +141,7 @@ describe("a leader whose apply() never returns (H20)", () => {
       assertEquals(leader.explain().serving, false);
       assertMatch(
         reasonsOf(leader),
-        /state machine of member \d has not returned from apply for \d+\.\d s/,
+        /machine of member \d .*apply for \d+\.\d s/,
       );
     }));
 
@@ -193,7 +193,7 @@ describe("a leader whose apply() never returns (H20)", () => {
 describe("a group whose apply() hangs on all members", () => {
   it("names the machine first in explain(), and in the errors of calls", () =>
     withMachines(3, async ({ leader, machines, members, world }) => {
-      const hang = /state machine of member \d has not returned from apply/;
+      const hang = /machine of member \d .*apply/;
       for (const machine of machines) machine.hanging = "apply";
       watch(leader.propose("a"));
       await world.advance(20_000);

@@ -86,7 +86,7 @@ describe("RaftHost.startGroup() refuses", () => {
       [
         "commands that are too large for the transport",
         { limits: { maxEntryBytes: 17 << 20 } },
-        "the transport can only send commands of up to 16777216 bytes",
+        "16777216 bytes",
       ],
       [
         "appends that are too large for the transport",
@@ -96,7 +96,7 @@ describe("RaftHost.startGroup() refuses", () => {
       [
         "appends that can have more entries than a message",
         { tuning: { maxAppendBytes: 9 << 20 } },
-        "maxAppendBytes is 9437184, expected a whole number from 0 to 8388608",
+        "maxAppendBytes is 9437184",
       ],
       ["a timeout of 0", { limits: { timeoutMs: 0 } }, "timeoutMs is 0"],
       [

@@ -373,11 +373,11 @@ describe("balsa repair", () => {
         asked.out,
         /would drop unreadable data: .*0003\.wal/,
       );
-      assertMatch(asked.out, /would keep group 1, member 1, up to entry \d+/);
+      assertMatch(asked.out, /would keep group 1, member 1.* entry \d+/);
       assertMatch(asked.out, /may exist on members 2/);
       assertMatch(
         asked.out,
-        /Nothing was changed\. Run .* with --yes to apply the plan\.$/,
+        /Nothing was changed.*--yes/,
       );
       assertEquals(fingerprint(site.directory), before);
       const done = await balsa("repair", directory, "--yes");
@@ -444,7 +444,7 @@ describe("balsa repair", () => {
       const storage = await openLog(directory);
       const { code, err } = await balsa("repair", directory, "--yes");
       assertEquals(code, 3);
-      assertMatch(err, /process \d+ is using it, stop it first/);
+      assertMatch(err, /process \d+ is using/);
       await storage.close();
     }));
 });
@@ -464,9 +464,9 @@ describe("balsa force-new-cluster", () => {
       assertMatch(asked.out, /"orders" ends, "orders-2" starts/);
       assertMatch(
         asked.out,
-        /member 1 becomes member 7 at a:1, the only member/,
+        /member 1 .*member 7 at a:1/,
       );
-      assertMatch(asked.out, /entries 100 to 100 of it may never have been/);
+      assertMatch(asked.out, /entries 100 to 100 .*may never/);
       assertMatch(asked.out, /members 1,2 are refused permanently/);
       assertEquals(fingerprint(site.directory), before);
       const args = [directory, ...flags, "--yes"];

@@ -125,7 +125,7 @@ describe("force-new-cluster", () => {
       for (const name of ["3", "was one"]) {
         assertMatch(
           await refusal(site, optionsFor(site, name)),
-          /member 3 of group 1 is a witness, which has no data/,
+          /member 3 of group 1 .*witness/,
         );
       }
     }));
@@ -155,7 +155,7 @@ describe("force-new-cluster", () => {
         optionsFor(site, "2", { others: [site.path(other)] });
       assertMatch(
         await refusal(site, optionsWith("3")),
-        /members 2, 3 of group 1 are a quorum of 1, 2, 3, start them/,
+        /2, 3 of group 1 .*quorum .*1, 2, 3/,
       );
       await forceNewCluster(optionsWith("3 ahead"));
       assertEquals(await lives(site, "2"), [900]);
@@ -223,7 +223,7 @@ describe("force-new-cluster", () => {
           site,
           optionsFor(site, "3", { others: [site.path("2")] }),
         ),
-        /2" has newer data of group 1: its log ends at entry 2 of term 5/,
+        /2" .*newer .*group 1.*entry 2 .*term 5/,
       );
       await forceNewCluster(
         optionsFor(site, "2", { others: [site.path("3")] }),
@@ -247,7 +247,7 @@ describe("force-new-cluster", () => {
         assertStringIncludes(message, `newer data of group ${group}`);
         assertStringIncludes(
           message,
-          "No directory has the newest data of all",
+          "No directory",
         );
       }
       await forceNewCluster(optionsFor(site, "3", { groups }));

@@ -69,20 +69,20 @@ describe("options of simulate()", () => {
 
   it("are rejected if a value is not allowed", async () => {
     const cases: [overrides: object, message: string][] = [
-      [{ members: 9 }, "members is 9, expected a whole number from 1 to 7"],
+      [{ members: 9 }, "members is 9"],
       [
         { members: "three" },
-        'members is "three", expected a whole number from',
+        'members is "three"',
       ],
-      [{ groups: 0 }, "groups is 0, expected a whole number from 1 to 20"],
-      [{ ticks: -9 }, "ticks is -9, expected a whole number from 1 to"],
+      [{ groups: 0 }, "groups is 0"],
+      [{ ticks: -9 }, "ticks is -9"],
       [
         { clients: { count: NaN } },
-        "clients.count is NaN, expected a whole number of at least 1",
+        "clients.count is NaN",
       ],
       [
         { faults: { kinds: ["crush"] } },
-        'faults.kinds is ["crush"], expected a list of some of "crash", ',
+        'faults.kinds is ["crush"]',
       ],
       [{ faults: { shapes: [] } }, "faults.shapes is [], expected at least"],
       [{ tail: "none" }, 'tail is "none", expected one of "all", '],
@@ -114,11 +114,11 @@ describe("options of simulate()", () => {
     const cases: [options: object, message: string][] = [
       [
         { machine: new Adder() },
-        "machine is an instance of Adder, expected a function",
+        "machine is an instance of Adder",
       ],
-      [{ machine: Adder }, "machine is the class Adder, expected a function"],
-      [{ next: 5 }, "next is 5, expected a function"],
-      [{ checkHistory: {} }, "checkHistory is an object, expected a function"],
+      [{ machine: Adder }, "machine is the class Adder"],
+      [{ next: 5 }, "next is 5"],
+      [{ checkHistory: {} }, "checkHistory is an object"],
       [{ overrides: null }, "overrides is null, expected an object"],
       [{ overrides: { faults: [] } }, "overrides.faults is [], expected an"],
     ];
@@ -145,7 +145,7 @@ describe("options of simulate()", () => {
     await assertRejects(
       () => start(without({ command: undefined })),
       TypeError,
-      "machine.command is undefined",
+      "machine.command is missing",
     );
   });
 

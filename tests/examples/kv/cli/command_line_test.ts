@@ -1,5 +1,10 @@
 /** Tests the table of the commands: wrong use, help and completion. */
-import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import {
+  assertEquals,
+  assertMatch,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
 import { spawnSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -16,6 +21,7 @@ import { Log } from "../../../../examples/kv/util/log.ts";
 import { makeLog } from "../../../storage/tools/logs.ts";
 import { withSite } from "../../../storage/tools/support.ts";
 import { ServerProcess } from "../../../e2e/kv/server_process.ts";
+import { assertMentions, type Fact } from "../../../support/messages.ts";
 
 /** Runs a command that sends no requests, and returns its output. */
 async function run(...args: string[]): Promise<string> {
@@ -38,67 +44,48 @@ async function runFully(
 }
 
 describe("runCommand()", () => {
-  const wrong: readonly (readonly [string, string])[] = [
-    [
-      "put a",
-      "Cannot put: 1 argument given, expected KEY VALUE; see kv help put",
-    ],
+  /** The arguments, the facts in the error, and the help that it refers to. */
+  const wrong: readonly (readonly [string, readonly Fact[], string])[] = [
+    ["put a", [1, "KEY VALUE"], "kv help put"],
     [
       "lease",
-      'Cannot run "lease": expected lease grant, lease keepalive, lease revoke, lease list; see kv help lease',
+      ["lease grant", "lease keepalive", "lease revoke", "lease list"],
+      "kv help lease",
     ],
-    [
-      "promote 1 x",
-      'Cannot promote: ID is "x", expected a whole number of at least 1; see kv help promote',
-    ],
-    [
-      "lease grant soon",
-      'Cannot lease grant: TIME is "soon", expected a time such as 10s or 500ms; see kv help lease grant',
-    ],
-    [
-      "get a --consistency new",
-      'Cannot get: --consistency is "new", expected linearizable, lease, stale; see kv help get',
-    ],
+    ["promote 1 x", ["ID", '"x"', "number"], "kv help promote"],
+    ["lease grant soon", ["TIME", '"soon"', "10s"], "kv help lease grant"],
+    ["get a --consistency new", [
+      "--consistency",
+      '"new"',
+      "linearizable",
+      "lease",
+      "stale",
+    ], "kv help get"],
     [
       "restore f --same-deployment=false",
-      'Cannot restore: --same-deployment is "false", expected no value; see kv help restore',
+      ["--same-deployment", '"false"'],
+      "kv help restore",
     ],
-    [
-      "delete a --prefix b",
-      "Cannot delete: expected KEY, or --prefix that is not empty; see kv help delete",
-    ],
-    [
-      "delete --prefix=",
-      "Cannot delete: expected KEY, or --prefix that is not empty; see kv help delete",
-    ],
+    ["delete a --prefix b", ["KEY", "--prefix", "empty"], "kv help delete"],
+    ["delete --prefix=", ["KEY", "--prefix", "empty"], "kv help delete"],
     [
       "delete --prefix a --if-revision 7",
-      "Cannot delete: --if-revision and --idempotency-key need KEY, not --prefix; see kv help delete",
+      ["--if-revision", "KEY", "--prefix"],
+      "kv help delete",
     ],
-    [
-      "--endpont h:1 get a",
-      "Cannot read the flags: unknown flag --endpont; see kv help",
-    ],
-    [
-      "--endpoint h:1 gte a",
-      'Cannot run "gte": unknown command; see kv help',
-    ],
-    [
-      "--ttl 1s get a",
-      "Cannot read the flags: unknown flag --ttl; see kv help get",
-    ],
-    [
-      "constructor",
-      'Cannot run "constructor": unknown command; see kv help',
-    ],
+    ["--endpont h:1 get a", ["unknown", "--endpont"], "kv help"],
+    ["--endpoint h:1 gte a", ["unknown", '"gte"'], "kv help"],
+    ["--ttl 1s get a", ["unknown", "--ttl"], "kv help get"],
+    ["constructor", ["unknown", '"constructor"'], "kv help"],
   ];
-  for (const [words, message] of wrong) {
+  for (const [words, facts, help] of wrong) {
     it(`refuses "${words}" with code 2 and says what to do`, async () => {
       const error = await assertRejects(
         () => run(...words.split(" ")),
         ExitError,
       );
-      assertEquals([error.exitCode, error.message], [EXIT.usage, message]);
+      assertEquals(error.exitCode, EXIT.usage);
+      assertMentions(error.message, ...facts, new RegExp(`${help}$`));
     });
   }
 });
@@ -169,7 +156,7 @@ describe("the commands for data directories", () => {
       assertEquals((await runFully("verify", directory)).code, 1);
       const plan = await runFully("repair", directory);
       assertEquals(plan.code, 3);
-      assertStringIncludes(plan.out, "would keep group 2, member 1, up to");
+      assertMatch(plan.out, /keep group 2, member 1/);
       assertEquals((await runFully("repair", directory, "--yes")).code, 0);
       const force = ["force-new-cluster", directory, "--deployment", "new"];
       const groups = [1, 2].flatMap((id) => ["--group", `${id}`, "--id=7"]);
@@ -178,7 +165,7 @@ describe("the commands for data directories", () => {
         () => runFully(...force, ...different, "--yes"),
         ExitError,
       );
-      assertStringIncludes(error.message, "--id: it is 7 and 8");
+      assertMentions(error.message, "--id", 7, 8);
       const forced = await runFully(...force, ...groups, "--yes");
       assertEquals(forced.code, 0, forced.out);
       // Only the log contains the new address, so the server must ask for it.

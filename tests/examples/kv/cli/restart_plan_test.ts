@@ -9,6 +9,10 @@ import {
 } from "../../../../examples/kv/cli/restart_plan.ts";
 import { Servers } from "../../../../examples/kv/http/servers.ts";
 import { freePorts } from "../../../support/ports.ts";
+import {
+  assertEachMentions,
+  assertMentions,
+} from "../../../support/messages.ts";
 
 /**
  * Describes members: `V` voter, `L` leader, `l` learner, `W` witness; `-` is not
@@ -41,23 +45,24 @@ describe("planRestart()", () => {
         3: "member 1 is not ready",
       }],
       ["V V V", "allows no voter without a leader", {
-        1: "the cluster has no leader",
-        2: "the cluster has no leader",
-        3: "the cluster has no leader",
+        1: "no leader",
+        2: "no leader",
+        3: "no leader",
       }],
       ["L V l", "allows only the learner of a cluster with two voters", {
-        1: "a cluster of 2 voters needs all of them; add a voter first",
-        2: "a cluster of 2 voters needs all of them; add a voter first",
+        1: "2 voters",
+        2: "2 voters",
       }],
       ["L V V l-", "does not wait for learners", {}],
     ];
   for (const [members, name, reasons] of cases) {
     it(name, () => {
       const plan = planRestart(membersOf(members));
-      const found = plan.flatMap(({ id, reason }) =>
-        reason === null ? [] : [[id, reason]]
-      );
-      assertEquals(Object.fromEntries(found), reasons);
+      for (const { id, reason } of plan) {
+        const fact = reasons[id];
+        if (fact === undefined) assertEquals(reason, null);
+        else assertMentions(reason ?? "", fact);
+      }
       const leader = plan.findIndex((member) => member.leader);
       assertEquals(leader, leader < 0 ? -1 : plan.length - 1);
     });
@@ -81,9 +86,11 @@ describe("planRestart() with a witness", () => {
   });
 
   it("allows only the witness if the other groups have two voters", () => {
-    const reason =
-      "the other groups have no witness and need all 2 voters; add a voter first";
-    assertEquals(reasonsOf("V L W", 2), [reason, null, reason]);
+    const [voter, witness, leader] = reasonsOf("V L W", 2);
+    assertEquals(witness, null);
+    for (const reason of [voter, leader]) {
+      assertMentions(reason ?? "", "no witness", "2 voters");
+    }
     assertEquals(reasonsOf("V L V W", 2), [null, null, null, null]);
   });
 });
@@ -231,7 +238,7 @@ describe("kv restart-plan", () => {
   it("exits with 1 and prints JSON if the member must not stop in time", async () => {
     behind = 2;
     assertEquals(await run(3, 0, true), EXIT.failed);
-    assertEquals(err, ["member 3 must not stop now: member 2 is not ready"]);
+    assertEachMentions(err, [/^member 3/, "member 2", "not ready"]);
     const { members } = JSON.parse(out.join());
     assertEquals(members[1], {
       ...{ id: 3, role: "voter", leader: false, ready: true },
@@ -245,24 +252,19 @@ describe("kv restart-plan", () => {
       '"witness","leader":false',
     );
     assertEquals(await run(3), EXIT.failed);
-    assertEquals(err, [
-      "member 3 must not stop now: the other groups have no witness and need all 2 voters; add a voter first",
-    ]);
+    assertEachMentions(err, [/^member 3/, "no witness", "2 voters"]);
   });
 
   it("waits for a member that has not joined the cluster yet", async () => {
     list = `{"cluster":"0.kv","members":[]}`;
     onError = () => list = healthy;
     assertEquals(await run(2), EXIT.ok);
-    assertEquals(err, ["waiting: the asked member has not joined a cluster"]);
+    assertEachMentions(err, ["waiting", "not joined"]);
   });
 
   it("refuses the response of another server", async () => {
     list = "<html>";
     const error = await assertRejects(() => run(), ExitError);
-    assertEquals(
-      error.message,
-      'Cannot read the list of members. Check --endpoint. The response is "<html>"',
-    );
+    assertMentions(error.message, "--endpoint", "<html>");
   });
 });

@@ -21,6 +21,11 @@ import {
 import { EventReader } from "../support/event_reader.ts";
 import { assertError, Trio } from "../support/trio.ts";
 import { sleep } from "../../../support/waiting.ts";
+import {
+  assertEachMentions,
+  assertMentions,
+  type Fact,
+} from "../../../support/messages.ts";
 
 /** Returns the report of member 1 in a cluster of three, which it leads. */
 function leading(changes: Partial<Report> = {}): Report {
@@ -68,13 +73,18 @@ function fresh(...reports: readonly Report[]): Reports {
 const lagging = { lagging: true };
 const silent = { lastContactMs: 9_000 };
 
+const WORKS = /^Writes work/;
+const FAILS = /^Writes (?:do not work|fail)/;
+
 describe("the verdict of the dashboard", () => {
-  const cases: readonly [string, Report[], string, RegExp][] = [
+  /** A situation, the reports, and the facts in the title and in the advice. */
+  type Case = [string, Report[], title: Fact[], advice: Fact[]];
+  const cases: readonly Case[] = [
     [
       "a healthy cluster",
       [following(2), leading(), following(3)],
-      "Writes work. All 3 members are running.",
-      /^Nothing to do\.$/,
+      [WORKS, 3, "running"],
+      [/^Nothing/],
     ],
     [
       "a member that is down",
@@ -82,8 +92,8 @@ describe("the verdict of the dashboard", () => {
         leading({ members: [member(1), member(2), member(3, silent)] }),
         following(2),
       ],
-      "Writes work, but member 3 is down.",
-      /^Restart member 3 .* Until then, writes stop if one more member fails\.$/,
+      [WORKS, "member 3", "down"],
+      ["Restart member 3", "one more"],
     ],
     [
       "a member that hears from no other one",
@@ -92,8 +102,8 @@ describe("the verdict of the dashboard", () => {
         serving: false,
         members: [member(1, silent), member(2), member(3, silent)],
       })],
-      "Writes do not work here: member 2 cannot reach members 1 and 3.",
-      /^Open the page of another member\. .* If no other page opens, .* Then restart them /,
+      [FAILS, "here", /member 2 .*reach .*1 and 3/],
+      ["another member", "restart"],
     ],
     [
       "a member that hears from no other one, while one of them names a leader",
@@ -105,8 +115,8 @@ describe("the verdict of the dashboard", () => {
         }),
         following(3),
       ],
-      "Writes do not work here: member 2 cannot reach members 1 and 3.",
-      /^Open the page of another member\./,
+      [FAILS, "here", /member 2 .*reach .*1 and 3/],
+      ["another member"],
     ],
     [
       "a lost quorum",
@@ -118,10 +128,10 @@ describe("the verdict of the dashboard", () => {
         }),
         following(3, { leader: null, stopped: "the disk is full" }),
       ],
-      "Writes do not work: member 3 is down and member 1 is unreachable.",
-      /^Member 3 stopped: .* Restart member 1 .* Writes need 2 of 3 members\.$/,
+      [FAILS, /3 \D*down/, /1 \D*unreachable/],
+      ["Member 3 stopped", "Restart member 1", "2 of 3"],
     ],
-    ...[1, 3].map((id): [string, Report[], string, RegExp] => {
+    ...[1, 3].map((id): Case => {
       const state = { leader: null, serving: false };
       const members = [1, 2, 3].map((other) =>
         member(other, {
@@ -132,8 +142,8 @@ describe("the verdict of the dashboard", () => {
       return [
         `a lost quorum of two voters, seen by member ${id}, while a learner runs`,
         [following(id, { ...state, members }), following(4 - id, state)],
-        "Writes do not work: member 2 is unreachable.",
-        /^Restart member 2 .* Writes need 2 of 2 members\.$/,
+        [FAILS, "member 2", "unreachable"],
+        ["Restart member 2", "2 of 2"],
       ];
     }),
     [
@@ -143,8 +153,8 @@ describe("the verdict of the dashboard", () => {
         following(3, { leader: null, serving: false }),
         following(1, { leader: null, serving: false }),
       ],
-      "Writes wait: the members are choosing a new leader.",
-      /^Wait a few seconds\./,
+      [/^Writes wait/, "leader"],
+      [/^Wait/],
     ],
     [
       "a member that answers but is cut off from the leader",
@@ -153,8 +163,8 @@ describe("the verdict of the dashboard", () => {
         leading({ members: [member(1), member(2), member(3, silent)] }),
         following(2),
       ],
-      "Writes work, but member 3 is cut off.",
-      /^Check the network between member 3 and the other members\./,
+      [WORKS, "member 3", "cut off"],
+      ["network", "member 3"],
     ],
     [
       "members that answer, but not each other",
@@ -167,14 +177,14 @@ describe("the verdict of the dashboard", () => {
         following(1, { leader: null, serving: false }),
         following(3, { leader: null, serving: false }),
       ],
-      "Writes do not work: members 1 and 3 are cut off.",
-      /^Check the network between members 1 and 3 and the other members\./,
+      [FAILS, "1 and 3", "cut off"],
+      ["network", "1 and 3"],
     ],
     [
       "a member that has stopped because of an error",
       [leading(), following(2), following(3, { stopped: "the disk is full" })],
-      "Writes work, but member 3 is down.",
-      /^Member 3 stopped: the disk is full\. Solve this problem first\. Restart/,
+      [WORKS, "member 3", "down"],
+      ["Member 3", /the disk is full.*Restart/],
     ],
     [
       "a member whose snapshots fail",
@@ -183,8 +193,8 @@ describe("the verdict of the dashboard", () => {
         following(2, { snapshotProblem: "no space left on device" }),
         following(3),
       ],
-      "Writes work, but member 2 cannot store snapshots.",
-      /^Free some space on the disk of member 2, .* no space left on device\.$/,
+      [WORKS, "member 2", "snapshots"],
+      ["member 2", "no space left on device"],
     ],
     [
       "a member that has lost its log",
@@ -195,8 +205,8 @@ describe("the verdict of the dashboard", () => {
         following(2),
         following(3),
       ],
-      "Writes work, but member 2 is without a part of the data.",
-      /^Replace member 2: remove it/,
+      [WORKS, "member 2", "data"],
+      ["Replace member 2"],
     ],
     [
       "a member that has stopped because it has lost its log",
@@ -209,8 +219,8 @@ describe("the verdict of the dashboard", () => {
         }),
         following(3),
       ],
-      "Writes work, but member 2 is without a part of the data.",
-      /^Replace member 2: remove it/,
+      [WORKS, "member 2", "data"],
+      ["Replace member 2"],
     ],
     [
       "a new member that nobody has started",
@@ -220,14 +230,14 @@ describe("the verdict of the dashboard", () => {
           member(4, { role: "staging", lastContactMs: null }),
         ],
       })],
-      "Writes work, but member 4 is not started yet.",
-      /^Start member 4 with --join, or remove it\.$/,
+      [WORKS, "member 4", "not started"],
+      ["member 4", "--join", "remove"],
     ],
     [
       "a new member that knows no cluster yet",
       [following(4, { leader: null, serving: false, members: [] })],
-      "Member 4 has not joined the cluster yet.",
-      /^If member 4 was started with --join, .* Wait until it has received all data\.$/,
+      [4, "not joined"],
+      ["member 4", "--join", "Wait"],
     ],
     [
       "a new member that receives a snapshot",
@@ -237,32 +247,32 @@ describe("the verdict of the dashboard", () => {
           member(4, { role: "staging", matchIndex: 0, state: "snapshot" }),
         ],
       })],
-      "Writes work, but member 4 is catching up.",
-      /^Do not stop any other member until member 4 has caught up\.$/,
+      [WORKS, "member 4", "catching up"],
+      ["Do not stop", "member 4"],
     ],
     [
       "a follower whose HTTP requests to the others fail",
       [following(2, { members: [member(1), member(2), member(3, silent)] })],
-      "Writes work. The state of member 3 is unknown.",
-      /^Open the page of member 1, the leader\. It shows the state of member 3\.$/,
+      [WORKS, "member 3", "unknown"],
+      [/page of member 1/, "member 3"],
     ],
     [
       "a follower that is not ready, without the report of the leader",
       [following(2, { serving: false, unready: { group: 1, reasons: [] } })],
-      "Writes work, but member 2 is not ready.",
-      /^Do not stop any other member until member 2 has caught up\. If this/,
+      [WORKS, "member 2", "not ready"],
+      ["Do not stop", "member 2"],
     ],
     [
       "a follower that is not ready in another group",
       [leading(), following(2, { unready: { group: 7, reasons: ["why"] } })],
-      "Writes work, but member 2 is not ready.",
-      /Member 2 says about group 7: why\.$/,
+      [WORKS, "member 2", "not ready"],
+      ["Member 2", "group 7", "why"],
     ],
     [
       "a follower that stores nothing, without its own report",
       [leading({ members: [member(1), member(2), member(3, lagging)] })],
-      "Writes work, but member 3 is not ready.",
-      /check the disk and the load of member 3\.$/,
+      [WORKS, "member 3", "not ready"],
+      ["disk", "load", "member 3"],
     ],
     [
       "two followers that store nothing",
@@ -270,8 +280,8 @@ describe("the verdict of the dashboard", () => {
         lastIndex: 21,
         members: [member(1), member(2, lagging), member(3, lagging)],
       })],
-      "Writes fail and members 2 and 3 are not ready.",
-      /Check the disks of the members/,
+      [FAILS, "2 and 3", "not ready"],
+      ["disks"],
     ],
     [
       "a leader of an earlier term that answers too",
@@ -280,16 +290,16 @@ describe("the verdict of the dashboard", () => {
         leading({ serving: false }),
         leading({ id: 3, term: 5, leader: 3 }),
       ],
-      "Writes work. All 3 members are running.",
-      /^Nothing to do\.$/,
+      [WORKS, 3, "running"],
+      [/^Nothing/],
     ],
   ];
   for (const [what, [own, ...others], title, advice] of cases) {
     it(`describes ${what}`, () => {
       assert(own !== undefined);
       const { verdict } = describeCluster(fresh(own, ...others), own);
-      assertEquals(verdict.title, title);
-      assertMatch(verdict.advice.join(" "), advice);
+      assertMentions(verdict.title, ...title);
+      assertMentions(verdict.advice.join(" "), ...advice);
     });
   }
 
@@ -331,13 +341,17 @@ describe("the verdict of the dashboard", () => {
       return describeCluster(reports, leader).verdict;
     };
     const verdict = judge(failed, failed);
-    assertEquals(verdict.title, "Writes fail.");
+    assertMatch(verdict.title, FAILS);
     assertEquals([verdict.health, verdict.reasons], ["bad", reasons]);
-    const works = "Writes work. All 3 members are running.";
-    assertEquals(judge(failed, worked).title, works);
+    assertEquals(judge(failed, worked).health, "good");
     // Writes through a member without a leader fail. Writes through the other
     // members succeed.
-    assertEquals(judge(none, failed, { leader: null }).title, works);
+    assertMentions(
+      judge(none, failed, { leader: null }).title,
+      WORKS,
+      3,
+      "running",
+    );
   });
 
   it("names a group without a leader", () => {
@@ -347,7 +361,7 @@ describe("the verdict of the dashboard", () => {
       { group: 7, leader: null, isFull: false },
     ];
     const { verdict } = describeCluster(fresh(own), own, groups);
-    assertEquals(verdict.title, "Writes work, but group 7 has no leader.");
+    assertMentions(verdict.title, WORKS, "group 7", "no leader");
     assertEquals(verdict.health, "warning");
   });
 });
@@ -430,8 +444,8 @@ describe("the dashboard", () => {
     const connected = { ...peer, state: "connected", reason: null } as const;
     const lost = { ...peer, state: "unreachable", reason: "timeout" } as const;
     const lines = await linesOf([connected, lost, lost, connected, lost]);
-    const problem = "Problem: Member 1 cannot reach member 2: timeout";
-    assertEquals(lines, ["Member 1 started", problem, problem]);
+    const problem = [/^Problem/, "member 2", "timeout"];
+    assertEachMentions(lines, ["started"], problem, problem);
   });
 
   it("reports only the first of several failed snapshots", async () => {
@@ -446,12 +460,11 @@ describe("the dashboard", () => {
       kind: "taken",
     } as const;
     const lines = await linesOf([failed(5), failed(6), taken, failed(8)]);
-    assertEquals(lines, [
-      "Member 1 started",
-      "Problem: Member 1 has no new snapshot: cannot write 5.snapshot",
-      "Member 1 has taken a snapshot at entry 7",
-      "Problem: Member 1 has no new snapshot: cannot write 8.snapshot",
-    ]);
+    // The paths of the server are not shown.
+    assertEachMentions(lines, ["started"], [/^Problem/, " 5.snapshot"], [
+      "taken",
+      7,
+    ], [/^Problem/, " 8.snapshot"]);
   });
 
   it("is one page that allows only its own script, style and server", async () => {

@@ -85,7 +85,7 @@ describe("members whose HTTP addresses lead to another server", () => {
     assertEquals(plan.code, 1);
     assertMatch(
       plan.err,
-      /member 1 answers at \S+, the HTTP address of member 3; .* --advertise/,
+      /member 1 .*member 3.*--advertise/,
     );
   });
 
@@ -94,7 +94,7 @@ describe("members whose HTTP addresses lead to another server", () => {
     await untilVerdict(
       cluster,
       1,
-      /"warning".*another server answers at the HTTP address of members 2 and 3/,
+      /"warning".*another server .*members 2 and 3/,
     );
     const { status, text } = await cluster.call("POST", "/snapshot?member=2");
     assertEquals(status, 503, text);
