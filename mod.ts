@@ -1,5 +1,5 @@
 /**
- * Balsa keeps state consistent on several machines with the Raft protocol. It
+ * Balsa keeps state consistent on several servers with the Raft protocol. It
  * runs on Deno, Bun and Node.
  *
  * You describe the state as a state machine: commands change it, queries read
@@ -64,7 +64,7 @@
  *    member that has lost its directory. Remove this member, and add a new one.
  * 4. **Look at `outcome` when a proposal fails.** `notAppended` means that the
  *    command will never be applied, so you can propose it again. `unknown` means
- *    that it may still be applied. A {@linkcode Session} makes repeats safe.
+ *    that it may still be applied. A {@linkcode Session} makes retries safe.
  * 5. **Stop the member before the process ends.** Then pending proposals can
  *    finish, and another member becomes leader immediately.
  *

@@ -179,7 +179,7 @@ function round(position: number): number {
 
 const PAGE = new URL("RESULTS.md", import.meta.url);
 const FOLDER = new URL("charts/", import.meta.url);
-/** A place for a table or for the description of the machine. */
+/** A place for a table or for the description of the host. */
 const PLACE = /(<!-- figures: (.+) -->\n)[^]*?(\n<!-- end -->)/g;
 
 async function main(path: string): Promise<void> {

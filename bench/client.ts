@@ -14,7 +14,7 @@ import { startKvServer } from "./subjects.ts";
 /** Options of {@linkcode measureCalls}. */
 export interface CallOptions {
   readonly writer: "KvClient" | "fetch";
-  /** Port of the server on this machine. */
+  /** Port of the server on this host. */
   readonly port: number;
   /** Number of calls in flight. */
   readonly calls: number;

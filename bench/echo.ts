@@ -1,6 +1,6 @@
 /**
- * The first baseline of the HTTP benchmark: a server that answers each request
- * immediately. A read returns the value of the latest write.
+ * The first baseline of the HTTP benchmark: a server that responds to each
+ * request immediately. A read returns the value of the latest write.
  *
  * @module
  */

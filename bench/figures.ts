@@ -10,7 +10,7 @@ import { type Table, tableSchema } from "./stats.ts";
 
 /** The results of one part of the benchmarks. */
 export interface Figures {
-  /** The machine and the runtime. */
+  /** The host and the runtime. */
   readonly machine: string;
   readonly tables: readonly Table[];
 }

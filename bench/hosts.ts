@@ -137,7 +137,7 @@ interface Waiting {
 /**
  * The baseline. It collects the proposals of one event loop turn into a batch.
  * Then it waits two turns, one for the way to the followers and one for the way
- * back, and answers the proposals. So each batch takes three turns. Like a
+ * back, and responds to the proposals. So each batch takes three turns. Like a
  * host, it creates one promise for each proposal.
  */
 class NullGroup {

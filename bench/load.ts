@@ -30,7 +30,7 @@ const KINDS: Readonly<Record<Work, readonly Kind[]>> = {
 export interface LoadOptions {
   readonly api: Api;
   readonly work: Work;
-  /** Port of the server on this machine. */
+  /** Port of the server on this host. */
   readonly port: number;
   readonly inFlight: number;
   readonly valueBytes: number;

@@ -1,5 +1,5 @@
 /**
- * Describes the machine on which a benchmark runs.
+ * Describes the host on which a benchmark runs.
  *
  * @module
  */

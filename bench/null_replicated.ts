@@ -1,9 +1,9 @@
 /**
  * The second baseline of the HTTP benchmark: the minimum for replication. The
  * leader combines the requests of one event loop turn into a batch. It sends
- * the batch to two followers and writes it to its own disk. It answers when its
- * own flush and the flush of one follower are done. There are no terms, no log
- * and no checks.
+ * the batch to two followers and writes it to its own disk. It responds when
+ * its own flush and the flush of one follower are done. There are no terms, no
+ * log and no checks.
  *
  * By default, there is no state either. With `keepsData`, each member also
  * stores the keys and values in the key-value machine of the library.

@@ -1,7 +1,7 @@
 /**
  * Measures requests to the key-value server: three processes with write-ahead
  * logs and TCP. The load alternates between this server and its baselines, so
- * that other programs on the machine slow down all of them equally.
+ * that other programs on the host slow down all of them equally.
  *
  * @module
  */

@@ -21,7 +21,7 @@ export interface Socket {
 /** Receives data. The bytes are only valid until the function returns. */
 export type Receiver = (bytes: Uint8Array) => void;
 
-/** Answers requests. */
+/** Responds to requests. */
 export type Fetch = (request: Request) => Response | Promise<Response>;
 
 const HOST = "127.0.0.1";
@@ -30,7 +30,7 @@ const READ_BYTES = 256 * 1024;
 const onDeno = typeof Deno !== "undefined";
 
 /**
- * Connects to a port on this machine, with TLS if `credentials` are given. If
+ * Connects to a port on this host, with TLS if `credentials` are given. If
  * the other end closes the connection, the process ends with an error.
  */
 export function connect(
@@ -44,7 +44,7 @@ export function connect(
 }
 
 /**
- * Listens on a free port of this machine, with TLS if `credentials` are given.
+ * Listens on a free port of this host, with TLS if `credentials` are given.
  * Returns the port.
  */
 export function listen(
@@ -56,7 +56,7 @@ export function listen(
     : listenNode(accept, credentials);
 }
 
-/** Serves HTTP on a free port of this machine and returns the port. */
+/** Serves HTTP on a free port of this host and returns the port. */
 export function serveHttp(fetch: Fetch): Promise<number> {
   if (onDeno) {
     return new Promise((resolve) => {

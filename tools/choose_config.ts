@@ -1,5 +1,5 @@
 /**
- * Prints the configuration that can load `@std/assert` on this machine:
+ * Prints the configuration that can load `@std/assert` on this host:
  * `deno.json` if JSR is reachable, otherwise `deno.offline.json`, which links
  * the replacement in `tools/std_assert`. The offline configuration and its lock
  * file are generated from `deno.json` and `deno.lock`, and are not in git.

@@ -61,7 +61,7 @@ export const FRAME_KIND = {
 } as const;
 
 /**
- * Content of a pong that does not answer a ping. Such a pong shows that the
+ * Content of a pong that does not respond to a ping. Such a pong shows that the
  * peer is still receiving the frames before the next ping.
  */
 export const RECEIVING = 1;

@@ -12,7 +12,7 @@ export type RaftErrorCode =
   /**
    * Another member is the leader, and this member did not forward the call.
    * Either this kind of call is never forwarded, or its option `forward` is
-   * `false`. Repeat the call on the member that `leader` names.
+   * `false`. Retry the call on the member that `leader` names.
    */
   | "notLeader"
   /** No leader was known before the deadline. Wait, then try again. */
@@ -46,13 +46,13 @@ export type RaftErrorCode =
   | "invalidCommand"
   /**
    * The leader changed during the call. If `outcome` is `unknown`, the command
-   * may still commit. Repeat it only in a session, with the `sequence` of the
+   * may still commit. Retry it only in a session, with the `sequence` of the
    * first attempt.
    */
   | "leadershipLost"
   /**
    * The deadline passed. If `outcome` is `unknown`, the command may still
-   * commit. Repeat it only in a session, with the `sequence` of the first
+   * commit. Retry it only in a session, with the `sequence` of the first
    * attempt.
    */
   | "timeout"
@@ -72,7 +72,7 @@ export type RaftErrorCode =
    */
   | "invalidChange"
   /**
-   * A machine asks to join at the address of another member. Correct the
+   * A server asks to join at the address of another member. Correct the
    * address, or remove the other member first.
    */
   | "addressInUse"
@@ -273,7 +273,7 @@ export class RaftError extends Error {
   }
 
   /**
-   * True if a retry can succeed. Before you repeat a proposal, check `outcome`.
+   * True if a retry can succeed. Before you retry a proposal, check `outcome`.
    */
   get retryable(): boolean {
     return RETRYABLE.has(this.code);

@@ -63,8 +63,8 @@ export interface SnapshotSource {
  *    of these. The machine and the callers get them unchanged. A command with
  *    any other value, such as a `Map`, a `Set` or a class instance, is refused
  *    with `invalidCommand` before it enters the log. If a result contains such
- *    a value, the group does not store the result. If a session later repeats
- *    the command, the group refuses the repeated command. Later commands must
+ *    a value, the group does not store the result. If a session later retries
+ *    the command, the group refuses the retried command. Later commands must
  *    not change a returned result, so return a copy of data in the state.
  *
  * **Order of calls.** After `open`, a new machine gets the newest snapshot

@@ -43,7 +43,7 @@ export interface MemberStatus {
   readonly lostLog: boolean;
   /**
    * On a leader, `true` if the member has been behind for two election timeouts.
-   * If it still answers, its disk hangs or is too slow, or it is catching up.
+   * If it still responds, its disk hangs or is too slow, or it is catching up.
    * Otherwise `false`.
    */
   readonly lagging: boolean;

@@ -79,7 +79,7 @@ export type PeerState =
      */
     readonly refused: boolean;
     /**
-     * True if the connection is still open, but the peer answers late. If
+     * True if the connection is still open, but the peer responds late. If
      * possible, the host then sends messages through a third host. The host
      * reports no event, because this is normal on a distant link that loses
      * packets.

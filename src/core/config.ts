@@ -161,8 +161,8 @@ export interface CoreConfig {
    * A disk counts as stalled if a flush is pending and none has completed for
    * this many ticks. The state machine of a host's member counts as stalled if
    * one call of `apply` takes 5 times as long, or up to 60 times as long if
-   * recent calls were slow too. A leader with a stalled disk or machine gives up
-   * its leadership. 0 turns this off.
+   * recent calls were slow too. A leader with a stalled disk or state machine
+   * gives up its leadership. 0 turns this off.
    *
    * @default {20}
    */

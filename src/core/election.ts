@@ -86,7 +86,7 @@ function campaign(raft: Raft, kind: CampaignKind): void {
 }
 
 /**
- * Called at every tick of a pre-candidate. Repeats the request for pre-votes
+ * Called at every tick of a pre-candidate. Retries the request for pre-votes
  * once, shortly after the first request, for all voters that have not
  * responded. These voters may have ignored the first request because their last
  * contact with the leader was slightly later than this member's. Without the
@@ -135,7 +135,7 @@ function sendVoteRequest(raft: Raft, request: VoteRequest): void {
 
 /**
  * Responds to a request for a vote or a pre-vote, even if this member is not a
- * voter. The candidate decides whether the response counts (H11). A repeated
+ * voter. The candidate decides whether the response counts (H11). A retried
  * request gets the same response (H14).
  */
 export function handleVoteRequest(

@@ -268,7 +268,7 @@ export interface Propose extends MessageHeader {
   /** The kind of message. */
   readonly type: "propose";
   /**
-   * A number that the response repeats. Unique among the requests of a sender.
+   * A number that the response echoes. Unique among the requests of a sender.
    * 0 if the sender wants no response.
    */
   readonly requestId: number;

@@ -151,7 +151,7 @@ export class Progress {
    *
    * @param isRecheck Whether the rejected append was a recheck. Only such a
    * rejection is certainly newer than the acknowledgement: the network can delay
-   * and repeat an older one any number of times (H26).
+   * and duplicate an older one any number of times (H26).
    * @returns True if the rejection is a denial.
    */
   maybeDeny(rejected: LogIndex, isRecheck: boolean): boolean {

@@ -262,7 +262,7 @@ export class RawNode {
 
   /**
    * Discards the lease. Call this if the clock may have missed time, for
-   * example because the machine was suspended. A new lease needs heartbeats
+   * example because the server was suspended. A new lease needs heartbeats
    * that are sent from now on.
    */
   dropLease(): void {

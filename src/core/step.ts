@@ -176,7 +176,7 @@ function acceptNewTerm(
   switch (message.type) {
     case "requestPreVoteResponse":
       // Only a refusal contains the sender's own term. A granted pre-vote
-      // repeats the term from this member's request.
+      // echoes the term from this member's request.
       if (message.reject) raft.becomeFollower(message.term, null);
       return;
     case "appendEntries":

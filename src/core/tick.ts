@@ -124,7 +124,7 @@ function tickMembers(raft: Raft): void {
     if (raft.maybeCommit()) afterCommit(raft);
     else sendToWitnesses(raft);
   }
-  // The first two calls propose membership changes. Repeat them at every tick,
+  // The first two calls propose membership changes. Retry them at every tick,
   // because they may be refused, for example during a transfer (H82).
   maybeLeaveJoint(raft);
   maybePromote(raft);

@@ -53,7 +53,7 @@ export interface AutopilotOptions {
   /**
    * A member is gone after the leader has received nothing from it for this
    * many milliseconds; at least 10,000. Choose a time that is longer than any
-   * restart of a machine, because a removed member cannot return.
+   * restart of a server, because a removed member cannot return.
    *
    * @default {600_000}
    */
@@ -332,7 +332,7 @@ class Autopilot {
   }
 
   #removal(id: MemberId, successor?: MemberId): Plan {
-    const why = `no answer for ${this.#settings.goneMs / 1_000} s`;
+    const why = `no response for ${this.#settings.goneMs / 1_000} s`;
     return successor === undefined
       ? { change: { remove: [id] }, message: `remove member ${id}: ${why}` }
       : {

@@ -132,7 +132,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * @param client Name of the client, 1 to 128 printable ASCII characters. Use
    * the same name after a restart of the client.
    * @throws {TypeError} If `client` is not a string. With `undefined`, each
-   * session would get a new name, and repeated commands would take effect twice.
+   * session would get a new name, and retried commands would take effect twice.
    */
   session(client: string): Session<C, R>;
 
@@ -235,7 +235,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
   /**
    * Returns the latest inputs of this member's core as a file: messages, ticks,
    * results of the storage and calls. `replayRecording` of `@balsa/raft/testing`
-   * repeats them, so that a fault can be examined and tested elsewhere. The
+   * reproduces them, so that a fault can be examined and tested elsewhere. The
    * file contains the size of each command, but not its content.
    *
    * This call also works after the member has stopped, for example because of
@@ -259,7 +259,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * new configuration is in force on this member.
    *
    * After a failed change, new members may remain as learners. You do not have
-   * to remove them: repeat the same call, with a corrected address if
+   * to remove them: retry the same call, with a corrected address if
    * necessary.
    *
    * While new voters receive the log, their change waits. Another change can
@@ -271,7 +271,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * A leader that removes itself transfers its leadership first. The id of a
    * removed member can never be used again. The removed member stops with code
    * `removed`. Keep it running until the call has succeeded, because the others
-   * may need its vote. A repeated call that only removes members succeeds again.
+   * may need its vote. A retried call that only removes members succeeds again.
    *
    * @throws {RangeError | TypeError} If an id, address or role is malformed.
    * @throws {RaftError} `notLeader`, `changePending` during another change,
@@ -289,12 +289,12 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
   ): Promise<MembershipOutcome>;
 
   /**
-   * Adds a machine to the group as a new member, and chooses an id that the
-   * group has never used. Afterwards, start the member on this machine with the
+   * Adds a server to the group as a new member, and chooses an id that the
+   * group has never used. Afterwards, start the member on this server with the
    * new id and `join: true`. The member votes as soon as it has caught up. If
-   * the machine never starts, the group continues to work.
+   * the server never starts, the group continues to work.
    *
-   * You can call this method on any member, and repeat the call. Until the new
+   * You can call this method on any member, and retry the call. Until the new
    * member votes, each call with the same `address` and `incarnation` returns
    * the same id. While other membership changes are in progress, the call
    * waits.

@@ -129,7 +129,7 @@ export interface RaftHost extends AsyncDisposable {
    *
    * This call does not inform the other members. Remove this member from the
    * group first. Otherwise the group still counts it as a voter that does not
-   * answer.
+   * respond.
    *
    * A destroyed member no longer knows its votes, so this host never starts a
    * member with the same number in this group again. The host can join the

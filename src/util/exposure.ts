@@ -1,11 +1,11 @@
 /**
- * Finds out whether other machines can reach an address.
+ * Finds out whether other hosts can reach an address.
  *
  * @module
  */
 
 /**
- * Returns true if other machines can reach this port.
+ * Returns true if other hosts can reach this port.
  *
  * @param address Address to listen on, as `host:port`.
  * @param lookup The function of `node:dns/promises`.

@@ -27,7 +27,7 @@ import type {
 /**
  * Maximum size of the data that waits for a worker, in bytes: messages from
  * other hosts, and reports about refused connections. Above this limit, new
- * messages and reports are dropped. The senders repeat most messages.
+ * messages and reports are dropped. The senders resend most messages.
  */
 const MAX_WAITING_BYTES = 64 << 20;
 /** Memory for a call that waits for a worker, in bytes. */
@@ -222,7 +222,7 @@ export class GroupThread {
   /** @param dataBytes Size of the messages in the call. */
   #handle(args: readonly unknown[], dataBytes: number): void {
     // The last message may exceed the limit. Otherwise, the sender of a very
-    // large message would repeat it forever.
+    // large message would resend it forever.
     if (this.#waitingBytes >= MAX_WAITING_BYTES) return;
     const bytes = CALL_BYTES + dataBytes;
     this.#waitingBytes += bytes;

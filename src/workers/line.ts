@@ -35,7 +35,7 @@ export interface CallContext {
 export interface CallOptions {
   /**
    * If this signal aborts, the signal of the called method aborts too. The call
-   * still waits for the answer of the other thread.
+   * still waits for the response of the other thread.
    */
   readonly signal?: AbortSignal | undefined;
   /** Called with the values that the other thread passes to `notify`. */

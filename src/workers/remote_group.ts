@@ -85,7 +85,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   /** The latest state of the member that this thread knows. */
   #view: GroupView;
   /**
-   * Number of calls that the worker has not answered. An aborted call counts
+   * Number of calls that the worker has not completed. An aborted call counts
    * too, because the worker may still hold its data.
    */
   #pendingCount = 0;

@@ -98,7 +98,7 @@ function flagsOf(mode: OpenMode): string | number {
   );
 }
 
-/** Returns the file system of the machine, based on `node:fs`. */
+/** Returns the file system of the host, based on `node:fs`. */
 export function nodeFileSystem(): WalFileSystem {
   return {
     makeDirectory,

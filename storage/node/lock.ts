@@ -8,12 +8,12 @@
  * process id would not work, because another container can use the same id.
  *
  * If the lock was created under another kernel, a failed connection proves
- * nothing: the holder may run on another machine that uses the same network
- * file system. The same is true if the machine has mounted that file system
+ * nothing: the holder may run on another server that uses the same network
+ * file system. The same is true if the server has mounted that file system
  * twice, because Linux finds a socket only through the mount that created it.
  * Every holder therefore renews the time of its lock file each second. A
  * process that finds a lock from another kernel or mount waits for a renewal.
- * If there is none, for example after a restart of the machine, the process
+ * If there is none, for example after a restart of the server, the process
  * deletes the lock file and waits a second time. A holder that was only paused
  * notices the loss, because it checks its lock file before its next write. On
  * systems without Unix sockets, processes use only the renewal times of the
@@ -132,7 +132,7 @@ export async function lockDirectory(
  * Returns the id of the process that holds the lock, as seen in its own
  * container. Returns `undefined` if no process holds it. Changes nothing and
  * does not wait. The answer may be outdated a moment later. If the lock was
- * taken on another machine or before a restart of this one, the answer is only
+ * taken on another server or before a restart of this one, the answer is only
  * a guess.
  */
 export async function lockHolder(folder: string): Promise<number | undefined> {
@@ -328,7 +328,9 @@ class HeldDirectoryLock implements DirectoryLock {
     await this.#stopListening?.();
   }
 
-  /** Renews the lock. Blocks the process if the file system does not answer. */
+  /**
+   * Renews the lock. Blocks the process if the file system does not respond.
+   */
   #renew(): void {
     const now = new Date();
     try {
@@ -341,7 +343,7 @@ class HeldDirectoryLock implements DirectoryLock {
 
   /**
    * Renews the lock without blocking the process. Starts no second renewal
-   * while the file system does not answer.
+   * while the file system does not respond.
    */
   #renewLater(): void {
     this.#renewal ??= this.#renewInBackground();

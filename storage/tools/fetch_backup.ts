@@ -56,7 +56,7 @@ const OPTIONS: OptionTable<FetchBackupOptions> = {
  * If the process is killed at the very end, an empty file can remain.
  *
  * @throws {ToolError} If the file exists already.
- * @throws {RaftError} `unreachable` if the member does not answer with a
+ * @throws {RaftError} `unreachable` if the member does not respond with a
  *   backup or the connection breaks; `corrupt` if the backup is incomplete or
  *   damaged.
  */
@@ -123,7 +123,7 @@ async function bodyOf(
   }
   if (response.ok && response.body !== null) return response.body;
   const problem =
-    `Cannot get a backup from ${url}: the server answered ${response.status}`;
+    `Cannot get a backup from ${url}: the server responded with ${response.status}`;
   let text: string;
   try {
     text = await beforeSilence(response.text());
@@ -165,7 +165,7 @@ async function* copied(
 }
 
 /**
- * Rejects if no data arrives for a long time. If the other machine has lost its
+ * Rejects if no data arrives for a long time. If the other server has lost its
  * power, the connection does not end by itself.
  */
 async function beforeSilence<T>(next: Promise<T>): Promise<T> {

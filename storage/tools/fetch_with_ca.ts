@@ -46,7 +46,7 @@ const agent = new Agent({ keepAlive: true, timeout: 4_000 });
  *
  * With `ca`, an `https:` request follows no redirects.
  *
- * @throws {Error} If the server does not answer, or if its certificate is not
+ * @throws {Error} If the server does not respond, or if its certificate is not
  *   valid for the host in `url`.
  */
 export async function fetchWithCa(

@@ -42,7 +42,7 @@ export interface WalStorageOptions {
    *   `unsupported` on systems without `O_DSYNC`, and on macOS, where `O_DSYNC`
    *   does not cover the disk's own cache.
    * - `"none"`: after the frame was written. The write survives a crash of the
-   *   process, but not of the machine. After a power loss, acknowledged writes
+   *   process, but not of the server. After a power loss, acknowledged writes
    *   may be missing, or the log may be corrupt. Do not use it for data that
    *   matters.
    *
@@ -77,7 +77,7 @@ export interface WalStorageOptions {
    * absent. Ignored if the directory already contains a log.
    */
   readonly incarnation?: string | undefined;
-  /** The file operations. Default: the file system of the machine. */
+  /** The file operations. Default: the file system of the host. */
   readonly fileSystem?: WalFileSystem | undefined;
 }
 

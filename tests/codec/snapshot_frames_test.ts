@@ -63,7 +63,7 @@ describe("SnapshotFrameReader", () => {
     }
   });
 
-  it("detects lost, repeated, swapped and additional frames (H65)", async () => {
+  it("detects lost, duplicated, swapped and additional frames (H65)", async () => {
     const frames = framesOf([[1, "a"], [1, "b"], [1, "c"]]);
     const [a, b, c] = frames as [Uint8Array, Uint8Array, Uint8Array];
     for (const order of [[a, c, b], [b, a, c], [a, a, c], [b, c], [a, c]]) {

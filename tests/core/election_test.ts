@@ -265,7 +265,7 @@ describe("elections", () => {
     assertEquals(cluster.node(1).role, "follower");
   });
 
-  it("repeated votes count once, and votes of unknown members do not count (H12, H13)", () => {
+  it("duplicated votes count once, and votes of unknown members do not count (H12, H13)", () => {
     const cluster = new Cluster(5, { config: { preVote: false } });
     cluster.node(1).campaign();
     cluster.process(1);

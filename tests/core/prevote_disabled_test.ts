@@ -17,7 +17,7 @@ import { Cluster } from "./cluster.ts";
 
 describe("a member without pre-vote and check-quorum", () => {
   for (const type of ["heartbeat", "appendEntries"] as const) {
-    it(`answers ${type} messages of an older term with its own term if it has no leader`, () => {
+    it(`responds to ${type} messages of an older term with its own term if it has no leader`, () => {
       const cluster = new Cluster(3, {
         config: { preVote: false, checkQuorum: false },
         terms: { 3: 7 },

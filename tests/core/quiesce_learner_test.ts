@@ -54,7 +54,7 @@ function sent(core: RawNode): Message[] {
 }
 
 describe("a learner in a group that may quiesce", () => {
-  it("answers candidates if it has had no leader for an election timeout", () => {
+  it("responds to candidates if it has had no leader for an election timeout", () => {
     const core = newLearner();
     core.step({
       type: "heartbeat",

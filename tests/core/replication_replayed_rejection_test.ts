@@ -50,7 +50,7 @@ function watched() {
   return { cluster, leader, record, replay, third, time };
 }
 
-describe("a rejection that the network repeats (H26, H142)", () => {
+describe("a rejection that the network duplicates (H26, H142)", () => {
   it("does not prove that a healthy member has lost its log", () => {
     const { cluster, leader, record, replay, third, time } = watched();
     cluster.drop = ({ to }) => to === 3;

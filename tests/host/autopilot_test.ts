@@ -309,7 +309,7 @@ describe("runAutopilot() when a voter is gone", () => {
       assertEquals((await trial.voters()).length, 3);
     }));
 
-  it("repeats a change that fails, without waiting for the set time again", () =>
+  it("retries a change that fails, without waiting for the set time again", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
       const { id } = await trial.follower();

@@ -45,7 +45,7 @@ describe("startMember()", () => {
     await (await start({ members: [], storage })).stop();
   });
 
-  it("refuses an unprotected port that other machines can reach, unless `insecure` is set", async () => {
+  it("refuses an unprotected port that other hosts can reach, unless `insecure` is set", async () => {
     const address = await freeAddress();
     const listen = address.replace("127.0.0.1", "0.0.0.0");
     const startWith = (tcp: object) =>

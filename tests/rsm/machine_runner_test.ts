@@ -50,7 +50,7 @@ describe("MachineRunner.apply()", () => {
     assertEquals(runner.appliedIndex, 4);
   });
 
-  it("passes a batch to the machine in one call, without repeated commands", () => {
+  it("passes a batch to the machine in one call, without retried commands", () => {
     const journal = new Journal();
     const runner = start(journal);
     applyNow(runner, ["a"], ["b", "c/1"], ["b", "c/1"], ["d"]);

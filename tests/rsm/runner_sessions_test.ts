@@ -36,7 +36,7 @@ describe("MachineRunner sessions", () => {
     assertEquals(runner.query("lines"), ["1:a", "2:b", "4:x"]);
   });
 
-  it("return the first result for a repeated command in the same batch", () => {
+  it("return the first result for a retried command in the same batch", () => {
     const runner = start();
     assertEquals(
       brief(applyNow(runner, ["a", "c/1"], ["b"], ["a", "c/1"], ["a", "c/1"])),
@@ -181,7 +181,7 @@ describe("MachineRunner sessions", () => {
     }
   });
 
-  it("refuse a repeated command whose result is no longer stored", () => {
+  it("refuse a retried command whose result is no longer stored", () => {
     const runner = start(new Journal(), { maxResultsPerClient: 2 });
     const outcomes = applyNow(
       runner,
@@ -201,7 +201,7 @@ describe("MachineRunner sessions", () => {
     assertEquals(runner.query("lines"), ["1:a", "2:b", "3:c"]);
   });
 
-  it("refuse a repeated command whose result is too long to store", () => {
+  it("refuse a retried command whose result is too long to store", () => {
     const runner = start();
     const long = `!repeat ${MAX_RESULT_BYTES}`;
     const short = `!repeat ${MAX_RESULT_BYTES - 10}`;

@@ -54,7 +54,7 @@ describe("The size limit of session results", () => {
     assertEquals(linesOf(runner).length, 5);
   });
 
-  it("refuses a repeated command whose result was removed, and applies new commands of its client", () => {
+  it("refuses a retried command whose result was removed, and applies new commands of its client", () => {
     const runner = start(new Journal(), { maxResultBytes: 100 });
     applyNow(runner, sized(100, "a/1"), sized(100, "b/1"));
     const [repeat, next] = applyNow(

@@ -19,7 +19,7 @@ export interface Answer {
 export interface Http1Options {
   /** Milliseconds after which an idle connection is closed. */
   readonly idleMs: number;
-  /** Answers a request. `request` is `undefined` if it is not valid. */
+  /** Handles a request. `request` is `undefined` if it is not valid. */
   readonly answer: (
     headers: Headers,
     request: Request | undefined,

@@ -100,7 +100,7 @@ function openStream(
       refused(errorOf(Number(headers.get(":status"))));
     },
     close() {
-      // The call has ended, perhaps without an answer. Let the handshake read
+      // The call has ended, perhaps without a response. Let the handshake read
       // the end of the stream, so that it fails immediately (H128).
       answered();
       handler.close();

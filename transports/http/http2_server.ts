@@ -229,7 +229,7 @@ class Connections {
       this.#silent.finish(connection);
       return this.#openFrames(call, connection);
     }
-    // Creating a `Request` is slow, so answer other routes without one.
+    // Creating a `Request` is slow, so handle other routes without one.
     const isKnown = headers.get(":path") === this.#options.path;
     if (!isKnown || headers.get(":method") !== "POST") {
       sendHeaders(call, isKnown ? 405 : 404, { allow: "POST" });

@@ -123,7 +123,7 @@ export class HttpTransport extends LinkTransport {
 
   /**
    * Handles a request from the server on which this transport is mounted.
-   * Answers 404 for other paths, and 503 if the transport uses `tls`.
+   * Responds with 404 for other paths, and 503 if the transport uses `tls`.
    */
   fetch(request: Request): Promise<Response> {
     return this.#carrier.respond(request);

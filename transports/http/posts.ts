@@ -5,7 +5,7 @@
  * The header `balsa-connection` contains the random id of the connection. The
  * header `balsa-request` contains the number of the request, which starts at 0.
  * The client sends the next request when it has read the previous response. The
- * server can therefore refuse a request that is repeated or out of order. An
+ * server can therefore refuse a request that is replayed or out of order. An
  * attacker who does not know the id cannot insert requests. Instead of a
  * number, `end` means that the client has closed the connection.
  *
@@ -48,7 +48,7 @@ const BUSY_HEADER = "balsa-busy";
  */
 const POLL_MS = 300;
 /**
- * Maximum size of a request body. The server cannot answer pings during a
+ * Maximum size of a request body. The server cannot respond to pings during a
  * request, and closes a connection without a complete request for three seconds.
  * So a request must not take longer, even at 50 kB/s.
  */

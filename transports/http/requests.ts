@@ -23,7 +23,7 @@ export function requestOf(
     const url = `http://localhost${headers.get(":path")}`;
     request = new Request(url, method === "POST" ? withBody : init);
   } catch {
-    // The caller answers 400.
+    // The caller responds with 400.
   }
   if (method !== "POST" || request === undefined) void body.cancel();
   return { request, handler };

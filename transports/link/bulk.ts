@@ -1,6 +1,6 @@
 /**
  * Transfers a snapshot on a separate connection. The sender sends a start
- * frame. The receiver answers with the offset to start from. Then the sender
+ * frame. The receiver responds with the offset to start from. Then the sender
  * sends chunks with offsets and checksums, and an end frame. Finally, the
  * receiver confirms the snapshot. Meanwhile, the receiver sends pongs, so that
  * the sender does not give up while the receiver's disk is busy.
@@ -159,7 +159,7 @@ function failed(address: string, what: string, cause?: unknown): RaftError {
   );
 }
 
-/** The answers of the receiver. Neither promise rejects. */
+/** The responses of the receiver. Neither promise rejects. */
 interface Answers {
   /**
    * Resolves with an empty text if the receiver accepted the snapshot.
@@ -197,7 +197,7 @@ async function readVerdict(
         continue;
       }
       if (frame.kind !== FRAME_KIND.snapshotAck) {
-        return `the peer answered with a frame of kind ${frame.kind}`;
+        return `the peer responded with a frame of kind ${frame.kind}`;
       }
       const [taken, reason] = decodeControl(frame.body, parseSnapshotAck);
       return taken ? "" : `the peer did not accept it: ${reason}`;
@@ -290,7 +290,7 @@ export async function receiveSnapshot(
 ): Promise<void> {
   const watch = new Watch(channel, config);
   const writer = new FrameWriter(channel);
-  // If the sender uses single HTTP requests, the receiver answers them with
+  // If the sender uses single HTTP requests, the receiver responds to them with
   // these frames while it is busy. The HTTP server closes a connection that has
   // had no response for `handshakeTimeoutMs`, so send the frames more often.
   const pulseMs = Math.min(config.keepaliveMs, config.handshakeTimeoutMs / 3);

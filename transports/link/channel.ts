@@ -30,8 +30,8 @@ export interface ByteChannel {
    */
   write(bytes: Uint8Array): Promise<void>;
   /**
-   * Sends the acceptor's answer to a hello. After a refusal, this also ends the
-   * channel. If this method is missing, `write` sends the answer.
+   * Sends the acceptor's response to a hello. After a refusal, this also ends
+   * the channel. If this method is missing, `write` sends the response.
    */
   answer?(frame: Uint8Array, refusal: RefusalCode | null): Promise<void>;
   /**
@@ -61,7 +61,7 @@ export type RefusalCode =
   | "tooManyConnections"
   | "handlerFailed";
 
-/** Sends the answer to a hello. After a refusal, also ends the channel. */
+/** Sends the response to a hello. After a refusal, also ends the channel. */
 export async function answerHello(
   channel: ByteChannel,
   frame: Uint8Array,
@@ -130,7 +130,7 @@ export interface CarrierCredentials {
 
 /** The host cannot be reached. */
 export class DialError extends Error {
-  /** True if the machine answered that no process listens on the port. */
+  /** True if the host reported that no process listens on the port. */
   readonly refused: boolean;
 
   /** Creates an error with the reason and the `refused` flag. */
@@ -166,7 +166,7 @@ export function parseAddress(address: string): HostPort {
 }
 
 /**
- * Host names that mean all addresses of a machine, in the form that `URL`
+ * Host names that mean all addresses of a host, in the form that `URL`
  * returns. Other hosts cannot dial these names.
  */
 const WILDCARDS: ReadonlySet<string> = new Set([

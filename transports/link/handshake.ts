@@ -64,7 +64,7 @@ export interface Dialler {
 /**
  * Connects to `address` and completes the handshake within the dial timeout.
  *
- * @throws {DialError} If the peer does not answer.
+ * @throws {DialError} If the peer does not respond.
  * @throws {RejectedError} If the peer refuses the connection.
  */
 export function openChannel(
@@ -172,7 +172,7 @@ async function nextAnswer(reader: FrameReader): Promise<Frame> {
 function readAccept({ kind, body }: Frame, versions: ProtocolRange): Accept {
   if (kind !== FRAME_KIND.accept) {
     throw new RejectedError(
-      `Cannot connect: the peer answered with a frame of kind ${kind}`,
+      `Cannot connect: the peer responded with a frame of kind ${kind}`,
     );
   }
   const accept = decodeControl(body, parseAccept);
@@ -184,8 +184,8 @@ function readAccept({ kind, body }: Frame, versions: ProtocolRange): Accept {
 }
 
 /**
- * Answers a dialler that must prove that it knows one of the secrets. Returns
- * this secret and the channel for the hello.
+ * Responds to a dialler that must prove that it knows one of the secrets.
+ * Returns this secret and the channel for the hello.
  *
  * @throws {WrongSecretError} If the first frame is not a valid proof.
  */
@@ -207,7 +207,7 @@ export interface Objection {
 }
 
 /**
- * The acceptor's answer to a hello. `objection` is `null` if the hello is
+ * The acceptor's response to a hello. `objection` is `null` if the hello is
  * accepted.
  */
 export interface Verdict {
@@ -215,7 +215,7 @@ export interface Verdict {
   readonly objection: Objection | null;
 }
 
-/** Checks a hello and returns the answer. */
+/** Checks a hello and returns the response. */
 export function judge(
   hello: Hello,
   identity: TransportIdentity,
@@ -230,7 +230,7 @@ export function judge(
   return { frame, objection: null };
 }
 
-/** Returns an answer that refuses the hello. */
+/** Returns a response that refuses the hello. */
 export function refuse(objection: Objection): Verdict {
   const frame = encodeControlFrame(FRAME_KIND.refusal, [
     objection.code,

@@ -319,7 +319,7 @@ export class Inbound {
 
   /**
    * Gives a connection its share of the memory for incomplete frames. Refuses
-   * the connection if its host has too many connections. All ports of a machine
+   * the connection if its host has too many connections. All ports of a server
    * count as one host, because a certificate does not contain a port.
    */
   #admit(connection: Connection, address: string): Verdict | null {

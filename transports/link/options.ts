@@ -49,13 +49,13 @@ export interface LinkOptions {
   readonly handshakeTimeoutMs?: number | undefined;
   /**
    * Milliseconds between pings on a connection. After three consecutive pings
-   * without an answer, the peer counts as unreachable. The host then sends its
+   * without a response, the peer counts as unreachable. The host then sends its
    * messages through a third host, if possible. Default 250.
    */
   readonly keepaliveMs?: number | undefined;
   /**
-   * Number of consecutive pings without an answer after which a connection is
-   * closed. If the peer still answers on another connection, the connection is
+   * Number of consecutive pings without a response after which a connection is
+   * closed. If the peer still responds on another connection, the connection is
    * closed after six such pings. Default 20.
    */
   readonly maxMissedPings?: number | undefined;

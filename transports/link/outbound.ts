@@ -1,6 +1,6 @@
 /**
  * Sends messages to one peer. It has a queue, a connection that is opened on
- * demand, and pings that check whether the peer still answers.
+ * demand, and pings that check whether the peer still responds.
  *
  * @module
  */
@@ -38,26 +38,26 @@ const HANGING_MS = 250;
 /** A connection that lasted this many milliseconds resets the back-off. */
 const PROVEN_AFTER_MS = 1_000;
 /**
- * After this many consecutive pings without an answer, the peer is reported as
+ * After this many consecutive pings without a response, the peer is reported as
  * unreachable. The host can then send messages through a third host. The
  * connection stays open, because the peer may only be busy.
  */
 const LATE_PINGS = 3;
 /**
- * If the peer answers only on the second connection, the link replaces the main
- * connection after this many consecutive pings without an answer. Until then,
- * the host can send large messages through a third host. This is necessary if
- * the network loses only large packets, because a new connection would stall
- * too.
+ * If the peer responds only on the second connection, the link replaces the
+ * main connection after this many consecutive pings without a response. Until
+ * then, the host can send large messages through a third host. This is
+ * necessary if the network loses only large packets, because a new connection
+ * would stall too.
  */
 const DEAD_PINGS = 6;
 const FIRST_BUFFER_BYTES = 16 << 10;
 
 /**
- * A connection is stalled if a ping is not answered within this time plus two
- * round trips. If TCP loses the same data repeatedly, it waits up to several
- * seconds before it tries again, and all later heartbeats wait too. So followers
- * would start elections.
+ * A connection is stalled if a ping is not acknowledged within this time plus
+ * two round trips. If TCP loses the same data repeatedly, it waits up to
+ * several seconds before it tries again, and all later heartbeats wait too. So
+ * followers would start elections.
  */
 const STALLED_MS = 100;
 /** Maximum size of a frame with data that overtakes a stalled connection. */
@@ -103,7 +103,7 @@ export class OutboundLink {
   #attempt = new AbortController();
   /**
    * Time from which the current attempt counts as hanging. `Infinity` if the
-   * peer has answered, or if no attempt is in progress.
+   * peer has responded, or if no attempt is in progress.
    */
   #hangsFromMs = Infinity;
   /**
@@ -139,20 +139,20 @@ export class OutboundLink {
   #lastSendMs = 0;
   /** Time of the latest ping that was sent with a frame. */
   #probedAtMs = 0;
-  /** True until the ping of `#probedAtMs` is answered. */
+  /** True until the ping of `#probedAtMs` is acknowledged. */
   #isProbing = false;
   /**
-   * True if the next answer belongs to the ping of `#probedAtMs`, because the
-   * peer has had enough time to answer all earlier pings.
+   * True if the next response belongs to the ping of `#probedAtMs`, because the
+   * peer has had enough time to respond to all earlier pings.
    */
   #isMeasuring = false;
   /** Time of the latest ping. */
   #pingedAtMs = 0;
   /** Number of bytes in all writes on this connection. */
   #writtenBytes = 0;
-  /** Number of bytes before the oldest ping without an answer. */
+  /** Number of bytes before the oldest ping without a response. */
   #pingedBytes: number | undefined;
-  /** Number of bytes before the latest ping with an answer. */
+  /** Number of bytes before the latest ping with a response. */
   #answeredBytes = 0;
   /**
    * Until this time, the peer counts as alive even if it only reports that it
@@ -162,7 +162,7 @@ export class OutboundLink {
   #patientUntilMs: number | undefined;
   /**
    * Shortest time on this connection from a ping that was sent with a frame to
-   * its answer. At first, the duration of the handshake.
+   * its response. At first, the duration of the handshake.
    */
   #roundTripMs = 0;
   readonly #role: "main" | "second";
@@ -225,8 +225,9 @@ export class OutboundLink {
    */
   contact(): void {
     this.#second?.contact();
-    // Do not end an attempt that the peer has answered. Otherwise, two hosts
-    // that connect at the same time could end each other's attempts forever.
+    // Do not end an attempt that the peer has responded to. Otherwise, two
+    // hosts that connect at the same time could end each other's attempts
+    // forever.
     if (this.#now() >= this.#hangsFromMs) this.#attempt.abort();
     if (this.#wasReached) return;
     this.#backoff.reset();
@@ -289,7 +290,7 @@ export class OutboundLink {
       this.#now() - this.#probedAtMs > limitMs;
   }
 
-  /** True if the link is connected and the peer has answered recently. */
+  /** True if the link is connected and the peer has responded recently. */
   get isAnswering(): boolean {
     return this.#channel !== undefined && this.#missedPings <= 1;
   }
@@ -362,7 +363,7 @@ export class OutboundLink {
       if (signal.aborted) break;
       // While `send` is not called, each pause is about twice as long as the
       // previous one. With short pauses, an attacker could send a single
-      // message that needs an answer, and make this host dial any address many
+      // message that needs a response, and make this host dial any address many
       // times.
       const silentMs = this.#now() - this.#lastSendMs;
       this.#pause = new AbortController();
@@ -481,7 +482,7 @@ export class OutboundLink {
     this.#lastSendMs = this.#now();
     const { maxMissedPings } = this.#context.config;
     const reason = this.#missedPings >= Math.min(maxMissedPings, DEAD_PINGS)
-      ? "no answer to pings"
+      ? "no response to pings"
       : "the connection was lost";
     this.#tell({ type: "unreachable", reason, refused: false });
   }
@@ -510,7 +511,7 @@ export class OutboundLink {
       return;
     }
     if (this.#missedPings === LATE_PINGS) {
-      const reason = "late answers to pings";
+      const reason = "late responses to pings";
       this.#tell({ type: "unreachable", reason, refused: false, isOpen: true });
     }
     this.#missedPings++;

@@ -184,7 +184,7 @@ export class RecordChannel implements ByteChannel {
       !isSame(frame.body.subarray(0, TAG_BYTES), tag)
     ) {
       throw new WrongSecretError(
-        "Cannot read a record: its tag is wrong, so it was changed, inserted or repeated, or an earlier one is missing",
+        "Cannot read a record: its tag is wrong, so it was changed, inserted or replayed, or an earlier one is missing",
       );
     }
     this.#receivedCount++;

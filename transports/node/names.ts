@@ -1,7 +1,7 @@
 /**
  * Looks up host names for connections.
  *
- * If a name server does not answer, the operating system asks the next name
+ * If a name server does not respond, the operating system asks the next name
  * server after 5 s. The attempt to connect times out earlier. Therefore the
  * lookup continues after the attempt has ended, and later attempts use its
  * result.

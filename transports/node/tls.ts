@@ -200,7 +200,7 @@ export interface TlsListenOptions extends HandshakeLimits {
   readonly tls: TlsSource;
   /** The ALPN names of the protocols that the caller supports. */
   readonly alpn?: readonly string[];
-  /** Encodes the answer to a peer that is refused. */
+  /** Encodes the response to a peer that is refused. */
   readonly refusal: (objection: Objection) => Uint8Array;
 }
 

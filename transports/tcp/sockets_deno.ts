@@ -63,7 +63,7 @@ async function resolve(host: string, signal: AbortSignal): Promise<string> {
   // If a host has several addresses, pass its name, because Deno then tries all
   // addresses at almost the same time. If the host has one address, pass this
   // address. With a name, Deno would repeat the lookup, which can take too long
-  // if a name server does not answer.
+  // if a name server does not respond.
   return first === undefined || more.length > 0 ? host : first.address;
 }
 

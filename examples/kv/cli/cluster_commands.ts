@@ -135,7 +135,7 @@ async function describeCatchUp({ args, servers }: Call): Promise<string> {
   );
   if (late === undefined) return "changing the members";
   return late.lastContactMs === null
-    ? `member ${late.id} does not answer yet at ${late.address}`
+    ? `member ${late.id} does not respond yet at ${late.address}`
     : `copying the data to member ${late.id} ${
       progressBar(late.match ?? 0, last)
     }`;

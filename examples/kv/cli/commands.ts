@@ -110,7 +110,7 @@ const REVISION: FlagSpec = {
 const IDEMPOTENCY_KEY: FlagSpec = {
   name: "idempotency-key",
   value: "CLIENT/SEQUENCE",
-  help: "apply the write only once, even if you repeat the command",
+  help: "apply the write only once, even if you retry the command",
 };
 const IF_REVISION: FlagSpec = {
   name: "if-revision",
@@ -188,7 +188,7 @@ export const SECTIONS: Readonly<Record<string, Commands>> = {
   "Servers": {
     cluster: {
       takes: "",
-      help: "run three members on this machine (the default)",
+      help: "run three members on this host (the default)",
       flags: CLUSTER_FLAGS,
       examples: ["", "--data /tmp/kv --http-port 7001"],
       notes: SOURCES,

@@ -54,12 +54,13 @@ const OUTAGE_MS = 60_000;
 const QUIET_MS = 3_000;
 /**
  * HTTP statuses after which a later attempt can succeed. 0 means no response. A
- * member answers 500 if its disk fails, and another member may then answer.
+ * member responds with 500 if its disk fails, and another member may then
+ * respond.
  */
 const TEMPORARY: ReadonlySet<number> = new Set(
   [0, 408, 429, 500, 502, 503, 504],
 );
-/** Delay before a failed request is repeated. */
+/** Delay before a failed request is retried. */
 const RETRY_MS = 200;
 /** Number of renewals per `ttlMs`. */
 const RENEWALS = 4;
@@ -126,7 +127,7 @@ export async function runLocked(
 
 /** A response, or the reason why there is none. */
 interface Answer {
-  /** The status of the response. 0 if no member answered. */
+  /** The status of the response. 0 if no member responded. */
   readonly status: number;
   readonly body: unknown;
   /** The code of the error, or an empty string. */
@@ -176,7 +177,7 @@ class Lock {
    * Waits until this process holds the lock.
    *
    * @throws {ExitError} Code 1, if `waitMs` has passed, a server refuses the
-   *   request permanently, or no member answers at the beginning or for
+   *   request permanently, or no member responds at the beginning or for
    *   {@linkcode OUTAGE_MS}.
    */
   async take(waitMs: number, signal: AbortSignal): Promise<void> {
@@ -196,7 +197,7 @@ class Lock {
     let reported = "";
     for (;;) {
       // The first request may have taken the lock. The server recognizes the
-      // repeated request only if this request also has a waiting time.
+      // retried request only if this request also has a waiting time.
       const leastMs = key === lastKey ? 1 : 0;
       lastKey = key;
       const restMs = Math.max(leastMs, Math.ceil(until - performance.now()));
@@ -216,12 +217,12 @@ class Lock {
         performance.now() >= until && !isForgotten;
       if (isOver || isRefused) throw failureOf(answer);
       // Report only outages. A request to a healthy member also ends without
-      // an answer, after `REPEAT_MS`.
+      // a response, after `REPEAT_MS`.
       if (outageMs >= QUIET_MS && message !== reported) {
         this.#io.err(`${message}. Trying again`);
         reported = message;
       }
-      // Keep the key if no member has answered or the status is 5xx. This
+      // Keep the key if no member has responded or the status is 5xx. This
       // process then keeps its place in the queue.
       if (code === "sessionExpired") key = idempotencyKey(crypto.randomUUID());
       else if (status < 500 && status > 0) key = idempotencyKey(session);
@@ -363,7 +364,7 @@ class Lock {
       ...jsonPost({ token: this.#token }),
       signal: AbortSignal.timeout(this.#ttlMs),
     });
-    // Answers may arrive out of order.
+    // Responses may arrive out of order.
     if (answer.status === 200 && heldUntil > this.#heldUntil) {
       this.#heldUntil = heldUntil;
       this.#heldUntilDate = heldUntilDate;
@@ -378,7 +379,7 @@ class Lock {
       const text = await response.text();
       const body = parseOrNull(text);
       if (body === null) {
-        // While the members restart, a proxy can answer with 5xx.
+        // While the members restart, a proxy can respond with 5xx.
         const code = status < 500 ? "foreignResponse" : "unreachable";
         const message = describeError(status, text);
         return { status: 0, body, code, message };
@@ -396,7 +397,7 @@ function isTemporary({ code, status }: Answer): boolean {
   return TEMPORARY.has(status) && code !== "foreignResponse";
 }
 
-/** Returns the error that ends the command after an answer. */
+/** Returns the error that ends the command after a response. */
 function failureOf({ body, code, message, status }: Answer): ExitError {
   // The advice for other errors is to check for an effect, but a place in the
   // queue ends by itself.

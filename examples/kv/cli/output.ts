@@ -118,7 +118,7 @@ export async function showProgress<T>(
       await pause(REDRAW_MS, signal);
     }
   };
-  // Without a description, for example because a member does not answer, the
+  // Without a description, for example because a member does not respond, the
   // work continues without progress.
   draw().catch(() => {});
   try {

@@ -13,7 +13,7 @@ import { formatBytes } from "./output.ts";
 /**
  * Downloads the recording of a member to a new file.
  *
- * @throws {ExitError} Code 1, if no server answers or the file cannot be
+ * @throws {ExitError} Code 1, if no server responds or the file cannot be
  * written.
  */
 export async function runRecord(call: Call): Promise<ExitCode> {

@@ -38,7 +38,7 @@ export interface MemberState {
   readonly leader: boolean;
   /** True if the member has caught up in all of its groups. */
   readonly ready: boolean;
-  /** Set if another server answers at its address. It is then not `ready`. */
+  /** Set if another server responds at its address. It is then not `ready`. */
   readonly problem?: string | undefined;
 }
 
@@ -214,7 +214,7 @@ function reasonOf(
 }
 
 /**
- * Asks all members. Returns an error message if the cluster does not answer
+ * Asks all members. Returns an error message if the cluster does not respond
  * now.
  */
 async function readPlan(
@@ -253,7 +253,7 @@ async function readPlan(
 
 /**
  * Asks the ready members for the list of groups. Skips witnesses, because they
- * do not know the groups. Returns `undefined` if no member answers. Returns an
+ * do not know the groups. Returns `undefined` if no member responds. Returns an
  * empty list if there is no member to ask, because then no voter may stop
  * anyway.
  */
@@ -273,7 +273,7 @@ async function readGroups(
   return asked.length === 0 ? [] : undefined;
 }
 
-/** Sends a request that only this member may answer. */
+/** Sends a request that only this member may respond to. */
 function ask(
   member: ListedMember,
   path: string,

@@ -32,7 +32,7 @@ export interface WatchOptions {
  * revision. After a broken connection, continues with the next change. Ends when
  * standard output is closed or a server refuses the request.
  *
- * @throws {ExitError} Code 1, if no member answers the first request.
+ * @throws {ExitError} Code 1, if no member responds the first request.
  */
 export async function runWatch(
   servers: Servers,
@@ -43,7 +43,7 @@ export async function runWatch(
   let isWatching = false;
   const client = new KvClient({
     endpoints: [ANY_MEMBER],
-    // If the first request fails, do not repeat it.
+    // If the first request fails, do not retry it.
     timeoutMs: 1,
     fetch: async (url, request) => {
       const path = url.slice(ANY_MEMBER.length);

@@ -39,9 +39,9 @@ const SMALL_BYTES = 16 << 10;
 const MAX_WAITING_COUNT = 20_000;
 const MAX_WAITING_BYTES = 64 << 20;
 /**
- * A request may take this many times as long as the last answer. Every answer
- * needs at least two round trips: one to the leader, and one to a majority. A
- * request to a follower on a new connection can need six.
+ * A request may take this many times as long as the last response. Every
+ * response needs at least two round trips: one to the leader, and one to a
+ * majority. A request to a follower on a new connection can need six.
  */
 const PATIENCE = 4;
 /**
@@ -105,7 +105,7 @@ interface Attempt {
   readonly isNeeded: () => boolean;
 }
 
-/** How fast the members answer. Several {@linkcode Batches} can share this. */
+/** How fast the members respond. Several {@linkcode Batches} can share this. */
 export interface Pace {
   /** Time that the next request may need, in milliseconds. */
   neededMs: number;
@@ -121,10 +121,11 @@ export interface BatchesOptions {
   readonly timeoutMs: number;
   /**
    * Time limit for the first attempt of a request, in milliseconds. If the
-   * members answer slowly, the limit increases to up to eight times this value.
+   * members respond slowly, the limit increases to up to eight times this
+   * value.
    */
   readonly attemptMs: number;
-  /** Each answer updates this value. */
+  /** Each response updates this value. */
   readonly pace: Pace;
 }
 
@@ -431,7 +432,7 @@ export class Batches {
       body.length / UPLOAD_BYTES_PER_MS,
       Math.max(0, this.#longestMs - attempt.timeoutMs),
     );
-    // The member cannot answer during the upload, so do not count the steps of
+    // The member cannot respond during the upload, so do not count the steps of
     // the upload as silence.
     let silentMs = -stepMs * Math.round(uploadMs / stepMs);
     let hasAnswered = false;
@@ -525,7 +526,7 @@ export class Batches {
         return;
       }
       const reason = this.#failure ||
-        `The member at ${this.#asked} has not answered`;
+        `The member at ${this.#asked} has not responded`;
       this.#fail(
         call,
         new KvError({
@@ -541,8 +542,8 @@ export class Batches {
 }
 
 /**
- * @throws {KvError} `badResponse` if another program has answered. If there are
- *   other members, the client tries them.
+ * @throws {KvError} `badResponse` if another program has responded. If there
+ *   are other members, the client tries them.
  */
 function checkType(response: Response, memberCount: number): void {
   const type = response.headers.get("content-type") ?? BATCH_TYPE;

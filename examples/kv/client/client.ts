@@ -119,7 +119,7 @@ export interface KvLease {
   readonly id: number;
   /**
    * Aborts when the lease may have ended, for example because no member
-   * answered. The lease then stays lost, and its keys disappear. Create a new
+   * responded. The lease then stays lost, and its keys disappear. Create a new
    * lease, and write the keys again.
    */
   readonly lost: AbortSignal;
@@ -154,8 +154,8 @@ const TXN_PARTS: OptionTable<KvTransaction> = {
 const ATTEMPT_MS = 2_000;
 /**
  * Like {@linkcode ATTEMPT_MS}, but for locks and leases, and only if the members
- * answer fast. If a member hangs, the client must renew even the shortest lease
- * in time on another member.
+ * respond fast. If a member hangs, the client must renew even the shortest
+ * lease in time on another member.
  */
 const LOCK_ATTEMPT_MS = KV_LIMITS.minTtlMs / 4;
 
@@ -166,7 +166,7 @@ const encoder = new TextEncoder();
  * at the same time share requests, and all watches share at most two
  * connections.
  *
- * If a member fails, the client repeats its calls on another one. Each write
+ * If a member fails, the client retries its calls on another one. Each write
  * takes effect at most once.
  *
  * If a call fails, it rejects with a {@linkcode KvError}. Wrong options cause a
@@ -214,7 +214,7 @@ export class KvClient {
       members: this.#members,
       timeoutMs,
       attemptMs,
-      // No member has answered yet, so the members may be far away.
+      // No member has responded yet, so the members may be far away.
       pace: { neededMs: attemptMs },
     };
     this.#writes = new Batches({
@@ -393,13 +393,13 @@ export class KvClient {
     const granting = KeptLease.grant(this.#group, ttlMs);
     try {
       const lease = await unlessAborted(granting, signal);
-      // The answer may have been late, so the lease may have ended already.
+      // The response may have been late, so the lease may have ended already.
       const lost = await lease.keep(signal);
       lost.throwIfAborted();
       return { id: lease.id, lost, revoke: () => lease.revoke() };
     } catch (error) {
       // The group may have created the lease, or may still do so. Do not wait for
-      // the revocation, because no member may answer.
+      // the revocation, because no member may respond.
       granting.then((lease) => lease.revoke()).catch(noop);
       throw error;
     }
@@ -450,8 +450,8 @@ export class KvClient {
         ...this.#requests,
         path: `/batch?consistency=${consistency}`,
         type: "reads",
-        // Other reads need no majority, so they are faster. Their answers must
-        // not shorten the time limit of locks.
+        // Other reads need no majority, so they are faster. Their responses
+        // must not shorten the time limit of locks.
         pace: consistency === "linearizable" ? pace : { ...pace },
       });
       this.#reads.set(consistency, reads);

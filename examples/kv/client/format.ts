@@ -86,7 +86,7 @@ export type KvOutcome =
 /** The response to a request with many operations. */
 export interface BatchAnswer {
   /**
-   * An index that the member had applied when it answered. It includes all
+   * An index that the member had applied when it responded. It includes all
    * writes that were acknowledged before the request.
    */
   readonly index: number;

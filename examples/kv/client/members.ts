@@ -44,7 +44,7 @@ export interface KvClientOptions {
   /** Number of the group. @default {1} */
   readonly group?: number | undefined;
   /**
-   * Time limit for a call, in milliseconds. If members fail, the client repeats
+   * Time limit for a call, in milliseconds. If members fail, the client retries
    * the call until then.
    *
    * @default {10_000}
@@ -100,7 +100,7 @@ export class KvError extends Error {
    * The reason. A code of the HTTP interface, for example `preconditionFailed`,
    * `noSuchLease` or `unauthorized`, or one of these:
    *
-   * - `timeout`: no member has answered in time.
+   * - `timeout`: no member has responded in time.
    * - `badResponse`: the response does not come from a member, but for example
    *   from a proxy.
    * - `leaseLost`: the client could not renew a lease or a lock in time, or
@@ -136,7 +136,7 @@ const MAX_PAUSE_MS = 1_000;
 const MAX_FOREIGN_LENGTH = 200;
 /**
  * HTTP statuses after which another member or a later attempt can succeed. A
- * member answers 500 if its disk fails.
+ * member responds with 500 if its disk fails.
  */
 const TEMPORARY: ReadonlySet<number> = new Set([408, 429, 500, 502, 503, 504]);
 

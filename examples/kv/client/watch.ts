@@ -159,7 +159,7 @@ export class Connection {
     this.#signal.release();
   }
 
-  /** Ends the connection if the answer takes too long. */
+  /** Ends the connection if the response takes too long. */
   async #within<T>(limitMs: number, answer: Promise<T>): Promise<T> {
     const timer = setTimeout(() => this.end(), limitMs);
     return await answer.finally(() => clearTimeout(timer));
@@ -196,7 +196,7 @@ export function tooLate(timeoutMs: number, error: KvError): KvError {
   return new KvError({
     code: "timeout",
     message:
-      `Cannot watch: no member has answered within ${timeoutMs} ms: ${error.message}`,
+      `Cannot watch: no member has responded within ${timeoutMs} ms: ${error.message}`,
     outcome: undefined,
     retryable: true,
   }, error.cause ?? error);

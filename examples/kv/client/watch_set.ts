@@ -58,7 +58,7 @@ export class WatchSet {
   /**
    * Yields the changes in order, each once.
    *
-   * @throws {KvError} If a member refuses the watch, if no member answers the
+   * @throws {KvError} If a member refuses the watch, if no member responds the
    *   first request in time, or if the client has too many watches.
    */
   async *watch(

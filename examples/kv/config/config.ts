@@ -103,7 +103,7 @@ export interface ServeConfig extends SharedConfig {
   /** Address to listen on for other members. `null` means the Raft address. */
   readonly raftListen: string | null;
   /**
-   * True if members on other machines may connect without TLS and without a
+   * True if members on other hosts may connect without TLS and without a
    * secret.
    */
   readonly insecure: boolean;
@@ -115,7 +115,7 @@ export interface ServeConfig extends SharedConfig {
   /** True if this member joins a running group. */
   readonly join: boolean;
   /**
-   * HTTP addresses of members, separated by commas. If this machine has no data
+   * HTTP addresses of members, separated by commas. If this host has no data
    * yet, it asks these members to add it to the cluster. `null` if `id` is set.
    */
   readonly joinAt: string | null;

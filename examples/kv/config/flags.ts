@@ -90,7 +90,7 @@ const SHARED: readonly FlagSpec[] = [
   {
     name: "lease-reads",
     help:
-      "answer lease reads without a message round; must be equal on all members",
+      "respond lease reads without a message round; must be equal on all members",
   },
   {
     name: "snapshot-entries",
@@ -231,7 +231,7 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
   {
     name: "insecure",
     help:
-      "let members on other machines connect without --tls-cert or --secret-file",
+      "let members on other hosts connect without --tls-cert or --secret-file",
   },
   {
     name: "advertise",
@@ -297,7 +297,7 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
     name: "drain",
     value: "TIME",
     help:
-      "how long a stopping member still serves requests while /readyz answers 503 (1s)",
+      "how long a stopping member still serves requests while /readyz responds with 503 (1s)",
   },
   {
     name: "exit-with-stdin",
@@ -305,7 +305,7 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
   },
 ];
 
-/** Flags of the launcher: three members on this machine. */
+/** Flags of the launcher: three members on this host. */
 export const CLUSTER_FLAGS: readonly FlagSpec[] = [
   {
     name: "data",

@@ -114,7 +114,7 @@ export class Dashboard {
   readonly #pages = new Set<Page>();
   /** The last report of each member. */
   readonly #reports = new Map<number, ReceivedReport>();
-  /** Members at whose HTTP address another server answers. */
+  /** Members at whose HTTP address another server responds. */
   readonly #misaddressed = new Set<number>();
   #isRunning = false;
   /** The latest events, encoded for the stream. */
@@ -315,7 +315,7 @@ export class Dashboard {
 
   /**
    * Asks a member for its report, with the token of an open page. Returns
-   * `undefined` if the member does not answer in time.
+   * `undefined` if the member does not respond in time.
    */
   async #ask(
     store: KvStore,

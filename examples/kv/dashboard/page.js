@@ -384,7 +384,9 @@ async function check(response) {
   if (response.ok) return;
   tokenField.hidden = response.status !== 401 && response.status !== 403;
   const { error } = await response.json().catch(() => ({}));
-  throw new Error(error?.message ?? `The server answered ${response.status}`);
+  throw new Error(
+    error?.message ?? `The server responded with ${response.status}`,
+  );
 }
 
 async function post(path, content, signal) {
@@ -486,7 +488,7 @@ async function follow(signal, heard) {
 
 for (let hasFailed = false;;) {
   const ending = new AbortController();
-  const end = () => ending.abort(new Error("The member does not answer"));
+  const end = () => ending.abort(new Error("The member does not respond"));
   let timer = setTimeout(end, SILENT_MS);
   try {
     await follow(ending.signal, () => {

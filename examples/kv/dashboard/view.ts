@@ -13,7 +13,7 @@ import {
   SLOTS,
 } from "./report.ts";
 
-/** The answers to the first questions of an operator. */
+/** The responses to the first questions of an operator. */
 export interface Verdict {
   readonly health: "good" | "warning" | "bad";
   /** Says whether writes work and, if not, why. */
@@ -28,7 +28,7 @@ export interface Verdict {
 
 /** The last report of a member. */
 export interface LastReport extends Report {
-  /** Milliseconds since the member sent it. 0 if the member answers. */
+  /** Milliseconds since the member sent it. 0 if the member responds. */
   readonly ageMs: number;
 }
 
@@ -98,7 +98,7 @@ const PROBLEMS: readonly (readonly [MemberState, string, string])[] = [
  * Describes the cluster according to one report, the `judge`. This is the
  * report of the leader, or `own` if there is no leader.
  *
- * @param misaddressed Members at whose HTTP address another server answers.
+ * @param misaddressed Members at whose HTTP address another server responds.
  */
 export function describeCluster(
   reports: Reports,
@@ -193,7 +193,7 @@ function describeMember(
     isMisaddressed: misaddressed.has(id),
     isLeader: id === judge.leader && !isSilent,
     silentMs: isSilent ? lastContactMs : null,
-    /** The leader that this member follows, if it answers. */
+    /** The leader that this member follows, if it responds. */
     leader: report?.leader ?? null,
     term: report?.term ?? null,
     snapshotBytes: report?.snapshotBytes || null,
@@ -397,7 +397,7 @@ function judgeReadiness(
   }
 }
 
-/** Adds the members at whose HTTP address another server answers. */
+/** Adds the members at whose HTTP address another server responds. */
 function judgeAddresses(
   members: readonly MemberView[],
   { advice, found }: Findings,
@@ -405,9 +405,9 @@ function judgeAddresses(
   const ids = members.filter(({ isMisaddressed }) => isMisaddressed)
     .map(({ id }) => id);
   if (ids.length === 0) return;
-  found.push(`another server answers at the HTTP address of ${nameOf(ids)}`);
+  found.push(`another server responds at the HTTP address of ${nameOf(ids)}`);
   advice.push(
-    "Restart each member with --advertise and an address at which the other machines reach it.",
+    "Restart each member with --advertise and an address at which the other hosts reach it.",
   );
 }
 

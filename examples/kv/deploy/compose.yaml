@@ -1,5 +1,5 @@
-# Three members on one machine, to try the image. For real use, run each member
-# on a machine of its own.
+# Three members on one host, to try the image. For real use, run each member
+# on a host of its own.
 name: balsa-kv
 
 x-member: &member

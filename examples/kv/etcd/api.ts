@@ -105,7 +105,7 @@ export class Api {
   }
 
   /**
-   * Returns true if this member is ready to answer requests. A witness is never
+   * Returns true if this member is ready to serve requests. A witness is never
    * ready, because it has no data.
    */
   isHealthy(): boolean {

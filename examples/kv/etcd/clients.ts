@@ -38,7 +38,7 @@ interface Connection {
 /** Limits the connections and the memory of all clients of a server. */
 export class Clients {
   /**
-   * Limits the memory for answers that clients do not read. Also limits the
+   * Limits the memory for responses that clients do not read. Also limits the
    * memory for requests of streams, while a request is incomplete or waits for
    * an earlier request.
    */

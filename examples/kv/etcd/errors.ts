@@ -58,7 +58,7 @@ export function refusal(name: keyof typeof ERRORS): Refusal {
 
 /**
  * Converts any error. The result never has the code 2 or 13, because some
- * clients repeat a write after these codes.
+ * clients retry a write after these codes.
  */
 export function toRefusal(error: unknown): Refusal {
   if (error instanceof Refusal) return error;

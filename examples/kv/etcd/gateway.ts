@@ -213,7 +213,7 @@ function parseOrNothing(text: string): unknown[] {
 
 /**
  * Runs a method with a stream of requests. A request ends with its line or with
- * a piece of the body. Each answer is one line.
+ * a piece of the body. Each response is one line.
  */
 async function openStream(
   { api, clients, method }: {
@@ -235,7 +235,7 @@ async function openStream(
     if (error === undefined) response.end();
     else fail(response, error);
   };
-  /** Each function ends the wait for an answer that was not sent yet. */
+  /** Each function ends the wait for a response that was not sent yet. */
   const waiting = new Set<() => void>();
   response.once("close", () => {
     end();
@@ -290,7 +290,7 @@ function fail(response: ServerResponse, error: unknown): void {
   const { code, message } = toRefusal(error);
   const body = { error: message, message, code };
   if (!response.headersSent) return void send(response, STATUS[code], body);
-  // The first answer has already sent the status.
+  // The first response has already sent the status.
   response.end(`${JSON.stringify({ error: body })}\n`);
 }
 

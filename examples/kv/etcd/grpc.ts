@@ -31,7 +31,7 @@ const LIMITS = {
  * Maximum number of characters in an error message. The message contains a part
  * of the request, for example its path. Because headers are compressed, a client
  * can repeat a long path with one byte. So short requests could cause long
- * answers.
+ * responses.
  */
 const MAX_MESSAGE_LENGTH = 300;
 /**
@@ -55,7 +55,7 @@ interface Client {
   readonly socket: Duplex;
 }
 
-/** Answers the calls of a connection. All connections share `clients`. */
+/** Handles the calls of a connection. All connections share `clients`. */
 export function serveGrpc(
   api: Api,
   socket: Duplex,
@@ -201,7 +201,7 @@ function openStream(
   };
 }
 
-/** Ends a call that has no answer yet. */
+/** Ends a call that has no response yet. */
 function fail(call: Http2Call, error: unknown): void {
   call.sendHeaders(statusOf(error, FIRST_HEADERS), true);
 }

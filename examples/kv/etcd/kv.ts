@@ -152,8 +152,8 @@ async function txn(
 }
 
 /**
- * Completes the header of an answer. Does not change the headers of the answers
- * that a transaction contains.
+ * Completes the header of a response. Does not change the headers of the
+ * responses that a transaction contains.
  */
 function withHeader<
   A extends { readonly header?: Reply<"ResponseHeader"> | undefined },
@@ -270,8 +270,8 @@ function isWithin(revision: number, least: number, most: number): boolean {
 }
 
 /**
- * Returns the operation for a write. If the answer must contain the former data,
- * the operation is a transaction that reads it first.
+ * Returns the operation for a write. If the response must contain the former
+ * data, the operation is a transaction that reads it first.
  */
 function putOperation(
   store: EtcdStore,
@@ -421,7 +421,9 @@ function responseOf(
 }
 
 function unexpectedOperation(result?: KvOperationResult): Error {
-  return new Error(`Cannot answer: unexpected result ${result?.type}`);
+  return new Error(
+    `Cannot build the response: unexpected result ${result?.type}`,
+  );
 }
 
 /** Returns the nearest safe integer. The store has no higher numbers. */

@@ -143,9 +143,9 @@ const MAX_WAITING = 1_000;
 class KeepAlives implements Receiver<Message<"LeaseKeepAliveRequest">> {
   readonly #store: EtcdStore;
   readonly #client: Client<Reply<"LeaseKeepAliveResponse">>;
-  /** Resolves when all requests so far have an answer. */
+  /** Resolves when all requests so far have a response. */
   #answered: Promise<void> = Promise.resolve();
-  /** Number of requests without an answer. */
+  /** Number of requests without a response. */
   #waiting = 0;
 
   constructor(
@@ -173,7 +173,7 @@ class KeepAlives implements Receiver<Message<"LeaseKeepAliveRequest">> {
     const result = isPossible
       ? await this.#store.propose({ type: "renew", lease: id })
       : undefined;
-    // If the lease has ended, etcd answers with the time 0, not with an error.
+    // If the lease has ended, etcd responds with the time 0, not with an error.
     const ttl = result?.type === "lease" ? Math.ceil(result.ttlMs / 1_000) : 0;
     return { header: this.#store.header(), id, ttl };
   }

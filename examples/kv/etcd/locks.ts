@@ -148,7 +148,7 @@ async function acquire(
     type: "txn",
     if: [{ key, exists: false }],
     then: [{ type: "put", key, value, lease }],
-    // The client has repeated its request. An update does not change the
+    // The client has retried its request. An update does not change the
     // position of its key in the queue.
     else: [{ type: "update", key, value }],
   });
@@ -157,7 +157,7 @@ async function acquire(
   // The client already held the lock. It keeps the lock even if it has cancelled
   // this call.
   if (!result.succeeded && place.previous === undefined) return place.own;
-  // The client may have repeated its request on another connection. The key
+  // The client may have retried its request on another connection. The key
   // belongs to the newest request.
   const leave = () =>
     store.propose({
@@ -232,7 +232,7 @@ class Observer implements Receiver<Message<"LeaderRequest">> {
   }
 
   requestsEnded(): void {
-    // The client waits for answers.
+    // The client waits for responses.
   }
 
   close(): void {

@@ -45,7 +45,7 @@ const GRACE_MS = 1_000;
  */
 const PREFACE = "PR";
 
-/** Answers etcd clients on one port. Closes when its group stops. */
+/** Handles etcd clients on one port. Closes when its group stops. */
 export class EtcdServer {
   /** The port on which the server listens. */
   readonly port: number;

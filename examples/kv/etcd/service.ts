@@ -14,7 +14,7 @@ export interface Format<D> {
   join(parts: readonly D[]): D;
 }
 
-/** A method with one request and one answer. */
+/** A method with one request and one response. */
 export interface UnaryMethod {
   readonly type: "unary";
   /** Whether clients can call the method without a token. */
@@ -24,7 +24,7 @@ export interface UnaryMethod {
   answer<D>(format: Format<D>, request: D, closed: AbortSignal): Promise<D>;
 }
 
-/** A method with any number of requests and answers. */
+/** A method with any number of requests and responses. */
 export interface StreamMethod {
   readonly type: "stream";
   readonly isOpen?: undefined;
@@ -36,7 +36,7 @@ export interface StreamMethod {
 /** The client of a stream. */
 export interface Client<A> {
   /**
-   * Resolves when the client can receive the next answer or has disconnected.
+   * Resolves when the client can receive the next response or has disconnected.
    */
   send(answer: A): Promise<void>;
   /** Ends the stream, with an error if there is one. */
@@ -52,12 +52,12 @@ export interface Receiver<Q> {
   receive(request: Q): Promise<void>;
   /**
    * Called when the client sends no more requests. It may still wait for
-   * answers.
+   * responds.
    */
   requestsEnded(): void;
   /**
    * Called before the server ends a stream that the client may continue
-   * elsewhere. Answers that are sent during the call still reach the client.
+   * elsewhere. Responses that are sent during the call still reach the client.
    */
   interrupt?(): void;
   /** Called when the client has disconnected. */
@@ -99,7 +99,7 @@ export class Turns {
   }
 }
 
-/** Creates a method with one request and one answer. */
+/** Creates a method with one request and one response. */
 export function unary<Q extends MessageName, A extends MessageName>(
   request: Q,
   answer: A,

@@ -63,7 +63,7 @@ export class EtcdStore {
     this.#batcher = new KvBatcher(group, { timeoutMs: this.#timeoutMs });
   }
 
-  /** Returns the header of an answer. Default: the revision of this member. */
+  /** Returns the header of a response. Default: the revision of this member. */
   header(revision: number = this.machine.revision): Reply<"ResponseHeader"> {
     const { group, id } = this.group;
     const { term } = this.group.status();
@@ -177,6 +177,6 @@ export function unexpected({ type }: KvResult | KvAnswer): Error {
     case "future":
       return refusal("future");
     default:
-      return new Error(`Cannot answer the request: unexpected result ${type}`);
+      return new Error(`Cannot build the response: unexpected result ${type}`);
   }
 }

@@ -35,7 +35,7 @@ const MAX_WATCHES = 10_000;
  * get a turn. These comparisons take a few milliseconds.
  */
 const CHECKS_PER_TURN = 50_000;
-/** The id in answers that belong to no watch. */
+/** The id in responses that belong to no watch. */
 const NO_WATCH = -1;
 const ZERO = new Uint8Array(1);
 
@@ -127,7 +127,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       // In a new store, `catchUp` writes and removes a key. Call it before the
       // watch begins, so that the watch does not report these changes.
       if (this.#store.machine.revision === 0) await this.#store.catchUp();
-      // The answers below contain the revision up to which all events were sent.
+      // The responses below contain the revision up to which all events were
+      // sent.
       await this.#sendChanges();
       if (createRequest !== undefined) await this.#create(createRequest);
       else if (cancelRequest !== undefined) {

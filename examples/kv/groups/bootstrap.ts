@@ -4,7 +4,7 @@
  * A group needs all its initial members for its first election. So the leader of
  * the first group drops absent members from the group's entry in the list, and
  * the other members restart with the shorter list. The dropped members join
- * later, like new machines.
+ * later, like new servers.
  *
  * A list only ever shrinks, and a member that has voted keeps its list. Two
  * versions of a list therefore share a member, and only one can bootstrap.

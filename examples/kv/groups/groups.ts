@@ -36,7 +36,7 @@ import type { KvGroup } from "../http/store.ts";
 
 /** Number of groups that start or stop at the same time. */
 const MAX_PARALLEL = 16;
-/** Time until a failed step is repeated. */
+/** Time until a failed step is retried. */
 const RETRY_MS = 1_000;
 /** Time until the next check if the list of groups does not change. */
 const CHECK_MS = 30_000;
@@ -208,7 +208,7 @@ export class Groups {
 
   /**
    * Starts, deletes and changes groups until they match the list. Returns false
-   * if a step has failed or continues, and the check must be repeated.
+   * if a step has failed or continues, and the check must be retried.
    */
   async #reconcile(): Promise<boolean> {
     if (this.#list === "replaying") return await this.#resume();
@@ -333,8 +333,8 @@ export class Groups {
   async #start(listed: Listed): Promise<boolean> {
     const { members, number, raftGroup } = listed;
     const { first: { group }, start } = this.#options;
-    // After a restore of the first group, new machines can have the ids of the
-    // founders. These machines do not have the data of this group, so they must
+    // After a restore of the first group, new servers can have the ids of the
+    // founders. These servers do not have the data of this group, so they must
     // not create the group again.
     const { origin } = group.status().conf;
     const isFounder = members.some(({ id }) => id === group.id) &&
@@ -370,7 +370,7 @@ export class Groups {
       if (running !== undefined) onDelete(running);
     };
     // Some files can never be removed. So report only the first failure, and
-    // after the second one, repeat the deletion only with the regular checks.
+    // after the second one, retry the deletion only with the regular checks.
     if (this.#undeleted.has(raftGroup)) {
       await work().catch(() => {});
       forget();

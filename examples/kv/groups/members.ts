@@ -45,7 +45,7 @@ export class GroupMembers {
   /**
    * Starts to change the members of a group if they differ from those of the
    * first group. Only the leader of the group can do this. The other members
-   * repeat the check until the change is done, because one of them may become
+   * retry the check until the change is done, because one of them may become
    * the leader in the meantime.
    *
    * The change runs in the background, because it waits until a new voter has
@@ -114,7 +114,7 @@ export class GroupMembers {
  * it runs only the first group.
  *
  * A staging member of `to` is also added as a staging member. The change does
- * not wait for it, because its machine may never return.
+ * not wait for it, because its server may never return.
  */
 export function changeBetween(
   from: GroupStatus,

@@ -174,7 +174,7 @@ async function transferToAny(
       if (isForwarded(call)) {
         throw new Problem(MISDIRECTED, error.code, error.message);
       }
-      // The leader has changed, or its HTTP server does not answer.
+      // The leader has changed, or its HTTP server does not respond.
       if (performance.now() >= deadline) throw error;
     }
     await pause(RETRY_MS);
@@ -278,7 +278,7 @@ async function askForSnapshot(
     return jsonResponse(await response.json(), { status: response.status });
   } catch (error) {
     const headers = { "retry-after": RETRY_AFTER_SECONDS };
-    const message = `${what}: it does not answer: ${messageOf(error)}`;
+    const message = `${what}: it does not respond: ${messageOf(error)}`;
     throw new Problem(503, "unreachable", message, { headers });
   }
 }
@@ -310,7 +310,7 @@ export function getExplanation(
 
 /**
  * Forwards a request to the leader. Returns `undefined` if this member leads or
- * the leader does not answer.
+ * the leader does not respond.
  *
  * @param body The body of a POST request. Default: none, for a GET request.
  */

@@ -144,7 +144,8 @@ export function reservedOf(maxConnections: number): number {
 /**
  * Limits the number of connections. When a new connection exceeds the limit,
  * the connection with the longest idle time is closed. So idle clients cannot
- * block new ones. If all connections are busy, only health checks get an answer.
+ * block new ones. If all connections are busy, only health checks get a
+ * response.
  */
 export class Connections {
   readonly #listener: Server;
@@ -210,7 +211,7 @@ export class Connections {
   }
 
   /**
-   * Registers a request. Call this before the request is answered.
+   * Registers a request. Call this before the request is handled.
    *
    * @returns False if the server is too busy for the request. The connection is
    *   closed then.

@@ -1,5 +1,5 @@
 /**
- * Answers the most common requests directly on their connections. For a small
+ * Handles the most common requests directly on their connections. For a small
  * request, `node:http` needs several times as much processor time.
  *
  * @module
@@ -21,7 +21,7 @@ export interface DirectRequestsOptions {
   readonly connections: Connections;
   /** Milliseconds after which an idle connection is closed. */
   readonly idleMs: number;
-  /** Answers a request, like a `FetchHandler`. */
+  /** Handles a request, like a `FetchHandler`. */
   fetch(request: Request, env: DirectEnv): Reply | Promise<Reply>;
   /**
    * Takes over a connection for good. Its next "data" event contains the
@@ -124,7 +124,7 @@ const STATUS_LINES: ReadonlyMap<number, string> = new Map(
 const CLOSING_END = `connection: close${HEAD_END}`;
 
 /**
- * Answers short requests that use only the common parts of HTTP/1.1. Each
+ * Handles short requests that use only the common parts of HTTP/1.1. Each
  * connection begins here. When a request of another kind arrives, `takeOver`
  * gets the connection.
  */
@@ -343,8 +343,8 @@ const recent = new Map<string, Fields>();
 
 /**
  * Reads the request at the beginning of `bytes`. If the request is incomplete,
- * returns the number of bytes that it needs at least. If `node:http` must answer the
- * request, returns `undefined`.
+ * returns the number of bytes that it needs at least. If `node:http` must
+ * handle the request, returns `undefined`.
  */
 function readRequest(bytes: Buffer): DirectRequest | number | undefined {
   const text = bytes.toString("latin1", 0, MAX_HEAD_BYTES + HEAD_END.length);

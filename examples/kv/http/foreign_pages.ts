@@ -11,7 +11,7 @@ import type { RequestEnv } from "./listen.ts";
 import { Problem, SAFE_METHODS } from "./replies.ts";
 import { headerOf } from "./request.ts";
 
-/** Hosts that are IP addresses or names of this machine. */
+/** Hosts that are IP addresses or names of this host. */
 const ADDRESS = /^(\[[\da-f:.]+\]|\d+(\.\d+){3}|(.+\.)?localhost)$/;
 
 /**

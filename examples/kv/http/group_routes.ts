@@ -31,7 +31,7 @@ import { type Call, keyOfCall, type KvStore, parametersOf } from "./store.ts";
 
 /** Time between two requests to a member. */
 const POLL_MS = 50;
-/** How long a host may take to answer. */
+/** How long a host may take to respond. */
 const ANSWER_MS = 2_000;
 
 const statusSchema = z.object({
@@ -104,9 +104,9 @@ export async function postGroup(
 }
 
 /**
- * Creates a group, and waits until all members that answer run the group. At
- * least a majority of the members must answer. The other members join the group
- * when they return.
+ * Creates a group, and waits until all members that respond run the group. At
+ * least a majority of the members must respond. The other members join the
+ * group when they return.
  *
  * @throws {Problem} 409, if the group exists, or if it was deleted after this
  *   request had created it.
@@ -146,7 +146,7 @@ export async function createGroup(
   const leader = await untilRunning(store, call, which);
   const started = store.groups.get(group);
   if (started?.group.group === raftGroupOf(created)) {
-    // If this fails, the first request to the group repeats it.
+    // If this fails, the first request to the group retries it.
     await startRevisions(store, started, group).catch(() => {});
   }
   return jsonResponse({ group, leader, members: ids }, { status: 201 });
@@ -201,8 +201,8 @@ interface HostAnswer {
 }
 
 /**
- * Waits until all members that answer run the new group and know its leader. At
- * the end of the timeout, a majority of the members is enough.
+ * Waits until all members that respond run the new group and know its leader.
+ * At the end of the timeout, a majority of the members is enough.
  *
  * @returns The leader.
  * @throws {Problem} 503, if it takes longer than the timeout.
@@ -218,13 +218,13 @@ async function untilRunning(
   },
 ): Promise<number> {
   const deadline = performance.now() + store.timeoutMs;
-  /** The last answer of each member, or `undefined` if it was silent. */
+  /** The last response of each member, or `undefined` if it was silent. */
   const last = new Map<number, HostAnswer | undefined>();
   const end = new AbortController();
   let cause = "";
   const onWrongSender = (reason: string) => cause = `: ${reason}`;
-  // Ask each member on its own, because a machine without power delays its
-  // answer until the end of `ANSWER_MS`.
+  // Ask each member on its own, because a host without power delays its
+  // response until the end of `ANSWER_MS`.
   const poll = async (id: number) => {
     while (!end.signal.aborted) {
       const answer = await ask(store, call, { group, id, onWrongSender });
@@ -270,7 +270,7 @@ async function untilRunning(
 }
 
 /**
- * Waits until all members that answer have deleted a group.
+ * Waits until all members that respond have deleted a group.
  *
  * @throws {Problem} 503, if it takes longer than the timeout.
  */
@@ -284,7 +284,7 @@ async function untilDeleted(
     for (;;) {
       const answer = await ask(store, call, { group, id });
       if (answer === undefined || answer.status === 404) break;
-      // The answer can come from a new group with the same number.
+      // The response can come from a new group with the same number.
       if (createdAt(store.machine, group) !== undefined) return;
       if (performance.now() >= deadline) {
         throw late(`delete group ${group}`, `member ${id} still has it`);
@@ -308,7 +308,7 @@ function late(what: string, reason: string): Problem {
 
 /**
  * Asks a member about a group. Returns `undefined` if the member does not
- * answer.
+ * respond.
  */
 async function ask(
   store: KvStore,

@@ -58,7 +58,7 @@ export async function grantLease(
   const result = await store.write(call, query, { type: "grant", ttlMs });
   if (result.type !== "lease") throw unexpected(result.type);
   const { lease } = result;
-  // A repeated request gets the lease that the first request created. Renew
+  // A retried request gets the lease that the first request created. Renew
   // this lease, because a part of its time may have passed. If the renewal
   // fails, the lease may still exist.
   if (keyOfCall(call) !== null) {
@@ -114,7 +114,7 @@ export async function revokeLease(
 }
 
 /**
- * Renews a lease for its full duration. A repeated request renews the lease
+ * Renews a lease for its full duration. A retried request renews the lease
  * again, even if the request has the same `Idempotency-Key`.
  *
  * @returns The duration of the lease in milliseconds.

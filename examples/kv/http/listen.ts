@@ -1,5 +1,5 @@
 /**
- * The HTTP server. Short requests are answered directly, and all others by
+ * The HTTP server. Short requests are handled directly, and all others by
  * `node:http`. Deno's own server can neither limit connections nor close idle
  * ones.
  *
@@ -45,7 +45,7 @@ export interface RequestEnv {
   readonly reserve?: ((bytes: number) => boolean) | undefined;
 }
 
-/** Answers requests. Must not throw. */
+/** Handles requests. Must not throw. */
 export type FetchHandler = (
   request: Request,
   env?: RequestEnv,
@@ -182,7 +182,7 @@ export function listen(
   });
 }
 
-/** Returns a function that answers requests of `node:http`. */
+/** Returns a function that handles requests of `node:http`. */
 function createAnswerer(
   fetch: FetchHandler,
   connections: Connections,
@@ -262,7 +262,7 @@ function createHttpServer(
     });
     serve(incoming, outgoing);
   });
-  // Without this listener, Node answers an unknown Expect header with an empty
+  // Without this listener, Node responds an unknown Expect header with an empty
   // 417 response.
   server.on("checkExpectation", serve);
   // Deno closes the connection after each response if the server does not

@@ -128,7 +128,7 @@ export async function renewLock(store: KvStore, call: Call): Promise<Reply> {
   if (holder?.token !== token) throw lockLost(name);
   const { lease, owner } = holder;
   const command = { type: "renew", lease } as const;
-  // Each request must renew the lease, even a repeated request.
+  // Each request must renew the lease, even a retried request.
   const result = await store.write(call, query, command, null);
   if (result.type !== "lease") throw lockLost(name);
   return jsonResponse({ name, owner, token, lease, ttlMs: result.ttlMs });
@@ -151,7 +151,7 @@ export async function releaseLock(
     );
   }
   const holder = await holderOf(store, call, name);
-  // The client may repeat a request that has already released the lock. So
+  // The client may retry a request that has already released the lock. So
   // search the former holders too.
   const taken = holder?.token === token
     ? holder
@@ -188,7 +188,7 @@ interface TakenLock {
 /**
  * Takes a lock, or waits for it.
  *
- * If the client repeats its request with the same `Idempotency-Key`, the store
+ * If the client retries its request with the same `Idempotency-Key`, the store
  * returns the first lease again. If the client still holds the lock, it gets the
  * full time again. If it has left the queue, it enters the queue again.
  *
@@ -211,7 +211,7 @@ async function take(
     const { lease } = result;
     let token = result.token ?? undefined;
     if (token === undefined) token = await waitForLock(store, request, lease);
-    // The request may be a repetition. Its lease then started earlier and may
+    // The request may be a retry. Its lease then started earlier and may
     // end soon, so renew it.
     else if (key !== null && !await renew(store, request, lease)) {
       token = undefined;
@@ -265,7 +265,7 @@ async function waitForLock(
     const token = machine.tokenOf(lease);
     const owner = ownerOf(machine, name) ?? "";
     if (leaving.aborted) {
-      // A client with an `Idempotency-Key` can repeat its request on another
+      // A client with an `Idempotency-Key` can retry its request on another
       // member and keep its place in the queue. So only the lease of a client
       // without a key is revoked here.
       const command = { type: "revoke", lease } as const;

@@ -67,13 +67,13 @@ export async function changeMembers(
 }
 
 /**
- * Checks with a linearizable read that a quorum answers. This check has a
+ * Checks with a linearizable read that a quorum confirms. This check has a
  * shorter time limit than a membership change, so an operator soon learns that
  * the quorum is missing. After this check, this member knows all members that
  * were added or removed before.
  *
  * @param what Completes the error message, for example `change the members`.
- * @throws {RaftError} If no quorum answers within `--timeout`.
+ * @throws {RaftError} If no quorum responds within `--timeout`.
  */
 export async function requireQuorum(
   { group, timeoutMs }: KvStore,

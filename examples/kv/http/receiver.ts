@@ -1,11 +1,11 @@
 /**
- * Makes sure that a request for one member is answered by that member. An
+ * Makes sure that a request for one member is handled by that member. An
  * address alone does not prove this: it may be a loopback address, lead to a
  * load balancer, or belong to another cluster by now.
  *
  * The request names its receiver in a query parameter, because a redirect cannot
  * set headers. Every other member refuses the request before it has any effect.
- * The receiver repeats its name in a header, which other programs do not send.
+ * The receiver echoes its name in a header, which other programs do not send.
  *
  * @module
  */
@@ -26,7 +26,7 @@ export interface MemberName {
   readonly cluster: string;
 }
 
-/** Another server than the expected member has answered. */
+/** Another server than the expected member has responded. */
 export class WrongSender extends Error {
   override readonly name = "WrongSender";
 }
@@ -79,11 +79,11 @@ export function findMismatch(
 }
 
 /**
- * Sends a request that only one member may answer.
+ * Sends a request that only one member may respond to.
  *
  * @param send Sends the request to the given URL.
- * @throws {WrongSender} If another member or another program answers.
- * @throws {Error} If nobody answers, or a server that is not available yet.
+ * @throws {WrongSender} If another member or another program responds.
+ * @throws {Error} If nobody responds, or a server that is not available yet.
  */
 export async function askMember(
   member: MemberName,
@@ -98,11 +98,12 @@ export async function askMember(
   if (who === undefined) return response;
   await response.body?.cancel();
   const { host } = new URL(url);
-  // A member that is starting does not know its id. Proxies answer like this too.
+  // A member that is starting does not know its id. Proxies respond like this
+  // too.
   if (sender === null && response.status >= 500) {
-    throw new Error(`${host} answers with status ${response.status}`);
+    throw new Error(`${host} responds with status ${response.status}`);
   }
   throw new WrongSender(
-    `${who} answers at ${host}, the HTTP address of member ${member.id}; give each member its own address with --advertise`,
+    `${who} responds at ${host}, the HTTP address of member ${member.id}; give each member its own address with --advertise`,
   );
 }

@@ -398,7 +398,7 @@ export function storeFull(): Problem {
 /** Creates the error for a result of the wrong type. */
 export function unexpected(type: string): Error {
   return new Error(
-    `Cannot answer: the store returned a result of type ${type}`,
+    `Cannot build the response: the store returned a result of type ${type}`,
   );
 }
 

@@ -26,13 +26,13 @@ import type { Reply } from "./replies.ts";
 import type { Call, KvStore } from "./store.ts";
 import { watch, watchMany } from "./watch_routes.ts";
 
-/** Answers a request to a group. */
+/** Handles a request to a group. */
 export type StoreHandler = (
   store: KvStore,
   call: Call,
 ) => Reply | Promise<Reply>;
 
-/** The handler of each method. The GET handler also answers HEAD. */
+/** The handler of each method. The GET handler also responds to HEAD. */
 export type Handlers<H> = readonly (readonly [method: string, handler: H])[];
 
 /** The handlers of `/kv/{key}`. */
@@ -82,7 +82,7 @@ const KEY_METHODS: ReadonlyMap<string, StoreHandler> = new Map(KEY_HANDLERS);
 /**
  * Returns the handler for `/kv/{key}`, `/txn` or `/batch`, and `undefined` for
  * other requests. These three routes get most requests. They skip the router,
- * because routing would take longer than answering.
+ * because routing would take longer than responding.
  */
 export function frequentHandler(
   method: string,

@@ -60,7 +60,7 @@ const UNKNOWN_AUTHORITY =
 
 /**
  * What Deno, Bun and Node say if a server closes the connection or does not
- * answer with HTTP. A server with HTTPS does this if the request has no TLS.
+ * respond with HTTP. A server with HTTPS does this if the request has no TLS.
  */
 const NO_HTTP =
   /closed|reset|hang up|invalid HTTP|expected HTTP|Malformed_HTTP/i;
@@ -137,7 +137,7 @@ export class Servers {
    *
    * @param timeoutMs Timeout if `init` has no signal. The search for the member
    *   does not count.
-   * @throws {ExitError} Code 1, if no member answers.
+   * @throws {ExitError} Code 1, if no member responds.
    */
   async call(
     path: string,
@@ -158,14 +158,14 @@ export class Servers {
 
   /**
    * Returns the URL of a path on the first member that is ready. If no member is
-   * ready, uses the first one that answers. Later calls try the same member
+   * ready, uses the first one that responds. Later calls try the same member
    * first.
    *
    * With several members, this function asks each of them before the actual
    * request. A write must not go to a second member after the first one failed,
    * because both could apply it.
    *
-   * @throws {ExitError} Code 1, if no member answers.
+   * @throws {ExitError} Code 1, if no member responds.
    */
   async urlOf(path: string): Promise<string> {
     const target = this.#prefix + path;
@@ -192,7 +192,8 @@ export class Servers {
 
   /**
    * Returns true if a member has caught up and knows a leader. By default, asks
-   * the member that got the last request. Rejects if the member does not answer.
+   * the member that got the last request. Rejects if the member does not
+   * respond.
    */
   async isReady(origin: string = this.#origins[0] ?? ""): Promise<boolean> {
     const { ca } = this;
@@ -260,11 +261,11 @@ export function describeError(status: number, body: string): string {
     return `Cannot use the response: it has status ${status} and the text "${start}", expected a response of a member`;
   }
   const { code, message, outcome } = data.error;
-  // Some messages already explain what to repeat, so add no other advice.
+  // Some messages already explain what to retry, so add no other advice.
   const isUnsure = outcome === "unknown" && !message.includes("repeat");
   const advice = ADVICE[code] ??
     (isUnsure
-      ? "the change may still take effect, so look before you repeat it"
+      ? "the change may still take effect, so look before you retry it"
       : undefined);
   const text = escapeControls(message);
   return advice === undefined ? text : `${text}; ${advice}`;

@@ -91,7 +91,7 @@ export interface KvStoreOptions {
   readonly closing: AbortSignal;
   /** How long a request waits for a leader and a quorum, in milliseconds. */
   readonly timeoutMs: number;
-  /** Answers the requests of this member to itself. */
+  /** Handles the requests of this member to itself. */
   readonly fetch: (request: Request) => Promise<Response>;
   /** Returns false if the token of a call is not valid any more. */
   readonly isAllowed: (call: Call) => boolean;
@@ -308,7 +308,7 @@ export class KvStore {
    * from. A request to this member does not use the network, because a member
    * behind NAT may not reach its own address.
    *
-   * @throws {WrongSender} If another server answers at the member's address.
+   * @throws {WrongSender} If another server responds at the member's address.
    */
   async ask(
     { env, request }: Call,

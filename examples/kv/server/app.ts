@@ -251,7 +251,7 @@ export class KvApp {
     );
   }
 
-  /** Answers a request; never throws. */
+  /** Handles a request; never throws. */
   readonly reply = async (
     request: Request,
     env?: RequestEnv,
@@ -291,7 +291,7 @@ export class KvApp {
     return first === undefined ? reply : withHeader(reply, SENDER, first.name);
   };
 
-  /** Answers a request with a standard `Response`; never throws. */
+  /** Handles a request with a standard `Response`; never throws. */
   readonly fetch = async (
     request: Request,
     env?: RequestEnv,
@@ -341,7 +341,7 @@ export class KvApp {
     this.#groups.areTrusted = true;
   }
 
-  /** Makes `/readyz` answer 503. All other routes keep working. */
+  /** Makes `/readyz` respond with 503. All other routes keep working. */
   drain(): void {
     this.#draining = true;
   }
@@ -516,7 +516,7 @@ function envOf(env: unknown): RequestEnv | undefined {
   return typeof env === "object" && env !== null ? env : undefined;
 }
 
-/** Answers OPTIONS with the allowed methods, and other methods with 405. */
+/** Responds to OPTIONS with the allowed methods, and other methods with 405. */
 function otherMethod(context: KvContext, allow: string): Response {
   const { method } = context.req.raw;
   if (method === "OPTIONS") {

@@ -19,7 +19,7 @@ import { askMember, clusterOf } from "../http/receiver.ts";
 /** The route with which members ask each other for {@linkcode etcdUrl}. */
 export const ETCD_PATH = "/etcd";
 
-/** How long another member may take to answer. */
+/** How long another member may take to respond. */
 const ANSWER_MS = 1_000;
 /** Time until a member is asked again. */
 const KEEP_MS = 10_000;
@@ -102,7 +102,7 @@ class MemberUrls {
     /** The last known URLs. */
     urls: string[];
     askedAt: number;
-    /** Resolves when the member has answered or the time limit has passed. */
+    /** Resolves when the member has responded or the time limit has passed. */
     answered?: Promise<void>;
   }>();
 
@@ -123,7 +123,7 @@ class MemberUrls {
     if (now - known.askedAt >= KEEP_MS) {
       known.askedAt = now;
       this.#known.set(member, known);
-      // If the member does not answer, its last URL is still the best answer.
+      // If the member does not respond, its last URL is still the best answer.
       known.answered = this.#ask(member).then((urls) => {
         known.urls = urls;
       }, () => {});

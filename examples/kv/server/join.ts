@@ -1,10 +1,10 @@
 /**
- * Adds a new machine to a running cluster. The machine needs only the HTTP
+ * Adds a new server to a running cluster. The server needs only the HTTP
  * address of any member.
  *
- * `POST /join` adds the machine as a staging member. A staging member does not
- * vote until it has caught up, so a machine that never returns blocks nothing.
- * If the machine repeats its request, the cluster recognizes the machine by its
+ * `POST /join` adds the server as a staging member. A staging member does not
+ * vote until it has caught up, so a server that never returns blocks nothing.
+ * If the server retries its request, the cluster recognizes the server by its
  * address.
  *
  * @module
@@ -37,17 +37,17 @@ import {
 } from "../http/servers.ts";
 import { type Call, type KvStore, parametersOf } from "../http/store.ts";
 
-/** Time until a new machine repeats its request. */
+/** Time until a new server retries its request. */
 const RETRY_MS = 1_000;
 /**
- * A new machine gives up after this time, so that its supervisor reports the
+ * A new server gives up after this time, so that its supervisor reports the
  * failure.
  */
 const JOIN_MS = 5 * 60_000;
 /** In this group, a host records which members were destroyed. */
 const TOMBSTONE_GROUP = Number.MAX_SAFE_INTEGER;
 
-/** The answer to a machine that asks to join. */
+/** The response to a server that asks to join. */
 export type Joined = Pick<Admission, "id" | "members">;
 
 const requestSchema = z.strictObject({
@@ -74,7 +74,7 @@ export class MemberStorage extends WalStorage {
   /** Id of the member. `undefined` if the directory has no data of it. */
   node: number | undefined;
   /**
-   * True if the data contains the members of the cluster. A joining machine
+   * True if the data contains the members of the cluster. A joining server
    * receives them with its first data.
    */
   knowsMembers = false;
@@ -147,13 +147,13 @@ export async function postJoin(
     return jsonResponse(await group.admit(newcomer, { timeoutMs }));
   } catch (error) {
     if (!isRaftError(error, "changePending")) throw error;
-    // The machine repeats its request only after a status of 500 or higher.
+    // The server retries its request only after a status of 500 or higher.
     throw new Problem(503, error.code, error.message);
   }
 }
 
 /**
- * Refuses a machine that uses another deployment name. The members could not
+ * Refuses a server that uses another deployment name. The members could not
  * connect to it, so it would wait forever.
  *
  * @throws {Problem} 409, if both names are known and differ.
@@ -166,13 +166,13 @@ function refuseOtherDeployment(
   throw new Problem(
     409,
     "wrongDeployment",
-    `The machine belongs to deployment "${given}", and the cluster to "${own}"; use --deployment ${own}`,
+    `The server belongs to deployment "${given}", and the cluster to "${own}"; use --deployment ${own}`,
   );
 }
 
-/** The request of a new machine. */
+/** The request of a new server. */
 interface JoinRequest extends Newcomer {
-  /** Name of the deployment that the machine uses. */
+  /** Name of the deployment that the server uses. */
   readonly deployment: string;
 }
 
@@ -186,10 +186,10 @@ export interface JoinOptions
 }
 
 /**
- * Asks the cluster to add this machine. Repeats the request after temporary
+ * Asks the cluster to add this server. Retries the request after temporary
  * errors, for up to {@linkcode JOIN_MS}.
  *
- * @throws {ExitError} Code 1 if the cluster refuses the machine or the time is
+ * @throws {ExitError} Code 1 if the cluster refuses the server or the time is
  * over, and 0 if the process must stop.
  */
 export async function joinCluster(

@@ -1,5 +1,5 @@
 /**
- * The launcher. It runs three members on this machine, each in a process of its
+ * The launcher. It runs three members on this host, each in a process of its
  * own.
  *
  * @module

@@ -1,5 +1,5 @@
 /**
- * Finds out whether other machines can reach the addresses of a member.
+ * Finds out whether other hosts can reach the addresses of a member.
  *
  * @module
  */
@@ -15,7 +15,7 @@ import {
 import { usage } from "../config/flags.ts";
 
 /**
- * Returns the addresses at which clients on other machines need no token, not
+ * Returns the addresses at which clients on other hosts need no token, not
  * even for the requests of operators.
  */
 export async function findOpenAddresses(
@@ -29,7 +29,7 @@ export async function findOpenAddresses(
 }
 
 /**
- * Refuses to listen on an address that other machines can reach.
+ * Refuses to listen on an address that other hosts can reach.
  *
  * @throws {ExitError} Code 2, if the address is not a loopback address.
  */
@@ -42,7 +42,7 @@ export async function refuseInsecure(address: string): Promise<void> {
 
 /**
  * Returns true if this member listens on a loopback address while another
- * member is on another machine. Some systems map their own host name to a
+ * member is on another host. Some systems map their own host name to a
  * loopback address.
  */
 export async function isUnreachable(

@@ -64,7 +64,9 @@ const SLEEP_TICKS = 20;
 const CHECK_FILES_MS = 1_000;
 /** How long a stopping leader tries to transfer the leadership. */
 const HAND_OVER_MS = 2_000;
-/** How long a member still answers other members after it was the leader. */
+/**
+ * How long a member still responds to other members after it was the leader.
+ */
 const LATE_WRITES_MS = 500;
 /**
  * How long a stopping server waits for unfinished requests, in addition to the
@@ -78,7 +80,7 @@ const HTTP_GRACE_MS = 1_000;
 const STOP_MS = 10_000;
 
 /**
- * How long a member that has failed still answers. Open dashboards ask for its
+ * How long a member that has failed still responds. Open dashboards ask for its
  * report once per second.
  */
 const LAST_REPORT_MS = 1_500;
@@ -237,7 +239,7 @@ export async function serve(
   const roles = new Throttle((...line) => log.info(...line));
   // If the disk fails, thousands of groups can stop at once.
   const recordings = new Throttle(warn);
-  // A new voter that does not answer delays the changes of all groups.
+  // A new voter that does not respond delays the changes of all groups.
   const steps = new Throttle(warn);
   let fail: (reason: StopReason) => void = () => {};
   const otherFailed = new Promise<StopReason>((resolve) => fail = resolve);
@@ -281,7 +283,7 @@ export async function serve(
   }
   if (config.raftListen === null && await isUnreachable(config, host.address)) {
     log.warn(
-      `member ${config.id} listens at ${host.address}, a loopback address that other machines cannot reach; see --raft-listen`,
+      `member ${config.id} listens at ${host.address}, a loopback address that other hosts cannot reach; see --raft-listen`,
     );
   }
   const open = await findOpenAddresses(credentials.tokens, [
@@ -380,11 +382,11 @@ async function startHost(
 
 /**
  * Determines the id of the member: from the settings, from the data directory,
- * or from the cluster that this machine joins.
+ * or from the cluster that this server joins.
  *
- * Until a joining machine has received data, it asks the cluster for its id at
+ * Until a joining server has received data, it asks the cluster for its id at
  * each start. The stored id may be outdated, because the cluster may have
- * removed the member, or the machine may have a new address.
+ * removed the member, or the server may have a new address.
  */
 async function identify(
   config: ServeConfig,
@@ -465,11 +467,11 @@ async function startMember(
     ? { join: true } as const
     : { members: config.members };
   try {
-    // The cluster has given the machine a new id, because the old member was
+    // The cluster has given the server a new id, because the old member was
     // removed or has another address.
     if (node !== undefined && node !== config.id) {
-      // With `wholeGroup`, the machine can use its old id again. The cluster
-      // assigns this id again if the machine returns to its old address.
+      // With `wholeGroup`, the server can use its old id again. The cluster
+      // assigns this id again if the server returns to its old address.
       await host.destroyGroup(FIRST_GROUP, { wholeGroup: true });
       io.log.info(
         `member ${config.id} replaces member ${node}, which had received no data; if member ${node} is still in the cluster, run: kv remove ${node}`,

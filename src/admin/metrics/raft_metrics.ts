@@ -175,7 +175,7 @@ const GAUGES: readonly Gauge[] = [
     (status) =>
       ofOthers(
         status,
-        // A new leader does not know what a member has until it answers.
+        // A new leader does not know what a member has until it responds.
         ({ matchIndex, state }) =>
           matchIndex === null || matchIndex === 0 && state === "probe"
             ? null

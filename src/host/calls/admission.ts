@@ -44,7 +44,7 @@ export interface Admission {
 }
 
 /**
- * Repeats `attempt` while another membership change is in progress.
+ * Retries `attempt` while another membership change is in progress.
  *
  * @throws {RaftError} `changePending` if there is no time for another attempt.
  */

@@ -66,7 +66,7 @@ export class Calls<R, Q, A> {
     this.memberships.leaderChanged();
   }
 
-  /** Repeats unanswered requests, and rejects calls after their deadline. */
+  /** Retries unanswered requests, and rejects calls after their deadline. */
   tick(now: number): void {
     this.proposals.unblock();
     this.proposals.expire(now);

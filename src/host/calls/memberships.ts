@@ -39,7 +39,7 @@ import { isTransient } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
 
 /**
- * Milliseconds to wait for the leader's answer before a forwarded proposal is
+ * Milliseconds to wait for the leader's response before a forwarded proposal is
  * sent again. The leader accepts only one of these attempts, because all of
  * them require the same version of the configuration.
  */
@@ -86,8 +86,8 @@ interface Proposed {
    */
   readonly kind: "learners" | "final";
   /**
-   * Identifies the newest attempt. The answer contains the same number. 0 after
-   * this answer has arrived.
+   * Identifies the newest attempt. The response contains the same number. 0
+   * after this response has arrived.
    */
   requestId: number;
   /** Number of attempts that were not refused. One of them may take effect. */
@@ -95,7 +95,7 @@ interface Proposed {
   /** Term of the leader that has accepted the entry; 0 if none has. */
   term: Term;
   /**
-   * Time at which the entry is sent again if no answer arrives. `null` until
+   * Time at which the entry is sent again if no response arrives. `null` until
    * the next tick sets it.
    */
   retryAt: number | null;
@@ -223,11 +223,11 @@ export class Memberships {
     }
   }
 
-  /** Handles the leader's answer to a forwarded proposal. */
+  /** Handles the leader's response to a forwarded proposal. */
   answered({ outcome, requestId }: ProposeAnswer): void {
     const running = this.#running;
     if (running?.proposed?.requestId !== requestId) return;
-    // The network may deliver the answer twice. Ignore the second copy.
+    // The network may deliver the response twice. Ignore the second copy.
     running.proposed.requestId = 0;
     this.#concluded(running, running.proposed, outcome);
   }
@@ -295,7 +295,7 @@ export class Memberships {
         const more = this.#running.isCatchingUp
           ? `this member waits for ${
             this.#describeLagging(this.#running)
-          } to catch up; repeat that change with a corrected address if it is wrong`
+          } to catch up; retry that change with a corrected address if it is wrong`
           : undefined;
         return Promise.reject(
           refusal("changePending", { outcome: "notAppended", more }),
@@ -321,7 +321,7 @@ export class Memberships {
     const { learners, newVoters, options, steps } = running.plan;
     if (running.stage === "waiting") {
       // If all these members are already removed, the call succeeds. The caller
-      // may have repeated it after a timeout.
+      // may have retried it after a timeout.
       const isDone = steps.length > 0 &&
         steps.every(({ node, type }) =>
           type === "remove" && conf.removed.includes(node)
@@ -434,7 +434,7 @@ export class Memberships {
       return;
     }
     proposed.attempts--;
-    // Keep the proposal while an earlier attempt has no answer, because that
+    // Keep the proposal while an earlier attempt has no response, because that
     // attempt may still take effect.
     if (proposed.attempts === 0) running.proposed = null;
     else proposed.retryAt = 0;
@@ -493,7 +493,7 @@ export class Memberships {
     const more = isCatchingUp
       ? `still waiting for ${
         this.#describeLagging(running)
-      }. New members remain learners until you repeat the change`
+      }. New members remain learners until you retry the change`
       : undefined;
     return refusal("timeout", { outcome, leader, more });
   }

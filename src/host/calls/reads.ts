@@ -204,7 +204,7 @@ export class Reads<Q, A> {
   }
 
   /**
-   * Called on every tick. Repeats unanswered requests, and rejects reads whose
+   * Called on every tick. Retries unanswered requests, and rejects reads whose
    * deadline has passed.
    */
   tick(now: number): void {
@@ -342,7 +342,7 @@ export class Reads<Q, A> {
 
   /**
    * Asks the core to confirm the reads of a round. Each request gets a new
-   * context. If there is no leader, a later tick repeats the request.
+   * context. If there is no leader, a later tick retries the request.
    */
   #ask(round: Round<Q, A>, now: number): void {
     const { core } = this.#context;

@@ -142,7 +142,7 @@ export class Transfers {
   }
 
   /**
-   * Called on every tick. Starts transfers whose targets answer again. Rejects
+   * Called on every tick. Starts transfers whose targets respond again. Rejects
    * transfers that the core has given up after one election timeout (H113), and
    * those whose deadline has passed.
    */
@@ -201,7 +201,7 @@ export class Transfers {
       this.#refuse(transfer, "notMember", why);
     } else if (core.role === "leader" && !this.#context.isAlive(target)) {
       // During a transfer, the group accepts no writes. So do not start it while
-      // the target may be down: `tick` starts it when the target answers. A
+      // the target may be down: `tick` starts it when the target responds. A
       // quiesced leader sends no heartbeats, so wake it.
       core.wake();
     } else {
@@ -212,13 +212,13 @@ export class Transfers {
   }
 
   /**
-   * Starts a transfer if its target answers again. Rejects it if the target has
-   * not answered for another election timeout.
+   * Starts a transfer if its target responds again. Rejects it if the target
+   * has not responded for another election timeout.
    */
   #beginLater(transfer: Transfer, now: number): void {
     transfer.giveUpAt ??= now + this.#context.electionMs;
     if (now < transfer.giveUpAt) return this.#begin(transfer);
-    const why = `member ${transfer.target} does not answer`;
+    const why = `member ${transfer.target} does not respond`;
     this.#refuse(transfer, "unreachable", why);
   }
 

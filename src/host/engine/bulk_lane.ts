@@ -23,7 +23,7 @@ const MAX_PER_HOST = 2;
 /**
  * A transfer ends if the receiver takes no data for this many milliseconds. The
  * transport does not notice this, because a host with a hanging disk still
- * answers pings.
+ * responds to pings.
  */
 const MAX_IDLE_MS = 60_000;
 

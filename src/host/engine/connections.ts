@@ -60,7 +60,7 @@ export class Connections {
     });
   }
 
-  /** Returns true if a host is connected and does not answer late. */
+  /** Returns true if a host is connected and does not respond late. */
   isConnected(address: string | undefined): boolean {
     return address !== undefined && this.states.has(address) &&
       !this.#routes.isLost(address);

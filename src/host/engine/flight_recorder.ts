@@ -416,7 +416,7 @@ export class RecordedNode extends RawNode {
   }
 
   #add(name: Input, parameters: readonly unknown[], result: unknown): void {
-    // Do not record a call of `takeAnswers` that returned no answers. Such
+    // Do not record a call of `takeAnswers` that returned no responses. Such
     // calls are frequent and change nothing.
     if (Array.isArray(result) && result.length === 0) return;
     if (this.#segment > 0) {

@@ -3,11 +3,12 @@
  * its storage, which is possible if the storage has no lock.
  *
  * The storage refuses the writes of the old process, but a read needs no write:
- * the old process could count itself into a quorum, as a leader or by answering
- * heartbeats, while the new process forms another quorum. So the host confirms
- * its ownership after each message or read has arrived, and before it handles
- * it. The old process thus never reacts to anything that happened after the
- * takeover, and to the group it looks like a member that crashed at that moment.
+ * the old process could count itself into a quorum, as a leader or by
+ * responding to heartbeats, while the new process forms another quorum. So the
+ * host confirms its ownership after each message or read has arrived, and
+ * before it handles it. The old process thus never reacts to anything that
+ * happened after the takeover, and to the group it looks like a member that
+ * crashed at that moment.
  *
  * @module
  */

@@ -30,8 +30,8 @@ export class PeerStates {
   }
 
   /**
-   * Stores the state of a connection. A host that answers late keeps its state,
-   * because it may only be busy or far away.
+   * Stores the state of a connection. A host that responds late keeps its
+   * state, because it may only be busy or far away.
    */
   update(address: string, state: PeerState, now: number): PeerChange {
     if (state.type === "unreachable" && state.isOpen) return "unchanged";

@@ -13,7 +13,7 @@ import type { TimerClock } from "../../util/clock.ts";
 const MAX_TAKING = 3;
 /**
  * A waiting group has this many milliseconds to begin after it was woken. Its
- * machine may be busy.
+ * server may be busy.
  */
 const MAX_CALL_MS = 1_000;
 

@@ -3,7 +3,7 @@
  *
  * Both members capture the items of their machines at the same log entry. The
  * member with the wrong state sends a checksum for each block of items. The
- * other member answers with the first block that differs. The members compute
+ * other member responds with the first block that differs. The members compute
  * the checksums of the blocks only during a search. The search therefore does
  * not make writes slower.
  *

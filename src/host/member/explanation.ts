@@ -77,7 +77,7 @@ export function explain(
     hasMajority(conf.voters, silent) &&
       hasMajority(conf.votersOutgoing, silent);
   // A follower hears only from the leader. After the loss of the leader, the
-  // other members need time to answer. Do not report a lost quorum before.
+  // other members need time to respond. Do not report a lost quorum before.
   const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
   if (leader === null && isMachineStalled) {
     // This member asks nobody for a vote, so their silence means nothing.
@@ -130,7 +130,10 @@ function describeLostLogs(members: readonly MemberStatus[]): string[] {
   );
 }
 
-/** Describes the members that answer the leader, but do not store its entries. */
+/**
+ * Describes the members that respond to the leader, but do not store its
+ * entries.
+ */
 function describeLagging(
   { lastIndex, members }: GroupStatus,
   { isAlive }: Observations,
@@ -140,7 +143,7 @@ function describeLagging(
       lagging && !lostLog && state !== "snapshot" && isAlive(id)
     )
     .map(({ id, matchIndex }) =>
-      `member ${id} answers, but has stored only ${matchIndex} of ${lastIndex} log entries: if it does not catch up, check its disk`
+      `member ${id} responds, but has stored only ${matchIndex} of ${lastIndex} log entries: if it does not catch up, check its disk`
     );
 }
 
@@ -269,7 +272,7 @@ function describeConnections(
       ];
     }
     if (follows) return [];
-    // Without a leader, only voters get messages that they must answer.
+    // Without a leader, only voters get messages that they must respond to.
     const mustAnswer = leader === self ||
       conf.voters.includes(id) && !isMachineStalled;
     const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
@@ -277,7 +280,7 @@ function describeConnections(
       return [];
     }
     return [
-      `member ${id} does not answer, although its host at "${address}" is connected: check that group ${group} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
+      `member ${id} does not respond, although its host at "${address}" is connected: check that group ${group} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
     ];
   });
 }

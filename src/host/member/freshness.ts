@@ -31,7 +31,7 @@ export interface FreshnessOptions {
  * confirmed its leadership. Then the leader returns the stamp to the follower.
  *
  * The leader itself uses the time at which it sent the latest heartbeats that a
- * quorum has answered.
+ * quorum has acknowledged.
  */
 export class Freshness {
   readonly #firstStamp: number;

@@ -358,7 +358,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   // Steps of a turn.
 
-  /** Handles the leader's answer to a proposal that this member forwarded. */
+  /** Handles the leader's response to a proposal that this member forwarded. */
   #answered(answer: ProposeAnswer): void {
     this.proposals.answered(answer);
     this.memberships.answered(answer);

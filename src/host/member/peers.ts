@@ -195,7 +195,7 @@ export class Peers {
    * The log may contain a new address of the receiver that is not known to be
    * committed, or the operator may have given another address. In that case,
    * this member does not know where the receiver runs. Vote requests and
-   * heartbeats then go to all these addresses. The answer shows which address
+   * heartbeats then go to all these addresses. The response shows which address
    * is correct.
    */
   addressesFor(message: Message): readonly string[] {
@@ -469,9 +469,9 @@ export class Peers {
    * Returns true if a message from an unknown address comes from the leader of
    * an earlier term, and this member has no leader.
    *
-   * This member must answer with its term (H04). A leader that ignores
-   * candidates learns about the new term only from this answer. Without the
-   * answer, this member would stay cut off from the leader.
+   * This member must respond with its term (H04). A leader that ignores
+   * candidates learns about the new term only from this response. Without the
+   * response, this member would stay cut off from the leader.
    */
   #isOutdatedLeader(
     peer: Peer,

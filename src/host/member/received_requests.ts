@@ -49,7 +49,7 @@ export class ReceivedRequests {
    *
    * An earlier proposal can arrive after a later one, for example if a third
    * host has passed on only one of them. Do not ignore the earlier proposal:
-   * nobody would answer it, and its caller would wait until the deadline.
+   * nobody would respond to it, and its caller would wait until the deadline.
    */
   take(from: MemberId, requestId: number): boolean {
     const { highest, missing } = this.#requests.get(from) ??

@@ -133,7 +133,7 @@ export class SnapshotSender {
     this.leaderChanged();
     const { to } = message;
     const current = this.#transfers.get(to);
-    // The core has repeated its request. Keep the current transfer, even if the
+    // The core has retried its request. Keep the current transfer, even if the
     // core now requests a newer snapshot (H66).
     if (current !== undefined && current.state !== "sent") return;
     const transfer: Outgoing = {

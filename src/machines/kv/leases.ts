@@ -11,7 +11,7 @@ import { KV_LIMITS } from "./types.ts";
 
 /**
  * A lease lasts this many milliseconds longer than its `ttlMs`. A client may
- * measure the duration from the time at which it receives the answer to its
+ * measure the duration from the time at which it receives the response to its
  * renewal. At this time, the lease has already been running for a moment.
  */
 const GRACE_MS = 500;

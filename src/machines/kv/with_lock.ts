@@ -25,7 +25,7 @@ const MAX_CHECK_MS = 1_000;
  * duration of the lease, and further attempts would fail in the same way.
  */
 const MAX_LATE_RENEWALS = 5;
-/** How long a proposal is repeated while one leader after another fails. */
+/** How long a proposal is retried while one leader after another fails. */
 const REPEAT_MS = 10_000;
 
 /** Options of {@linkcode withLock}. */
@@ -121,7 +121,7 @@ export async function withLock<T>(
   const settings = parseOptions("Cannot take a lock", OPTIONS, options);
   const lock = new HeldLock(group, machine, settings);
   const { lost, token } = await lock.take().catch((error) => {
-    // Do not wait for the release, because no member may answer.
+    // Do not wait for the release, because no member may respond.
     void lock.release();
     throw error;
   });
@@ -214,7 +214,7 @@ class HeldLock {
     return new Promise((resolve, reject) => {
       const abort = () => reject(signal?.reason);
       signal?.addEventListener("abort", abort);
-      // If the proposal is repeated, the group may apply it twice and create
+      // If the proposal is retried, the group may apply it twice and create
       // two leases. Nobody renews the first lease, so it delays this process by
       // at most `ttlMs`.
       const command = { type: "lock", name, owner, ttlMs, wait: true } as const;
@@ -252,11 +252,11 @@ interface Instant {
 
 /** Why a lease is lost if the group says that the lease does not exist. */
 const ENDED = "it has expired or was revoked";
-/** Why a lease is lost if no answer to a renewal has arrived in time. */
+/** Why a lease is lost if no response to a renewal has arrived in time. */
 const LATE =
   "it was not renewed in time, or the clock of this computer was changed";
 /** Why a lease is lost after {@linkcode MAX_LATE_RENEWALS}. */
-const SLOW = "the group answers too slowly to renew it in time";
+const SLOW = "the group responds too slowly to renew it in time";
 
 const LONG_AGO: Instant = { monotonicMs: 0, wallMs: 0 };
 
@@ -319,8 +319,8 @@ export class KeptLease {
    * aborted.
    */
   async keep(signal?: AbortSignal): Promise<AbortSignal> {
-    // If the last answer was late, the next renewal is already due, or the lease
-    // may have ended since then.
+    // If the last response was late, the next renewal is already due, or the
+    // lease may have ended since then.
     let isDue = this.#safeMs() <= 2 * this.#ttlMs / 3;
     for (let count = 0; isDue || this.#safeMs() <= 0; count++) {
       isDue = false;
@@ -363,7 +363,7 @@ export class KeptLease {
       this.hasEnded = true;
       return false;
     }
-    // Answers may arrive out of order.
+    // Responses may arrive out of order.
     if (sentAt.monotonicMs >= this.#renewedAt.monotonicMs) {
       this.#renewedAt = sentAt;
     }
@@ -387,7 +387,8 @@ export class KeptLease {
     const safeMs = this.#safeMs();
     if (safeMs <= 0) return this.#lose(LATE);
     const thirdMs = this.#ttlMs / 3;
-    // The answer to the last renewal may be lost, so do not wait for it too long.
+    // The response to the last renewal may be lost, so do not wait for it too
+    // long.
     const isDue = safeMs <= 2 * thirdMs && msSince(this.#askedAt) >= thirdMs;
     if (isDue) void this.#renewAgain();
     const delayMs = Math.min(safeMs, thirdMs / 4, MAX_CHECK_MS);
@@ -413,7 +414,7 @@ export class KeptLease {
 }
 
 /**
- * Repeats a proposal if the leader changes before the result is known. The
+ * Retries a proposal if the leader changes before the result is known. The
  * command may then be applied twice. Gives up {@linkcode REPEAT_MS} after the
  * first failure.
  */

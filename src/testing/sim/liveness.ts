@@ -42,7 +42,7 @@ const PATIENCE_TICKS_PER_ENTRY = 3;
 /** Time after which every call has timed out, even on the slowest clock. */
 const MAX_TIMEOUT_MS = 25_000;
 const MAX_WRITE_TICKS = 20;
-/** Time between two checks for the answers of all members. */
+/** Time between two checks for the responses of all members. */
 const LOOK_MS = 50;
 
 /**
@@ -466,7 +466,7 @@ interface Asked {
 }
 
 /**
- * Sends operations to every member except witnesses. Repeats them with growing
+ * Sends operations to every member except witnesses. Retries them with growing
  * pauses until all operations of one attempt have succeeded. In each group, the
  * members get their operations one after the other. Otherwise, the operations
  * could exceed the limits of the group.

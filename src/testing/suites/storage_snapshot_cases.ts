@@ -212,7 +212,7 @@ export const SNAPSHOT_CASES: StorageCases = {
     await checkData(again, metaAt(5, 1));
   },
 
-  async "chunks of a snapshot may be repeated and overlap, and a chunk after a gap is rejected"(
+  async "chunks of a snapshot may be duplicated and overlap, and a chunk after a gap is rejected"(
     bench,
   ) {
     const storage = await bench.openGroup(10);

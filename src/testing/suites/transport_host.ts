@@ -180,7 +180,7 @@ export class Host implements TransportHandler {
 
   /**
    * The states of the peer at `address` from the first connection on. On a busy
-   * machine, earlier attempts to connect can time out.
+   * host, earlier attempts to connect can time out.
    */
   statesSinceConnected(address: string): readonly PeerState[] {
     const states = this.states(address);

@@ -121,7 +121,7 @@ const MESSAGE_CASES: TransportCases = {
   ) {
     const a = await bench.host();
     const nobody = await bench.options.freeAddress();
-    // On a busy machine, the first attempts to connect can time out.
+    // On a busy host, the first attempts to connect can time out.
     await eventually("a connection to an unused port is refused", () => {
       a.transport.send(nobody, HELLO);
       return a.states(nobody).some((state) =>

@@ -181,7 +181,7 @@ describe("RaftMetrics", () => {
     await Promise.all(places.map(({ host }) => host.stop()));
   });
 
-  it("shows no lag of a member that has not answered the new leader", () => {
+  it("shows no lag of a member that has not responded to the new leader", () => {
     const member = (
       id: number,
       state: "probe" | "replicate" | "snapshot",

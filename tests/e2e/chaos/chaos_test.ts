@@ -7,7 +7,7 @@ describe("Cluster whose members are killed under load", () => {
   for (const transport of ["tcp", "http"] as const) {
     const hasSmallLogs = transport === "tcp";
     const how = hasSmallLogs ? " while logs are compacted" : " with TLS";
-    it(`does not lose, repeat or invent writes over ${transport}${how} (H54, H102, H104)`, async () => {
+    it(`does not lose, duplicate or invent writes over ${transport}${how} (H54, H102, H104)`, async () => {
       const lines: string[] = [];
       const report = await runFaults({
         program: ownProgram(),

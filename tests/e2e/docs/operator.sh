@@ -124,7 +124,7 @@ END
 }
 
 # Replaces the addresses and paths in the files of examples/kv/deploy by those of
-# member $1 on this machine.
+# member $1 on this host.
 localize() {
   sed -e "s/\$(POD)/kv-$1/g" -e "s/0\.0\.0\.0\|localhost/kv-$1/g" \
     -e 's/kv-\([1-3]\)[a-z.-]*:8000/127.0.0.1:800\1/g' \

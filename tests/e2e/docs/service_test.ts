@@ -99,7 +99,7 @@ describe("the program in docs/service.md", () => {
     for (const id of running.keys()) await stop(id, "SIGKILL");
   });
 
-  it("answers through every member and reports errors", async () => {
+  it("responds through every member and reports errors", async () => {
     await write(2, "/greeting", "hello");
     assertEquals(await ask(3, "/greeting"), [200, "hello"]);
     assertEquals((await ask(1, "/missing"))[0], 404);
@@ -125,7 +125,7 @@ describe("the program in docs/service.md", () => {
     }
   });
 
-  it("answers 503 with the outcome of a write if there is no quorum", async () => {
+  it("responds with 503 with the outcome of a write if there is no quorum", async () => {
     for (const id of [1, 2]) await stop(id, "SIGKILL");
     const [status, text] = await ask(3, "/a", { method: "PUT", body: "x" });
     assertEquals(status, 503);

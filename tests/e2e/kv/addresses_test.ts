@@ -146,7 +146,7 @@ describe("a cluster behind port forwarding", () => {
   }
 });
 
-describe("a member that other machines can reach", () => {
+describe("a member that other hosts can reach", () => {
   it("starts without TLS and without a secret only with --insecure", async () => {
     const [raft = 0, http = 0] = await freePorts(2);
     const first = [
@@ -318,13 +318,13 @@ describe("a member of another cluster", () => {
 });
 
 describe("a member whose host name resolves to a loopback address", () => {
-  it("warns that other machines cannot reach it", async () => {
+  it("warns that other hosts cannot reach it", async () => {
     const [raft = 0] = await freePorts(1);
     const all = `1=localhost:${raft},2=192.0.2.1:9001,3=192.0.2.2:9001`;
     const server = await serve(1, "--members", all, "--http", "127.0.0.1:0");
     // A killed process may not print its last log lines.
     const { err } = await server.signal("SIGTERM");
-    assertStringIncludes(err, "that other machines cannot reach");
+    assertStringIncludes(err, "that other hosts cannot reach");
   });
 });
 

@@ -74,7 +74,7 @@ async function writeDuring(
 }
 
 describe("KvClient", () => {
-  it("loses and repeats no write when the leader is killed, and its watch continues", async () => {
+  it("loses and duplicates no write when the leader is killed, and its watch continues", async () => {
     const leader = await cluster.leader();
     await writeDuring("killed", leader, async () => {
       await cluster.signal([leader], "SIGKILL");

@@ -182,7 +182,7 @@ describe("the HTTP server", () => {
     });
   });
 
-  it("answers health checks even if clients use all connections", async () => {
+  it("responds to health checks even if clients use all connections", async () => {
     let finish: () => void = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);
     await withServer({ maxConnections: 4 }, async (server) => {

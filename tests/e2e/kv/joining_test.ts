@@ -81,7 +81,7 @@ async function untilMembers(machine: number, expected: string): Promise<void> {
 }
 
 describe("serve --join-at", () => {
-  it("adds the machine through any member, and later continues without the cluster's help", async () => {
+  it("adds the server through any member, and later continues without the cluster's help", async () => {
     const second = joinAt(0, 1);
     await second.errorLine(/^cannot join yet, trying again: Cannot reach/);
     startFirst();
@@ -143,7 +143,7 @@ describe("serve --join-at", () => {
     await untilMembers(0, "1 voter,2 voter,3 witness,4 voter");
   });
 
-  it("exits with the reason if the cluster refuses the machine", async () => {
+  it("exits with the reason if the cluster refuses the server", async () => {
     await startFirst().line(/^ready/);
     const args = ["--join-at", `${http[0]}`, "--raft", `${raft[0]}`];
     const [listen] = raft.slice(1);
@@ -170,7 +170,7 @@ describe("serve --join-at", () => {
     await start(1, ...args, ...right).line(/^ready id=2 /);
   });
 
-  it("ends with code 3 when the machine is removed, so that no supervisor starts it again", async () => {
+  it("ends with code 3 when the server is removed, so that no supervisor starts it again", async () => {
     await startFirst().line(/^ready/);
     const second = joinAt(0, 1);
     await untilMembers(0, "1 voter,2 voter");
@@ -215,7 +215,7 @@ describe("serve --join-at", () => {
     await untilMembers(0, "1 voter,4 voter");
   });
 
-  it("uses the new token if it changes while the machine waits for the cluster", async () => {
+  it("uses the new token if it changes while the server waits for the cluster", async () => {
     const file = join(directory, "changing-token");
     writeFileSync(file, "old-token");
     const second = start(

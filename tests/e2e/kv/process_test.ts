@@ -598,7 +598,7 @@ describe("the client commands", () => {
     assertEquals(code, 0, err);
   });
 
-  it("exit with code 1 and a message if no server answers", async () => {
+  it("exit with code 1 and a message if no server responds", async () => {
     const [port = 0] = await freePorts(1);
     const args = ["get", "a", "--endpoint", `127.0.0.1:${port}`];
     const { code, err } = await start(args).end();

@@ -145,7 +145,7 @@ describe("the id of a machine that asks to join", () => {
     };
   }
 
-  it("stays the same if the machine repeats its request", () => {
+  it("stays the same if the machine retries its request", () => {
     for (const disk of [undefined, firstDisk]) {
       assertEquals(placeOf(statusWith("staging", disk), newcomer), { id: 4 });
     }

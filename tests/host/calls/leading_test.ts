@@ -171,7 +171,7 @@ describe("RaftGroup.transferLeadership()", () => {
       assertEquals(tell(await world.error(transfer))[0], "unreachable");
     }));
 
-  it("succeeds if a silent target answers again before an election timeout", () =>
+  it("succeeds if a silent target responds again before an election timeout", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, follower);
       await world.advance(5_000);

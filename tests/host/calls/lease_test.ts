@@ -119,7 +119,7 @@ describe("a lease read (thesis §6.4.1)", () => {
       assert(await isAnsweredAtOnce(world, leader, LEASE));
     }));
 
-  it("waits for answers of a quorum after the machine was suspended (H117)", () =>
+  it("waits for responses of a quorum after the machine was suspended (H117)", () =>
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup(LEASES);
       await world.value(leader.propose("a"));

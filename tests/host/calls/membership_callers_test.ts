@@ -214,7 +214,7 @@ describe("a call that removes members", () => {
       await world.value(last.propose("alone"));
     }));
 
-  it("fails if no other member learns of the removal in time, and can be repeated (H78)", () =>
+  it("fails if no other member learns of the removal in time, and can be retried (H78)", () =>
     withWorld(4, async (world) => {
       const { caller, leader } = await found(world, 4);
       hideCommit(world, leader);

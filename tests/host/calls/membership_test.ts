@@ -93,7 +93,7 @@ describe("changeMembership()", () => {
       events.stop();
     }));
 
-  it("lets a new member vote only after it has caught up, and can be repeated after a timeout (H81)", () =>
+  it("lets a new member vote only after it has caught up, and can be retried after a timeout (H81)", () =>
     withWorld(4, async (world) => {
       const { leader } = await world.ledGroup({ members: FOUNDERS });
       const change = { add: [memberAt(4)] };
@@ -343,7 +343,7 @@ describe("changeMembership() on a follower", () => {
       assertEquals(conf.learners, other.slice(0, 1));
     }));
 
-  it("succeeds again if a removal is repeated, but never adds the removed id", () =>
+  it("succeeds again if a removal is retried, but never adds the removed id", () =>
     withWorld(3, async (world) => {
       const { follower, leader } = await world.ledGroup();
       const { id } = follower;
@@ -373,7 +373,7 @@ describe("changeMembership() on a follower", () => {
       assertEquals(member.status().conf.version, version);
     }));
 
-  it("does not make the change twice if the leader's answers are lost", () =>
+  it("does not make the change twice if the leader's responses are lost", () =>
     withWorld(3, async (world) => {
       const { follower: member } = await world.ledGroup();
       const { version } = member.status().conf;
@@ -390,7 +390,7 @@ describe("changeMembership() on a follower", () => {
       assertEquals(member.status().conf.version, version + 1);
     }));
 
-  it("does not repeat a change that the leader has made and reversed (H104)", () =>
+  it("does not retry a change that the leader has made and reversed (H104)", () =>
     withWorld(5, async (world) => {
       const { leader, members } = await world.ledGroup();
       const [member, third] = members.filter((one) => one !== leader);

@@ -108,7 +108,7 @@ describe("sessions of a member with a log in files", () => {
       },
     ]));
 
-  it("return the first result of a repeated command after a restart, if the machine has its own disk", () => {
+  it("return the first result of a retried command after a restart, if the machine has its own disk", () => {
     const repeat = async (node: Node) => {
       const { result } = await node.session("till").propose(7, { sequence: 3 });
       assertEquals(result, 107);

@@ -22,7 +22,7 @@ import {
 import { isolate, leaderAndFollower, lose, tell } from "../support/outcomes.ts";
 
 describe("Session.propose()", () => {
-  it("returns the first result again for a repeated sequence number", () =>
+  it("returns the first result again for a retried sequence number", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       const session = leader.session("client");
       const first = await world.value(session.propose("a", { sequence: 0 }));
@@ -433,7 +433,7 @@ describe("session limits", () => {
 });
 
 describe("a machine with its own disk", () => {
-  it("returns the first result of a command that is repeated after a restart (H57)", () =>
+  it("returns the first result of a command that is retried after a restart (H57)", () =>
     withWorld(1, async (world) => {
       const machine = new DurableJournal();
       const first = await world.member(1, machine);
@@ -462,7 +462,7 @@ describe("a machine with its own disk", () => {
       assertEquals(machine.lines, ["a"]);
     }));
 
-  it("cannot return the result of a repeated command if the member stopped before it wrote the result to the log", () =>
+  it("cannot return the result of a retried command if the member stopped before it wrote the result to the log", () =>
     withWorld(1, async (world) => {
       const machine = new DurableJournal();
       const { disk } = world.place(1);

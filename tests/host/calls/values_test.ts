@@ -226,7 +226,7 @@ describe("values that a schema has changed", () => {
 });
 
 describe("results that a session cannot store", () => {
-  it("are returned to the first caller, but a repeated command is refused", () => {
+  it("are returned to the first caller, but a retried command is refused", () => {
     const machine = new Echo(anyCommand);
     machine.apply = (entries) =>
       entries.map(({ command }) => new Set([command]));

@@ -281,7 +281,7 @@ describe("Connections", () => {
     assertEquals([dropped, sent], [["b:1"], ["d:1"]]);
   });
 
-  it("sends messages through another host while a peer answers late, but reports only a lost connection", () => {
+  it("sends messages through another host while a peer responds late, but reports only a lost connection", () => {
     const sent: string[] = [];
     const { connections } = newConnections((address, envelopes) => {
       if (envelopes.length > 0) sent.push(address);
@@ -294,7 +294,7 @@ describe("Connections", () => {
     } as const;
     const late = {
       type: "unreachable",
-      reason: "late answers to pings",
+      reason: "late responses to pings",
       refused: false,
       isOpen: true,
     } as const;

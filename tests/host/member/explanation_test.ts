@@ -27,7 +27,7 @@ describe("explain() on a follower", () => {
       );
     }));
 
-  it("reports an election until the other members have had time to answer", () =>
+  it("reports an election until the other members have had time to respond", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const follower = members.find((member) => member !== leader);
       assert(follower !== undefined);

@@ -43,7 +43,7 @@ function view(): Peers {
   );
 }
 
-describe("the answer of a voter that has moved", () => {
+describe("the response of a voter that has moved", () => {
   const message: Message = {
     type: "requestPreVoteResponse",
     from: 2,

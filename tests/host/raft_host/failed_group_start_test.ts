@@ -18,7 +18,7 @@ import { FakeNetwork } from "../support/fake_network.ts";
 import { Journal } from "../support/machines.ts";
 
 describe("the start of a new group", () => {
-  it("can be repeated after a failure and does not affect other groups", async () => {
+  it("can be retried after a failure and does not affect other groups", async () => {
     const clock = systemClock();
     const host = await RaftHost.start({
       clock,

@@ -197,7 +197,7 @@ describe("a follower that is behind the leader's log", () => {
 });
 
 describe("a snapshot transfer", () => {
-  it("that breaks is reported, leaves no partial snapshot and is repeated (H65)", () =>
+  it("that breaks is reported, leaves no partial snapshot and is retried (H65)", () =>
     withWorld(3, async (world) => {
       const { leader, follower, written } = await behind(world);
       const { bulk } = world.network;
@@ -216,7 +216,7 @@ describe("a snapshot transfer", () => {
       assertEquals(await held(world, follower), written);
     }));
 
-  it("that fails repeatedly is not repeated at every heartbeat (H66)", () =>
+  it("that fails repeatedly is not retried at every heartbeat (H66)", () =>
     withWorld(3, async (world) => {
       const { leader } = await behind(world);
       const { bulk } = world.network;

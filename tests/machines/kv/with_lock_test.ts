@@ -89,7 +89,7 @@ describe("KeptLease", () => {
     await lease.revoke();
   });
 
-  it("is not lost if a renewal is answered after the revocation", async () => {
+  it("is not lost if a renewal is confirmed after the revocation", async () => {
     const { result } = await group.propose({ type: "grant", ttlMs: 12_000 });
     assert(result.type === "lease");
     let isKept = false;
@@ -179,7 +179,7 @@ describe("KeptLease", () => {
       assertEquals(lost.aborted, false);
     }));
 
-  it("is renewed again if the answer to the first renewal arrives too late", () =>
+  it("is renewed again if the response to the first renewal arrives too late", () =>
     withSleep(async (sleep) => {
       const ttlMs = 3_600_000;
       let renewals = 0;
@@ -335,7 +335,7 @@ describe("withLock()", () => {
     await waiting;
   });
 
-  it("rejects at once if the signal aborts, even if the group does not answer", async () => {
+  it("rejects at once if the signal aborts, even if the group does not respond", async () => {
     const controller = new AbortController();
     const propose: typeof group.propose = async (command, options) => {
       if (command.type === "revoke") return await new Promise(() => {});

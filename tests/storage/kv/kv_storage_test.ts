@@ -390,7 +390,7 @@ describe("KvStorage with an unfinished snapshot (H65, H66)", () => {
     return kv;
   }
 
-  it("resumes the snapshot after a restart and accepts repeated data", async () => {
+  it("resumes the snapshot after a restart and accepts duplicated data", async () => {
     const storage = await opened(await start());
     const writer = await storage.snapshotWriter(1, meta, { token: "a" });
     assertEquals(writer.offset, 700);

@@ -108,7 +108,7 @@ describe("fetchBackup", () => {
       })
     ));
 
-  it("reports an unreachable server, and a server that answers with an error", () =>
+  it("reports an unreachable server, and a server that responds with an error", () =>
     withSite((site) =>
       serving((response) => {
         response.writeHead(503);
@@ -118,7 +118,7 @@ describe("fetchBackup", () => {
         assert(isRaftError(error, "unreachable"));
         assertMatch(
           error.message,
-          /the server answered 503: no leader is known/,
+          /the server responded with 503: no leader is known/,
         );
         const nobody = await failure(site, "http://127.0.0.1:1/backup");
         assert(isRaftError(nobody, "unreachable"));
@@ -133,7 +133,7 @@ describe("fetchBackup", () => {
       }, async (url) => {
         const error = await failure(site, url);
         assert(isRaftError(error, "unreachable"), String(error));
-        assertMatch(error.message, /the server answered 503, but /);
+        assertMatch(error.message, /the server responded with 503, but /);
       })
     ));
 

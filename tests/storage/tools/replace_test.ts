@@ -150,7 +150,7 @@ describe("Replacing a directory", () => {
       ]);
     }));
 
-  it("can be repeated after a crash between its two renames, and other commands report the interruption", () =>
+  it("can be retried after a crash between its two renames, and other commands report the interruption", () =>
     withSite(async (site) => {
       const kept = await killedBetween(site);
       const directory = site.path("log");

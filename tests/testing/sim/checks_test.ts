@@ -160,7 +160,7 @@ describe("Simulator with a faulty host", () => {
     });
   }
 
-  it("reports missing and repeated entries (H37)", async () => {
+  it("reports missing and duplicated entries (H37)", async () => {
     const spoilers = [
       (entries: readonly Entry[]) => entries.slice(1),
       (entries: readonly Entry[]) => [...entries, ...entries.slice(-1)],

@@ -138,7 +138,7 @@ describe("replayRecording()", () => {
     });
   }
 
-  it("repeats elections, membership changes, snapshots and restarts of hosts", () =>
+  it("reproduces elections, membership changes, snapshots and restarts of hosts", () =>
     withRecorders(4, async (world) => {
       const members = await startThree(world);
       const old = await world.leader(members);
@@ -168,7 +168,7 @@ describe("replayRecording()", () => {
       }
     }));
 
-  it("repeats the error that has stopped a member", () =>
+  it("reproduces the error that has stopped a member", () =>
     withRecorders(3, async (world) => {
       const members = await world.group();
       const leader = await world.leader(members);

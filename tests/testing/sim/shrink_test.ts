@@ -42,7 +42,7 @@ describe("shrink()", () => {
     assertEquals(options.faults.kinds.length, 1);
   });
 
-  it("returns options that repeat the failure exactly", async () => {
+  it("returns options that reproduce the failure exactly", async () => {
     const found = await shrink({
       run: (tried) => run(tried, BROKEN),
       maxRuns: 20,

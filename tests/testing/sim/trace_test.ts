@@ -39,7 +39,7 @@ describe("recordTrace()", () => {
 });
 
 describe("replayTrace()", () => {
-  it("repeats a recorded run exactly", async () => {
+  it("reproduces a recorded run exactly", async () => {
     const { result, difference } = await replayTrace(await record());
     assertEquals(difference, undefined);
     assertEquals(result.hash, (await simulate(RUN)).hash);

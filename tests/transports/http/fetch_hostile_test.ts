@@ -120,7 +120,7 @@ describe("a connection of single requests", () => {
     await secured.transport.close();
   });
 
-  it("answers a refused hello with a status that shows the reason", async () => {
+  it("responds to a refused hello with a status that shows the reason", async () => {
     const peer = new PostPeer(target.address);
     const hello = helloOf({
       target: "b:1",

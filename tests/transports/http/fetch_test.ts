@@ -159,7 +159,7 @@ describe("HttpTransport with mutual TLS", () => {
 });
 
 describe("HttpTransport with fetch", () => {
-  it("splits large frames, so that pings have answers on a slow network", async () => {
+  it("splits large frames, so that pings have responses on a slow network", async () => {
     const sizes: number[] = [];
     const spy = (url: string, init: RequestInit) => {
       if (init.body instanceof Uint8Array) sizes.push(init.body.length);

@@ -90,7 +90,7 @@ describe("the HTTP port", () => {
     return { status: answered, code: codesSince(count)[0] };
   }
 
-  it("answers a refused handshake with a status that shows the reason", async () => {
+  it("responds to a refused handshake with a status that shows the reason", async () => {
     const hello = {
       versions: PROTOCOL_VERSIONS,
       deployment: DEPLOYMENT,
@@ -132,7 +132,7 @@ describe("the HTTP port", () => {
     await unharmed();
   });
 
-  it("answers requests for other routes or methods with an error status", async () => {
+  it("responds to requests for other routes or methods with an error status", async () => {
     const cases = [
       [{ ":method": "GET", ":path": "/" }, [404]],
       [{ ":method": "GET", ":path": "//[" }, [404]],
@@ -161,7 +161,7 @@ describe("the HTTP port", () => {
     await unharmed();
   });
 
-  it("answers requests with HTTP/1.1 for other routes and for frame streams with an error status", async () => {
+  it("responds to requests with HTTP/1.1 for other routes and for frame streams with an error status", async () => {
     const id = "balsa-connection: single\r\n";
     const cases = [
       ["GET /", "", "404"],
@@ -397,7 +397,7 @@ describe("a peer of the HTTP transport", () => {
     await listener.close();
   });
 
-  it("is reported as unreachable if it does not answer a stream (H128)", async () => {
+  it("is reported as unreachable if it does not respond to a stream (H128)", async () => {
     const silent = await serve(() => {});
     const options = { dialTimeoutMs: 100 };
     const reason = await stateAfter(silent.address, "unreachable", options);
@@ -414,7 +414,7 @@ describe("a peer of the HTTP transport", () => {
     await rude.close();
   });
 
-  it("is reported as unreachable if a host or a proxy answers that it is not available", async () => {
+  it("is reported as unreachable if a host or a proxy responds that it is not available", async () => {
     for (const status of [408, 502, 503]) {
       const proxy = await serve((stream) => {
         stream.respond({ ":status": status });

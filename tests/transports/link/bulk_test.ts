@@ -168,7 +168,7 @@ describe("a snapshot in large chunks", () => {
 });
 
 describe("a slow snapshot transfer", () => {
-  it("has an answer every second, even if `keepaliveMs` is longer", async () => {
+  it("has a response every second, even if `keepaliveMs` is longer", async () => {
     const clock = new ManualClock();
     const host = receiver();
     let finish = () => {};

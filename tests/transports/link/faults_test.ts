@@ -219,7 +219,7 @@ describe("a peer", () => {
     await network.run(2_000, send);
     assertEquals(from.states(to.address).map(describeState), [
       "connected",
-      "late answers to pings",
+      "late responses to pings",
     ]);
   });
 
@@ -241,16 +241,16 @@ describe("a peer", () => {
     // For a while, the host sends large frames through a third host. This is the
     // only way if the network loses large packets.
     await network.run(1_500, send);
-    assertEquals(states(), ["connected", "late answers to pings"]);
+    assertEquals(states(), ["connected", "late responses to pings"]);
     await network.run(500, send);
-    assertEquals(states().slice(2), ["no answer to pings", "connected"]);
+    assertEquals(states().slice(2), ["no response to pings", "connected"]);
     // Large frames never use the second connection.
     from.transport.send(to.address, entryOf(1 << 19));
     await network.run(10);
     assertEquals(to.received.at(-1)?.envelopes[0]?.group, 2);
   });
 
-  it("that does not answer is dialled repeatedly, but with only one attempt at a time", async () => {
+  it("that does not respond is dialled repeatedly, but with only one attempt at a time", async () => {
     const { network, from, to } = await pair();
     const send = () => from.transport.send(to.address, BEAT);
     network.weather = "lost";

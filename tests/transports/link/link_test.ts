@@ -107,7 +107,7 @@ describe("parseAddress()", () => {
 });
 
 describe("checkPeerAddress()", () => {
-  it("refuses addresses that no other machine can dial", () => {
+  it("refuses addresses that no other host can dial", () => {
     for (
       const address of ["a:1", "10.0.0.1:1", "[::1]:1", "[fe80::1%eth0]:1"]
     ) {
@@ -311,7 +311,7 @@ describe("LinkTransport.start()", () => {
 });
 
 describe("openChannel()", () => {
-  it("returns the memory of an incomplete answer to the budget", async () => {
+  it("returns the memory of an incomplete response to the budget", async () => {
     const hello = encodeControlFrame(FRAME_KIND.accept, ["x".repeat(1_000)]);
     const carrier: Carrier = {
       dial: () => {

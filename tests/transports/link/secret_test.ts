@@ -208,7 +208,7 @@ describe("A host with a shared secret", () => {
     await close(target, stranger);
   });
 
-  it("answers strangers over HTTP/2 with the status 403", async () => {
+  it("responds to strangers over HTTP/2 with the status 403", async () => {
     const address = await freeAddress();
     const identity = { deployment: DEPLOYMENT, address };
     const target = new Host(new HttpTransport({ secret: [SECRET] }), identity);
@@ -493,7 +493,7 @@ describe("An attacker between two hosts with a shared secret", () => {
     });
   }
 
-  it("cannot change the answer to a hello", async () => {
+  it("cannot change the response to a hello", async () => {
     const scene = await Scene.open();
     const { relay, target, dialler } = scene;
     relay.editAnswer = (frame, at) => [at === 1 ? flip(frame, -1) : frame];
@@ -524,7 +524,7 @@ describe("An attacker between two hosts with a shared secret", () => {
     await scene.close();
   });
 
-  it("cannot answer a host with the host's own proof", async () => {
+  it("cannot respond to a host with the host's own proof", async () => {
     const [dialler, listener] = [await host(), await RawListener.open()];
     listener.onData = (socket, bytes) => {
       const reflected = bytes.slice();

@@ -46,7 +46,7 @@ describe("Names", () => {
     assertEquals(lookups.length, 3);
   });
 
-  it("repeats a lookup that failed", async () => {
+  it("retries a lookup that failed", async () => {
     const { lookups, names } = slowNames();
     const first = names.find("a");
     lookups[0]?.reject(new Error("no such name"));

@@ -125,7 +125,7 @@ describe("the TCP port", () => {
     await scene.unharmed();
   });
 
-  it("answers with a refusal if the first data is not a hello", async () => {
+  it("responds with a refusal if the first data is not a hello", async () => {
     const http = new TextEncoder().encode("\0\0\0\x10GET / HTTP/1.1\r\n\r\n");
     const beat = encodeFrame([{ group: 1, message: SAMPLES.heartbeat }]);
     const odd = encodeControlFrame(FRAME_KIND.hello, ["balsa", 1]);
@@ -329,7 +329,7 @@ describe("the limits of the TCP port", () => {
 });
 
 describe("a peer of the TCP transport", () => {
-  it("is reported as unreachable if it reads everything and answers no pings (H128)", async () => {
+  it("is reported as unreachable if it reads everything and acknowledges no pings (H128)", async () => {
     const options = { keepaliveMs: 20, maxMissedPings: 2 };
     const dialler = await host(options);
     const listener = await RawListener.open();
@@ -345,7 +345,7 @@ describe("a peer of the TCP transport", () => {
     await eventually("it is found out", () => {
       dialler.transport.send(listener.address, beat);
       return dialler.states(listener.address).some((state) =>
-        state.type === "unreachable" && state.reason === "no answer to pings"
+        state.type === "unreachable" && state.reason === "no response to pings"
       );
     });
     await dialler.transport.close();
@@ -401,7 +401,7 @@ describe("a peer of the TCP transport", () => {
     ]);
   });
 
-  it("is reported as late if it does not answer three pings, and as connected when it answers again", async () => {
+  it("is reported as late if it does not acknowledge three pings, and as connected when it responds again", async () => {
     const dialler = await host({ keepaliveMs: 20 });
     const listener = await RawListener.open();
     const states = () =>

@@ -134,7 +134,7 @@ export const BUGS: Readonly<Record<string, Bug>> = {
       }),
   },
   retryAppliedAgain: {
-    description: "a repeated command of a session is applied again (H102)",
+    description: "a retried command of a session is applied again (H102)",
     breaks: "safety",
     patch: () => {
       const original = Sessions.prototype.admit;

@@ -470,7 +470,7 @@ class WatchedTransport implements Transport {
     // The transport drops waiting frames together with the connection.
     if (queue.frames.length > 0) this.#marks.hit("connectionLostWithQueue");
     queue.frames = [];
-    if (state.reason === "no answer to pings") {
+    if (state.reason === "no response to pings") {
       this.#marks.hit("silentConnectionEnded");
     }
   }

@@ -137,7 +137,7 @@ describe("SessionChecks", () => {
     );
   });
 
-  it("rejects a repeated command whose result differs from the first result", () => {
+  it("rejects a retried command whose result differs from the first result", () => {
     const session = checks();
     session.applied(view, command(1, "a/1"), applied({ sum: 1 }));
     const repeat = (result: unknown) =>
@@ -154,7 +154,7 @@ describe("SessionChecks", () => {
     );
   });
 
-  it("accepts that a durable machine no longer has the result of a repeated command (H57)", () => {
+  it("accepts that a durable machine no longer has the result of a retried command (H57)", () => {
     const session = checks(true);
     session.applied(view, command(1, "a/1"), applied(1));
     session.applied(view, command(1, "a/1"), { type: "held" });
@@ -164,7 +164,7 @@ describe("SessionChecks", () => {
     });
   });
 
-  it("accepts that the result of a repeated command was too large to store", () => {
+  it("accepts that the result of a retried command was too large to store", () => {
     const large = "a".repeat(MAX_RESULT_BYTES);
     const cases: [results: string[], maxResultBytes: number, isOk: boolean][] =
       [
@@ -295,7 +295,7 @@ function marksOf(
 }
 
 describe("Simulated clients with sessions", () => {
-  it("repeat commands with an unknown outcome, and each command takes effect only once (H102)", async () => {
+  it("retry commands with an unknown outcome, and each command takes effect only once (H102)", async () => {
     let repeated = 0;
     let resent = 0;
     for (let seed = 1; seed <= 12 && repeated * resent === 0; seed++) {
@@ -319,7 +319,7 @@ describe("Simulated clients with sessions", () => {
     assert(repeated > 0 && resent > 0, `${repeated}, ${resent}`);
   });
 
-  it("get the result of a repeated command from a member that restored a snapshot (H70)", async () => {
+  it("get the result of a retried command from a member that restored a snapshot (H70)", async () => {
     const marks = await marksOf(AMPLE, [
       "sessionAnsweredElsewhere",
       "sessionAnswerFromSnapshot",

@@ -52,7 +52,7 @@ export interface CallHandler {
   close(): void;
 }
 
-/** A part of a request or of an answer. */
+/** A part of a request or of a response. */
 interface Part {
   readonly type: number;
   readonly flags: number;
@@ -86,7 +86,7 @@ export interface Http2Options {
   /** Maximum memory for the content that the handlers have not read. */
   readonly maxReceived: number;
   /**
-   * Limits the memory for answers that the clients have not read. All
+   * Limits the memory for responses that the clients have not read. All
    * connections of a server share this object.
    */
   readonly held?: HeldData;
@@ -101,7 +101,7 @@ export interface Http2Options {
   readonly maxHeaderBytes?: number;
 }
 
-/** One request and its answer. */
+/** One request and its response. */
 export class Http2Call {
   readonly #connection: Http2Connection;
   readonly id: number;
@@ -138,7 +138,7 @@ export class Http2Call {
     this.#connection.widen(this, bytes);
   }
 
-  /** Sends encoded headers. With `isLast`, they end the answer. */
+  /** Sends encoded headers. With `isLast`, they end the response. */
   sendHeaders(bytes: Uint8Array, isLast: boolean): void {
     const flags = FLAG.endHeaders | (isLast ? FLAG.endStream : 0);
     this.#connection.send(this, { type: FRAME.headers, flags, bytes, at: 0 });
@@ -273,7 +273,7 @@ export class Http2Connection {
   }
 
   /**
-   * Sends a part of a call. If the server holds too many answers, it ends the
+   * Sends a part of a call. If the server holds too many responses, it ends the
    * calls whose clients have not read for the longest time.
    */
   send(call: Http2Call, part: Part): void {
@@ -340,7 +340,7 @@ export class Http2Connection {
   #resume(): void {
     if (!this.#isStalled) return;
     this.#isStalled = false;
-    // The calls take turns, so a long answer does not delay the others.
+    // The calls take turns, so a long response does not delay the others.
     for (const call of [...this.#blocked]) {
       if (this.#window <= 0 || this.#frames.isFull) {
         this.#isStalled = true;
@@ -351,7 +351,7 @@ export class Http2Connection {
     }
   }
 
-  /** Ends a call after the last headers of its answer. */
+  /** Ends a call after the last headers of its response. */
   #finish(call: Http2Call): void {
     // Without this reset, the client would have to send its whole request,
     // although the call is over.
@@ -423,7 +423,7 @@ export class Http2Connection {
         return this.#options.failed?.(new Http2Error(view.getUint32(4), text));
       }
       default:
-        // Priorities and unknown frames need no answer.
+        // Priorities and unknown frames need no response.
     }
   }
 
@@ -450,7 +450,7 @@ export class Http2Connection {
       throw new Http2Error(ERROR.protocol, "A client must use odd ids");
     }
     // Ignore headers for an earlier call. The client may have sent them before
-    // it received the end of the answer.
+    // it received the end of the response.
     if (id <= this.#lastId) return;
     if (this.#isClosing || this.#calls.size >= maxCalls) {
       this.#lastId = id;

@@ -285,7 +285,7 @@ export class FrameSocket {
         return false;
       }
       work += type === FRAME.headers ? HEADERS_WORK : 1;
-      // Stop if the peer does not read the answers that its frames cause.
+      // Stop if the peer does not read the responses that its frames cause.
       if (this.#unsentBytes > MAX_UNREAD_BYTES) {
         throw new Http2Error(ERROR.calm, "The peer does not read");
       }

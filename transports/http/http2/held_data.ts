@@ -11,7 +11,7 @@ interface Holder {
 }
 
 /**
- * Limits the memory for data that waits for clients: answers that clients do
+ * Limits the memory for data that waits for clients: responses that clients do
  * not read, or requests that clients do not finish. All connections of a server
  * share one object.
  */

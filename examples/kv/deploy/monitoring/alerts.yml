@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
           action: Start the process, or replace the member. Another failure can stop the cluster.
 
       - alert: BalsaNoQuorum
@@ -21,7 +21,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Half or more of the members do not answer, so writes fail
+          summary: Half or more of the members do not respond, so writes fail
           action: Start the processes. If their data is lost, see "Lost quorum" in the operations guide.
 
       - alert: BalsaNoLeader
@@ -80,7 +80,7 @@ groups:
           action: If nobody restarted the process on purpose, read its log from before the restart.
 
       - alert: BalsaManyRestarts
-        # A process that restarts every few seconds can answer so often that
+        # A process that restarts every few seconds can respond so often that
         # BalsaMemberDown stays silent.
         expr: changes(process_start_time_seconds{job="balsa"}[15m]) > 2
         labels: { severity: critical }
@@ -149,7 +149,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The process {{ $labels.instance }} answers up to {{ $value | humanizeDuration }} late
+          summary: The process {{ $labels.instance }} responds up to {{ $value | humanizeDuration }} late
           action: Give the process more processor time, or send it fewer requests.
 
       - alert: BalsaRequestsFail

@@ -38,7 +38,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: balsa, instance: a }
             exp_annotations:
-              summary: a does not answer
+              summary: a does not respond
               action: Start the process, or replace the member. Another failure can stop the cluster.
 
   - name: half of the members are down, in one cluster only learners
@@ -65,7 +65,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: balsa, cluster: voters }
             exp_annotations:
-              summary: Half or more of the members do not answer, so writes fail
+              summary: Half or more of the members do not respond, so writes fail
               action: Start the processes. If their data is lost, see "Lost quorum" in the operations guide.
 
   - name: a slow disk, an almost full one, and an almost full store

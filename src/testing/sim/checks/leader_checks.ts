@@ -238,7 +238,7 @@ interface Handover {
    * has not begun one, ticks since its election.
    */
   waitTicks: number;
-  /** Ticks since each member last answered. */
+  /** Ticks since each member last responded. */
   readonly silentTicks: Map<MemberId, number>;
   lastIndex: LogIndex;
   /**

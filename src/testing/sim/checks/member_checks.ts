@@ -181,8 +181,8 @@ interface Contacts {
   /** Ticks since the election or the last configuration change. */
   ticks: number;
   /**
-   * Tick at which each member last answered. A member that has not answered yet
-   * counts as if it had answered at tick 0.
+   * Tick at which each member last responded. A member that has not responded
+   * yet counts as if it had responded at tick 0.
    */
   readonly heardAt: Map<MemberId, number>;
 }

@@ -129,7 +129,7 @@ export class MessageChecks {
     if (hardState.term < term) {
       fail(
         "durableBeforeSent",
-        `Member ${member.id} answers in term ${term}, but its disk has term ${hardState.term}`,
+        `Member ${member.id} responds in term ${term}, but its disk has term ${hardState.term}`,
       );
     }
     if (reject) {

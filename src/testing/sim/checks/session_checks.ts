@@ -1,6 +1,6 @@
 /**
  * Checks that each numbered command (a command with a sequence number) takes
- * effect exactly once on every member, despite losses, repetitions, snapshots
+ * effect exactly once on every member, despite losses, retries, snapshots
  * and restarts (thesis §6.3).
  *
  * @module
@@ -136,7 +136,7 @@ export class SessionChecks {
 
   /**
    * Called when a client has received a result for the command at `index`.
-   * Returns the index at which the command took effect. For a repeated command,
+   * Returns the index at which the command took effect. For a retried command,
    * this is the index of the first copy.
    */
   acknowledged(node: MemberId, index: LogIndex, result: unknown): LogIndex {

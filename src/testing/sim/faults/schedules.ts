@@ -119,14 +119,14 @@ function drawOutside(
  */
 const LAST_FAULT_MS = 250;
 
-/** Share of isolations in which the answers to heartbeats are delayed. */
+/** Share of isolations in which the responses to heartbeats are delayed. */
 const HELD_PERMILLE = 350;
 
-/** How long the answers to heartbeats are delayed. */
+/** How long the responses to heartbeats are delayed. */
 const HELD_MS = 5 * LAST_FAULT_MS;
 
 /**
- * Number of reads that the isolated leader receives while the answers to its
+ * Number of reads that the isolated leader receives while the responses to its
  * heartbeats are delayed.
  */
 const HELD_READS = 4;
@@ -216,8 +216,8 @@ export class Stranding {
 
   /**
    * The leader starts a round of heartbeats for a read. The heartbeats arrive,
-   * but the answers are delayed. In the meantime, the followers elect another
-   * leader, and the old leader receives more reads. The late answers must not
+   * but the responses are delayed. In the meantime, the followers elect another
+   * leader, and the old leader receives more reads. The late responses must not
    * confirm these later reads (H96).
    */
   #strandInRound(
@@ -428,7 +428,7 @@ export class FigureEight {
   }
 
   /**
-   * Called when a member answers the first leader. If the member has stored
+   * Called when a member responds to the first leader. If the member has stored
    * that leader's old entry, cuts the link from the leader to the member. The
    * member then receives no newer entries.
    */

@@ -323,7 +323,7 @@ export class Wiring implements HostNetwork {
       if (
         own === undefined || target === undefined || taking === undefined ||
         isBroken()
-      ) return end(() => reject(unreachable("the host does not answer")));
+      ) return end(() => reject(unreachable("the host does not respond")));
       const { address, incarnation = null } = own.identity;
       target.process.enter(() => {
         taking.call(
@@ -341,7 +341,7 @@ export class Wiring implements HostNetwork {
           (error) => end(() => reject(error)),
         );
       });
-      // A crashed receiver does not answer, so the sender checks the
+      // A crashed receiver does not respond, so the sender checks the
       // connection.
       const watch = () => {
         if (isOver) return;

@@ -428,7 +428,7 @@ export class SimClients {
     if (isSame(reply.value.result, result)) return;
     fail(
       "exactlyOnce",
-      `Member ${target.id} returned a different result for a repeated command than member ${before.id}`,
+      `Member ${target.id} returned a different result for a retried command than member ${before.id}`,
     );
   }
 

@@ -242,7 +242,7 @@ describe("the requests of the client commands", () => {
       code: 1,
       out: "",
       err:
-        `${message}; the change may still take effect, so look before you repeat it`,
+        `${message}; the change may still take effect, so look before you retry it`,
     });
     assertEquals((await run(...args, "--json")).err, text);
   });
@@ -545,7 +545,7 @@ describe("the client commands", () => {
     assertEquals([code, JSON.parse(err).error.code], [1, "unauthorized"]);
   });
 
-  it("fail if no member answers, and name all of them", async () => {
+  it("fail if no member responds, and name all of them", async () => {
     const [one = 0, two = 0] = await freePorts(2);
     const endpoint = `127.0.0.1:${one},127.0.0.1:${two}`;
     for (const words of [["get", "a"], ["watch"], ["lock", "a", "true"]]) {

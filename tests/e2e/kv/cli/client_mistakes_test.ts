@@ -57,7 +57,7 @@ describe("the client commands", () => {
     );
   });
 
-  it("find a member that is ready behind members that do not answer", async () => {
+  it("find a member that is ready behind members that do not respond", async () => {
     const silent = [await listen(() => {}), await listen(() => {})];
     const ready = await listen((_, response) =>
       void response.end(`{"ready":true}`)

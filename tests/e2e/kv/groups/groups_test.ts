@@ -117,7 +117,7 @@ describe("groups of the KV server", () => {
     assertEquals((await call(1, "GET", "/groups/7/kv/a")).status, 404);
   });
 
-  it("are created and deleted once if a client repeats its request", async () => {
+  it("are created and deleted once if a client retries its request", async () => {
     const create = (key = "1") =>
       call(1, "POST", "/groups", '{"group":9}', {
         ...WITH_TOKEN,

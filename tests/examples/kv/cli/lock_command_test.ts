@@ -204,7 +204,7 @@ describe("the command of kv lock (runLocked)", () => {
     assertEquals(await ended, 1);
   });
 
-  it("gets the lock by a repeated request if the first response was lost", async () => {
+  it("gets the lock by a retried request if the first response was lost", async () => {
     const file = join(directory, "file");
     const waitMs = 60_000;
     const servers = new ForgetfulServers(() => skippedMs += waitMs);
@@ -257,7 +257,7 @@ describe("the command of kv lock (runLocked)", () => {
     assertEquals(await run(servers, file, { waitMs: Infinity }), 0);
   });
 
-  it("does not repeat a release that the server refuses permanently", async () => {
+  it("does not retry a release that the server refuses permanently", async () => {
     const servers = new RefusingServers((method) =>
       method === "DELETE" ? refusal(401, "unauthorized") : undefined
     );

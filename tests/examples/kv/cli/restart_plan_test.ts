@@ -200,7 +200,7 @@ describe("kv restart-plan", () => {
     it(`does not trust a ready server with the name ${name} at the address of a member`, async () => {
       sender = name;
       assertEquals(await run(2, 0), EXIT.failed);
-      assertStringIncludes(err.join(), `must not stop now: ${who} answers at`);
+      assertStringIncludes(err.join(), `must not stop now: ${who} responds at`);
     });
   }
 
@@ -223,7 +223,7 @@ describe("kv restart-plan", () => {
     assertEquals(await run(1, 0), EXIT.ok);
   });
 
-  it("waits for an answer that takes 4 s because the link loses packets", async () => {
+  it("waits for a response that takes 4 s because the link loses packets", async () => {
     const clock = mock.method(
       AbortSignal,
       "timeout",

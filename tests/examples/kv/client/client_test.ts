@@ -217,7 +217,7 @@ describe("KvClient", () => {
     assert(count > 10, "no response was lost");
   });
 
-  it("uses another member if one does not answer", async () => {
+  it("uses another member if one does not respond", async () => {
     const kv = connect((url, request) =>
       url.includes(clientAddress(1)) ? hang(request) : deliver(url, request)
     );
@@ -283,7 +283,7 @@ describe("KvClient", () => {
     assertEquals(await kv.get("missing"), null);
   });
 
-  it("repeats the commands whose results did not fit into the response", async () => {
+  it("retries the commands whose results did not fit into the response", async () => {
     const value = new Uint8Array(MIB);
     await connect().put("fit/big", value);
     let count = 0;
@@ -305,7 +305,7 @@ describe("KvClient", () => {
     assertEquals((await kv.get("fit/1"))?.version, 1);
   });
 
-  it("repeats a slow request, even if many later requests have finished", async () => {
+  it("retries a slow request, even if many later requests have finished", async () => {
     let slow: number | undefined;
     let begin: () => void = () => {};
     const begun = new Promise<void>((resolve) => begin = resolve);
@@ -409,7 +409,7 @@ describe("KvClient", () => {
     assertEquals(textOf(await kv.get("idle")), "2");
   });
 
-  it("repeats a write on a new cluster at the same addresses, but only if no other cluster has received it", async () => {
+  it("retries a write on a new cluster at the same addresses, but only if no other cluster has received it", async () => {
     // The log of this cluster is longer than that of the new one.
     for (let count = 0; count < 100; count++) await connect().put("old", "1");
     const fresh = await Trio.start({ timeoutMs: 20_000 });
@@ -530,7 +530,7 @@ function breaking(count: number): TransformStream<Uint8Array, Uint8Array> {
 }
 
 describe("KvClient.withLock()", () => {
-  it("ends the wait when its signal aborts, even if no member answers", async () => {
+  it("ends the wait when its signal aborts, even if no member responds", async () => {
     const kv = connect((_, request) => hang(request), { timeoutMs: 3_000 });
     const ending = new AbortController();
     const { signal } = ending;

@@ -383,7 +383,7 @@ describe("KvClient", () => {
     );
   });
 
-  it("rejects with `leaseLost` if a new lease ends before its answer arrives", () =>
+  it("rejects with `leaseLost` if a new lease ends before its response arrives", () =>
     withManualIntervals(async (advance) => {
       const kv = new KvClient({
         endpoints: ["http://member"],
@@ -397,7 +397,7 @@ describe("KvClient", () => {
       assertEquals([error.code, error.retryable], ["leaseLost", true]);
     }));
 
-  it("revokes a new lease if the signal aborts during the grant or a renewal after a late answer", () =>
+  it("revokes a new lease if the signal aborts during the grant or a renewal after a late response", () =>
     withManualIntervals(async (advance) => {
       for (const last of ["grant", "renew"]) {
         const ending = new AbortController();
@@ -442,7 +442,7 @@ describe("KvClient", () => {
       assertEquals(count, 1);
     }));
 
-  it("creates a lease without a repeated request if the members are far away", () =>
+  it("creates a lease without a retried request if the members are far away", () =>
     withManualIntervals(async (advance) => {
       for (const isFirst of [true, false]) {
         const connected = new Set<string>();
@@ -491,7 +491,7 @@ describe("KvClient", () => {
       }
     }));
 
-  it("leaves time for another member if the first one does not answer a large request", () =>
+  it("leaves time for another member if the first one does not respond to a large request", () =>
     withManualIntervals(async (advance) => {
       const hosts: string[] = [];
       const kv = afterSilent(1, hosts);

@@ -195,7 +195,7 @@ describe("KvClient.watch()", () => {
     }
   });
 
-  it("switches to another member if its member does not answer the readiness check", () =>
+  it("switches to another member if its member does not respond to the readiness check", () =>
     withFastTimers(async () => {
       const hosts = await hostsOf((url, request) =>
         url.endsWith("/readyz")
@@ -235,7 +235,7 @@ describe("KvClient.watch()", () => {
       assertEquals(value?.revision, 7);
     }));
 
-  it("rejects with `timeout` and without an outcome if no member answers", async () => {
+  it("rejects with `timeout` and without an outcome if no member responds", async () => {
     const kv = new KvClient({
       endpoints: ["http://one", "http://two"],
       timeoutMs: 1,
@@ -260,14 +260,14 @@ describe("KvClient.watch()", () => {
     assertEquals(error.code, "timeout");
   });
 
-  it("uses another member if a proxy answers with a web page", async () => {
+  it("uses another member if a proxy responds with a web page", async () => {
     const hosts = await hostsOf((url) =>
       Promise.resolve(url.includes("one") ? webPage() : streamOf(""))
     );
     assertEquals(hosts, ["one", "two"]);
   });
 
-  it("rejects if a proxy answers with a web page and there is no other member", async () => {
+  it("rejects if a proxy responds with a web page and there is no other member", async () => {
     const kv = new KvClient({
       endpoints: ["http://one"],
       fetch: () => Promise.resolve(webPage()),

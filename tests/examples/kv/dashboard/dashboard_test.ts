@@ -157,7 +157,7 @@ describe("the verdict of the dashboard", () => {
       [/^Wait/],
     ],
     [
-      "a member that answers but is cut off from the leader",
+      "a member that responds but is cut off from the leader",
       [
         following(3, { leader: null, serving: false }),
         leading({ members: [member(1), member(2), member(3, silent)] }),
@@ -167,7 +167,7 @@ describe("the verdict of the dashboard", () => {
       ["network", "member 3"],
     ],
     [
-      "members that answer, but not each other",
+      "members that respond, but not to each other",
       [
         following(2, {
           leader: null,
@@ -284,7 +284,7 @@ describe("the verdict of the dashboard", () => {
       ["disks"],
     ],
     [
-      "a leader of an earlier term that answers too",
+      "a leader of an earlier term that responds too",
       [
         following(2, { term: 5, leader: 3 }),
         leading({ serving: false }),

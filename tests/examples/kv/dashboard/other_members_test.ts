@@ -98,7 +98,7 @@ describe("members whose HTTP addresses lead to another server", () => {
     );
     const { status, text } = await cluster.call("POST", "/snapshot?member=2");
     assertEquals(status, 503, text);
-    assertMatch(text, /member 1 answers at/);
+    assertMatch(text, /member 1 responds at/);
     assertEquals(serverOf(cluster, 1).group.status().snapshotIndex, 0);
   });
 

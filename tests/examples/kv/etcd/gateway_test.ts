@@ -71,7 +71,7 @@ describe("the JSON gateway", () => {
   );
 
   it(
-    "answers even long ranges after the client has closed its sending side, but grants no lock",
+    "serves even long ranges after the client has closed its sending side, but grants no lock",
     onOneMember(async (member) => {
       const send = async (start: string, body = "") => {
         const { port } = member.server;
@@ -159,7 +159,7 @@ describe("the JSON gateway", () => {
 
 describe("The JSON gateway with clients that do not read", () => {
   it(
-    "closes their connections if the server holds too many answers",
+    "closes their connections if the server holds too many responses",
     onOneMember(async ({ group, machine }) => {
       const value = new Uint8Array(1_000_000);
       await Promise.all(

@@ -49,7 +49,7 @@ async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
 
 describe("locks of EtcdServer", () => {
   it(
-    "keep the place of a client that repeats its request",
+    "keep the place of a client that retries its request",
     onOneMember(async ({ client }) => {
       const { id: lease } = await client.call(leaseGrant, { ttl: 60 });
       const { key } = await client.call(lock, { name });
@@ -122,7 +122,7 @@ describe("locks of EtcdServer", () => {
   );
 
   it(
-    "stay with their holder if it cancels a repeated request",
+    "stay with their holder if it cancels a retried request",
     onOneMember(async ({ group, machine }) => {
       const services = lockServices(new EtcdStore({ group, machine }));
       const method = services["v3lockpb.Lock"]?.Lock;

@@ -239,7 +239,7 @@ describe("EtcdServer", () => {
     }));
 
   it(
-    "answers a progress request with the revision of the last event that it has sent",
+    "responds to a progress request with the revision of the last event that it has sent",
     onOneMember(async ({ client }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
@@ -281,7 +281,7 @@ describe("EtcdServer", () => {
   );
 
   it(
-    "removes the keys of a lease that nobody renews, and answers 0 afterwards",
+    "removes the keys of a lease that nobody renews, and reports 0 afterwards",
     () =>
       withoutPauses(onOneMember(async ({ client }) => {
         const { id, ttl } = await client.call(leaseGrant, { ttl: 1, id: 5 });
@@ -299,7 +299,7 @@ describe("EtcdServer", () => {
   );
 
   it(
-    "renews the leases of a stream together, and answers in order",
+    "renews the leases of a stream together, and responds in order",
     onOneMember(async ({ client, machine }) => {
       const ttl = 60;
       const grants = Array.from({ length: 100 }, () => ({ ttl }));
@@ -559,7 +559,7 @@ describe("HTTP/2 connections of EtcdServer", () => {
   );
 
   it(
-    "carry large answers and many calls at the same time",
+    "carry large responses and many calls at the same time",
     onOneMember(async ({ client }) => {
       const value = crypto.getRandomValues(new Uint8Array(60_000));
       const keys = Array.from({ length: 20 }, (_, at) => bytes(`k${at}`));

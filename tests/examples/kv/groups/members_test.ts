@@ -336,7 +336,7 @@ describe("the groups of a KV server", () => {
     }
   });
 
-  it("follow other changes although a new machine never starts", async () => {
+  it("follow other changes although a new server never starts", async () => {
     const { group, servers, seventh } = await startServers(new MemoryNetwork());
     const machine = { address: "host-4:1", role: "staging" } as const;
     await group.changeMembership({ add: [{ id: 4, ...machine }], remove: [3] });

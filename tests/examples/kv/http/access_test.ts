@@ -46,7 +46,7 @@ const CASES = [
 
 describe("KvApp", () => {
   for (const [what, tokens, sent, ofClient, ofAdmin] of CASES) {
-    it(`with ${what} answers ${ofClient} to clients and ${ofAdmin} to operators that send "${sent}"`, async () => {
+    it(`with ${what} responds with ${ofClient} to clients and ${ofAdmin} to operators that send "${sent}"`, async () => {
       const app = new KvApp({ timeoutMs: 1, tokens });
       const headers = { authorization: `Bearer ${sent}` };
       const expected = { status: ofClient, explain: ofAdmin };

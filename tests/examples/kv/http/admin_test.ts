@@ -66,7 +66,7 @@ describe("GET /backup", () => {
     assertError(lease, 400, "badRequest");
   });
 
-  it("answers HEAD without creating a backup", async () => {
+  it("responds to HEAD without creating a backup", async () => {
     const head = await trio.call("/backup", { method: "HEAD" });
     assertEquals(head.status, 200);
     const type = head.headers.get("content-type");

@@ -99,7 +99,7 @@ describe("POST /batch", () => {
     ]);
   });
 
-  it("applies a repeated command once", async () => {
+  it("applies a retried command once", async () => {
     const commands: KvSingleCommand[] = [{ type: "put", key: "once", value }];
     assertEquals(await run("repeater", commands), ["put"]);
     assertEquals(await run("repeater", commands), ["put"]);
@@ -125,7 +125,7 @@ describe("POST /batch", () => {
     assert(answered > 0 && answered < 9, `${answered} queries were answered`);
   });
 
-  it("answers a repeated request although its commands read large values", async () => {
+  it("responds to a retried request although its commands read large values", async () => {
     const big = new Uint8Array(1 << 20);
     await run("writer-2", [{ type: "put", key: "big", value: big }]);
     const put = { type: "put", key: "large", value } as const;

@@ -139,7 +139,7 @@ describe("BodyReader behind a server", () => {
     const last = announced ? "" : "0\r\n\r\n";
     const how = announced ? "with" : "without";
 
-    it(`answers 503 if the bodies exceed the memory budget, ${how} a content length`, async () => {
+    it(`responds with 503 if the bodies exceed the memory budget, ${how} a content length`, async () => {
       const first = put(server, lengthOf(most + rest))
         .send(framed(most));
       await held((bytes) => bytes >= most.length);

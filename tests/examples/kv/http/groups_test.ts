@@ -83,7 +83,7 @@ describe("groups that clients create", () => {
     await servers.get(3)?.close(0);
     assertStringIncludes(await create(3_000), '"leader":');
     senders.set(2, 1);
-    assertStringIncludes(await create(3_000), "run it: member 1 answers at");
+    assertStringIncludes(await create(3_000), "run it: member 1 responds at");
     await servers.get(2)?.close(0);
     assertStringIncludes(await create(1_000), "only 1 of 3 members run it");
     await trio.stop();

@@ -63,7 +63,7 @@ describe("POST /join", () => {
     await host.stop();
   });
 
-  it("refuses a machine of another deployment, and does not add it", async () => {
+  it("refuses a server of another deployment, and does not add it", async () => {
     const address = "member-9:1";
     const refused = await post("/join", { address, deployment: "kv" });
     assertError(refused, 409, "wrongDeployment");

@@ -59,7 +59,7 @@ describe("the HTTP API for keys", () => {
       }
     });
 
-    it("check the condition of PUT /cluster/{id}, and apply a repeated request once", async () => {
+    it("check the condition of PUT /cluster/{id}, and apply a retried request once", async () => {
       const put = (value: string, headers: Record<string, string>) =>
         trio.call(`/cluster/1?key=old&value=${value}`, {
           method: "PUT",
@@ -103,7 +103,7 @@ describe("the HTTP API for keys", () => {
       await trio.call("/kv/large", { method: "DELETE" });
     });
 
-    it("answer HEAD like GET without the body", async () => {
+    it("respond to HEAD like GET without the body", async () => {
       const revision = await trio.put("/kv/head", "body");
       const answer = await trio.call("/kv/head", { method: "HEAD" });
       assertEquals(answer.status, 200);
@@ -128,7 +128,7 @@ describe("the HTTP API for keys", () => {
       }
     });
 
-    it("answer 304 to a GET if the client already has the current revision", async () => {
+    it("respond with 304 to a GET if the client already has the current revision", async () => {
       const revision = await trio.put("/kv/cached", "x");
       const cases: readonly [string, number][] = [
         [`"${revision}"`, 304],
@@ -147,7 +147,7 @@ describe("the HTTP API for keys", () => {
     });
   });
 
-  it("answer 412 to a GET with If-Match if the key has none of the given revisions", async () => {
+  it("respond with 412 to a GET with If-Match if the key has none of the given revisions", async () => {
     const revision = await trio.put("/kv/read-match", "x");
     const cases: readonly [string, number][] = [
       [`"${revision}"`, 200],

@@ -109,7 +109,7 @@ describe("The lease routes", () => {
     assertGreaterOrEqual(reserved[0] ?? 0, `${lease}`.length);
   });
 
-  it("answer 404 for a lease that does not exist", async () => {
+  it("respond with 404 for a lease that does not exist", async () => {
     const ended = await grant(10_000);
     await trio.call(`/leases/${ended}`, { method: "DELETE" });
     for (const id of [ended, 999, 0, "01", "x", "-1", "9".repeat(30)]) {
@@ -144,7 +144,7 @@ describe("The lease routes", () => {
     await trio.call(`/leases/${lease}`, { method: "DELETE" });
   });
 
-  it("answer other methods with 405 and the allowed methods", async () => {
+  it("respond other methods with 405 and the allowed methods", async () => {
     const allowed = {
       "/leases": "GET, HEAD, POST",
       "/leases/7": "GET, HEAD, DELETE",

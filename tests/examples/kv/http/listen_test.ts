@@ -99,7 +99,7 @@ for (const isTls of [false, true]) {
       });
     }
 
-    it("answers a request in the same way, however it arrives", async () => {
+    it("responds to a request in the same way, however it arrives", async () => {
       const fields = "Host: x\r\nContent-Type: text/plain\r\n";
       for (
         const [start, body] of [
@@ -128,7 +128,7 @@ for (const isTls of [false, true]) {
       }
     });
 
-    it("answers pipelined requests of all kinds in order", async () => {
+    it("responds to pipelined requests of all kinds in order", async () => {
       const starts = ["GET /kv/1", "PUT /kv/2", "GET /abc/3", "GET /kv/4"];
       const client = new RawClient(server).send(
         starts.map((start) => `${start} HTTP/1.1\r\nHost: x\r\n\r\n`).join(""),
@@ -161,7 +161,7 @@ for (const isTls of [false, true]) {
       }
     });
 
-    it("answers HEAD with the given content length and without a body", async () => {
+    it("responds to HEAD with the given content length and without a body", async () => {
       const answer = await raw(`HEAD /kv/a HTTP/1.1\r\n${head}\r\n`);
       assertMatch(answer, /^content-length: 5\r$/im);
       assertMatch(answer, /\r\n\r\n$/);
@@ -184,7 +184,7 @@ for (const isTls of [false, true]) {
       assertStringIncludes(chunked, `"bytes":${LIMIT}}`);
     });
 
-    it("answers 413 to a Content-Length above the limit before the body is sent", async () => {
+    it("responds with 413 to a Content-Length above the limit before the body is sent", async () => {
       const answer = await raw(
         `PUT /kv/a HTTP/1.1\r\n${head}Content-Length: ${LIMIT + 1}\r\n\r\n`,
       );
@@ -192,7 +192,7 @@ for (const isTls of [false, true]) {
       assertStringIncludes(answer, `"code":"tooLarge"`);
     });
 
-    it("answers 413 to a chunked body as soon as it exceeds the limit", async () => {
+    it("responds with 413 to a chunked body as soon as it exceeds the limit", async () => {
       const chunk = new Uint8Array(LIMIT);
       const answer = await raw(
         `PUT /kv/a HTTP/1.1\r\n${head}Transfer-Encoding: chunked\r\n\r\n`,
@@ -237,7 +237,7 @@ for (const isTls of [false, true]) {
       await taken.end();
     });
 
-    it("answers 417 to an unknown expectation", async () => {
+    it("responds with 417 to an unknown expectation", async () => {
       const answer = await raw(
         `PUT /kv/a HTTP/1.1\r\n${head}Expect: a-miracle\r\n`,
         "Content-Length: 3\r\n\r\nabc",
@@ -265,7 +265,7 @@ for (const isTls of [false, true]) {
       assertStringIncludes(answer, `{"key":"old","bytes":0}`);
     });
 
-    it("answers clients that have closed their sending side", async () => {
+    it("responds to clients that have closed their sending side", async () => {
       const client = new RawClient(server)
         .send(`PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc`)
         .finish();

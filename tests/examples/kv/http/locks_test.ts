@@ -330,7 +330,7 @@ describe("The lock routes", () => {
     );
   });
 
-  it("answer 409 and name the holder if the client does not get the lock in time", async () => {
+  it("respond with 409 and name the holder if the client does not get the lock in time", async () => {
     const token = await locks.take("late", { owner: "holder" });
     const startedAt = performance.now();
     const refused = await locks.lock("late", { owner: "b", waitMs: 300 });
@@ -376,7 +376,7 @@ describe("A lock request with an Idempotency-Key", () => {
   });
   after(() => trio.stop());
 
-  it("gets the first answer again while the client holds the lock", async () => {
+  it("gets the first response again while the client holds the lock", async () => {
     const key = "a/1";
     const first = await locks.lock("held", { owner: "a" }, { key });
     for (const member of [1, 2, 3]) {
@@ -409,7 +409,7 @@ describe("A lock request with an Idempotency-Key", () => {
     await locks.release("lost", next);
   });
 
-  it("keeps its place in the queue if the client repeats it on another member", async () => {
+  it("keeps its place in the queue if the client retries it on another member", async () => {
     const token = await locks.take("place", { owner: "a" });
     const b = { owner: "b", waitMs: 30_000 };
     const c = { owner: "c", waitMs: 30_000 };
@@ -479,7 +479,7 @@ describe("A lock request with an Idempotency-Key", () => {
     await locks.release("again", tokenIn(await first));
   });
 
-  it("gets the same answer again if the client repeats the release of the lock", async () => {
+  it("gets the same response again if the client retries the release of the lock", async () => {
     const token = await locks.take("once", { owner: "a" });
     const headers = { "idempotency-key": "e/1" };
     for (const member of [1, 2, 3]) {
@@ -490,7 +490,7 @@ describe("A lock request with an Idempotency-Key", () => {
     assertError(await locks.release("once", token), 409, "lockLost");
   });
 
-  it("gets an unknown outcome if the client repeats the release after the history has dropped the lock", async () => {
+  it("gets an unknown outcome if the client retries the release after the history has dropped the lock", async () => {
     const trio = await Trio.start({ timeoutMs: 5_000, history: 2 });
     const locks = new Locks(trio);
     const token = await locks.take("old", { owner: "a" });

@@ -188,7 +188,7 @@ describe("the HTTP API of a member", () => {
   });
 
   describe("Idempotency-Key", () => {
-    it("returns the first response to a repeated request, through any member (H102)", async () => {
+    it("returns the first response to a retried request, through any member (H102)", async () => {
       const headers = { "Idempotency-Key": "client-7/1" };
       const first = await trio.put("/kv/once", "1", { headers });
       await trio.put("/kv/once", "2");
@@ -289,7 +289,7 @@ describe("the HTTP API of a member", () => {
       ["POST", "/metrics", "GET, HEAD"],
     ];
     for (const [method, path, allow] of wrong) {
-      it(`answer 405 with Allow to ${method} ${path}`, async () => {
+      it(`respond with 405 with Allow to ${method} ${path}`, async () => {
         const answer = await trio.call(path, { method });
         assertError(answer, 405, "wrongMethod");
         assertEquals(answer.headers.get("allow"), allow);
@@ -306,7 +306,7 @@ describe("the HTTP API of a member", () => {
       "/groups/orders/kv/a",
     ];
     for (const path of unknown) {
-      it(`answer 404 to ${path}`, async () => {
+      it(`respond with 404 to ${path}`, async () => {
         for (const method of ["GET", "PUT"]) {
           const body = method === "PUT" ? "x" : undefined;
           const answer = await trio.call(path, { method, body });
@@ -400,7 +400,7 @@ describe("the HTTP API of a member", () => {
       assertEquals((await trio.call("/readyz?groups=all")).status, 200);
     });
 
-    it("report that a stopping member is not ready, although it still answers requests", async () => {
+    it("report that a stopping member is not ready, although it still responds to requests", async () => {
       const app = new KvApp({ timeoutMs: 10_000 });
       for (const { group, machine } of trio.members.slice(0, 1)) {
         app.attach(group, machine);

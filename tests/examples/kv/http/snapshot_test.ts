@@ -28,7 +28,7 @@ describe("POST /snapshot", () => {
     }
   });
 
-  it("refuses to ask a member that does not exist or does not answer", async () => {
+  it("refuses to ask a member that does not exist or does not respond", async () => {
     const take = (id: string) =>
       trio.call(`/snapshot?member=${id}`, { method: "POST" });
     assertError(await take("9"), 400, "unknownMember");

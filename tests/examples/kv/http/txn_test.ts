@@ -47,7 +47,7 @@ function repeat(step: Step, count: number): Step[] {
 }
 
 describe("POST /txn", () => {
-  it("answers the example of the documentation", async () => {
+  it("responds to the example of the documentation", async () => {
     const fresh = await Trio.start({ timeoutMs: 20_000 });
     for (const key of ["x", "x", "a", "c", "x", "x", "x", "x"]) {
       await fresh.call(`/kv/${key}`, { method: "PUT", body: "hi" });
@@ -414,7 +414,7 @@ describe("the size of a transaction", () => {
     assertEquals((await txn({ then: smaller })).status, 200);
   });
 
-  it("answers 503 if clients leave too many responses unread", async () => {
+  it("responds with 503 if clients leave too many responses unread", async () => {
     const value = await trio.put("/kv/unread", "value");
     const app = trio.members[0]?.app;
     const asked: number[] = [];
@@ -455,7 +455,7 @@ describe("the size of a transaction", () => {
 });
 
 describe("Idempotency-Key of a transaction", () => {
-  it("returns the first answer to a repeated request, through any member", async () => {
+  it("returns the first response to a retried request, through any member", async () => {
     const old = await trio.put("/kv/once", "old");
     const lists = {
       if: [{ key: "once", revision: old }],
@@ -483,7 +483,7 @@ describe("Idempotency-Key of a transaction", () => {
     assertEquals((await trio.call("/kv/once")).text, "newer");
   });
 
-  it("returns the first answer even if it contains a value of 1 MiB", async () => {
+  it("returns the first response even if it contains a value of 1 MiB", async () => {
     await trio.put("/kv/whole", "v".repeat(MIB));
     const headers = { "Idempotency-Key": "txn/2" };
     const first = await txn({ then: [{ get: "whole" }] }, { headers });
@@ -513,7 +513,7 @@ describe("Idempotency-Key of a transaction", () => {
 });
 
 describe("the route /txn", () => {
-  it("answers 405 with Allow to all methods but POST", async () => {
+  it("responds with 405 with Allow to all methods but POST", async () => {
     for (const method of ["GET", "HEAD", "PUT", "DELETE", "PATCH"]) {
       const answer = await trio.call("/txn", { method });
       if (method === "HEAD") assertEquals(answer.status, 405);
@@ -563,7 +563,7 @@ describe("the route /txn", () => {
     assertEquals(answer.status, 200);
   });
 
-  it("answers 503 with Retry-After if there is no quorum", async () => {
+  it("responds with 503 with Retry-After if there is no quorum", async () => {
     const small = await Trio.start({ timeoutMs: 300 });
     const [survivor = 0, ...others] = [1, 2, 3];
     await small.stop(others);

@@ -236,7 +236,7 @@ describe("GET /watch", () => {
     assertError(await trio.call("/watch", { headers }), 400, "badRequest");
   });
 
-  it("answers HEAD without a stream, and other methods with 405 and Allow", async () => {
+  it("responds to HEAD without a stream, and other methods with 405 and Allow", async () => {
     const head = await trio.call("/watch", { method: "HEAD" });
     assertEquals([head.status, head.text], [200, ""]);
     assertEquals(head.headers.get("content-type"), "text/event-stream");
@@ -267,7 +267,7 @@ describe("GET /watch with a short history", () => {
   });
   after(() => trio.stop());
 
-  it("answers 410 with the smallest valid value of ?from", async () => {
+  it("responds with 410 with the smallest valid value of ?from", async () => {
     for (let n = 1; n < 10; n++) await trio.put("/kv/a", `${n}`);
     const last = await trio.put("/kv/a", "10");
     const answer = await trio.call(`/watch?from=${last - 9}`);

@@ -43,8 +43,8 @@ async function requestsUntilFailure(status: number): Promise<number> {
   }
 }
 
-describe("A machine that asks to join", () => {
-  it("gives up at once if another program answers", async () => {
+describe("A server that asks to join", () => {
+  it("gives up at once if another program responds", async () => {
     assertEquals(await requestsUntilFailure(404), 1);
     assertEquals(await requestsUntilFailure(200), 1);
   });

@@ -129,7 +129,7 @@ describe("SnapshotStore with a snapshot file of the wrong length", () => {
     await assertDamaged(new Uint8Array([...bytes, ...bytes]));
   });
 
-  it("reports missing, repeated and swapped chunks as damage (H61, H65)", async () => {
+  it("reports missing, duplicated and swapped chunks as damage (H61, H65)", async () => {
     const { bytes } = await recorded();
     const end = bytes.length - 20;
     const start = end - 3 * 308;

@@ -51,7 +51,7 @@ function draftOf(disk: FakeFileSystem): string {
 }
 
 describe("SnapshotStore writer", () => {
-  it("accepts repeated and overlapping chunks and refuses chunks after a gap", async () => {
+  it("accepts duplicated and overlapping chunks and refuses chunks after a gap", async () => {
     const disk = new FakeFileSystem();
     const writer = await storeOn(disk).writer(1, richMeta(8));
     let state = 7;

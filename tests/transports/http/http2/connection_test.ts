@@ -186,7 +186,7 @@ describe("An HTTP/2 connection", () => {
     assertEquals((await clientFailed).message, "The peer does not use HTTP/2");
   });
 
-  it("ends the call that has waited longest if the clients leave too many answers unread", async () => {
+  it("ends the call that has waited longest if the clients leave too many responses unread", async () => {
     const held = new HeldData(150_000);
     const ended: string[] = [];
     const open = (call: Http2Call, headers: Headers): CallHandler => ({
@@ -244,7 +244,7 @@ describe("An HTTP/2 connection", () => {
     assertEquals(second, HEADERS);
   });
 
-  it("ends if the client does not read the answers to a single chunk", async () => {
+  it("ends if the client does not read the responses to a single chunk", async () => {
     const [client, server] = wirePair();
     const { failed } = connect(server, { open: () => IGNORED });
     server.isStuck = true;

@@ -46,7 +46,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
   {
     id: "unanswered-says-not-appended",
     hazard: "H104",
-    what: "a forwarded proposal without an answer is reported as not appended",
+    what: "a forwarded proposal without a response is reported as not appended",
     tests: PROPOSAL_TESTS,
     patches: [{
       file: ERRORS,
@@ -59,7 +59,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
   {
     id: "unanswered-sent-again",
     hazard: "H102",
-    what: "a forwarded proposal without an answer is sent to the next leader",
+    what: "a forwarded proposal without a response is sent to the next leader",
     tests: PROPOSAL_TESTS,
     patches: [{
       file: PROPOSALS,
@@ -337,7 +337,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
   {
     id: "lost-read-not-repeated",
     hazard: "H98",
-    what: "a read request without an answer is not sent again",
+    what: "a read request without a response is not sent again",
     tests: ["tests/host/calls/reads_test.ts"],
     patches: [{
       file: READS,
@@ -374,7 +374,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
   {
     id: "change-forwarded-twice",
     hazard: "H104",
-    what: "a membership change can take effect twice if its answer is lost",
+    what: "a membership change can take effect twice if its response is lost",
     tests: ["tests/host/calls/membership_test.ts"],
     patches: [{
       file: CHANGES,

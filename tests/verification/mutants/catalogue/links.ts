@@ -180,7 +180,7 @@ const FRAME_MUTANTS: readonly Mutant[] = [
   {
     id: "dead-connection-kept",
     hazard: "H33",
-    what: "a connection stays open although the peer answers no pings",
+    what: "a connection stays open although the peer acknowledges no pings",
     tests: HOSTILE_TESTS,
     patches: [{
       file: OUTBOUND,
