@@ -131,7 +131,7 @@ const CHUNK_BYTES = 64 << 10;
 interface Disk {
   durable: Image;
   deployment: string | undefined;
-  incarnation: string;
+  storageId: string;
   /** The open storage that uses the data, if any. */
   owner: MemoryStorage | undefined;
   /** Suspended snapshots, at most one per group. */
@@ -193,7 +193,7 @@ export class MemoryStorage implements Storage {
     this.#disk = {
       durable: new Image(),
       deployment: undefined,
-      incarnation: randomId(),
+      storageId: randomId(),
       owner: undefined,
       suspended: new Map(),
     };
@@ -212,7 +212,7 @@ export class MemoryStorage implements Storage {
   /**
    * Creates another storage with a copy of the durable data, as if the disk had
    * been copied. The caller must open it. Both storages have the same
-   * incarnation.
+   * storage id.
    */
   copy(): MemoryStorage {
     const { durable, suspended, ...rest } = this.#disk;
@@ -274,7 +274,7 @@ export class MemoryStorage implements Storage {
     this.#live = disk.durable.copy();
     this.#queue = this.#newQueue();
     this.#refusal = undefined;
-    return { incarnation: disk.incarnation, groups, repairs: [] };
+    return { storageId: disk.storageId, groups, repairs: [] };
   }
 
   /**

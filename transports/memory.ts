@@ -429,9 +429,9 @@ class MemoryTransport implements Transport {
     };
     const chunks = (fromOffset = 0) =>
       copyChunks(transfer.chunks(fromOffset), check, progress);
-    const { address: from, incarnation } = endpoint.identity;
+    const { address: from, storageId } = endpoint.identity;
     const whole = { ...transfer, chunks };
-    const taken = snapshot(from, whole, incarnation ?? null);
+    const taken = snapshot(from, whole, storageId ?? null);
     const settled = taken.catch(() => {});
     this.#transfers.add(settled);
     try {
@@ -470,12 +470,12 @@ class MemoryTransport implements Transport {
     }
     if (this.#connected.get(address) !== found) {
       this.#connected.set(address, found);
-      const { clientAddress = null, features, incarnation = null } =
+      const { clientAddress = null, features, storageId = null } =
         found.identity;
       this.#tell(endpoint, address, {
         type: "connected",
         clientAddress,
-        incarnation,
+        storageId,
         ...(features === undefined ? {} : { features }),
       });
     }
@@ -506,7 +506,7 @@ async function* copyChunks(
 }
 
 /** The sender of a frame. */
-type Sender = Pick<TransportIdentity, "address" | "incarnation">;
+type Sender = Pick<TransportIdentity, "address" | "storageId">;
 
 function stopped(): RaftError {
   return new RaftError(
@@ -538,9 +538,9 @@ function deliver(
   envelopes: readonly Envelope[],
 ): void {
   if (target.isClosed) return;
-  const { address, incarnation } = from;
+  const { address, storageId } = from;
   try {
-    target.handler.receive(address, envelopes, incarnation ?? null);
+    target.handler.receive(address, envelopes, storageId ?? null);
   } catch (error) {
     // An error in one host must not stop deliveries to other hosts (H125).
     target.handler.refused(address, "handlerFailed", String(error));

@@ -209,13 +209,13 @@ export function entryFromPayload(
 
 /**
  * Encodes a membership change as `[transition, [[type, node, text?]…]]`. The
- * text is the incarnation for a `register`, and otherwise the address.
+ * text is the storage id for a `register`, and otherwise the address.
  */
 export function encodeConfChange(change: ConfChange): Uint8Array {
   return encodeCbor([
     change.transition,
-    change.steps.map(({ type, node, address, incarnation }) => {
-      const text = type === "register" ? incarnation : address;
+    change.steps.map(({ type, node, address, storageId }) => {
+      const text = type === "register" ? storageId : address;
       return text === undefined ? [type, node] : [type, node, text];
     }),
   ]);
@@ -242,7 +242,7 @@ export function confStateToArray(conf: ConfState): unknown[] {
     conf.addresses.map(({ id, address }) => [id, address]),
     conf.version,
     conf.staging,
-    conf.incarnations.map(({ id, incarnation }) => [id, incarnation]),
+    conf.storageIds.map(({ id, storageId }) => [id, storageId]),
     ...originToArray(conf),
   ];
 }

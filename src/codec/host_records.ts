@@ -49,8 +49,8 @@ export function verdictEntry(
 /** The storages of a host with several workers. */
 export interface StorageSet {
   /**
-   * Id of this storage: its incarnation when it joined the set. A repair changes
-   * the incarnation, but not this id.
+   * Id of this storage: its storage id when it joined the set. A repair changes
+   * the storage id, but not this id.
    */
   readonly own: string;
   /** Ids of all storages, by the number of their worker. */

@@ -17,7 +17,7 @@ const id = z.int().min(1);
 const ids = z.array(id).max(MAX_MEMBERS);
 const address = z.string().min(1).max(512);
 
-const incarnation = z.string().min(1).max(128);
+const storageId = z.string().min(1).max(128);
 
 const stepType = z.enum([
   "addVoter",
@@ -31,7 +31,7 @@ const stepType = z.enum([
 const confStep = z.union([
   z.tuple([stepType, id]),
   z.tuple([stepType, id, address]),
-  z.tuple([z.literal("register"), id, incarnation]),
+  z.tuple([z.literal("register"), id, storageId]),
 ]);
 
 const confChange = z.tuple([
@@ -53,7 +53,7 @@ const confState = z.tuple([
   z.array(z.tuple([id, address])).max(2 * MAX_MEMBERS),
   z.int().min(0),
   ids,
-  z.array(z.tuple([id, incarnation])).max(2 * MAX_MEMBERS),
+  z.array(z.tuple([id, storageId])).max(2 * MAX_MEMBERS),
   // Missing if the cluster id is unknown.
   origin.positive().optional(),
   // Only after a restore from a backup.
@@ -61,8 +61,8 @@ const confState = z.tuple([
 ]);
 
 /** Validates the id of a data directory. */
-export function parseIncarnation(input: unknown): string {
-  return incarnation.parse(input);
+export function parseStorageId(input: unknown): string {
+  return storageId.parse(input);
 }
 
 /** Validates a decoded membership change. */
@@ -73,7 +73,7 @@ export function parseConfChange(input: unknown): ConfChange {
     steps: steps.map(([type, node, text]) => {
       if (text === undefined) return { type, node };
       return type === "register"
-        ? { type, node, incarnation: text }
+        ? { type, node, storageId: text }
         : { type, node, address: text };
     }),
   };
@@ -102,7 +102,7 @@ export function parseConfState(input: unknown): ConfState {
     addresses,
     version,
     staging,
-    incarnations,
+    storageIds,
     origin = 0,
     restoredThrough,
   ] = confState.parse(input);
@@ -117,9 +117,9 @@ export function parseConfState(input: unknown): ConfState {
     autoLeave,
     removed: shared(removed),
     addresses: addresses.map(([node, at]) => ({ id: node, address: at })),
-    incarnations: incarnations.map(([node, text]) => ({
+    storageIds: storageIds.map(([node, text]) => ({
       id: node,
-      incarnation: text,
+      storageId: text,
     })),
     origin,
     ...(restoredThrough === undefined ? {} : { restoredThrough }),
@@ -165,7 +165,7 @@ const RELAYS = ["to", "from", "back"] as const;
 const relay = z.tuple([
   z.int().min(0).max(RELAYS.length - 1),
   address,
-  incarnation.nullable(),
+  storageId.nullable(),
 ]);
 
 /**
@@ -208,7 +208,7 @@ export function parseProposedChange(input: unknown): WireChange | null {
 
 /** Converts a relay to an array. */
 export function relayToArray(value: Relay): unknown[] {
-  const disk = value.type === "from" ? value.incarnation : null;
+  const disk = value.type === "from" ? value.storageId : null;
   return [RELAYS.indexOf(value.type), value.address, disk];
 }
 
@@ -218,7 +218,7 @@ export function parseRelay(input: unknown): Relay | undefined {
   const [code, at, disk] = relay.parse(input);
   const type = RELAYS[code] ?? "to";
   return type === "from"
-    ? { type, address: at, incarnation: disk }
+    ? { type, address: at, storageId: disk }
     : { type, address: at };
 }
 
@@ -277,7 +277,7 @@ export interface Hello {
   /** Purpose of the connection. */
   readonly purpose: "messages" | "snapshot";
   /** Id of the dialler's data directory, or `null` if unknown. */
-  readonly incarnation: string | null;
+  readonly storageId: string | null;
 }
 
 /** A range of protocol versions, both ends inclusive. */
@@ -292,7 +292,7 @@ export interface Accept {
   readonly version: number;
   readonly clientAddress: string | null;
   /** Id of the acceptor's data directory, or `null` if unknown. */
-  readonly incarnation: string | null;
+  readonly storageId: string | null;
   /** Missing if the acceptor announces no features. */
   readonly features?: readonly string[] | undefined;
 }
@@ -358,12 +358,12 @@ const hello = z.tuple([
   address.nullable(),
   address,
   z.int().min(0).max(PURPOSES.length - 1),
-  incarnation.nullable(),
+  storageId.nullable(),
 ], z.unknown());
 const accept = z.tuple([
   version,
   address.nullable(),
-  incarnation.nullable(),
+  storageId.nullable(),
   featureNames.nullable(),
 ], z.unknown());
 const refusal = z.tuple([shortText, shortText], z.unknown());
@@ -391,7 +391,7 @@ export function helloToArray(value: Hello): unknown[] {
     value.clientAddress,
     value.target,
     PURPOSES.indexOf(value.purpose),
-    value.incarnation,
+    value.storageId,
   ];
 }
 
@@ -416,14 +416,14 @@ export function parseHello(input: unknown): Hello {
     clientAddress,
     target,
     purpose: PURPOSES[purpose] ?? "messages",
-    incarnation: disk,
+    storageId: disk,
   };
 }
 
 /** The inverse of {@linkcode parseAccept}. */
 export function acceptToArray(value: Accept): unknown[] {
-  const { clientAddress, features = null, incarnation, version } = value;
-  return [version, clientAddress, incarnation, features];
+  const { clientAddress, features = null, storageId, version } = value;
+  return [version, clientAddress, storageId, features];
 }
 
 /** Validates a decoded {@linkcode Accept}. */
@@ -432,7 +432,7 @@ export function parseAccept(input: unknown): Accept {
   return {
     version: chosen,
     clientAddress,
-    incarnation: disk,
+    storageId: disk,
     ...(features === null ? {} : { features }),
   };
 }

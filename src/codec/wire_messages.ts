@@ -32,11 +32,11 @@ import {
   parseEntryList,
   parseFlag,
   parseId,
-  parseIncarnation,
   parseNatural,
   parseOrigin,
   parseProposedChange,
   parseRelay,
+  parseStorageId,
   relayToArray,
   type WireEntries,
 } from "./schema.ts";
@@ -91,11 +91,11 @@ const optionalFlag: Field<true | undefined> = {
   read: (items, at) => parseFlag(items[at]) || undefined,
 };
 
-const optionalIncarnation: Field<string | undefined> = {
+const optionalStorageId: Field<string | undefined> = {
   width: 1,
   write: (writer, value) => writer.value(value ?? null),
   read: (items, at) =>
-    items[at] === null ? undefined : parseIncarnation(items[at]),
+    items[at] === null ? undefined : parseStorageId(items[at]),
 };
 
 /** A number that can be missing. It is then sent as 0. */
@@ -288,7 +288,7 @@ const LAYOUTS: {
   removed: [16, {
     reason: choice(["removed", "replacedDisk", "otherGroup", "otherMembers"]),
     version: natural,
-    incarnation: optionalIncarnation,
+    storageId: optionalStorageId,
   }],
   quiesce: [17, { commitIndex: natural }],
 };

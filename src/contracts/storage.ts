@@ -30,7 +30,7 @@ export interface OpenedStorage {
    * storage. It shows whether a member runs on its original disk or on an empty
    * or foreign one.
    */
-  readonly incarnation: string;
+  readonly storageId: string;
   /** All groups that were written and not destroyed. */
   readonly groups: readonly StoredGroup[];
   /**

@@ -27,7 +27,7 @@ export type Relay =
     readonly type: "from";
     readonly address: string;
     /** Id of the original sender's data directory, or `null` if unknown. */
-    readonly incarnation: string | null;
+    readonly storageId: string | null;
   }
   | {
     /**
@@ -64,7 +64,7 @@ export type PeerState =
     /** The peer's address for clients, or `null` if unknown. */
     readonly clientAddress: string | null;
     /** Id of the peer's data directory, or `null` if unknown. */
-    readonly incarnation: string | null;
+    readonly storageId: string | null;
     /** `features` of the peer's {@linkcode TransportIdentity}, if any. */
     readonly features?: readonly string[] | undefined;
   }
@@ -103,13 +103,13 @@ export type PeerState =
  */
 export interface TransportHandler {
   /**
-   * A frame arrived from the host at `address`. `incarnation` is the id of its
+   * A frame arrived from the host at `address`. `storageId` is the id of its
    * data directory, or `null` if the host did not send one at the handshake.
    */
   receive(
     address: string,
     envelopes: readonly Envelope[],
-    incarnation: string | null,
+    storageId: string | null,
   ): void;
   /** The connection to `address` changed. */
   peerState(address: string, state: PeerState): void;
@@ -132,7 +132,7 @@ export interface TransportHandler {
   snapshot?(
     address: string,
     transfer: SnapshotTransfer,
-    incarnation: string | null,
+    storageId: string | null,
   ): Promise<void>;
 }
 
@@ -180,7 +180,7 @@ export interface TransportIdentity {
    * Id of this host's data directory. It is sent to peers at the handshake, so
    * that they can recognise an empty or old directory.
    */
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
   /**
    * The features that this host knows. It sends them to peers that connect to
    * it. See `features` of `RaftHostOptions`.

@@ -121,8 +121,8 @@ function brokenRule(conf: ConfState): string | undefined {
     ],
     ["addresses belong to members", within(idsOf(conf.addresses), members)],
     [
-      "incarnations belong to members",
-      within(idsOf(conf.incarnations), members),
+      "storage ids belong to members",
+      within(idsOf(conf.storageIds), members),
     ],
   ];
   return rules.find(([, holds]) => !holds)?.[0];
@@ -139,7 +139,7 @@ function isSorted(conf: ConfState): boolean {
     conf.witnesses,
     conf.removed,
     idsOf(conf.addresses),
-    idsOf(conf.incarnations),
+    idsOf(conf.storageIds),
   ];
   return lists.every((ids) => ids.every((id, i) => id > (ids[i - 1] ?? 0)));
 }

@@ -11,7 +11,7 @@ import type {
   ConfState,
   MemberAddress,
   MemberId,
-  MemberIncarnation,
+  MemberStorageId,
 } from "./types.ts";
 
 /**
@@ -46,7 +46,7 @@ interface Draft {
   witnesses: Set<MemberId>;
   removed: Set<MemberId>;
   addresses: Map<MemberId, string>;
-  incarnations: Map<MemberId, string>;
+  storageIds: Map<MemberId, string>;
   autoLeave: boolean;
 }
 
@@ -169,10 +169,10 @@ function applySteps(
     if (step.address !== undefined) {
       draft.addresses.set(step.node, step.address);
     }
-    if (step.type === "register" && step.incarnation !== undefined) {
-      const known = draft.incarnations.get(step.node) ?? step.incarnation;
-      if (known !== step.incarnation) return "otherStorage";
-      draft.incarnations.set(step.node, known);
+    if (step.type === "register" && step.storageId !== undefined) {
+      const known = draft.storageIds.get(step.node) ?? step.storageId;
+      if (known !== step.storageId) return "otherStorage";
+      draft.storageIds.set(step.node, known);
     }
   }
   return draft.voters.size === 0 ? "noVoters" : undefined;
@@ -240,7 +240,7 @@ function remove(draft: Draft, node: MemberId): void {
 function forget(draft: Draft, node: MemberId): void {
   draft.witnesses.delete(node);
   draft.addresses.delete(node);
-  draft.incarnations.delete(node);
+  draft.storageIds.delete(node);
   draft.removed.add(node);
 }
 
@@ -282,8 +282,8 @@ function draftOf(conf: ConfState): Draft {
     addresses: new Map(
       conf.addresses.map(({ id, address }) => [id, address]),
     ),
-    incarnations: new Map(
-      conf.incarnations.map(({ id, incarnation }) => [id, incarnation]),
+    storageIds: new Map(
+      conf.storageIds.map(({ id, storageId }) => [id, storageId]),
     ),
     autoLeave: conf.autoLeave,
   };
@@ -303,8 +303,8 @@ function confOf(draft: Draft): ConfState {
     addresses: [...draft.addresses]
       .map(([id, address]): MemberAddress => ({ id, address }))
       .sort((a, b) => a.id - b.id),
-    incarnations: [...draft.incarnations]
-      .map(([id, incarnation]): MemberIncarnation => ({ id, incarnation }))
+    storageIds: [...draft.storageIds]
+      .map(([id, storageId]): MemberStorageId => ({ id, storageId }))
       .sort((a, b) => a.id - b.id),
     origin: draft.origin,
   };

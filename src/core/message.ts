@@ -384,7 +384,7 @@ export interface Removed extends MessageHeader {
    * With `replacedDisk` and term 0: the data directory that the sender rejects.
    * The notice may reach another process at the same address.
    */
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
 }
 
 /** Why a member was removed. */

@@ -79,7 +79,7 @@ export {
   type LogIndex,
   type MemberAddress,
   type MemberId,
-  type MemberIncarnation,
+  type MemberStorageId,
   type ProposedChange,
   type Role,
   type SnapshotMeta,

@@ -107,7 +107,7 @@ export interface ConfChangeStep {
   /** The new address of the member. If absent, the address does not change. */
   readonly address?: string | undefined;
   /** For `register`: identifies the data directory of the member. */
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
 }
 
 /**
@@ -149,14 +149,14 @@ export interface ProposedChange extends ChangeGuard {
 }
 
 /**
- * The data directory of a member, identified by its incarnation. The
- * incarnation is a random id that is created with the directory.
+ * The data directory of a member, identified by its storage id. The
+ * storage id is a random id that is created with the directory.
  */
-export interface MemberIncarnation {
+export interface MemberStorageId {
   /** The member. */
   readonly id: MemberId;
-  /** 32 hexadecimal digits; see `OpenedStorage.incarnation`. */
-  readonly incarnation: string;
+  /** 32 hexadecimal digits; see `OpenedStorage.storageId`. */
+  readonly storageId: string;
 }
 
 /** The address of a member. It may change, unlike the id. */
@@ -200,7 +200,7 @@ export interface ConfState {
   /** Addresses of the members, ascending by id. */
   readonly addresses: readonly MemberAddress[];
   /** The registered storage ids of the members, ascending by id. */
-  readonly incarnations: readonly MemberIncarnation[];
+  readonly storageIds: readonly MemberStorageId[];
   /**
    * Distinguishes this group from other groups with the same id that were
    * bootstrapped separately. A number from 1 to 2^32 - 1 that never changes, or
@@ -285,7 +285,7 @@ export const EMPTY_CONF: ConfState = {
   autoLeave: false,
   removed: [],
   addresses: [],
-  incarnations: [],
+  storageIds: [],
   origin: 0,
 };
 

@@ -23,7 +23,7 @@ export const MAX_MEMBERS = 100;
 /** Maximum length of an address in UTF-16 code units. */
 const MAX_ADDRESS_LENGTH = 512;
 /** Maximum length of the id of a data directory, in UTF-16 code units. */
-const MAX_INCARNATION_LENGTH = 128;
+const MAX_STORAGE_ID_LENGTH = 128;
 
 /**
  * Returns the reason why a leader refuses a change of `conf`, or `null` if it
@@ -90,15 +90,15 @@ function validateSteps(
 }
 
 function isWellFormed(step: ConfChangeStep): boolean {
-  const { node, type, address, incarnation } = step;
+  const { node, type, address, storageId } = step;
   return Number.isSafeInteger(node) && node > 0 &&
     (address === undefined ? type !== "update" : isText(
       address,
       MAX_ADDRESS_LENGTH,
     )) &&
     (type === "register"
-      ? isText(incarnation, MAX_INCARNATION_LENGTH)
-      : incarnation === undefined);
+      ? isText(storageId, MAX_STORAGE_ID_LENGTH)
+      : storageId === undefined);
 }
 
 function isText(text: string | undefined, maxLength: number): boolean {
@@ -126,14 +126,14 @@ function sharesAddress(
 function rolesKey(conf: ConfState): string {
   const { voters, learners, learnersNext, staging, witnesses } = conf;
   const listeners = [...learners, ...learnersNext].sort((a, b) => a - b);
-  const { addresses, incarnations } = conf;
+  const { addresses, storageIds } = conf;
   return JSON.stringify([
     voters,
     listeners,
     staging,
     witnesses,
     addresses.map(({ id, address }) => [id, address]),
-    incarnations.map(({ id, incarnation }) => [id, incarnation]),
+    storageIds.map(({ id, storageId }) => [id, storageId]),
   ]);
 }
 

@@ -301,7 +301,7 @@ class Autopilot {
     // the configuration contains the learner's data directory.
     const learner = managed.find(({ id, matchIndex }) =>
       gone.includes(id) && !conf.voters.includes(id) &&
-      ((matchIndex ?? 0) > 0 || conf.incarnations.some((it) => it.id === id))
+      ((matchIndex ?? 0) > 0 || conf.storageIds.some((it) => it.id === id))
     )?.id;
     const standby = managed.find(({ id, role }) =>
       role === "learner" &&

@@ -121,7 +121,7 @@ export function checkOwner(
   stored: StoredGroup,
   host: {
     readonly address: string;
-    readonly incarnation: string | null;
+    readonly storageId: string | null;
     readonly moved: boolean;
   },
 ): void {
@@ -134,8 +134,8 @@ export function checkOwner(
     );
   }
   const { conf } = newestConf(stored);
-  const registered = conf.incarnations.find(({ id }) => id === node);
-  if (registered !== undefined && registered.incarnation !== host.incarnation) {
+  const registered = conf.storageIds.find(({ id }) => id === node);
+  if (registered !== undefined && registered.storageId !== host.storageId) {
     // Do not rely on the other voters to refuse this member. If this member is
     // the only voter, it would elect itself and replace entries that learners
     // have (H80).

@@ -303,7 +303,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     const { engine, member: { memberships } } = this.#options;
     checkOptions("Cannot admit a member", options, FORWARD_OPTIONS);
     checkOptions("Cannot admit a member", newcomer, NEWCOMER);
-    const { address, incarnation } = newcomer;
+    const { address, storageId } = newcomer;
     assertAddress("Cannot admit a member: its address", address);
     engine.checkAddress(address);
     const wait = this.#wait(options);
@@ -317,7 +317,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
         }
         const status = this.status();
         const before = status.conf;
-        const { change, id } = placeOf(status, { address, incarnation });
+        const { change, id } = placeOf(status, { address, storageId });
         const expect = before.version;
         const { conf } = change === undefined
           ? { conf: before }

@@ -295,7 +295,7 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * the server never starts, the group continues to work.
    *
    * You can call this method on any member, and retry the call. Until the new
-   * member votes, each call with the same `address` and `incarnation` returns
+   * member votes, each call with the same `address` and `storageId` returns
    * the same id. While other membership changes are in progress, the call
    * waits.
    *

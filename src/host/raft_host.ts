@@ -290,7 +290,7 @@ export class LocalHost implements RaftHost {
       metrics: options.metrics,
       onWork: use.onWork,
     });
-    engine.incarnation = opened.incarnation;
+    engine.storageId = opened.storageId;
     for (const repair of opened.repairs) {
       engine.found({ type: "repaired", repair });
     }
@@ -306,8 +306,8 @@ export class LocalHost implements RaftHost {
     });
     try {
       await host.#adopt(opened);
-      const { incarnation } = opened;
-      const own = { deployment, address, clientAddress, features, incarnation };
+      const { storageId } = opened;
+      const own = { deployment, address, clientAddress, features, storageId };
       await transport.start(own, engine.ownership.guard(opened));
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
@@ -349,8 +349,8 @@ export class LocalHost implements RaftHost {
   }
 
   /** Id of the storage, for `WorkerHost`. */
-  get incarnation(): string {
-    return this.#engine.incarnation ?? "";
+  get storageId(): string {
+    return this.#engine.storageId ?? "";
   }
 
   async startGroup<C, R, Q = void, A = unknown>(
@@ -387,7 +387,7 @@ export class LocalHost implements RaftHost {
       const initial = found ?? this.#bootstrap(settings);
       checkOwner(settings, initial, {
         address: this.address,
-        incarnation: this.#engine.incarnation,
+        storageId: this.#engine.storageId,
         moved: this.#options.recovery.moved,
       });
       const verdict = await this.#tombstones.verdictOn(settings, !found);

@@ -100,7 +100,7 @@ export interface ServerMemberOptions<C, R, Q, A>
        * kept. The start fails if another process uses it.
        *
        * The new cluster is created only if `directory` has the given
-       * `incarnation`. The new directory has another incarnation, so later
+       * `storageId`. The new directory has another storage id, so later
        * starts with the same options continue from the new data. Remove the
        * option before you restore a copy of the old directory.
        */

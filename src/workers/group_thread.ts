@@ -167,10 +167,10 @@ export class GroupThread {
   receive(
     address: string,
     envelopes: readonly Envelope[],
-    incarnation: string | null,
+    storageId: string | null,
   ): void {
     const bytes = envelopesBytes(envelopes) + MESSAGE_BYTES * envelopes.length;
-    this.#handle(["receive", address, envelopes, incarnation], bytes);
+    this.#handle(["receive", address, envelopes, storageId], bytes);
   }
 
   /** Reports a refused connection or frame to the worker. */
@@ -182,11 +182,11 @@ export class GroupThread {
   async receiveSnapshot(
     address: string,
     transfer: SnapshotTransfer,
-    incarnation: string | null,
+    storageId: string | null,
   ): Promise<void> {
     const source = this.line.sources.add(transfer);
     const { chunks: _chunks, ...head } = transfer;
-    const args = [address, head, source, incarnation];
+    const args = [address, head, source, storageId];
     try {
       await this.line.call("receiveSnapshot", args);
     } finally {

@@ -166,7 +166,7 @@ class GroupRunner<D> {
     const { address } = host;
     const destroyed = host.records.groups;
     const storages = host.records.storages ??
-      { own: host.incarnation, all: [] };
+      { own: host.storageId, all: [] };
     return { address, groups: host.groups(), destroyed, storages };
   }
 
@@ -279,12 +279,12 @@ class GroupRunner<D> {
     address: string,
     transfer: Omit<SnapshotTransfer, "chunks">,
     source: number,
-    incarnation: string | null,
+    storageId: string | null,
   ): Promise<void> {
     await this.#handler?.snapshot?.(address, {
       ...transfer,
       chunks: (fromOffset) => this.#line.read(source, fromOffset),
-    }, incarnation);
+    }, storageId);
   }
 
   async #start(

@@ -295,9 +295,9 @@ export class WorkerHost<M extends Machines = Machines>
     const identity = { address, clientAddress, deployment, features };
     await transport.start(identity, {
       receive: (...frame) => this.#receive(...frame),
-      snapshot: async (from, transfer, incarnation) =>
+      snapshot: async (from, transfer, storageId) =>
         await this.#threadOf(transfer.group)
-          .receiveSnapshot(from, transfer, incarnation),
+          .receiveSnapshot(from, transfer, storageId),
       // The workers connect to other hosts. This transport only listens, and
       // sends messages on behalf of leaders that have failed.
       peerState: () => {},
@@ -368,7 +368,7 @@ export class WorkerHost<M extends Machines = Machines>
   #receive(
     address: string,
     envelopes: readonly Envelope[],
-    incarnation: string | null,
+    storageId: string | null,
   ): void {
     const parts = new Map<GroupThread, Envelope[]>();
     for (const envelope of envelopes) {
@@ -381,7 +381,7 @@ export class WorkerHost<M extends Machines = Machines>
       // The messages are views of a buffer that contains the whole frame, and
       // sometimes other frames. Copy the bytes of each message. Otherwise, the
       // thread would get and keep a copy of the whole buffer.
-      thread.receive(address, part.map(copyEnvelope), incarnation);
+      thread.receive(address, part.map(copyEnvelope), storageId);
     }
   }
 

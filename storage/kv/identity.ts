@@ -34,13 +34,13 @@ import { RowCodec } from "./rows.ts";
 export const FORMAT_VERSION = 1;
 
 const MAGIC = new TextEncoder().encode("BALSAKVS");
-const INCARNATION_BYTES = 16;
-const HEAD_BYTES = MAGIC.length + 4 + INCARNATION_BYTES;
+const STORAGE_ID_BYTES = 16;
+const HEAD_BYTES = MAGIC.length + 4 + STORAGE_ID_BYTES;
 
 /** The result of taking ownership of the data. */
 export interface DataOwnership {
   /** 32 lower-case hexadecimal digits. */
-  readonly incarnation: string;
+  readonly storageId: string;
   /** The codec for every row except the identity. */
   readonly codec: RowCodec;
   /** How often the data was opened, including this time. */
@@ -55,8 +55,8 @@ export interface DataOwnership {
 /** The expected owner of the data. */
 export interface Claim {
   readonly deployment: string;
-  /** The incarnation for an empty storage; `undefined` for a random one. */
-  readonly incarnation: string | undefined;
+  /** The storage id for an empty storage; `undefined` for a random one. */
+  readonly storageId: string | undefined;
 }
 
 /**
@@ -75,21 +75,21 @@ export async function takeOwnership(
   requireLimits(kv);
   const stored = await kv.get(IDENTITY_KEY);
   if (stored === undefined) return await found(kv, claim);
-  const { deployment, incarnation } = decodeIdentity(kv.name, stored);
+  const { deployment, storageId } = decodeIdentity(kv.name, stored);
   const isForeign = deployment !== claim.deployment;
   if (isForeign) await requireUnused(kv, deployment, claim);
-  const codec = new RowCodec(kv.name, crc32(incarnation));
+  const codec = new RowCodec(kv.name, crc32(storageId));
   const epoch = await kv.get(EPOCH_KEY);
   const before = codec.body(EPOCH_KEY, epoch);
   const number = codec.parse(EPOCH_KEY, () => getSafeU64(viewOf(before), 0));
   const raised = codec.set(EPOCH_KEY, encodeEpoch(number + 1));
   await kv.commit([raised], { key: EPOCH_KEY, value: epoch });
-  const ownership = possess(codec, raised, { incarnation, epoch: number + 1 });
+  const ownership = possess(codec, raised, { storageId, epoch: number + 1 });
   if (isForeign) {
     // Check again that there are no groups. Until the commit above, the
     // previous owner could create some.
     await requireUnused(kv, deployment, claim);
-    const identity = identityRow(kv, incarnation, claim);
+    const identity = identityRow(kv, storageId, claim);
     await kv.commit([identity], ownership.guard);
   }
   return ownership;
@@ -140,22 +140,22 @@ async function found(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
       `it is missing, but there is a row "${row}"`,
     );
   }
-  const incarnation = fromHex(claim.incarnation ?? randomId());
-  const identity = identityRow(kv, incarnation, claim);
-  const codec = new RowCodec(kv.name, crc32(incarnation));
+  const storageId = fromHex(claim.storageId ?? randomId());
+  const identity = identityRow(kv, storageId, claim);
+  const codec = new RowCodec(kv.name, crc32(storageId));
   const epoch = codec.set(EPOCH_KEY, encodeEpoch(1));
   const guard = { key: IDENTITY_KEY, value: undefined };
   await kv.commit([identity, epoch], guard);
-  return possess(codec, epoch, { incarnation, epoch: 1 });
+  return possess(codec, epoch, { storageId, epoch: 1 });
 }
 
 function possess(
   codec: RowCodec,
   row: RowSet,
-  of: { readonly incarnation: Uint8Array; readonly epoch: number },
+  of: { readonly storageId: Uint8Array; readonly epoch: number },
 ): DataOwnership {
   return {
-    incarnation: toHex(of.incarnation),
+    storageId: toHex(of.storageId),
     epoch: of.epoch,
     codec,
     guard: { key: EPOCH_KEY, value: row.value },
@@ -170,20 +170,20 @@ function encodeEpoch(number: number): Uint8Array {
 
 function identityRow(
   { name }: OrderedKv,
-  incarnation: Uint8Array,
+  storageId: Uint8Array,
   { deployment }: Claim,
 ): RowSet {
   const version = new Uint8Array(4);
   viewOf(version).setUint32(0, FORMAT_VERSION, true);
   const text = new TextEncoder().encode(deployment);
-  const body = joinBytes([MAGIC, version, incarnation, text]);
+  const body = joinBytes([MAGIC, version, storageId, text]);
   return new RowCodec(name, 0).set(IDENTITY_KEY, body);
 }
 
 function decodeIdentity(
   name: string,
   value: Uint8Array,
-): { readonly incarnation: Uint8Array; readonly deployment: string } {
+): { readonly storageId: Uint8Array; readonly deployment: string } {
   const body = new RowCodec(name, 0).body(IDENTITY_KEY, value);
   if (
     body.length < MAGIC.length + 4 ||
@@ -207,7 +207,7 @@ function decodeIdentity(
     );
   }
   return {
-    incarnation: body.slice(MAGIC.length + 4, HEAD_BYTES),
+    storageId: body.slice(MAGIC.length + 4, HEAD_BYTES),
     deployment: new TextDecoder().decode(body.subarray(HEAD_BYTES)),
   };
 }

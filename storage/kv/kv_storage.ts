@@ -75,14 +75,14 @@ export interface KvStorageOptions {
    * Id of the new storage: 32 lower-case hexadecimal digits. Random if absent.
    * Ignored if the engine already contains data.
    */
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
 }
 
 const OPTIONS = z.strictObject(
   {
     open: callback<KvStorageOptions["open"]>(),
     tailBytes: TAIL_BYTES,
-    incarnation: STORAGE_ID,
+    storageId: STORAGE_ID,
   } satisfies OptionShape<KvStorageOptions>,
 );
 
@@ -255,7 +255,7 @@ export class KvStorage implements Storage {
     return chunkReader(source, group, {
       ...stored,
       pins: {
-        token: `${ownership.incarnation}-${group}-${id}`,
+        token: `${ownership.storageId}-${group}-${id}`,
         isKept: () => groups.isKept(group, id, owner),
         release: () => {
           if (isHeld) groups.unpin(group, id);
@@ -287,8 +287,8 @@ export class KvStorage implements Storage {
   async #open(deployment: string): Promise<OpenResult<OpenData>> {
     const kv = await this.#options.open();
     try {
-      const { incarnation } = this.#options;
-      const ownership = await takeOwnership(kv, { deployment, incarnation });
+      const { storageId } = this.#options;
+      const ownership = await takeOwnership(kv, { deployment, storageId });
       const { codec, guard } = ownership;
       const { valueBytes } = kv.limits;
       const source = { kv, codec, valueBytes };
@@ -298,7 +298,7 @@ export class KvStorage implements Storage {
       const flusher = new Flusher(target, groups);
       const stored = await this.#describe(source, found);
       const opened = {
-        incarnation: ownership.incarnation,
+        storageId: ownership.storageId,
         groups: stored,
         repairs: [],
         ...kv.isExclusive !== true &&

@@ -1,13 +1,13 @@
 /**
  * Defines the values of format version 1. Integers are unsigned and little
  * endian. Every value begins with a checksum of its body. The seed of the
- * checksum depends on the key and, except for the identity, on the incarnation.
+ * checksum depends on the key and, except for the identity, on the storage id.
  * A row that was moved or copied from other data is therefore invalid (H60,
  * H61).
  *
  * ```text
  * any row    u32 CRC-32 of the body, body
- * identity   "BALSAKVS", u32 version, 16 bytes incarnation, deployment (UTF-8)
+ * identity   "BALSAKVS", u32 version, 16 bytes storage id, deployment (UTF-8)
  * epoch      u64 number of the opening
  * marker     u32 chunks, u32 checksum of the whole journal
  * journal    operations, split into chunks at any position:
@@ -55,7 +55,7 @@ export class RowCodec {
    * Creates a codec.
    *
    * @param name Name of the data, for error messages.
-   * @param seed Checksum of the data's incarnation; 0 for the identity row.
+   * @param seed Checksum of the data's storage id; 0 for the identity row.
    */
   constructor(name: string, seed: number) {
     this.#name = name;

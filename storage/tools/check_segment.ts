@@ -119,7 +119,7 @@ export async function checkSegment(
         : "its header is damaged";
       return hopeless(place, what);
     }
-    const isOwn = header.identity.incarnation === identity.incarnation &&
+    const isOwn = header.identity.storageId === identity.storageId &&
       header.sequence === place.sequence;
     if (!isOwn) return hopeless(place, "it belongs to another log or position");
     const walk = new Walk(place, {

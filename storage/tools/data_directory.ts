@@ -43,8 +43,8 @@ const SEGMENT_BYTES = 1 << 20;
 export interface DirectoryOwner {
   /** Name of the deployment. */
   readonly deployment: string;
-  /** Incarnation of the directory: 32 hexadecimal digits. */
-  readonly incarnation: string;
+  /** Storage id of the directory: 32 hexadecimal digits. */
+  readonly storageId: string;
   /** Seed of the checksums of the log's records. */
   readonly recordSeed: number;
 }

@@ -6,7 +6,7 @@
  * All entries in the survivor's log become committed. The new cluster has one
  * member: the survivor, with a new id. The cluster refuses the ids of all
  * earlier members permanently. The data goes into a new directory with another
- * deployment name and another incarnation. The handshake therefore refuses all
+ * deployment name and another storage id. The handshake therefore refuses all
  * members of the old cluster.
  *
  * @module
@@ -182,8 +182,8 @@ export interface ForcePlan {
  * @internal
  */
 export interface ForceOutcome extends ForcePlan {
-  /** Incarnation of the new data directory. */
-  readonly incarnation: string;
+  /** Storage id of the new data directory. */
+  readonly storageId: string;
   /** Path where the old directory is kept unchanged. */
   readonly kept: string;
 }
@@ -226,7 +226,7 @@ export async function forceNewCluster(
   // Check for refusals before locking the directory.
   await planForceNewCluster(options);
   const plans: ForcePlan[] = [];
-  const { incarnation, kept } = await replaceDirectory(
+  const { storageId, kept } = await replaceDirectory(
     path,
     "force",
     async () => {
@@ -249,7 +249,7 @@ export async function forceNewCluster(
   if (plan === undefined) {
     throw new Error("Cannot report the new cluster: its plan is missing");
   }
-  return { ...plan, incarnation, kept: kept ?? path };
+  return { ...plan, storageId, kept: kept ?? path };
 }
 
 /** Returns a function that writes the planned groups into the new directory. */
@@ -258,12 +258,12 @@ function forcing(
   plan: ForcePlan,
   progress: ProgressListener | undefined,
 ): NewDirectory["fill"] {
-  return async (storage, incarnation) => {
+  return async (storage, storageId) => {
     for (const { group, ...forced } of plan.groups) {
       const stored = log.opened.groups.find((it) => it.group === group);
       if (stored === undefined) continue;
       const source = { storage: log.storage, stored };
-      const closing = { ...forced, incarnation, skip: plan.skipRevisions };
+      const closing = { ...forced, storageId, skip: plan.skipRevisions };
       const more = closingEntries(closing, stored);
       const last = more.at(-1);
       const term = last?.term ?? 0;
@@ -446,18 +446,18 @@ function closingEntries(
     readonly id: MemberId;
     readonly address: string;
     readonly removed: readonly MemberId[];
-    readonly incarnation: string;
+    readonly storageId: string;
     readonly skip: number;
   },
   stored: StoredGroup,
 ): Entry[] {
-  const { id: node, address, removed, incarnation, skip } = forced;
+  const { id: node, address, removed, storageId, skip } = forced;
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
   const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
   const term = Math.max(hardState.term, lastTerm) + 1;
   const steps: ConfChangeStep[] = [
     { type: "addVoter", node, address },
-    { type: "register", node, incarnation },
+    { type: "register", node, storageId },
     ...removed.map((id): ConfChangeStep => ({ type: "remove", node: id })),
   ];
   const leave = { transition: "auto", steps: [] } as const;

@@ -78,8 +78,8 @@ export interface Inspection {
   readonly directory: string;
   /** Name of the deployment. */
   readonly deployment: string;
-  /** Incarnation of the directory. */
-  readonly incarnation: string;
+  /** Storage id of the directory. */
+  readonly storageId: string;
   /** Id of the process that uses the directory, or `null`. */
   readonly heldBy: number | null;
   /** Total size of all files in bytes. */
@@ -117,7 +117,7 @@ export async function inspect(directory: string): Promise<Inspection> {
     return {
       directory: log.directory,
       deployment: log.owner.deployment,
-      incarnation: log.owner.incarnation,
+      storageId: log.owner.storageId,
       heldBy: log.heldBy,
       bytes: files.reduce((sum, { bytes }) => sum + bytes, 0),
       segments: files.filter(isSegment),

@@ -43,10 +43,10 @@ export interface RestoreAtStart
 export interface ForceAtStart
   extends Pick<ForceOptions, "others" | "skipRevisions"> {
   /**
-   * Incarnation of the old data directory: 32 hexadecimal digits. The command
+   * Storage id of the old data directory: 32 hexadecimal digits. The command
    * `balsa inspect` prints it, and `inspect` of `@balsa/raft/tools` returns it.
    */
-  readonly incarnation: string;
+  readonly storageId: string;
 }
 
 const RESTORE_OPTIONS: OptionTable<RestoreAtStart> = {
@@ -56,7 +56,7 @@ const RESTORE_OPTIONS: OptionTable<RestoreAtStart> = {
 };
 
 const FORCE_OPTIONS: OptionTable<ForceAtStart> = {
-  incarnation: null,
+  storageId: null,
   others: null,
   skipRevisions: null,
 };
@@ -155,24 +155,24 @@ async function restoreOnce(
 }
 
 /**
- * Forces a new cluster if the directory still has its old incarnation. The new
- * directory has another incarnation, so a later start does not repeat the
+ * Forces a new cluster if the directory still has its old storage id. The new
+ * directory has another storage id, so a later start does not repeat the
  * operation.
  */
 async function forceOnce(
   { address, directory, group, id }: RecoveryOptions,
-  { incarnation, others, skipRevisions }: ForceAtStart,
+  { storageId, others, skipRevisions }: ForceAtStart,
   deployment: string,
 ): Promise<void> {
   const path = await undoReplacement(directory);
   const owner = await readOwner(nodeFileSystem(), path);
-  if (owner.incarnation !== incarnation) {
+  if (owner.storageId !== storageId) {
     if (owner.deployment === deployment) return;
     throw new ToolError(
-      `Cannot force a new cluster: "${directory}" has the incarnation ${owner.incarnation}, expected ${incarnation}`,
+      `Cannot force a new cluster: "${directory}" has the storage id ${owner.storageId}, expected ${storageId}`,
     );
   }
-  await refuseIfForced(path, incarnation);
+  await refuseIfForced(path, storageId);
   await removeParts(path);
   await forceNewCluster({
     directory,
@@ -191,11 +191,11 @@ async function forceOnce(
  */
 async function refuseIfForced(
   path: string,
-  incarnation: string,
+  storageId: string,
 ): Promise<void> {
   for (const kept of keptDirectories(path, "force")) {
     const owner = await readOwner(nodeFileSystem(), kept);
-    if (owner.incarnation !== incarnation) continue;
+    if (owner.storageId !== storageId) continue;
     throw new ToolError(
       `Cannot force a new cluster: this was already done, and "${kept}" is the old directory. "${path}" is a copy of it. The new cluster may have accepted writes since then, so start from its data`,
     );

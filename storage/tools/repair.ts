@@ -96,8 +96,8 @@ export interface RepairPlan {
 export interface RepairOutcome extends RepairPlan {
   /** Path where the damaged directory is kept unchanged. */
   readonly kept: string;
-  /** Incarnation of the repaired directory. It differs from the old one. */
-  readonly incarnation: string;
+  /** Storage id of the repaired directory. It differs from the old one. */
+  readonly storageId: string;
   /** Path of the report, which contains this result as JSON. */
   readonly report: string;
 }
@@ -188,8 +188,8 @@ function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
   const newest = withConf(trace, own).conf ?? own;
   const { conf } = newest;
   const others = allMembers(conf).filter((id) => id !== node);
-  const isBound = conf.incarnations.some(({ id }) => id === node);
-  const needsNewCluster = isBound || others.length > 0;
+  const isRegistered = conf.storageIds.some(({ id }) => id === node);
+  const needsNewCluster = isRegistered || others.length > 0;
   const saved = { group, id: node, lastIndex, others, needsNewCluster };
   return [{ source, newest, saved }];
 }
@@ -197,7 +197,7 @@ function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
 /**
  * Writes the usable data into a new directory, which takes the place of the
  * damaged one. The damaged directory is kept. The new directory gets a new
- * incarnation, which tells the other members that votes and acknowledged
+ * storage id, which tells the other members that votes and acknowledged
  * entries may be missing. The report is written before the directories are
  * swapped.
  *
@@ -263,8 +263,8 @@ async function copyAll(
     // The member must not vote, because it may have forgotten votes and
     // entries. Register the damaged directory for the member. Hosts then refuse
     // to start the member from the repaired directory.
-    const registered = { id: node, incarnation: log.owner.incarnation };
-    const incarnations = newest.conf.incarnations
+    const registered = { id: node, storageId: log.owner.storageId };
+    const storageIds = newest.conf.storageIds
       .filter(({ id }) => id !== node).concat(registered)
       .sort((a, b) => a.id - b.id);
     await storage.write([{
@@ -274,7 +274,7 @@ async function copyAll(
         // Use an index after the end of the log, so that `force-new-cluster`
         // ignores this configuration.
         index: Math.max(newest.index, lastIndex + 1),
-        conf: { ...newest.conf, incarnations },
+        conf: { ...newest.conf, storageIds },
       },
     }]);
   }

@@ -20,7 +20,7 @@ export interface NewDirectory {
   /** Writes the data. Called after the new directory was opened. */
   readonly fill: (
     storage: WalStorage,
-    incarnation: string,
+    storageId: string,
   ) => Promise<void>;
   /**
    * Called when the new directory is complete and durable, but before it is
@@ -35,8 +35,8 @@ export interface NewDirectory {
 
 /** The result of a replacement. */
 export interface Replacement {
-  /** Incarnation of the new directory: 32 hexadecimal digits. */
-  readonly incarnation: string;
+  /** Storage id of the new directory: 32 hexadecimal digits. */
+  readonly storageId: string;
   /** Path of the old directory. `null` if there was none. */
   readonly kept: string | null;
 }
@@ -71,9 +71,9 @@ export async function replaceDirectory(
   const kept = `${keptPrefix(path, reason)}${stamp}`;
   refuseIfThere(kept);
   const lock = await lockDirectory(path);
-  let incarnation: string;
+  let storageId: string;
   try {
-    incarnation = await createAndSwap({ path, stamp, kept }, await prepare());
+    storageId = await createAndSwap({ path, stamp, kept }, await prepare());
   } catch (error) {
     await lock.release();
     throw error;
@@ -85,7 +85,7 @@ export async function replaceDirectory(
   for (const name of fs.readdirSync(kept)) {
     if (name.startsWith("lock-")) fs.rmSync(join(kept, name));
   }
-  return { incarnation, kept };
+  return { storageId, kept };
 }
 
 function keptPrefix(path: string, reason: string): string {
@@ -113,16 +113,16 @@ async function createAndSwap(
 ): Promise<string> {
   try {
     const made = await makeDirectory(path, stamp, next);
-    const { incarnation } = made;
+    const { storageId } = made;
     try {
-      await next.announce?.({ incarnation, kept });
+      await next.announce?.({ storageId, kept });
       fs.renameSync(path, kept);
       putInPlace(made.path, path, () => fs.renameSync(kept, path));
     } catch (error) {
       fs.rmSync(made.path, { recursive: true, force: true });
       throw error;
     }
-    return incarnation;
+    return storageId;
   } finally {
     await next.end?.();
   }
@@ -191,7 +191,7 @@ export async function placeDirectory(
     throw error;
   }
   await nodeFileSystem().syncDirectory(dirname(path));
-  return { incarnation: made.incarnation, kept: null };
+  return { storageId: made.storageId, kept: null };
 }
 
 /**
@@ -252,7 +252,7 @@ function refuseMount(path: string): void {
 /** A complete new directory that still has a temporary name. */
 interface Made {
   readonly path: string;
-  readonly incarnation: string;
+  readonly storageId: string;
 }
 
 /**
@@ -274,8 +274,8 @@ async function makeDirectory(
   fs.mkdirSync(part, { mode: 0o700 });
   const storage = new WalStorage({ directory: part });
   try {
-    const { incarnation } = await storage.open({ deployment });
-    await fill(storage, incarnation);
+    const { storageId } = await storage.open({ deployment });
+    await fill(storage, storageId);
     await storage.close();
     await fileSystem.syncDirectory(part);
     giveToOwner(part, target);
@@ -286,7 +286,7 @@ async function makeDirectory(
     for (const name of [path, ...above]) {
       await fileSystem.syncDirectory(dirname(name));
     }
-    return { path, incarnation };
+    return { path, storageId };
   } catch (error) {
     await storage.close();
     for (const made of [part, path]) {

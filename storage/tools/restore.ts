@@ -117,8 +117,8 @@ export interface CheckedBackup extends BackupContents {
 export interface RestoreOutcome extends CheckedBackup {
   /** Path of the new data directory. */
   readonly directory: string;
-  /** Incarnation of the new directory. */
-  readonly incarnation: string;
+  /** Storage id of the new directory. */
+  readonly storageId: string;
   /** The initial configuration of the first group. */
   readonly conf: ConfState;
 }
@@ -178,7 +178,7 @@ export async function restore(
   // Check the options for all groups before anything is written.
   for (const one of groups) confFor(one, digest, options);
   const steps = Math.ceil(readSkip(options.skipRevisions) / SKIP_STEP);
-  const { incarnation } = await placeDirectory(directory, {
+  const { storageId } = await placeDirectory(directory, {
     deployment,
     fill: async (storage) => {
       let done = 0;
@@ -194,7 +194,7 @@ export async function restore(
     },
   });
   const conf = confFor(manifest, digest, options);
-  return { ...checked, directory, incarnation, conf };
+  return { ...checked, directory, storageId, conf };
 }
 
 /** Where and how a group is restored. */

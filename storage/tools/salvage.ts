@@ -146,11 +146,11 @@ async function hostRecords(
 /** Returns the id of this host's member. `undefined` if it is unknown. */
 export function nodeOf(
   trace: GroupTrace | null | undefined,
-  { incarnation }: Pick<DirectoryOwner, "incarnation">,
+  { storageId }: Pick<DirectoryOwner, "storageId">,
 ): MemberId | undefined {
-  const registered = trace?.conf?.conf.incarnations ?? [];
+  const registered = trace?.conf?.conf.storageIds ?? [];
   return trace?.node ??
-    registered.find((member) => member.incarnation === incarnation)?.id;
+    registered.find((member) => member.storageId === storageId)?.id;
 }
 
 /** Reads a log that opens, so that only the data of entries can be damaged. */

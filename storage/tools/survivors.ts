@@ -21,8 +21,8 @@ interface Survivor {
   readonly directory: string;
   readonly group: GroupId;
   readonly id: MemberId;
-  /** Incarnation of the directory. */
-  readonly incarnation: string;
+  /** Storage id of the directory. */
+  readonly storageId: string;
   readonly lastTerm: Term;
   readonly lastIndex: LogIndex;
   readonly conf: ConfState;
@@ -84,7 +84,7 @@ export async function refuseIfBetterSurvivor(
 }
 
 function survivorsOf(
-  { directory, opened, owner: { incarnation } }: ReadOnlyLog,
+  { directory, opened, owner: { storageId } }: ReadOnlyLog,
 ): Survivor[] {
   // The new cluster does not need the list of destroyed members.
   const groups = opened.groups.filter(({ group }) => group !== TOMBSTONE_GROUP);
@@ -93,7 +93,7 @@ function survivorsOf(
     const { conf } = newestConf(stored);
     const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
     const isWitness = conf.witnesses.includes(node);
-    const log = { directory, incarnation, lastTerm, lastIndex };
+    const log = { directory, storageId, lastTerm, lastIndex };
     return { ...log, group, id: node, conf, isWitness };
   });
 }
@@ -137,7 +137,7 @@ function isAhead(a: Survivor, b: Survivor): boolean {
 /**
  * Checks that the survivors cannot elect a leader. Otherwise, the group can
  * start without data loss. A repaired directory does not count, because the
- * group refuses its new incarnation.
+ * group refuses its new storage id.
  *
  * @throws {ToolError} If the survivors can elect a leader.
  */
@@ -147,10 +147,10 @@ function refuseQuorum(group: readonly Survivor[]): void {
   );
   const { conf } = newest;
   const registered = new Map(
-    conf.incarnations.map((it) => [it.id, it.incarnation]),
+    conf.storageIds.map((it) => [it.id, it.storageId]),
   );
-  const usable = group.filter(({ incarnation, id }) =>
-    (registered.get(id) ?? incarnation) === incarnation
+  const usable = group.filter(({ storageId, id }) =>
+    (registered.get(id) ?? storageId) === storageId
   );
   // A witness never leads, but it votes only for members with the same log or a
   // newer one. So a quorum may be unable to elect a leader.

@@ -407,7 +407,7 @@ async function checkShutdownMarker(
 
 async function* snapshotsOf(
   { fileSystem, directory, problems, traces }: Place,
-  { incarnation }: DirectoryOwner,
+  { storageId }: DirectoryOwner,
 ): AsyncGenerator<number> {
   const root = join(directory, "snapshots");
   for (const folder of namesIn(fileSystem, root)) {
@@ -416,7 +416,7 @@ async function* snapshotsOf(
     if (GROUP_NAME.test(folder) && !traces.has(group)) {
       traces.set(group, { hasData: true });
     }
-    const owner = { incarnation, group, directory: own };
+    const owner = { storageId, group, directory: own };
     for (const text of namesIn(fileSystem, own)) {
       const file = join(own, text);
       if (text.endsWith(".damaged")) {

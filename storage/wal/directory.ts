@@ -38,8 +38,8 @@ export interface DirectoryOptions {
   readonly fileSystem: WalFileSystem;
   readonly directory: string;
   readonly deployment: string;
-  /** Incarnation of a new log. Random if absent. */
-  readonly incarnation?: string | undefined;
+  /** Storage id of a new log. Random if absent. */
+  readonly storageId?: string | undefined;
   readonly segmentBytes: number;
 }
 
@@ -219,8 +219,8 @@ async function makeLog(
   await syncAbove(fileSystem, directory, made);
   let identity = await adoptIdentity(options);
   if (identity === undefined) {
-    const incarnation = options.incarnation ?? randomId();
-    identity = { deployment, incarnation };
+    const storageId = options.storageId ?? randomId();
+    identity = { deployment, storageId };
     const place = { fileSystem, directory, identity };
     const capacity = nextCapacity(0, segmentBytes);
     const plan = { capacity, layout: "zeros" } as const;

@@ -22,7 +22,7 @@
  *  0  8  magic "BALSAWAL"
  *  8  u32  format version
  * 12  u32  crc(bytes 0..12, 0); bytes 0..16 have this layout in all versions
- * 16 16  incarnation
+ * 16 16  storage id
  * 32 u64  sequence: 0 in the identity file, else the number of the segment
  * 40 u64  capacity: allocated bytes of the segment; 0 in the identity file
  * 48 u32  length n of the deployment id, at most 1024
@@ -182,7 +182,7 @@ export function checksum(
 export interface LogIdentity {
   readonly deployment: string;
   /** 32 hexadecimal digits. */
-  readonly incarnation: string;
+  readonly storageId: string;
 }
 
 /** The header fields that can differ between the files of a log. */
@@ -212,7 +212,7 @@ export function encodeHeader(
   );
   const view = viewOf(bytes);
   putPreamble(bytes, HEADER_MAGIC, FORMAT_VERSION);
-  bytes.set(incarnationBytes(identity.incarnation), PREAMBLE_BYTES);
+  bytes.set(storageIdBytes(identity.storageId), PREAMBLE_BYTES);
   setU64(view, 32, place.sequence);
   setU64(view, CAPACITY_AT, place.capacity);
   view.setUint32(LENGTH_AT, deployment.length, true);
@@ -262,10 +262,10 @@ export function decodeHeader(bytes: Uint8Array): HeaderReading {
   const seed = view.getUint32(end, true);
   if (seed !== checksum(bytes, 0, end, 0)) return { type: "damaged" };
   const deployment = new TextDecoder().decode(bytes.subarray(start, end));
-  const incarnation = toHex(bytes.subarray(PREAMBLE_BYTES, 32));
+  const storageId = toHex(bytes.subarray(PREAMBLE_BYTES, 32));
   return {
     type: "valid",
-    identity: { deployment, incarnation },
+    identity: { deployment, storageId },
     sequence: getU64(view, 32),
     capacity: getU64(view, CAPACITY_AT),
     bytes: end + 4,
@@ -307,14 +307,14 @@ export function putPreamble(
 export const MAX_HEADER_BYTES: number = LENGTH_AT + FRAMING_BYTES +
   MAX_DEPLOYMENT_BYTES;
 
-/** Converts an incarnation to its 16 bytes. */
-export function incarnationBytes(incarnation: string): Uint8Array {
-  if (!/^[0-9a-f]{32}$/.test(incarnation)) {
+/** Converts a storage id to its 16 bytes. */
+export function storageIdBytes(storageId: string): Uint8Array {
+  if (!/^[0-9a-f]{32}$/.test(storageId)) {
     throw new RangeError(
-      `Cannot encode the identity of a log: the incarnation is "${incarnation}", expected 32 lower-case hexadecimal digits`,
+      `Cannot encode the identity of a log: the storage id is "${storageId}", expected 32 lower-case hexadecimal digits`,
     );
   }
-  return fromHex(incarnation);
+  return fromHex(storageId);
 }
 
 /** The header of a frame. */

@@ -1,6 +1,6 @@
 /**
  * Reads and writes the file `identity`. It contains the deployment and the
- * incarnation of the log in the directory. A new log writes this file last and
+ * storage id of the log in the directory. A new log writes this file last and
  * never changes it. A directory that has the file must therefore have segments.
  *
  * @module

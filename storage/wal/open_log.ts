@@ -226,7 +226,7 @@ function describe(
     return { ...accepted.add(state, found.choices.of(state)), tail };
   });
   return {
-    incarnation: source.identity.incarnation,
+    storageId: source.identity.storageId,
     groups: stored,
     repairs: found.repairs,
   };

@@ -73,10 +73,10 @@ export interface WalStorageOptions {
    */
   readonly retainSnapshots?: number | undefined;
   /**
-   * Incarnation of a new log: 32 lower-case hexadecimal digits. Random if
+   * Storage id of a new log: 32 lower-case hexadecimal digits. Random if
    * absent. Ignored if the directory already contains a log.
    */
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
   /** The file operations. Default: the file system of the host. */
   readonly fileSystem?: WalFileSystem | undefined;
 }
@@ -89,7 +89,7 @@ export interface WalSettings {
   readonly tailBytes: number;
   readonly retainSegments: number;
   readonly retainSnapshots: number;
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
   readonly fileSystem: WalFileSystem;
 }
 
@@ -103,7 +103,7 @@ const OPTIONS = z.strictObject(
     tailBytes: TAIL_BYTES,
     retainSegments: wholeNumber(0, MAX_RETAINED).default(0),
     retainSnapshots: wholeNumber(1, MAX_RETAINED).default(2),
-    incarnation: STORAGE_ID,
+    storageId: STORAGE_ID,
     fileSystem: withMethods<WalFileSystem>("open", "write", "sync", "lock")
       .default(nodeFileSystem),
   } satisfies OptionShape<WalStorageOptions>,

@@ -311,10 +311,10 @@ function requireOwn(
     throw unknownVersion(at, reading.version);
   }
   requireDeployment(reading.identity, identity.deployment, path);
-  if (reading.identity.incarnation !== identity.incarnation) {
+  if (reading.identity.storageId !== identity.storageId) {
     throw new RaftError(
       "identityMismatch",
-      `Cannot open "${path}": it belongs to log ${reading.identity.incarnation}, expected ${identity.incarnation}`,
+      `Cannot open "${path}": it belongs to log ${reading.identity.storageId}, expected ${identity.storageId}`,
       at,
     );
   }

@@ -9,7 +9,7 @@
  *  0  8  magic "BALSAEND"
  *  8 u32  version of the marker, 1
  * 12 u32  crc(bytes 0..12, 0)
- * 16 16  incarnation
+ * 16 16  storage id
  * 32 u64  number of the segment where the log ends
  * 40 u64  offset after the last frame
  * 48 u64  sequence of the last frame; 0 if there is none
@@ -26,9 +26,9 @@ import {
   checksum,
   decodePreamble,
   type FrameChain,
-  incarnationBytes,
   type LogIdentity,
   putPreamble,
+  storageIdBytes,
 } from "./format.ts";
 import { getU64, setU64, startsWith, viewOf } from "../../src/util/bytes.ts";
 import type { LogPlace, Segment } from "./segment.ts";
@@ -78,7 +78,7 @@ export function encodeShutdownMarker(
   const bytes = new Uint8Array(MARKER_BYTES);
   const view = viewOf(bytes);
   putPreamble(bytes, MAGIC, VERSION);
-  bytes.set(incarnationBytes(identity.incarnation), 16);
+  bytes.set(storageIdBytes(identity.storageId), 16);
   setU64(view, 32, marker.segment);
   setU64(view, 40, marker.offset);
   setU64(view, 48, marker.sequence);
@@ -127,7 +127,7 @@ export async function readShutdownMarker(
   const isWhole = version !== undefined && bytes.length === MARKER_BYTES &&
     view.getUint32(60, true) === checksum(bytes, 0, 60, 0);
   if (!isWhole) throw corruption(at, "the clean-shutdown marker is damaged");
-  const own = incarnationBytes(place.identity.incarnation);
+  const own = storageIdBytes(place.identity.storageId);
   if (!startsWith(bytes.subarray(16), own)) {
     throw corruption(at, "the clean-shutdown marker belongs to another log");
   }

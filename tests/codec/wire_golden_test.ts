@@ -66,7 +66,7 @@ const HELLO = {
   clientAddress: null,
   target: "b:2",
   purpose: "messages",
-  incarnation: "0f",
+  storageId: "0f",
 } as const;
 
 const HELLO_HEX =
@@ -123,15 +123,15 @@ describe("Wire format", () => {
 
   it("encodes relays as the golden bytes, and decodes them", () => {
     const message = SAMPLES.timeoutNow;
-    const [address, incarnation] = ["a:1", "0f"];
+    const [address, storageId] = ["a:1", "0f"];
     const envelopes: readonly Envelope[] = [
       { group: 1, relay: { type: "to", address }, message },
       { group: 1, relay: { type: "back", address }, message },
-      { group: 1, relay: { type: "from", address, incarnation }, message },
+      { group: 1, relay: { type: "from", address, storageId }, message },
       {
         group: 1,
         origin: 0xffff_fffe,
-        relay: { type: "from", address, incarnation: null },
+        relay: { type: "from", address, storageId: null },
         message,
       },
     ];
@@ -165,7 +165,7 @@ describe("Wire format", () => {
 
   it("encodes the frames of a snapshot as the golden bytes, and decodes them", () => {
     const conf = [[1], [], [], [], [], false, [], [], 0, [], []];
-    const relay = { type: "from", address: "a:1", incarnation: "0f" } as const;
+    const relay = { type: "from", address: "a:1", storageId: "0f" } as const;
     const start = [1, 2, 3, 4, 5, 6, conf, "token", 9, relayToArray(relay)];
     const chunk = [5, new Uint8Array([1]), 0xffff_ffff] as const;
     const frames = [
@@ -196,7 +196,7 @@ describe("Wire format", () => {
     const accept = {
       version: 1,
       clientAddress: null,
-      incarnation: "0f",
+      storageId: "0f",
       features: ["sort", "merge"],
     };
     const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
@@ -213,7 +213,7 @@ describe("Wire format", () => {
     assertEquals(decodeControl(encodeCbor(longer), parseHello), HELLO);
     assertEquals(
       decodeControl(encodeCbor([1, null, "0f", [], "new"]), parseAccept),
-      { version: 1, clientAddress: null, incarnation: "0f", features: [] },
+      { version: 1, clientAddress: null, storageId: "0f", features: [] },
     );
   });
 });

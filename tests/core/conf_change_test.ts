@@ -73,10 +73,10 @@ describe("applyChange()", () => {
     const registered = after(
       THREE,
       [{ type: "update", node: 3, address: "c:1" }],
-      [{ type: "register", node: 3, incarnation: "aa" }],
+      [{ type: "register", node: 3, storageId: "aa" }],
     );
     assertEquals(registered.addresses, [{ id: 3, address: "c:1" }]);
-    assertEquals(registered.incarnations, [{ id: 3, incarnation: "aa" }]);
+    assertEquals(registered.storageIds, [{ id: 3, storageId: "aa" }]);
     const leaving = applyChange(registered, {
       transition: "implicit",
       steps: [{ type: "remove", node: 3 }],
@@ -84,11 +84,11 @@ describe("applyChange()", () => {
     // In the joint configuration, the removed member still votes and receives
     // the log. So it keeps its address and data directory (H79).
     assertEquals(leaving.addresses, registered.addresses);
-    assertEquals(leaving.incarnations, registered.incarnations);
+    assertEquals(leaving.storageIds, registered.storageIds);
     assertEquals(leaving.removed, []);
     const gone = applyChange(leaving, LEAVE);
     checkConf(gone);
-    assertEquals([gone.addresses, gone.incarnations, gone.removed], [[], [], [
+    assertEquals([gone.addresses, gone.storageIds, gone.removed], [[], [], [
       3,
     ]]);
   });
@@ -97,17 +97,17 @@ describe("applyChange()", () => {
     const registered = after(THREE, [{
       type: "register",
       node: 2,
-      incarnation: "aa",
+      storageId: "aa",
     }]);
     const again = after(registered, [{
       type: "register",
       node: 2,
-      incarnation: "bb",
+      storageId: "bb",
     }]);
     assertEquals(again, { ...registered, version: 2 });
     const other: ConfChange = {
       transition: "auto",
-      steps: [{ type: "register", node: 2, incarnation: "bb" }],
+      steps: [{ type: "register", node: 2, storageId: "bb" }],
     };
     assertEquals(tryChange(registered, other), "otherStorage");
   });

@@ -18,7 +18,7 @@ const CONF: ConfState = {
   learners: [4],
   removed: [9],
   addresses: [{ id: 1, address: "a:1" }, { id: 4, address: "d:1" }],
-  incarnations: [{ id: 2, incarnation: "aa" }],
+  storageIds: [{ id: 2, storageId: "aa" }],
 };
 const WITH_WITNESS: ConfState = {
   ...EMPTY_CONF,
@@ -53,12 +53,12 @@ describe("validateChange()", () => {
       [{ type: "remove", node: 3 }],
       [{ type: "addLearner", node: 3 }],
       [{ type: "update", node: 4, address: "d:2" }],
-      [{ type: "register", node: 1, incarnation: "bb" }],
+      [{ type: "register", node: 1, storageId: "bb" }],
       [
         { type: "addVoter", node: 4 },
         { type: "remove", node: 3 },
         { type: "addLearner", node: 5 },
-        { type: "register", node: 5, incarnation: "cc" },
+        { type: "register", node: 5, storageId: "cc" },
       ],
     ];
     for (const steps of fit) assertEquals(verdict(steps), null);
@@ -82,7 +82,7 @@ describe("validateChange()", () => {
       "unknownMember",
     );
     assertEquals(
-      verdict([{ type: "register", node: 7, incarnation: "cc" }]),
+      verdict([{ type: "register", node: 7, storageId: "cc" }]),
       "unknownMember",
     );
   });
@@ -110,7 +110,7 @@ describe("validateChange()", () => {
       { type: "update", node: 4, address: "" },
       { type: "update", node: 4, address: "x".repeat(600) },
       { type: "register", node: 4 },
-      { type: "addLearner", node: 5, incarnation: "cc" },
+      { type: "addLearner", node: 5, storageId: "cc" },
     ];
     for (const step of bad) assertEquals(verdict([step]), "invalidChange");
   });
@@ -140,7 +140,7 @@ describe("validateChange()", () => {
       { type: "addVoter", node: 2 },
       { type: "addLearner", node: 4 },
       { type: "update", node: 4, address: "d:1" },
-      { type: "register", node: 2, incarnation: "aa" },
+      { type: "register", node: 2, storageId: "aa" },
     ];
     for (const step of idle) {
       assertEquals(verdict([step]), "invalidChange");

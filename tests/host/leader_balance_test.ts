@@ -16,7 +16,7 @@ const LOST = { type: "unreachable", refused: true, reason: "refused" } as const;
 const FOUND = {
   type: "connected",
   clientAddress: null,
-  incarnation: null,
+  storageId: null,
 } as const;
 
 /** Tells all other hosts that the connection to `address` has changed. */

@@ -55,13 +55,13 @@ function breakingTransport(offsets: number[]): Transport {
   transport.start = (identity, handler) =>
     start(identity, {
       ...handler,
-      snapshot: async (address, transfer, incarnation) => {
+      snapshot: async (address, transfer, storageId) => {
         const chunks = (offset = 0) => {
           offsets.push(offset);
           return broken(transfer.chunks(offset), offsets.length === 1);
         };
         const changed = { ...transfer, chunks };
-        await handler.snapshot?.(address, changed, incarnation);
+        await handler.snapshot?.(address, changed, storageId);
       },
     });
   return transport;

@@ -286,7 +286,7 @@ export interface Receiver {
 export async function receiveSnapshot(
   { handler, config }: Receiver,
   { channel, reader }: { channel: ByteChannel; reader: FrameReader },
-  sender: Pick<Hello, "address" | "incarnation">,
+  sender: Pick<Hello, "address" | "storageId">,
 ): Promise<void> {
   const watch = new Watch(channel, config);
   const writer = new FrameWriter(channel);
@@ -370,7 +370,7 @@ interface Intake {
  */
 async function take(
   { handler, ...intake }: Intake & { readonly handler: TransportHandler },
-  { address, incarnation }: Pick<Hello, "address" | "incarnation">,
+  { address, storageId }: Pick<Hello, "address" | "storageId">,
 ): Promise<string> {
   const frame = await intake.watch.next(intake.reader);
   if (frame === null) return "the connection ended before the snapshot started";
@@ -382,7 +382,7 @@ async function take(
   const progress: Progress = { isWhole: false, violation: undefined };
   const chunks = (fromOffset = 0) => readChunks(intake, fromOffset, progress);
   try {
-    await handler.snapshot(address, { ...start, chunks }, incarnation);
+    await handler.snapshot(address, { ...start, chunks }, storageId);
   } catch (error) {
     if (progress.violation !== undefined) throw progress.violation;
     return messageOf(error);

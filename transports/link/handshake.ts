@@ -136,7 +136,7 @@ async function greet(
     clientAddress: identity.clientAddress ?? null,
     target,
     purpose,
-    incarnation: identity.incarnation ?? null,
+    storageId: identity.storageId ?? null,
   });
   const maxBytes = MAX_HANDSHAKE_BYTES;
   const reader = new FrameReader(channel, { maxBytes, budget });
@@ -224,8 +224,8 @@ export function judge(
   const objection = objectTo(hello, identity, versions);
   if (objection !== null) return refuse(objection);
   const version = Math.min(hello.versions.max, versions.max);
-  const { clientAddress = null, features, incarnation = null } = identity;
-  const accept = { version, clientAddress, incarnation, features };
+  const { clientAddress = null, features, storageId = null } = identity;
+  const accept = { version, clientAddress, storageId, features };
   const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
   return { frame, objection: null };
 }

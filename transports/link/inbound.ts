@@ -382,8 +382,8 @@ export class Inbound {
       case FRAME_KIND.messages: {
         const envelopes = decodeEnvelopes(frame.body, frame);
         try {
-          const { address, incarnation } = hello;
-          return this.#context.handler.receive(address, envelopes, incarnation);
+          const { address, storageId } = hello;
+          return this.#context.handler.receive(address, envelopes, storageId);
         } catch (error) {
           throw new HandlerError(messageOf(error));
         }

@@ -55,7 +55,7 @@ const requestSchema = z.strictObject({
     (text) => peerSchema.safeParse(text).success,
     { error: WANTED_REACHABLE },
   ).pipe(peerSchema),
-  incarnation: z.string().regex(/^[0-9a-f]{32}$/).optional(),
+  storageId: z.string().regex(/^[0-9a-f]{32}$/).optional(),
   // Optional, because an operator can also send this request by hand.
   deployment: nameSchema.optional(),
 });
@@ -70,7 +70,7 @@ const joinedSchema: z.ZodType<Joined> = z.object({
  */
 export class MemberStorage extends WalStorage {
   /** Id of the data directory. Empty until the storage is open. */
-  incarnation = "";
+  storageId = "";
   /** Id of the member. `undefined` if the directory has no data of it. */
   node: number | undefined;
   /**
@@ -97,7 +97,7 @@ export class MemberStorage extends WalStorage {
    */
   override async open(identity: StorageIdentity): Promise<OpenedStorage> {
     const opened = await super.open(identity);
-    this.incarnation = opened.incarnation;
+    this.storageId = opened.storageId;
     const first = opened.groups.find(({ group }) => group === FIRST_GROUP);
     const node = first?.node;
     this.node = node;
@@ -193,14 +193,14 @@ export interface JoinOptions
  * over, and 0 if the process must stop.
  */
 export async function joinCluster(
-  { address, asked, ca, deployment, incarnation, joinAt, token }: JoinOptions,
+  { address, asked, ca, deployment, storageId, joinAt, token }: JoinOptions,
   io: ProcessIo,
 ): Promise<Joined> {
   const servers = new Servers({ endpoints: joinAt, token, ca });
   const deadline = performance.now() + JOIN_MS;
   let reported = "";
   for (;;) {
-    const request = ask(servers, { address, deployment, incarnation });
+    const request = ask(servers, { address, deployment, storageId });
     const answer = await Promise.race([request, asked.then(stopped)]);
     if (typeof answer !== "string") return answer;
     if (performance.now() >= deadline) {

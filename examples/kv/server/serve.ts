@@ -399,7 +399,7 @@ async function identify(
   const joined = await joinCluster({
     joinAt: config.joinAt ?? "",
     address: host.address,
-    incarnation: storage.incarnation,
+    storageId: storage.storageId,
     deployment: config.deployment,
     token: () => (admin ?? client)?.()[0],
     ca,

@@ -20,17 +20,17 @@ export interface Newcomer {
   /** The address at which other hosts will reach the server. */
   readonly address: string;
   /**
-   * Id of the server's data directory, if known. This is the `incarnation` of
+   * Id of the server's data directory, if known. This is the `storageId` of
    * the opened storage. If the server loses its data before it can vote, its
-   * new data directory has another `incarnation`. The group then gives the
+   * new data directory has another `storageId`. The group then gives the
    * server a new id.
    */
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
 }
 
 export const NEWCOMER: OptionTable<Newcomer> = {
   address: null,
-  incarnation: null,
+  storageId: null,
 };
 
 /** The place of a new member in its group. */
@@ -90,7 +90,7 @@ export function placeOf(
     readonly conf: GroupStatus["conf"];
     readonly members: readonly Pick<MemberStatus, "id" | "address" | "role">[];
   },
-  { address, incarnation }: Newcomer,
+  { address, storageId }: Newcomer,
 ): { readonly id: MemberId; readonly change?: MembershipChange } {
   const found = members.find((member) => member.address === address);
   if (found !== undefined && found.role !== "staging") {
@@ -100,9 +100,9 @@ export function placeOf(
       { outcome: "notAppended" },
     );
   }
-  const registered = conf.incarnations.find(({ id }) => id === found?.id);
-  const isSame = registered === undefined || incarnation === undefined ||
-    registered.incarnation === incarnation;
+  const registered = conf.storageIds.find(({ id }) => id === found?.id);
+  const isSame = registered === undefined || storageId === undefined ||
+    registered.storageId === storageId;
   if (found !== undefined && isSame) return { id: found.id };
   const used = new Set([...members.map(({ id }) => id), ...conf.removed]);
   let id = 1;

@@ -549,9 +549,9 @@ function replacesRunning(
 function isSameChange(one: ConfChange, other: ConfChange): boolean {
   return one.transition === other.transition &&
     one.steps.length === other.steps.length &&
-    one.steps.every(({ address, incarnation, node, type }, at) => {
+    one.steps.every(({ address, storageId, node, type }, at) => {
       const step = other.steps[at];
       return type === step?.type && node === step.node &&
-        address === step.address && incarnation === step.incarnation;
+        address === step.address && storageId === step.storageId;
     });
 }

@@ -63,10 +63,10 @@ export class OwnershipGate {
     });
     this.#ticker.start();
     return {
-      receive: (address, envelopes, incarnation) => {
+      receive: (address, envelopes, storageId) => {
         if (this.#waitingBytes >= MAX_WAITING_BYTES) return;
         this.#waitingBytes += envelopesBytes(envelopes);
-        this.pass(() => host.receive(address, envelopes, incarnation));
+        this.pass(() => host.receive(address, envelopes, storageId));
       },
       // A snapshot has no effect before it is written.
       snapshot: (...transfer) => host.snapshot(...transfer),

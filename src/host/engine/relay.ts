@@ -25,7 +25,7 @@ export interface Sender {
   /** Address of the sender's host. */
   readonly address: string;
   /** Id of the sender's data directory, or `null` if unknown. */
-  readonly incarnation: string | null;
+  readonly storageId: string | null;
 }
 
 /** The members of a group, as the member on this host knows them. */

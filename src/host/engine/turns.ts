@@ -170,7 +170,7 @@ export class HostEngine implements TransportHandler {
   /** The error with which the storage failed, or `null`. */
   storageFailure: RaftError | null = null;
   /** Id of this host's data directory, or `null` until the storage is open. */
-  incarnation: string | null = null;
+  storageId: string | null = null;
   readonly #options: HostEngineOptions;
   readonly #ticker: Ticker;
   /** All running members. */
@@ -354,10 +354,10 @@ export class HostEngine implements TransportHandler {
   receive(
     address: string,
     envelopes: readonly Envelope[],
-    incarnation: string | null,
+    storageId: string | null,
   ): void {
     this.connections.heard(address);
-    this.#inbox.push({ sender: { address, incarnation }, envelopes });
+    this.#inbox.push({ sender: { address, storageId }, envelopes });
     this.#requestTurn();
   }
 
@@ -393,10 +393,10 @@ export class HostEngine implements TransportHandler {
   async snapshot(
     address: string,
     transfer: SnapshotTransfer,
-    incarnation: string | null,
+    storageId: string | null,
   ): Promise<void> {
     const { group } = transfer;
-    const sender = { address, incarnation };
+    const sender = { address, storageId };
     const member = this.#members.get(group);
     if (member !== undefined) {
       const origin = await this.connections.relay.snapshotSenderOf(

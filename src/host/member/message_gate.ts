@@ -86,7 +86,7 @@ export class MessageGate {
   #isForSecondProcess(message: Message): boolean {
     return message.type === "removed" && message.reason === "replacedDisk" &&
       message.term === 0 &&
-      message.incarnation !== this.#context.engine.incarnation;
+      message.storageId !== this.#context.engine.storageId;
   }
 
   /** Returns false if this leader must not append the commands of a message. */
@@ -108,8 +108,8 @@ export class MessageGate {
       reason === "replacedDisk" &&
       (notice === undefined || notice === "otherGroup")
     ) {
-      const incarnation = sender.incarnation ?? undefined;
-      this.#reject(from, sender.address, { incarnation });
+      const storageId = sender.storageId ?? undefined;
+      this.#reject(from, sender.address, { storageId });
     }
     // A member that tries to bootstrap gets no other messages, so it needs a
     // response to know what is wrong.
@@ -136,19 +136,19 @@ export class MessageGate {
     to: MemberId,
     address: string | undefined,
     {
-      incarnation,
+      storageId,
       origin = this.#context.peers.origin,
       reason = "replacedDisk",
       term = 0,
     }: Partial<
       & Pick<Envelope, "origin">
-      & Pick<Removed, "incarnation" | "reason" | "term">
+      & Pick<Removed, "storageId" | "reason" | "term">
     >,
   ): void {
     if (address === undefined) return;
     const { core: { conf: { version }, id }, engine, group } = this.#context;
     const head = { type: "removed", from: id, to, term } as const;
-    const message = { ...head, reason, version, incarnation };
+    const message = { ...head, reason, version, storageId };
     engine.outbox.add(address, { group, origin, message });
     this.#context.wake();
   }

@@ -132,7 +132,7 @@ export class Peers {
     const before = this.#peers;
     if (before.size === 0) this.#keepObservedAddresses(conf);
     const registered = new Map(
-      conf.incarnations.map(({ id, incarnation }) => [id, incarnation]),
+      conf.storageIds.map(({ id, storageId }) => [id, storageId]),
     );
     this.#peers = new Map(
       conf.addresses.map(({ id, address: configured }) => [id, {
@@ -271,7 +271,7 @@ export class Peers {
    * acknowledged entries, or `null` if it is unknown. Other messages do not
    * count, because a member with an empty directory can send them too (H80).
    */
-  incarnationOf(id: MemberId): string | null {
+  storageIdOf(id: MemberId): string | null {
     return this.#peers.get(id)?.proved ?? null;
   }
 
@@ -304,7 +304,7 @@ export class Peers {
     now: number,
   ): IgnoredReason | null {
     const { message, origin = 0 } = envelope;
-    const { address, incarnation } = sender;
+    const { address, storageId } = sender;
     const isForOther = message.to !== this.#core.id;
     const kind = conflictOf(this.#core, envelope);
     // A new member can have the address of a removed one, and get its messages.
@@ -351,15 +351,15 @@ export class Peers {
     }
     peer.candidateAddress = null;
     if (
-      peer.registered !== null && incarnation !== null &&
-      peer.registered !== incarnation
+      peer.registered !== null && storageId !== null &&
+      peer.registered !== storageId
     ) return "replacedDisk";
     noteVoteRequest(peer, sender, message);
     peer.lastContactAt = now;
     if (
       message.type === "appendEntriesResponse" && !message.reject &&
       message.index > 0
-    ) peer.proved = incarnation;
+    ) peer.proved = storageId;
     return this.takeRequest(message) ? null : "repeated";
   }
 
@@ -402,10 +402,10 @@ export class Peers {
    */
   #isMovedMember(
     peer: Peer,
-    { address, incarnation }: Sender,
+    { address, storageId }: Sender,
     { from }: Message,
   ): boolean {
-    return isProved(peer, incarnation) &&
+    return isProved(peer, storageId) &&
       this.#otherAddressesOf(from).includes(address);
   }
 
@@ -437,11 +437,11 @@ export class Peers {
    */
   #isMovedLeader(
     peer: Peer,
-    { incarnation }: Sender,
+    { storageId }: Sender,
     { term, type }: Message,
   ): boolean {
     return isOfLeader(type) && term >= this.#core.term &&
-      isProved(peer, incarnation);
+      isProved(peer, storageId);
   }
 
   /**
@@ -454,10 +454,10 @@ export class Peers {
    */
   #isMovedCandidate(
     peer: Peer,
-    { incarnation }: Sender,
+    { storageId }: Sender,
     message: Message,
   ): boolean {
-    if (!isVoteRequest(message) || !isProved(peer, incarnation)) return false;
+    if (!isVoteRequest(message) || !isProved(peer, storageId)) return false;
     const { lastIndex } = this.#core;
     const lastTerm = this.#core.termAt(lastIndex) ?? 0;
     const { lastLogIndex, lastLogTerm } = message;
@@ -475,12 +475,12 @@ export class Peers {
    */
   #isOutdatedLeader(
     peer: Peer,
-    { incarnation }: Sender,
+    { storageId }: Sender,
     { term, type }: Message,
   ): boolean {
     const { leader, term: ownTerm } = this.#core;
     return isOfLeader(type) && term < ownTerm && leader === null &&
-      isProved(peer, incarnation);
+      isProved(peer, storageId);
   }
 
   /**
@@ -557,9 +557,9 @@ export class Peers {
  * that is registered for the member. If none is registered, any directory is
  * accepted.
  */
-function isProved({ registered }: Peer, incarnation: string | null): boolean {
-  return incarnation !== null &&
-    (registered === null || registered === incarnation);
+function isProved({ registered }: Peer, storageId: string | null): boolean {
+  return storageId !== null &&
+    (registered === null || registered === storageId);
 }
 
 /** Remembers the term and the address of an accepted vote request. */

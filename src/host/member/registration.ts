@@ -35,24 +35,24 @@ export function registerMembers(context: MemberContext): void {
 function storageSteps(
   { core, engine, peers }: MemberContext,
 ): ConfChangeStep[] {
-  const { addresses, incarnations } = core.conf;
-  if (incarnations.length === addresses.length) return [];
+  const { addresses, storageIds } = core.conf;
+  if (storageIds.length === addresses.length) return [];
   const stepsFor = (
     node: MemberId,
-    incarnation: string | null,
+    storageId: string | null,
   ): ConfChangeStep[] =>
-    incarnation === null || incarnations.some(({ id }) => id === node)
+    storageId === null || storageIds.some(({ id }) => id === node)
       ? []
-      : [{ type: "register", node, incarnation }];
+      : [{ type: "register", node, storageId }];
   const others = core.status().progress.flatMap(({ id, lostLog, matchIndex }) =>
     id === core.id || matchIndex === 0 || lostLog
       ? []
-      : stepsFor(id, peers.incarnationOf(id))
+      : stepsFor(id, peers.storageIdOf(id))
   );
   // Register this member only if another member is registered, or will be now.
   // In a group with one member, nobody would check the storage id.
-  if (others.length === 0 && incarnations.length === 0) return [];
-  return [...stepsFor(core.id, engine.incarnation), ...others];
+  if (others.length === 0 && storageIds.length === 0) return [];
+  return [...stepsFor(core.id, engine.storageId), ...others];
 }
 
 /**

@@ -129,7 +129,7 @@ function readHeader(line: string): { seed: number; overrides: SimOverrides } {
 function plainValues(): (key: string, value: unknown) => unknown {
   const disks = new Map<unknown, string>();
   return (key, value) => {
-    if (key === "incarnation" && typeof value === "string") {
+    if (key === "storageId" && typeof value === "string") {
       const name = disks.get(value) ?? `disk ${disks.size + 1}`;
       disks.set(value, name);
       return name;

@@ -73,15 +73,15 @@ export const ACCESS_CASES: StorageCases = {
     checkSame(again.groups[0]?.lastIndex, 3, "the new owner lost a write");
   },
 
-  async "the incarnation is created once and never changes"(bench) {
+  async "the storage id is created once and never changes"(bench) {
     const [storage, first] = await bench.open();
     check(
-      /^[0-9a-f]{32}$/.test(first.incarnation),
-      "the incarnation is not 32 hexadecimal digits",
+      /^[0-9a-f]{32}$/.test(first.storageId),
+      "the storage id is not 32 hexadecimal digits",
     );
     await storage.close();
     const [, second] = await bench.open();
-    checkSame(second.incarnation, first.incarnation, "the incarnation changed");
+    checkSame(second.storageId, first.storageId, "the storage id changed");
   },
 
   async "read returns the entries of a range in order, at least one, and otherwise at most maxBytes"(

@@ -32,7 +32,7 @@ export const RICH_CONF: ConfState = {
     { id: 1, address: "10.0.0.1:9000" },
     { id: 2, address: "[2001:db8::1]:9000" },
   ],
-  incarnations: [{ id: 1, incarnation: "0f" }],
+  storageIds: [{ id: 1, storageId: "0f" }],
   origin: 0,
 };
 

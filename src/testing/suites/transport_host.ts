@@ -122,7 +122,7 @@ export class Host implements TransportHandler {
   readonly received: {
     readonly address: string;
     readonly envelopes: readonly Envelope[];
-    readonly incarnation: string | null;
+    readonly storageId: string | null;
   }[] = [];
   readonly refusals: {
     readonly code: string;
@@ -198,9 +198,9 @@ export class Host implements TransportHandler {
   receive(
     address: string,
     envelopes: readonly Envelope[],
-    incarnation: string | null,
+    storageId: string | null,
   ): void {
-    this.received.push({ address, envelopes, incarnation });
+    this.received.push({ address, envelopes, storageId });
   }
 
   peerState(address: string, state: PeerState): void {
@@ -263,7 +263,7 @@ export class TransportBench {
       deployment: options.deployment ?? DEPLOYMENT,
       address: options.address ?? await this.options.freeAddress(),
       clientAddress,
-      incarnation: `disk-${this.#hosts.length}`,
+      storageId: `disk-${this.#hosts.length}`,
       features: FEATURES,
     });
     this.#hosts.push(host);

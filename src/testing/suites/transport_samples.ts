@@ -23,7 +23,7 @@ export const CONF: ConfState = {
   autoLeave: true,
   removed: [5],
   addresses: [{ id: 1, address: "a:1" }, { id: 2, address: "b:2" }],
-  incarnations: [{ id: 1, incarnation: "0f" }],
+  storageIds: [{ id: 1, storageId: "0f" }],
   origin: 0xffff_ffff,
 };
 
@@ -41,7 +41,7 @@ export const ENTRIES: readonly Entry[] = [
       steps: [
         { type: "addVoter", node: 4, address: "d:4" },
         { type: "remove", node: 1 },
-        { type: "register", node: 2, incarnation: "0f" },
+        { type: "register", node: 2, storageId: "0f" },
       ],
     },
   },
@@ -148,8 +148,8 @@ export const SAMPLES: {
 
 const RELAYS: readonly Relay[] = [
   { type: "to", address: "a:1" },
-  { type: "from", address: "a:1", incarnation: "0f" },
-  { type: "from", address: "a:1", incarnation: null },
+  { type: "from", address: "a:1", storageId: "0f" },
+  { type: "from", address: "a:1", storageId: null },
   { type: "back", address: "a:1" },
 ];
 

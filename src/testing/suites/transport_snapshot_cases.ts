@@ -17,7 +17,7 @@ export const SNAPSHOT_CASES: TransportCases = {
   async "a snapshot arrives completely, in order and with its metadata"(bench) {
     const [a, b] = await bench.pair();
     const { transfer: direct, bytes } = sampleSnapshot();
-    const relay = { type: "from", address: "a:1", incarnation: "0f" } as const;
+    const relay = { type: "from", address: "a:1", storageId: "0f" } as const;
     const transfer = { ...direct, relay };
     await a.sendSnapshot(b, transfer);
     const [arrived] = b.snapshots;

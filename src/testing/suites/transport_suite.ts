@@ -130,21 +130,21 @@ const MESSAGE_CASES: TransportCases = {
     });
   },
 
-  async "receive gets the address and the incarnation from the sender's handshake"(
+  async "receive gets the address and the storage id from the sender's handshake"(
     bench,
   ) {
     const [a, b] = [await bench.host(), await bench.host("clients:1")];
     await a.connect(b);
     await b.connect(a);
     for (const [host, other] of [[a, b], [b, a]] as const) {
-      for (const { address, incarnation } of host.received) {
+      for (const { address, storageId } of host.received) {
         check(
           address === other.address,
           `a frame has the wrong sender ${address}`,
         );
         check(
-          incarnation === other.identity.incarnation,
-          `a frame has the wrong incarnation ${incarnation}`,
+          storageId === other.identity.storageId,
+          `a frame has the wrong storage id ${storageId}`,
         );
       }
     }
@@ -155,8 +155,8 @@ const MESSAGE_CASES: TransportCases = {
     );
     check(
       state?.type === "connected" &&
-        state.incarnation === b.identity.incarnation,
-      "the peer's incarnation was not reported",
+        state.storageId === b.identity.storageId,
+      "the peer's storage id was not reported",
     );
     check(
       state?.type === "connected" && isSame(state.features, FEATURES),

@@ -107,7 +107,7 @@ export async function runRestore(
     else {
       for (const line of describeBackup(outcome)) await io.out(line);
       await io.out(
-        `restored to ${outcome.directory}, incarnation ${outcome.incarnation}, voters ${
+        `restored to ${outcome.directory}, storage id ${outcome.storageId}, voters ${
           outcome.conf.voters.join(",")
         }`,
       );

@@ -56,7 +56,7 @@ export async function runRepair(
     if (isJson) await io.out(JSON.stringify(outcome));
     else {
       await io.out(
-        `repaired: the new incarnation is ${outcome.incarnation}; the damaged directory is now ${outcome.kept}; the report is ${outcome.report}`,
+        `repaired: the new storage id is ${outcome.storageId}; the damaged directory is now ${outcome.kept}; the report is ${outcome.report}`,
       );
     }
   } finally {
@@ -98,7 +98,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
       ? "  the id of its member is unknown, so this host cannot refuse the member: do not start it again, because it would start without data"
       : "  its member cannot start again on this host";
   }
-  yield "The dropped data may include votes and acknowledged entries of this member. So the repaired directory gets a new incarnation, and groups that know the old one refuse this member.";
+  yield "The dropped data may include votes and acknowledged entries of this member. So the repaired directory gets a new storage id, and groups that know the old one refuse this member.";
 }
 
 /** `force-new-cluster DIR --group G --id N --deployment NAME …` */
@@ -133,7 +133,7 @@ export async function runForce(
     else {
       for (const line of describeForce(outcome)) await io.out(line);
       await io.out(
-        `done: the new incarnation is ${outcome.incarnation}; the old directory is now ${outcome.kept}`,
+        `done: the new storage id is ${outcome.storageId}; the old directory is now ${outcome.kept}`,
       );
       for (const { id, address } of outcome.groups) {
         await io.out(

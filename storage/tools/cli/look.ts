@@ -28,8 +28,8 @@ export async function runInspect(
 }
 
 function* describeInspection(found: Inspection): Generator<string> {
-  const { deployment, directory, heldBy, incarnation } = found;
-  yield `${directory}: deployment "${deployment}", incarnation ${incarnation}`;
+  const { deployment, directory, heldBy, storageId } = found;
+  yield `${directory}: deployment "${deployment}", storage id ${storageId}`;
   if (heldBy !== null) {
     yield `  in use by process ${heldBy}, so this output may be outdated`;
   }

@@ -18,7 +18,7 @@
  *  0  8  magic "BALSASNP"
  *  8 u32  format version
  * 12 u32  crc(bytes 0..12, 0); bytes 0..16 have this layout in all versions
- * 16 16  incarnation of the data directory
+ * 16 16  storage id of the data directory
  * 32 u64  group
  * 40 u32  length n of the metadata, at most 32 MiB
  * 44  n  CBOR [index, term, configuration]
@@ -75,8 +75,8 @@ const MAGIC: Uint8Array = new TextEncoder().encode("BALSASNP");
 
 /** The content of a snapshot header. */
 export interface SnapshotHeader {
-  /** Incarnation of the data directory: 32 hexadecimal digits. */
-  readonly incarnation: string;
+  /** Storage id of the data directory: 32 hexadecimal digits. */
+  readonly storageId: string;
   readonly group: GroupId;
   readonly meta: SnapshotMeta;
 }
@@ -88,7 +88,7 @@ export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
   const bytes = new Uint8Array(HEADER_FIXED_BYTES + meta.length + 4);
   const view = viewOf(bytes);
   putPreamble(bytes, MAGIC, SNAPSHOT_VERSION);
-  bytes.set(fromHex(header.incarnation), PREAMBLE_BYTES);
+  bytes.set(fromHex(header.storageId), PREAMBLE_BYTES);
   setU64(view, 32, header.group);
   view.setUint32(40, meta.length, true);
   bytes.set(meta, HEADER_FIXED_BYTES);
@@ -136,9 +136,9 @@ export function decodeSnapshotHeader(
   if (!Array.isArray(cbor)) return undefined;
   const [index, term, conf]: unknown[] = cbor;
   if (typeof index !== "number" || typeof term !== "number") return undefined;
-  const incarnation = bytes.subarray(PREAMBLE_BYTES, 32);
+  const storageId = bytes.subarray(PREAMBLE_BYTES, 32);
   return {
-    incarnation: Buffer.from(incarnation).toString("hex"),
+    storageId: Buffer.from(storageId).toString("hex"),
     group: getU64(view, 32),
     meta: { index, term, conf: confStateFromArray(conf) },
   };

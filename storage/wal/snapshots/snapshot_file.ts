@@ -98,16 +98,16 @@ export function wholeFile(
   header: SnapshotHeader,
   { bytes, checksum }: SnapshotFooter,
 ): WholeSnapshotFile {
-  const { group, incarnation, meta } = header;
+  const { group, storageId, meta } = header;
   const sum = checksum.toString(16).padStart(8, "0");
   const token =
-    `${incarnation}-${group}-${meta.index}-${meta.term}-${bytes}-${sum}`;
+    `${storageId}-${group}-${meta.index}-${meta.term}-${bytes}-${sum}`;
   return { state: "whole", group, path, meta, bytes, checksum, token };
 }
 
 /** The expected owner of a file. */
 export interface SnapshotOwner {
-  readonly incarnation: string;
+  readonly storageId: string;
   readonly group: GroupId;
   readonly directory: string;
 }
@@ -202,15 +202,15 @@ function decodeHeader(bytes: Uint8Array, at: FileOffset): SnapshotHeader {
 }
 
 function requireOwner(
-  { group, incarnation, meta }: SnapshotHeader,
+  { group, storageId, meta }: SnapshotHeader,
   owner: SnapshotOwner,
   { path, name }: { readonly path: string; readonly name: SnapshotName },
 ): void {
   const at = { file: path, offset: 0 };
-  if (incarnation !== owner.incarnation) {
+  if (storageId !== owner.storageId) {
     throw corruption(
       at,
-      `it belongs to the data directory ${incarnation}, expected ${owner.incarnation}`,
+      `it belongs to the data directory ${storageId}, expected ${owner.storageId}`,
     );
   }
   const isNamed = group === owner.group && meta.index === name.index &&

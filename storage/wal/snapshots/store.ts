@@ -91,7 +91,7 @@ export const GROUP_NAME: RegExp = /^[1-9]\d{0,15}$/;
 export class SnapshotStore {
   readonly #fileSystem: WalFileSystem;
   readonly #root: string;
-  readonly #incarnation: string;
+  readonly #storageId: string;
   readonly #retain: number;
   readonly #folders = new Map<GroupId, GroupFolder>();
   /** Writers in use or being created. */
@@ -113,7 +113,7 @@ export class SnapshotStore {
   constructor(options: SnapshotStoreOptions) {
     this.#fileSystem = options.fileSystem;
     this.#root = join(options.directory, "snapshots");
-    this.#incarnation = options.identity.incarnation;
+    this.#storageId = options.identity.storageId;
     this.#retain = options.retain ?? DEFAULT_RETAIN;
   }
 
@@ -289,7 +289,7 @@ export class SnapshotStore {
     const folder = this.#folder(group);
     const owner = {
       group,
-      incarnation: this.#incarnation,
+      storageId: this.#storageId,
       directory: folder.path,
     };
     for (const name of folder.names()) {
@@ -316,7 +316,7 @@ export class SnapshotStore {
   ): Promise<SnapshotFileWriter> {
     const folder = this.#folder(group);
     const path = join(folder.path, `${snapshotStem(meta)}.snap`);
-    const header = { incarnation: this.#incarnation, group, meta };
+    const header = { storageId: this.#storageId, group, meta };
     const name = temporaryName(meta, token);
     const temporaryPath = join(folder.path, name);
     await this.#makeFolder(folder.path);

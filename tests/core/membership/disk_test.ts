@@ -516,7 +516,7 @@ describe("a snapshot", () => {
     const node = follower();
     const registered = {
       ...conf,
-      incarnations: [{ id: 1, incarnation: "aa" }],
+      storageIds: [{ id: 1, storageId: "aa" }],
     };
     const answer = install(node, { index: 9, term: 2, conf: registered });
     assert(answer?.type === "appendEntriesResponse" && answer.index === 9);

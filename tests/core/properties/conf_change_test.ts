@@ -185,7 +185,7 @@ const anyStep: fc.Arbitrary<ConfChangeStep> = fc.record({
   ),
   node: fc.integer({ min: 0, max: 6 }),
   address: fc.option(fc.constantFrom("a:1", "b:2"), { nil: undefined }),
-  incarnation: fc.constantFrom("0".repeat(32), "f".repeat(32)),
+  storageId: fc.constantFrom("0".repeat(32), "f".repeat(32)),
 });
 const anyChange: fc.Arbitrary<ConfChange> = fc.record({
   transition: fc.constantFrom("auto", "simple", "implicit", "explicit"),
@@ -248,10 +248,10 @@ function assertConsistent(conf: ConfState): void {
     !conf.removed.some((id) => members.has(id)),
     "a removed id is a member",
   );
-  for (const { id } of [...conf.addresses, ...conf.incarnations]) {
+  for (const { id } of [...conf.addresses, ...conf.storageIds]) {
     assert(
       members.has(id),
-      `${id} is not a member but has an address or an incarnation`,
+      `${id} is not a member but has an address or a storage id`,
     );
   }
   for (const half of [voters, votersOutgoing]) {

@@ -133,7 +133,7 @@ const READS = /^kv (explain|list|members|restart-plan)[^;]*$/;
 const VARYING: readonly RegExp[] = [
   // Times, also in the names of files.
   /\d{4}-\d\d-\d\dT[\d:.]+Z|\d{8}T\d{9}/g,
-  // Incarnations and checksums.
+  // Storage ids and checksums.
   /\b[0-9a-f]{32,64}\b/g,
   // Sizes, durations and counts.
   /\b[\d.]+ (?:(?:[KM]i)?B|bytes|ms|s|frames|records|entries)\b/g,

@@ -109,7 +109,7 @@ async function actRaw(
     clientAddress: null,
     target,
     purpose: "messages",
-    incarnation: null,
+    storageId: null,
   });
   if (!await post(encodeControlFrame(FRAME_KIND.hello, hello).slice())) return;
   let isOpen = await post(bytes.slice());

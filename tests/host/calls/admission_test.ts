@@ -129,15 +129,13 @@ describe("admit()", () => {
 describe("the id of a machine that asks to join", () => {
   const address = "four:1";
   const [firstDisk, otherDisk] = ["0".repeat(32), "1".repeat(32)];
-  const newcomer = { address, incarnation: firstDisk };
+  const newcomer = { address, storageId: firstDisk };
 
   /** Returns the status of a group with member 4 at `four:1`. */
   function statusWith(role: MemberStatus["role"], disk: string | undefined) {
-    const incarnations = disk === undefined
-      ? []
-      : [{ id: 4, incarnation: disk }];
+    const storageIds = disk === undefined ? [] : [{ id: 4, storageId: disk }];
     return {
-      conf: { ...EMPTY_CONF, removed: [5], incarnations },
+      conf: { ...EMPTY_CONF, removed: [5], storageIds },
       members: [
         ...FOUNDERS.map((one) => ({ ...one, role: "voter" } as const)),
         { id: 4, address, role },

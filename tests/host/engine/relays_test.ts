@@ -290,7 +290,7 @@ describe("Connections", () => {
     const connected = {
       type: "connected",
       clientAddress: null,
-      incarnation: null,
+      storageId: null,
     } as const;
     const late = {
       type: "unreachable",
@@ -369,7 +369,7 @@ describe("Connections", () => {
 
   it("passes on snapshots only to members of the group", async () => {
     const { connections } = newConnections(() => true);
-    const sender = { address: "b:1", incarnation: null };
+    const sender = { address: "b:1", storageId: null };
     const { transfer } = sampleSnapshot();
     for (const type of ["to", "back"] as const) {
       const relay = { type, address: "stranger:1" };
@@ -429,7 +429,7 @@ describe("Relaying", () => {
         round: 1,
         sentAt: 1,
       } as const;
-      const relay = { type: "from", address: near, incarnation: null } as const;
+      const relay = { type: "from", address: near, storageId: null } as const;
       world.network.inject("stranger:1", far, [{ group: 1, relay, message }]);
       await world.settle();
       assertEquals(follower.status().term, term);

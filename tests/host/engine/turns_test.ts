@@ -79,7 +79,7 @@ describe("HostEngine", () => {
       engine.peerState("b:1", {
         type: "connected",
         clientAddress: null,
-        incarnation: null,
+        storageId: null,
       });
     };
     comeBack();

@@ -19,7 +19,7 @@ describe("a host with connections from many unknown hosts", () => {
     const type = "connected";
     for (let i = 0; i <= 4_096; i++) {
       const clientAddress = `web-${i}:80`;
-      const state = { type, clientAddress, incarnation: null } as const;
+      const state = { type, clientAddress, storageId: null } as const;
       engine.peerState(`host-${i}:1`, state);
     }
     assertEquals(engine.clientAddressAt("host-0:1"), null);

@@ -22,13 +22,13 @@ async function registered(world: World): Promise<{
   readonly follower: TestGroup;
   readonly members: readonly TestGroup[];
 }> {
-  world.network.tellsIncarnations = true;
+  world.network.tellsStorageIds = true;
   const members = await world.group();
   const [leader, follower] = await leaderAndFollower(world, members);
   await world.until(
     "all members are registered",
     () =>
-      members.every((member) => member.status().conf.incarnations.length === 3),
+      members.every((member) => member.status().conf.storageIds.length === 3),
   );
   return { leader, follower, members };
 }
@@ -38,9 +38,9 @@ describe("the data directory of a member", () => {
     withWorld(3, async (world) => {
       const { leader } = await registered(world);
       const { conf } = leader.status();
-      assertEquals(conf.incarnations.map(({ id }) => id), [1, 2, 3]);
+      assertEquals(conf.storageIds.map(({ id }) => id), [1, 2, 3]);
       assertEquals(
-        new Set(conf.incarnations.map(({ incarnation }) => incarnation)).size,
+        new Set(conf.storageIds.map(({ storageId }) => storageId)).size,
         3,
       );
       assert(conf.version <= 2);
@@ -91,7 +91,7 @@ describe("the data directory of a member", () => {
 
   it("is recognised as lost even if the options allow the member to create the group again (H80)", () =>
     withWorld(3, async (world) => {
-      world.network.tellsIncarnations = true;
+      world.network.tellsStorageIds = true;
       const alone = { members: [memberAt(1)] };
       const founder = await world.member(1, new Journal(), alone);
       await world.leader([founder]);
@@ -120,7 +120,7 @@ describe("the data directory of a member", () => {
         ...{ type: "removed", from: leader.id, to: follower.id, term: 0 },
         // A member that replays its log still has an older configuration.
         ...{ reason: "replacedDisk", version: version + 1 },
-        incarnation: "0".repeat(32),
+        storageId: "0".repeat(32),
       };
       const link = [addressOf(leader.id), addressOf(follower.id)] as const;
       world.network.inject(...link, [{ group: 1, message }]);
@@ -177,7 +177,7 @@ describe("the data directory of a member", () => {
 
   it("is not considered lost if the member has only voted so far (H80)", () =>
     withWorld(3, async (world) => {
-      world.network.tellsIncarnations = true;
+      world.network.tellsStorageIds = true;
       const { leader } = await world.ledGroup({ count: 2 });
       await write(world, leader, lines("a", 10));
       // Member 3 returns without entries after the leader has crashed. Its

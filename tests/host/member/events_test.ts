@@ -22,7 +22,7 @@ const LOST = { type: "unreachable", reason: "lost", refused: false } as const;
 const CONNECTED = {
   type: "connected",
   clientAddress: null,
-  incarnation: null,
+  storageId: null,
 } as const;
 
 describe("RaftHost.events()", () => {
@@ -200,7 +200,7 @@ describe("RaftGroup.events()", () => {
       } as const;
       tell(unreachable);
       tell(unreachable);
-      tell({ type: "connected", clientAddress: "web:80", incarnation: null });
+      tell({ type: "connected", clientAddress: "web:80", storageId: null });
       world.network.peerState(addressOf(1), "stranger:1", unreachable);
       await world.settle();
       assertEquals(collected.events.slice(before), [

@@ -54,7 +54,7 @@ describe("explain()", () => {
       world.network.peerState(addressOf(leader.id), addressOf(lost), {
         type: "connected",
         clientAddress: null,
-        incarnation: null,
+        storageId: null,
       });
       await world.value(members[lost - 1]?.stop() ?? Promise.reject());
       // The host may only be busy.

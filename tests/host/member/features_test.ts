@@ -93,7 +93,7 @@ class Upgrade {
       : {
         type: "connected",
         clientAddress: null,
-        incarnation: null,
+        storageId: null,
         features,
       };
     this.world.network.peerState(from, to, state);

@@ -43,7 +43,7 @@ describe("a member that has lost acknowledged entries", () => {
       const [leader, follower] = await leaderAndFollower(world, members);
       await write(world, leader, lines("a", 10));
       const id = follower.id;
-      world.network.tellsIncarnations = true;
+      world.network.tellsStorageIds = true;
       const again = await world.replaceDisk(id);
       await world.until(
         "the member has a leader",
@@ -51,7 +51,7 @@ describe("a member that has lost acknowledged entries", () => {
       );
       await world.advance(3_000);
       assert(
-        leader.status().conf.incarnations.every((one) => one.id !== id),
+        leader.status().conf.storageIds.every((one) => one.id !== id),
       );
     }));
 

@@ -125,7 +125,7 @@ async function start(
 /** Runs a test in a world with three hosts that are down. */
 function withDisks(test: (world: World) => Promise<void>): Promise<void> {
   return withWorld(3, async (world) => {
-    world.network.tellsIncarnations = true;
+    world.network.tellsStorageIds = true;
     for (const id of [1, 2, 3]) await world.crash(id);
     await test(world);
   });

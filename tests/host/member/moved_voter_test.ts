@@ -55,13 +55,13 @@ describe("the response of a voter that has moved", () => {
 
   it("is accepted if the new address is in the log", () => {
     const peers = view();
-    const sender = { address: NEW_ADDRESS, incarnation: "disk" };
+    const sender = { address: NEW_ADDRESS, storageId: "disk" };
     assertEquals(peers.admit(sender, { message }, 0), null);
     assertEquals(peers.addressOf(2), NEW_ADDRESS);
   });
 
   it("is ignored if it comes from an unknown address", () => {
-    const sender = { address: "other:1", incarnation: "disk" };
+    const sender = { address: "other:1", storageId: "disk" };
     assertEquals(view().admit(sender, { message }, 0), "wrongAddress");
   });
 });

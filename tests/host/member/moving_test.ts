@@ -37,7 +37,7 @@ async function founded(
   world: World,
   ids: readonly number[] = [1, 2, 3],
 ): Promise<TestGroup[]> {
-  world.network.tellsIncarnations = true;
+  world.network.tellsStorageIds = true;
   const members = placesOf(ids, addressOf);
   const groups: TestGroup[] = [];
   for (const id of ids) {
@@ -47,7 +47,7 @@ async function founded(
   await world.until(
     "all members are registered",
     () =>
-      groups.every((it) => it.status().conf.incarnations.length === ids.length),
+      groups.every((it) => it.status().conf.storageIds.length === ids.length),
   );
   return groups;
 }
@@ -213,7 +213,7 @@ describe("a moved host with several groups", () => {
 describe("a move that mixes up the data directories of two clusters", () => {
   it("does not combine members of both clusters into one (H87)", () =>
     withWorld(6, async (world) => {
-      world.network.tellsIncarnations = true;
+      world.network.tellsStorageIds = true;
       /** Creates a cluster with the members 1 to 3 on three hosts. */
       const found = async (hosts: readonly number[], text: string) => {
         const members = hosts.map((host, at) => ({
@@ -228,7 +228,7 @@ describe("a move that mixes up the data directories of two clusters", () => {
         await write(world, await world.leader(groups), [text]);
         await world.until(
           "all members are registered",
-          () => groups.every((it) => it.status().conf.incarnations.length > 2),
+          () => groups.every((it) => it.status().conf.storageIds.length > 2),
         );
       };
       await found([1, 2, 3], "first");

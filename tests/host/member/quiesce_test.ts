@@ -148,7 +148,7 @@ describe("quiesced groups with a missing member (H107)", () => {
   const BACK = {
     type: "connected",
     clientAddress: null,
-    incarnation: null,
+    storageId: null,
   } as const;
 
   /**

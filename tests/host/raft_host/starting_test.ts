@@ -336,7 +336,7 @@ describe("RaftGroup.status()", () => {
       world.network.peerState(
         addressOf(leader.id),
         addressOf(leader.id % 3 + 1),
-        { type: "connected", clientAddress: "web:80", incarnation: null },
+        { type: "connected", clientAddress: "web:80", storageId: null },
       );
       await world.value(leader.propose("a"));
       await world.advance(200);

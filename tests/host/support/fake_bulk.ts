@@ -52,7 +52,7 @@ export class FakeBulk {
   /** Transfers a snapshot to a host. */
   async carry(
     to: { readonly address: string; readonly handler: TransportHandler },
-    from: { readonly address: string; readonly incarnation: string | null },
+    from: { readonly address: string; readonly storageId: string | null },
     { chunks, ...transfer }: SnapshotTransfer,
     signal: AbortSignal,
   ): Promise<void> {
@@ -75,7 +75,7 @@ export class FakeBulk {
       const taken = to.handler.snapshot?.(
         from.address,
         { ...transfer, chunks: handed },
-        from.incarnation,
+        from.storageId,
       );
       await unlessAborted(taken ?? Promise.resolve(), signal);
       if (!progress.isWhole) throw new Error("Some chunks were not read");

@@ -19,7 +19,7 @@ export interface FakeFrame {
   readonly to: string;
   readonly envelopes: readonly Envelope[];
   /** Replaces the id of the sender's data directory. */
-  readonly incarnation?: string | undefined;
+  readonly storageId?: string | undefined;
 }
 
 export class FakeNetwork {
@@ -33,8 +33,8 @@ export class FakeNetwork {
   /** Addresses of crashed processes that were not restarted. */
   readonly #dead = new Set<string>();
   /** True if hosts send the id of their data directory at the handshake. */
-  tellsIncarnations = false;
-  readonly #incarnations = new Map<string, string>();
+  tellsStorageIds = false;
+  readonly #storageIds = new Map<string, string>();
   /** All frames so far. */
   readonly sent: FakeFrame[] = [];
   /** If this returns true, the frame is lost. */
@@ -48,14 +48,14 @@ export class FakeNetwork {
 
   transport(): Transport {
     let own = "";
-    let incarnation: string | null = null;
+    let storageId: string | null = null;
     return {
       maxCommandBytes: 16 << 20,
       start: (identity: TransportIdentity, handler: TransportHandler) => {
         own = identity.address;
         this.#dead.delete(own);
-        incarnation = identity.incarnation ?? null;
-        if (incarnation !== null) this.#incarnations.set(own, incarnation);
+        storageId = identity.storageId ?? null;
+        if (storageId !== null) this.#storageIds.set(own, storageId);
         this.#handlers.set(own, handler);
         return Promise.resolve();
       },
@@ -75,7 +75,7 @@ export class FakeNetwork {
         }
         return this.bulk.carry(
           { address: to, handler },
-          { address: own, incarnation },
+          { address: own, storageId },
           transfer,
           signal,
         );
@@ -128,9 +128,9 @@ export class FakeNetwork {
     from: string,
     to: string,
     envelopes: readonly Envelope[],
-    incarnation?: string,
+    storageId?: string,
   ): void {
-    this.#queue.push({ from, to, envelopes, incarnation });
+    this.#queue.push({ from, to, envelopes, storageId });
   }
 
   /** Sends a snapshot as if `from` were the verified address of its sender. */
@@ -143,7 +143,7 @@ export class FakeNetwork {
     if (handler === undefined) throw new Error(`There is no host at ${to}`);
     return this.bulk.carry(
       { address: to, handler },
-      { address: from, incarnation: null },
+      { address: from, storageId: null },
       transfer,
       new AbortController().signal,
     );
@@ -170,8 +170,8 @@ export class FakeNetwork {
       this.#handlers.get(frame.to)?.receive(
         frame.from,
         frame.envelopes,
-        this.tellsIncarnations
-          ? frame.incarnation ?? this.#incarnations.get(frame.from) ?? null
+        this.tellsStorageIds
+          ? frame.storageId ?? this.#storageIds.get(frame.from) ?? null
           : null,
       );
     }
@@ -186,7 +186,7 @@ export class FakeNetwork {
   #reconnect(from: string, to: string): void {
     const link = `${from} ${to}`;
     if (this.#isCut(from, to) || !this.#lost.delete(link)) return;
-    const [clientAddress, incarnation] = [null, null];
-    this.peerState(from, to, { type: "connected", clientAddress, incarnation });
+    const [clientAddress, storageId] = [null, null];
+    this.peerState(from, to, { type: "connected", clientAddress, storageId });
   }
 }

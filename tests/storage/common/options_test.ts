@@ -11,7 +11,7 @@ describe("The constructor of a storage", () => {
   const outOfRange: Readonly<Record<string, () => unknown>> = {
     segmentBytes: () => new WalStorage({ directory, segmentBytes: 255 }),
     retainSnapshots: () => new WalStorage({ directory, retainSnapshots: 0 }),
-    incarnation: () => new KvStorage({ open, incarnation: "0F" }),
+    storageId: () => new KvStorage({ open, storageId: "0F" }),
     tailBytes: () => new KvStorage({ open, tailBytes: (64 << 20) + 1 }),
     capacityBytes: () => new MemoryStorage({ capacityBytes: -1 }),
   };

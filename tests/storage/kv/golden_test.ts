@@ -21,7 +21,7 @@ import {
   IDENTITY_KEY,
   MARKER_KEY,
 } from "../../../storage/kv/keys.ts";
-import { INCARNATION, inspect, SMALL_LIMITS, storageOn } from "./kv_bench.ts";
+import { inspect, SMALL_LIMITS, STORAGE_ID, storageOn } from "./kv_bench.ts";
 
 /** Key and value of every row, in hexadecimal. */
 const GOLDEN = `
@@ -193,7 +193,7 @@ async function journaled(): Promise<MemoryKv> {
   const data = new MemoryKv({ limits: SMALL_LIMITS });
   let left: MemoryKv | undefined;
   const storage = new KvStorage({
-    incarnation: INCARNATION,
+    storageId: STORAGE_ID,
     open: async () => {
       const kv = await data.open();
       return {
@@ -226,7 +226,7 @@ describe("KvStorage format version 1", () => {
 
   it("is decoded to the expected state", async () => {
     const { opened, state } = await inspect(fromText(GOLDEN));
-    assertEquals(opened.incarnation, INCARNATION);
+    assertEquals(opened.storageId, STORAGE_ID);
     const twin = new MemoryKv();
     await fill(storageOn(twin));
     assertEquals(state, (await inspect(twin)).state);

@@ -13,7 +13,7 @@ import {
 } from "../../../storage/kv/mod.ts";
 import { numberedKey, PART } from "../../../storage/kv/keys.ts";
 
-export const INCARNATION: string = "0123456789abcdef".repeat(2);
+export const STORAGE_ID: string = "0123456789abcdef".repeat(2);
 
 /**
  * Small engine limits, so that the storage must split large values and large
@@ -33,7 +33,7 @@ export function storageOn(
 ): KvStorage {
   return new KvStorage({
     open: () => data.open(),
-    incarnation: INCARNATION,
+    storageId: STORAGE_ID,
     ...options,
   });
 }

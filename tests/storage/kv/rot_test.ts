@@ -24,7 +24,7 @@ import {
 import { RowCodec } from "../../../storage/kv/rows.ts";
 import { crc32 } from "../../../src/codec/checksum.ts";
 import { recordedBatches } from "../wal/bench.ts";
-import { INCARNATION, SMALL_LIMITS, storageOn } from "./kv_bench.ts";
+import { SMALL_LIMITS, STORAGE_ID, storageOn } from "./kv_bench.ts";
 import { lookInto } from "../../verification/crash/steps.ts";
 
 /** Creates data with every kind of row. */
@@ -163,11 +163,11 @@ describe("KvStorage with inconsistent data", () => {
     const data = await sample();
     const chunks = data.rows().filter(([key]) => key[9] === PART.snapshots);
     assertEquals(chunks.length, 3);
-    const incarnation = Uint8Array.from(
-      INCARNATION.match(/../g) ?? [],
+    const storageId = Uint8Array.from(
+      STORAGE_ID.match(/../g) ?? [],
       (digits) => parseInt(digits, 16),
     );
-    const codec = new RowCodec("memory", crc32(incarnation));
+    const codec = new RowCodec("memory", crc32(storageId));
     for (const [key, value] of chunks) {
       const copy = data.copy();
       const other = new Uint8Array(value.length - 4).fill(6);

@@ -104,7 +104,7 @@ describe("force-new-cluster", () => {
     withSite(async (site) => {
       await stoppedTrio(site);
       const before = fingerprint(site.path("3"));
-      const { kept, incarnation } = await forceNewCluster(options(site));
+      const { kept, storageId } = await forceNewCluster(options(site));
       assertEquals(fingerprint(kept), before);
       assertEquals((await inspect(kept)).heldBy, null);
       const alone = await startAlone(site);
@@ -117,8 +117,8 @@ describe("force-new-cluster", () => {
       assertEquals(conf.voters, [4, 5, 6]);
       assertEquals(conf.removed, [1, 2, 3]);
       assertEquals(
-        conf.incarnations.find(({ id }) => id === 4)?.incarnation,
-        incarnation,
+        conf.storageIds.find(({ id }) => id === 4)?.storageId,
+        storageId,
       );
       await fill(alone.group, "new", 3);
       assertEquals((await contents(alone.group)).size, 13);

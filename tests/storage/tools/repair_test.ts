@@ -246,7 +246,7 @@ describe("repair", () => {
       const report = JSON.parse(readFileSync(outcome.report, "utf8"));
       assertEquals(report.dropped[0].file, middle);
       const found = await inspect(directory);
-      assertEquals(found.incarnation, outcome.incarnation);
+      assertEquals(found.storageId, outcome.storageId);
       const ends = found.groups.map(({ lastIndex }) => lastIndex);
       assert(Math.min(...ends) > 10 && Math.min(...ends) < ENTRY_COUNT);
       for (const { group, lastIndex, hardState } of found.groups) {
@@ -279,16 +279,16 @@ describe("repair", () => {
       assertEquals(reports.size, 3);
     }));
 
-  it("gives the directory a new incarnation, so that the group notices the loss of data (H48, H80)", () =>
+  it("gives the directory a new storage id, so that the group notices the loss of data (H48, H80)", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       flip(await closedLog(directory), 2_000);
       const storage = await makeLog(site.path("other"));
       await storage.close();
-      const { kept, incarnation } = await repair(directory);
+      const { kept, storageId } = await repair(directory);
       const header = readFileSync(join(kept, "identity"));
       const former = header.subarray(16, 32).toString("hex");
-      assert(former !== incarnation);
+      assert(former !== storageId);
     }));
 
   it("handles every kind of damage and never recovers wrong data", () =>
@@ -442,11 +442,11 @@ describe("repair", () => {
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = new WalStorage({ directory, segmentBytes: 8_192 });
-      const { incarnation } = await storage.open({ deployment: "orders" });
+      const { storageId } = await storage.open({ deployment: "orders" });
       const conf = {
         ...CONF,
         voters: [1],
-        incarnations: [{ id: 1, incarnation }],
+        storageIds: [{ id: 1, storageId }],
       };
       const snapshot = { index: 0, term: 0, conf };
       const create = { node: 1, snapshot };

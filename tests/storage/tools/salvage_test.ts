@@ -413,9 +413,9 @@ describe("repair of a log without the record that created a group", () => {
     withSite(async (site) => {
       const directory = site.path("log");
       await spoilCreation(directory, async (storage) => {
-        const { incarnation } = await inspect(directory);
-        const incarnations = [{ id: 1, incarnation }];
-        const conf = { index: 5, conf: { ...CONF, incarnations } };
+        const { storageId } = await inspect(directory);
+        const storageIds = [{ id: 1, storageId }];
+        const conf = { index: 5, conf: { ...CONF, storageIds } };
         await storage.write([{ group: 3, conf, entries: [] }]);
       });
       const { lostGroups, unprotectedGroups } = await repair(directory);

@@ -98,8 +98,8 @@ async function makeSurvivor(site: Site): Promise<Options> {
   const two = await site.start("lost", "orders", { id: 2, members });
   await fill(one.group, "old", 3);
   await site.stop(two, one);
-  const { incarnation } = await inspect(site.path("data"));
-  return { recovery: { forceNewCluster: { incarnation } } };
+  const { storageId } = await inspect(site.path("data"));
+  return { recovery: { forceNewCluster: { storageId } } };
 }
 
 /** Returns the names of the site's files that begin with "data". */
@@ -113,10 +113,10 @@ describe("startMember() with restore", () => {
     withSite(async (site) => {
       const options = await makeBackup(site);
       assertEquals(await run(site, options, "new", 2), 5);
-      const { incarnation } = await inspect(site.path("data"));
+      const { storageId } = await inspect(site.path("data"));
       rmSync(site.path("backup"));
       assertEquals(await run(site, options), 5);
-      assertEquals((await inspect(site.path("data"))).incarnation, incarnation);
+      assertEquals((await inspect(site.path("data"))).storageId, storageId);
     }));
 
   it("starts a cluster of several members", () =>
@@ -151,7 +151,7 @@ describe("startMember() with restore", () => {
         assertEquals((await contents(last)).size, 5);
         for await (const _ of first.events()) {
           // The group has recorded the directory of each member.
-          if (first.status().conf.incarnations.length === 3) break;
+          if (first.status().conf.storageIds.length === 3) break;
         }
         await last.stop();
         site.destroy("data-6");
@@ -240,7 +240,7 @@ describe("startMember() with restore", () => {
         [{ members: undefined }, "`members` does not contain member 4"],
         [{ members: [{ id: 4, address: "" }] }, "members[0].address"],
         [
-          { recovery: { restore, forceNewCluster: { incarnation: "" } } },
+          { recovery: { restore, forceNewCluster: { storageId: "" } } },
           "`forceNewCluster` is set",
         ],
         [
@@ -264,27 +264,27 @@ describe("startMember() with forceNewCluster", () => {
     withSite(async (site) => {
       const options = await makeSurvivor(site);
       assertEquals(await run(site, options, "new", 2), 5);
-      const { deployment, incarnation } = await inspect(site.path("data"));
+      const { deployment, storageId } = await inspect(site.path("data"));
       assertEquals(deployment, "orders-2");
       assertNotEquals(
-        incarnation,
-        options.recovery?.forceNewCluster?.incarnation,
+        storageId,
+        options.recovery?.forceNewCluster?.storageId,
       );
       assertEquals(await run(site, options), 5);
-      assertEquals((await inspect(site.path("data"))).incarnation, incarnation);
+      assertEquals((await inspect(site.path("data"))).storageId, storageId);
       assertEquals(dataNames(site).length, 2, "the old directory is kept once");
     }));
 
-  it("changes nothing if the directory has another incarnation", () =>
+  it("changes nothing if the directory has another storage id", () =>
     withSite(async (site) => {
       await makeSurvivor(site);
       const before = fingerprint(site.path("data"));
-      const incarnation = "0".repeat(32);
+      const storageId = "0".repeat(32);
       const error = await assertRejects(
-        () => start(site, { recovery: { forceNewCluster: { incarnation } } }),
+        () => start(site, { recovery: { forceNewCluster: { storageId } } }),
         ToolError,
       );
-      assertStringIncludes(error.message, `expected ${incarnation}`);
+      assertStringIncludes(error.message, `expected ${storageId}`);
       assertEquals(fingerprint(site.path("data")), before);
       assertEquals(dataNames(site), ["data"]);
     }));

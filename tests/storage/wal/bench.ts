@@ -27,7 +27,7 @@ export const DIRECTORY = "/data";
 /** A small segment size, so that a short run fills several segments. */
 export const SEGMENT_BYTES = 1024;
 export const DEPLOYMENT = "suite";
-export const INCARNATION: string = "0123456789abcdef".repeat(2);
+export const STORAGE_ID: string = "0123456789abcdef".repeat(2);
 
 /** Creates a log on a fake disk. */
 export function walOn(
@@ -38,7 +38,7 @@ export function walOn(
     directory: DIRECTORY,
     segmentBytes: SEGMENT_BYTES,
     fileSystem,
-    incarnation: INCARNATION,
+    storageId: STORAGE_ID,
     ...options,
   });
 }

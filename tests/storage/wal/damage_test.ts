@@ -317,7 +317,7 @@ describe("WalStorage with a missing or foreign file", () => {
     const swapped = withFile(run.fileSystem, two, run.fileSystem.get(one));
     await assertCorrupt(swapped, { file: two });
     const other = new FakeFileSystem();
-    const storage = await openOn(other, { incarnation: "f".repeat(32) });
+    const storage = await openOn(other, { storageId: "f".repeat(32) });
     await storage.close();
     const mixed = withFile(run.fileSystem, one, other.get(one));
     const error = await assertRejects(() => inspect(mixed), RaftError);

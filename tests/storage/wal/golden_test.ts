@@ -99,7 +99,7 @@ const BATCHES: readonly GroupWrite[][] = [
         autoLeave: true,
         removed: [6],
         addresses: [{ id: 1, address: "a:1" }],
-        incarnations: [{ id: 1, incarnation: "0f" }],
+        storageIds: [{ id: 1, storageId: "0f" }],
         origin: 0,
       },
     },
@@ -195,7 +195,7 @@ describe("WAL format version 1", () => {
     const disk = goldenDisk();
     disk.put(`${DIRECTORY}/closed`, toBytes(SHUTDOWN_MARKER));
     const { opened, state } = await inspect(disk);
-    assertEquals(opened.incarnation, "0123456789abcdef".repeat(2));
+    assertEquals(opened.storageId, "0123456789abcdef".repeat(2));
     assertEquals(opened.repairs, []);
     assertEquals(state, [goldenState()]);
   });

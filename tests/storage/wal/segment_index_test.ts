@@ -21,8 +21,8 @@ import {
   DIRECTORY,
   frameBounds,
   HEADER_BYTES,
-  INCARNATION,
   recordedBatches,
+  STORAGE_ID,
   walOn,
 } from "./bench.ts";
 import { newLog, openOn } from "./steps.ts";
@@ -35,10 +35,10 @@ function indexFiles(disk: FakeFileSystem): string[] {
  * Creates a closed log with several segments. `whole` describes its contents.
  */
 async function closedLog(
-  incarnation = INCARNATION,
+  storageId = STORAGE_ID,
 ): Promise<{ disk: FakeFileSystem; whole: string }> {
   const disk = new FakeFileSystem();
-  const storage = await openOn(disk, { segmentBytes: 512, incarnation });
+  const storage = await openOn(disk, { segmentBytes: 512, storageId });
   for (const batch of recordedBatches()) await storage.write(batch);
   await storage.close();
   return { disk, whole: (await look(disk.kill())).text };

@@ -135,7 +135,7 @@ describe("WalStorage with the clean-shutdown marker that close() writes", () => 
     assertEquals(version.code, "unsupportedFormat");
     assertEquals(version.file, NOTE);
     const other = new FakeFileSystem();
-    const storage = await openOn(other, { incarnation: "f".repeat(32) });
+    const storage = await openOn(other, { storageId: "f".repeat(32) });
     await storage.close();
     disk.put(NOTE, other.get(NOTE));
     await assertCorrupt(disk, { file: NOTE });

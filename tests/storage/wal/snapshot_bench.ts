@@ -12,15 +12,15 @@ import type {
 import type { SnapshotMeta } from "../../../src/core/types.ts";
 import { RICH_CONF } from "../../../src/testing/suites/storage_samples.ts";
 import type { FakeFileSystem } from "./fake_file_system.ts";
-import { DEPLOYMENT, DIRECTORY, INCARNATION } from "./bench.ts";
+import { DEPLOYMENT, DIRECTORY, STORAGE_ID } from "./bench.ts";
 
 /** Creates a snapshot store on a fake disk without opening it. */
 export function storeOn(
   fileSystem: FakeFileSystem,
-  options: { readonly retain?: number; readonly incarnation?: string } = {},
+  options: { readonly retain?: number; readonly storageId?: string } = {},
 ): SnapshotStore {
-  const { incarnation = INCARNATION, retain } = options;
-  const identity = { deployment: DEPLOYMENT, incarnation };
+  const { storageId = STORAGE_ID, retain } = options;
+  const identity = { deployment: DEPLOYMENT, storageId };
   return new SnapshotStore({
     fileSystem,
     directory: DIRECTORY,

@@ -58,12 +58,12 @@ class Readdressed implements Transport {
       message: { ...envelope.message, from: 1, to: 2 },
     });
     return this.#transport.start(identity, {
-      receive: (address, envelopes, incarnation) =>
-        handler.receive(address, envelopes.map(original), incarnation),
+      receive: (address, envelopes, storageId) =>
+        handler.receive(address, envelopes.map(original), storageId),
       peerState: (address, state) => handler.peerState(address, state),
       refused: (...about) => handler.refused(...about),
-      snapshot: (address, transfer, incarnation) =>
-        handler.snapshot?.(address, transfer, incarnation) ?? Promise.resolve(),
+      snapshot: (address, transfer, storageId) =>
+        handler.snapshot?.(address, transfer, storageId) ?? Promise.resolve(),
     });
   }
 
@@ -149,7 +149,7 @@ describe("Simulated message network, as a transport", () => {
     // Skip these cases, because this network has no connections or queues.
     "messages arrive unchanged",
     "send never throws, and returns false",
-    "receive gets the address and the incarnation",
+    "receive gets the address and the storage id",
     "a peer of another deployment",
     "a peer without a common protocol version",
     "a malformed frame",

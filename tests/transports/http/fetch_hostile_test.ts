@@ -182,7 +182,7 @@ describe("a connection of single requests", () => {
       deployment: DEPLOYMENT,
       address: FROM,
       clientAddress: null,
-      incarnation: null,
+      storageId: null,
       target: impatient.address,
       purpose: "snapshot",
     } as const;

@@ -96,7 +96,7 @@ describe("the HTTP port", () => {
       deployment: DEPLOYMENT,
       address: FROM,
       clientAddress: null,
-      incarnation: null,
+      storageId: null,
       target: target.address,
       purpose: "messages",
     } as const;

@@ -74,7 +74,7 @@ async function feed(
   await receiveSnapshot(
     { handler: host, config },
     { channel, reader },
-    { address: "s:1", incarnation: null },
+    { address: "s:1", storageId: null },
   );
   return said;
 }

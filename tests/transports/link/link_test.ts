@@ -271,7 +271,7 @@ describe("LinkTransport.start()", () => {
   const identity = {
     deployment: "tests",
     address: "a:1",
-    incarnation: "disk-1",
+    storageId: "disk-1",
     features: [],
   };
   const handler = {
@@ -364,7 +364,7 @@ describe("the options of a network transport", () => {
     const relay = {
       type: "from",
       address,
-      incarnation: "0".repeat(32),
+      storageId: "0".repeat(32),
     } as const;
     const index = Number.MAX_SAFE_INTEGER;
     const data = new Uint8Array(maxCommandBytes + REQUEST_HEADER_BYTES);

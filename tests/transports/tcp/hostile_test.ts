@@ -143,7 +143,7 @@ describe("the TCP port", () => {
       deployment: DEPLOYMENT,
       address: FROM,
       clientAddress: null,
-      incarnation: null,
+      storageId: null,
       target: scene.target.address,
       purpose: "messages",
     } as const;
@@ -516,9 +516,9 @@ describe("a host whose receive handler throws", () => {
     const socket = await completeHandshake(scene.peer);
     const { target } = scene;
     const receive = target.receive.bind(target);
-    target.receive = (address, envelopes, incarnation) => {
+    target.receive = (address, envelopes, storageId) => {
       if (address === FROM) throw new Error("Cannot step: broken");
-      receive(address, envelopes, incarnation);
+      receive(address, envelopes, storageId);
     };
     socket.write(encodeFrame([{ group: 1, message: SAMPLES.heartbeat }]));
     await socket.closed();

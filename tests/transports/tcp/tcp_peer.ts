@@ -16,7 +16,7 @@ export function helloOf(peer: Omit<RawPeer, "bytes">): Uint8Array {
     deployment: peer.deployment,
     address: peer.from,
     clientAddress: null,
-    incarnation: null,
+    storageId: null,
     target: peer.target,
     purpose: "messages",
   });

@@ -8,7 +8,7 @@ import {
   WalStorage,
   type WalStorageOptions,
 } from "../../../storage/wal/mod.ts";
-import { DEPLOYMENT, DIRECTORY, INCARNATION } from "../../storage/wal/bench.ts";
+import { DEPLOYMENT, DIRECTORY, STORAGE_ID } from "../../storage/wal/bench.ts";
 import { PossibleDisks } from "./possible_disks.ts";
 import { type Image, Recorder } from "./recorder.ts";
 import {
@@ -50,7 +50,7 @@ export function logOn(disk: Recorder, options: LogOptions): WalStorage {
     ...options,
     directory: DIRECTORY,
     fileSystem: disk,
-    incarnation: INCARNATION,
+    storageId: STORAGE_ID,
   });
 }
 

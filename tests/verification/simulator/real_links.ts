@@ -370,9 +370,9 @@ class WatchedTransport implements Transport {
 
   start(identity: TransportIdentity, handler: TransportHandler): Promise<void> {
     return this.#link.start(identity, {
-      receive: (address, envelopes, incarnation) => {
+      receive: (address, envelopes, storageId) => {
         for (const envelope of envelopes) this.#arrives(envelope);
-        handler.receive(address, envelopes, incarnation);
+        handler.receive(address, envelopes, storageId);
       },
       peerState: (address, state) => {
         this.#noteState(address, state);

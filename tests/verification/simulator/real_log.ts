@@ -30,7 +30,7 @@ interface LogSetting {
   readonly segmentBytes: number;
   readonly flush: FlushMode;
   readonly retainSnapshots: number;
-  readonly incarnation: string;
+  readonly storageId: string;
 }
 
 /** A disk with a production write-ahead log. */
@@ -153,6 +153,6 @@ function drawSetting(random: SimRandom): LogSetting {
     segmentBytes: random.pick(SEGMENT_BYTES),
     flush: random.pick(FLUSH_MODES),
     retainSnapshots: random.between(1, 2),
-    incarnation: digits.join(""),
+    storageId: digits.join(""),
   };
 }

@@ -169,6 +169,6 @@ function mayUnmount(
   return holdsData(group, keeper) &&
     group.members.every(({ core, id: own, isRetired }) =>
       !group.world.hostOf(own).isElsewhere && !isRetired &&
-      ids.every((id) => core?.conf.incarnations.some((it) => it.id === id))
+      ids.every((id) => core?.conf.storageIds.some((it) => it.id === id))
     );
 }

@@ -114,7 +114,7 @@ function mayForgetAll(group: SimGroup, id: MemberId): boolean {
   const { members, oracle } = group;
   const { durable } = member.disk;
   const knowsIt = ({ core }: SimMember) =>
-    core?.conf.incarnations.some((one) => one.id === id) === true;
+    core?.conf.storageIds.some((one) => one.id === id) === true;
   return group.conf.voters.length > 1 &&
     durable.lastIndex > 0 && !member.loss.isOpen &&
     durable.lastIndex <= oracle.committed.lastIndex &&

@@ -196,9 +196,9 @@ export class Wiring implements HostNetwork {
     }
     if (relay !== undefined) marks.hitBy(RELAY_MARK, relay.type);
     sent.hasArrived = true;
-    const { address, incarnation = null } = sent.from.identity;
+    const { address, storageId = null } = sent.from.identity;
     target.process.enter(() =>
-      target.handler.receive(address, [sent.envelope], incarnation)
+      target.handler.receive(address, [sent.envelope], storageId)
     );
   }
 
@@ -263,9 +263,9 @@ export class Wiring implements HostNetwork {
         return this.#retry(from, to, endpoint);
       }
       endpoint.lost.delete(to);
-      const { address, clientAddress = null, incarnation = null } =
+      const { address, clientAddress = null, storageId = null } =
         target.identity;
-      const state = { type: "connected", clientAddress, incarnation } as const;
+      const state = { type: "connected", clientAddress, storageId } as const;
       this.#tell(endpoint, address, state);
     });
   }
@@ -324,13 +324,13 @@ export class Wiring implements HostNetwork {
         own === undefined || target === undefined || taking === undefined ||
         isBroken()
       ) return end(() => reject(unreachable("the host does not respond")));
-      const { address, incarnation = null } = own.identity;
+      const { address, storageId = null } = own.identity;
       target.process.enter(() => {
         taking.call(
           target.handler,
           address,
           { ...transfer, chunks: carried },
-          incarnation,
+          storageId,
         ).then(
           () =>
             end(() =>

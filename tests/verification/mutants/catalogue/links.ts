@@ -136,9 +136,9 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: INBOUND,
       find:
-        `return this.#context.handler.receive(address, envelopes, incarnation);`,
+        `return this.#context.handler.receive(address, envelopes, storageId);`,
       replace:
-        `return this.#context.handler.receive(address, envelopes, incarnation && null);`,
+        `return this.#context.handler.receive(address, envelopes, storageId && null);`,
     }],
   },
   {
