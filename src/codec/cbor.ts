@@ -243,13 +243,15 @@ export function confStateToArray(conf: ConfState): unknown[] {
     conf.version,
     conf.staging,
     conf.storageIds.map(({ id, storageId }) => [id, storageId]),
-    ...originToArray(conf),
+    ...clusterIdToArray(conf),
   ];
 }
 
-function originToArray({ origin, restoredThrough }: ConfState): number[] {
-  if (origin === 0) return [];
-  return restoredThrough === undefined ? [origin] : [origin, restoredThrough];
+function clusterIdToArray({ clusterId, restoredThrough }: ConfState): number[] {
+  if (clusterId === 0) return [];
+  return restoredThrough === undefined
+    ? [clusterId]
+    : [clusterId, restoredThrough];
 }
 
 /** The inverse of {@linkcode confStateToArray}. Validates everything. */

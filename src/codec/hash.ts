@@ -140,10 +140,10 @@ export class HashPair {
 }
 
 /**
- * Computes the `origin` of a group from its founding data. The result is a
+ * Computes the `clusterId` of a group from its founding data. The result is a
  * number from 1 to 2^32 - 1. Equal data gives equal numbers.
  */
-export function originOf(data: unknown): number {
+export function clusterIdOf(data: unknown): number {
   const text = JSON.stringify(data);
   return hashBytes(new TextEncoder().encode(text)) || 1;
 }

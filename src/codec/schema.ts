@@ -10,8 +10,8 @@ import { messageOf } from "../contracts/errors.ts";
 import type { Relay } from "../contracts/transport.ts";
 
 const MAX_MEMBERS = 1_000;
-/** The highest `origin` of a configuration. */
-const MAX_ORIGIN = 2 ** 32 - 1;
+/** The highest `clusterId` of a configuration. */
+const MAX_CLUSTER_ID = 2 ** 32 - 1;
 
 const id = z.int().min(1);
 const ids = z.array(id).max(MAX_MEMBERS);
@@ -40,7 +40,7 @@ const confChange = z.tuple([
 ]);
 
 /** 0 means that the cluster id is unknown. */
-const origin = z.int().min(0).max(MAX_ORIGIN);
+const clusterId = z.int().min(0).max(MAX_CLUSTER_ID);
 
 const confState = z.tuple([
   ids,
@@ -55,7 +55,7 @@ const confState = z.tuple([
   ids,
   z.array(z.tuple([id, storageId])).max(2 * MAX_MEMBERS),
   // Missing if the cluster id is unknown.
-  origin.positive().optional(),
+  clusterId.positive().optional(),
   // Only after a restore from a backup.
   z.int().min(1).optional(),
 ]);
@@ -103,7 +103,7 @@ export function parseConfState(input: unknown): ConfState {
     version,
     staging,
     storageIds,
-    origin = 0,
+    clusterId = 0,
     restoredThrough,
   ] = confState.parse(input);
   return {
@@ -121,7 +121,7 @@ export function parseConfState(input: unknown): ConfState {
       id: node,
       storageId: text,
     })),
-    origin,
+    clusterId,
     ...(restoredThrough === undefined ? {} : { restoredThrough }),
   };
 }
@@ -223,8 +223,10 @@ export function parseRelay(input: unknown): Relay | undefined {
 }
 
 /** Validates an item of a message: the cluster id, or 0. */
-export function parseOrigin(input: unknown): number {
-  return isNatural(input) && input <= MAX_ORIGIN ? input : origin.parse(input);
+export function parseClusterId(input: unknown): number {
+  return isNatural(input) && input <= MAX_CLUSTER_ID
+    ? input
+    : clusterId.parse(input);
 }
 
 const frameItems = z.custom<readonly unknown[][]>(

@@ -29,11 +29,11 @@ import {
   MAX_MESSAGE_COMMANDS,
   MAX_MESSAGE_ENTRIES,
   parseBytesList,
+  parseClusterId,
   parseEntryList,
   parseFlag,
   parseId,
   parseNatural,
-  parseOrigin,
   parseProposedChange,
   parseRelay,
   parseStorageId,
@@ -336,7 +336,7 @@ const BY_TAG = new Map<unknown, Form>(FORMS.map((form) => [form.tag, form]));
  */
 export function writeEnvelope(
   writer: CborWriter,
-  { group, origin = 0, message, relay }: Envelope,
+  { group, clusterId = 0, message, relay }: Envelope,
 ): boolean {
   const form = BY_TYPE.get(message.type);
   if (form === undefined) fail(`unknown type ${message.type}`);
@@ -348,7 +348,7 @@ export function writeEnvelope(
   writer.uint(message.from);
   writer.uint(message.to);
   writer.uint(message.term);
-  writer.uint(origin);
+  writer.uint(clusterId);
   if (relay === undefined) writer.null();
   else writer.value(relayToArray(relay));
   for (const [name, field] of form.fields) field.write(writer, values[name]);
@@ -372,7 +372,7 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   const { fields, type, width } = form;
   if (items.length !== width) fail(`${type} has ${items.length} items`);
   const group = parseId(items[1]);
-  const origin = parseOrigin(items[5]);
+  const clusterId = parseClusterId(items[5]);
   const relay = parseRelay(items[6]);
   const values: Record<string, unknown> = {
     type,
@@ -392,9 +392,9 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   }
   // The cast is safe, because the layout has every field of the message.
   const message = values as unknown as Message;
-  const envelope = origin === 0
+  const envelope = clusterId === 0
     ? { group, message }
-    : { group, origin, message };
+    : { group, clusterId, message };
   return relay === undefined ? envelope : { ...envelope, relay };
 }
 

@@ -42,8 +42,8 @@ export type Relay =
 export interface Envelope {
   /** Id of the group that the sender and the receiver belong to. */
   readonly group: GroupId;
-  /** The `origin` of the sender's configuration, if known. */
-  readonly origin?: number | undefined;
+  /** The `clusterId` of the sender's configuration, if known. */
+  readonly clusterId?: number | undefined;
   /** Missing if the sender's host sends the message directly. */
   readonly relay?: Relay | undefined;
   /**

@@ -36,7 +36,7 @@ export type ConfMisfit =
 
 /** A mutable copy of a configuration. */
 interface Draft {
-  readonly origin: number;
+  readonly clusterId: number;
   version: number;
   voters: Set<MemberId>;
   outgoing: Set<MemberId>;
@@ -270,7 +270,7 @@ function isMember(draft: Draft, node: MemberId): boolean {
 
 function draftOf(conf: ConfState): Draft {
   return {
-    origin: conf.origin,
+    clusterId: conf.clusterId,
     version: conf.version,
     voters: new Set(conf.voters),
     outgoing: new Set(conf.votersOutgoing),
@@ -306,7 +306,7 @@ function confOf(draft: Draft): ConfState {
     storageIds: [...draft.storageIds]
       .map(([id, storageId]): MemberStorageId => ({ id, storageId }))
       .sort((a, b) => a.id - b.id),
-    origin: draft.origin,
+    clusterId: draft.clusterId,
   };
 }
 

@@ -185,10 +185,10 @@ export function isRestorable(raft: Raft, snapshot: SnapshotMeta): boolean {
   // - This member is joining. The change that adds it may be newer than the
   //   snapshot (H69).
   // - This member has no entries, and its configuration has a different
-  //   `origin` than the snapshot. Then the member was started with a wrong
+  //   `clusterId` than the snapshot. Then the member was started with a wrong
   //   configuration.
   const isMisled = log.lastIndex === 0 &&
-    snapshot.conf.origin !== raft.tracker.conf.origin;
+    snapshot.conf.clusterId !== raft.tracker.conf.clusterId;
   if (isMisled) return true;
   return allMembers(snapshot.conf).includes(raft.id) ||
     !raft.tracker.progress.has(raft.id);

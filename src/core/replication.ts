@@ -179,13 +179,14 @@ function lacksBootstrapConf({ log }: Raft, progress: Progress): boolean {
 
 /**
  * Adds the bootstrap configuration to an append that starts with the first
- * entry. Leaves it out if the configuration has no origin and the receiver is
- * an initial member, because an initial member already has this configuration.
+ * entry. Leaves it out if the configuration has no cluster id and the receiver
+ * is an initial member, because an initial member already has this
+ * configuration.
  */
 function withBootstrapConf(raft: Raft, message: AppendEntries): AppendEntries {
   const { bootstrapConf } = raft.log;
   const isKnown = bootstrapConf === null ||
-    bootstrapConf.origin === 0 &&
+    bootstrapConf.clusterId === 0 &&
       allMembers(bootstrapConf).includes(message.to);
   return isKnown ? message : { ...message, bootstrapConf };
 }
@@ -589,7 +590,7 @@ function entriesToStore(
 function learnBootstrapConf(raft: Raft, conf: ConfState): void {
   const { log, tracker } = raft;
   if (log.lastIndex > 0) return;
-  const isOwn = conf.origin === tracker.conf.origin;
+  const isOwn = conf.clusterId === tracker.conf.clusterId;
   if (isOwn && allMembers(tracker.conf).length > 0) return;
   if (!isValidConf(conf)) return;
   // This member may have moved since the group was bootstrapped. Its host needs

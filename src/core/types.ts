@@ -206,7 +206,7 @@ export interface ConfState {
    * bootstrapped separately. A number from 1 to 2^32 - 1 that never changes, or
    * 0 if unknown.
    */
-  readonly origin: number;
+  readonly clusterId: number;
   /**
    * The last index of the log that all initial members start with. Only set in
    * the first configuration of a group that was restored from a backup.
@@ -286,7 +286,7 @@ export const EMPTY_CONF: ConfState = {
   removed: [],
   addresses: [],
   storageIds: [],
-  origin: 0,
+  clusterId: 0,
 };
 
 /** The hard state of a member that starts for the first time. */

@@ -14,7 +14,7 @@ import {
   type MemberAddress,
   type MemberId,
 } from "../core/types.ts";
-import { originOf } from "../codec/hash.ts";
+import { clusterIdOf } from "../codec/hash.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { isSame } from "../util/is_same.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
@@ -317,21 +317,21 @@ function foundingConf(
     ...EMPTY_CONF,
     voters: addresses.map(({ id }) => id),
     addresses,
-    origin: members.length === 1
-      ? originOf(name.serial)
-      : sharedOrigin(name, members),
+    clusterId: members.length === 1
+      ? clusterIdOf(name.serial)
+      : sharedClusterId(name, members),
   };
 }
 
 /**
- * All initial members compute the same origin, unless their lists differ. The
- * first election relies on this to compare the lists.
+ * All initial members compute the same cluster id, unless their lists differ.
+ * The first election relies on this to compare the lists.
  */
-function sharedOrigin(
+function sharedClusterId(
   { deployment, group }: Omit<GroupName, "serial">,
   members: readonly MemberAddress[],
 ): number {
-  return originOf([deployment, group, sortedById(members)]);
+  return clusterIdOf([deployment, group, sortedById(members)]);
 }
 
 function sortedById(members: readonly MemberAddress[]): MemberAddress[] {
@@ -358,7 +358,9 @@ export function describeIgnoredMembers(
   );
   if (ignored.length === 0) return [];
   // The initial list remains valid after its members have moved.
-  if (sharedOrigin({ deployment, group }, members) === conf.origin) return [];
+  if (sharedClusterId({ deployment, group }, members) === conf.clusterId) {
+    return [];
+  }
   return ignored.map(({ id, address }) => {
     const actual = addressOf(conf, id);
     const fact = actual === undefined

@@ -327,11 +327,11 @@ export class WorkerHost<M extends Machines = Machines>
    */
   #wakeOthers({ conf, group, id: self, role, term }: GroupStatus): void {
     if (role !== "leader") return;
-    const { addresses, origin } = conf;
+    const { addresses, clusterId } = conf;
     for (const { address, id } of addresses) {
       if (id === self) continue;
       const send = (message: Message) =>
-        this.#outbox.add(address, { group, origin, message });
+        this.#outbox.add(address, { group, clusterId, message });
       ping({ id: self, term, config: { priority: 0 }, send }, id);
     }
     this.#clock.schedule(() => this.#outbox.flush());

@@ -9,7 +9,7 @@ import type {
   BackupReader,
 } from "../../src/codec/backup_format.ts";
 import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
-import { originOf } from "../../src/codec/hash.ts";
+import { clusterIdOf } from "../../src/codec/hash.ts";
 import type {
   ConfState,
   GroupId,
@@ -275,9 +275,9 @@ function confFor(
     voters: ids,
     removed,
     addresses,
-    // Members that were restored from different backups have different origins,
-    // so they ignore each other.
-    origin: originOf([deployment, group, addresses, digest]),
+    // Members that were restored from different backups have different cluster
+    // ids, so they ignore each other.
+    clusterId: clusterIdOf([deployment, group, addresses, digest]),
     // The entry that skips revisions follows the snapshot.
     restoredThrough: manifest.index + 1,
   };

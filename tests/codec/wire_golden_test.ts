@@ -110,10 +110,10 @@ describe("Wire format", () => {
     }
   });
 
-  it("encodes the origin of a group as the golden bytes, and decodes them", () => {
+  it("encodes the cluster id of a group as the golden bytes, and decodes them", () => {
     const envelope = {
       group: 1,
-      origin: 0xffff_fffe,
+      clusterId: 0xffff_fffe,
       message: SAMPLES.requestVote,
     };
     const golden = "00000014119900018a01010102031afffffffef6186402f5";
@@ -130,7 +130,7 @@ describe("Wire format", () => {
       { group: 1, relay: { type: "from", address, storageId }, message },
       {
         group: 1,
-        origin: 0xffff_fffe,
+        clusterId: 0xffff_fffe,
         relay: { type: "from", address, storageId: null },
         message,
       },

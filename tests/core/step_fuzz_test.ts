@@ -98,7 +98,7 @@ class Forger {
     const some = (permille: number) =>
       IDS.filter(() => this.#random.chance(permille));
     const roles = { voters: some(700), witnesses: some(80), removed: some(50) };
-    return { ...EMPTY_CONF, ...roles, origin: this.#random.below(2) };
+    return { ...EMPTY_CONF, ...roles, clusterId: this.#random.below(2) };
   }
 
   #id(): number {

@@ -269,7 +269,7 @@ export class Groups {
   #shortenLists(): Promise<boolean> {
     const { first } = this.#options;
     return this.#each(listGroups(first.machine), async (listed) => {
-      const { number, origin, raftGroup, revision } = listed;
+      const { number, clusterId, raftGroup, revision } = listed;
       const own = this.#running.get(raftGroup)?.group.status();
       if (own?.lastIndex !== 0) return true;
       const status = first.group.status();
@@ -279,7 +279,7 @@ export class Groups {
         await first.group.propose({
           type: "put",
           key: `${GROUP_PREFIX}${number}`,
-          value: Buffer.from(JSON.stringify({ members, origin })),
+          value: Buffer.from(JSON.stringify({ members, clusterId })),
           expect: { type: "oneOf", revisions: [revision] },
         });
       });
@@ -336,9 +336,9 @@ export class Groups {
     // After a restore of the first group, new servers can have the ids of the
     // founders. These servers do not have the data of this group, so they must
     // not create the group again.
-    const { origin } = group.status().conf;
+    const { clusterId } = group.status().conf;
     const isFounder = members.some(({ id }) => id === group.id) &&
-      listed.origin === origin;
+      listed.clusterId === clusterId;
     return await this.#attempt(`start group ${number}`, async () => {
       const founders = isFounder ? { members } : { join: true } as const;
       const running = await start(listed, founders);

@@ -29,7 +29,7 @@ const GROUP_PATH = /^\/groups\/([1-9]\d{0,14})(?=\/)/;
 
 const entrySchema = z.object({
   members: z.array(z.object({ id: z.int(), address: z.string() })),
-  origin: z.int(),
+  clusterId: z.int(),
 });
 
 /** A group in the list. */
@@ -46,10 +46,10 @@ export interface Listed {
   /** The initial members; see `group_bootstrap.ts`. */
   readonly members: readonly MemberAddress[];
   /**
-   * The `origin` that the first group had when this group was created. A
-   * restore gives the first group a new `origin`.
+   * The `clusterId` that the first group had when this group was created. A
+   * restore gives the first group a new `clusterId`.
    */
-  readonly origin: number;
+  readonly clusterId: number;
 }
 
 /** Returns all groups but the first, as this member knows them. */

@@ -123,14 +123,14 @@ export async function createGroup(
   // A witness does not know the list of groups, so only group 1 can use its
   // vote.
   const status = store.group.status();
-  const { origin } = status.conf;
+  const { clusterId } = status.conf;
   const members = status.members
     .filter(({ role }) => role === "voter")
     .map(({ address, id }) => ({ address, id }));
   const result = group === FIRST_GROUP ? undefined : await store.propose({
     type: "put",
     key: `${GROUP_PREFIX}${group}`,
-    value: Buffer.from(JSON.stringify({ members, origin })),
+    value: Buffer.from(JSON.stringify({ members, clusterId })),
     expect: { type: "absent" },
   }, { once: keyOfCall(call) });
   if (result?.type !== "put") {

@@ -33,11 +33,13 @@ export class WrongSender extends Error {
 
 /**
  * Returns the id of a cluster. Several clusters may have the default name of the
- * deployment, so the id includes the `origin` of the first group.
+ * deployment, so the id includes the `clusterId` of the first group.
  */
-export function clusterOf(origin: number, deployment = ""): string {
+export function clusterOf(clusterId: number, deployment = ""): string {
   // URL parsers would encode an apostrophe on the way.
-  return `${origin}.${encodeURIComponent(deployment).replaceAll("'", "%27")}`;
+  return `${clusterId}.${
+    encodeURIComponent(deployment).replaceAll("'", "%27")
+  }`;
 }
 
 /** Returns the text for a member in the parameter and in the header. */
@@ -67,12 +69,12 @@ export function findMismatch(
   expected: string,
   actual: string,
 ): string | undefined {
-  const [wantedId, wantedOrigin, ...wanted] = expected.split(".");
-  const [id = "", origin, ...deployment] = actual.split(".");
-  // A member knows no origin until it has received its first data.
-  const hasOrigin = origin === wantedOrigin || origin === "0" ||
-    wantedOrigin === "0";
-  if (!hasOrigin || deployment.join(".") !== wanted.join(".")) {
+  const [wantedId, wantedClusterId, ...wanted] = expected.split(".");
+  const [id = "", clusterId, ...deployment] = actual.split(".");
+  // A member knows no cluster id until it has received its first data.
+  const hasClusterId = clusterId === wantedClusterId || clusterId === "0" ||
+    wantedClusterId === "0";
+  if (!hasClusterId || deployment.join(".") !== wanted.join(".")) {
     return "a member of another cluster";
   }
   return id === wantedId ? undefined : `member ${Number(id)}`;

@@ -97,7 +97,7 @@ export interface KvStoreOptions {
   readonly isAllowed: (call: Call) => boolean;
   /** Returns the authorities of the other members, in PEM. */
   readonly ca?: (() => string) | undefined;
-  /** Returns the first group, whose origin identifies the cluster. */
+  /** Returns the first group, whose cluster id identifies the cluster. */
   readonly first: () => KvGroup;
   /** Name of the deployment, if known. */
   readonly deployment?: string | undefined;
@@ -152,7 +152,7 @@ export class KvStore {
 
   /** The id of the cluster. */
   get cluster(): string {
-    return clusterOf(this.#first().status().conf.origin, this.deployment);
+    return clusterOf(this.#first().status().conf.clusterId, this.deployment);
   }
 
   /** The name of this member in the parameter `receiver`. */

@@ -138,7 +138,7 @@ class MemberUrls {
     if (address === undefined || address === null) return [];
     const { ca, tokens } = this.#credentials;
     const [token] = tokens.client?.() ?? [];
-    const cluster = clusterOf(conf.origin, this.#deployment);
+    const cluster = clusterOf(conf.clusterId, this.#deployment);
     const url = `${urlOf(address)}${ETCD_PATH}`;
     const response = await askMember(
       { id: member, cluster },

@@ -399,11 +399,11 @@ export class HostEngine implements TransportHandler {
     const sender = { address, storageId };
     const member = this.#members.get(group);
     if (member !== undefined) {
-      const origin = await this.connections.relay.snapshotSenderOf(
+      const source = await this.connections.relay.snapshotSenderOf(
         sender,
         transfer,
       );
-      if (origin !== null) await member.receiveSnapshot(origin, transfer);
+      if (source !== null) await member.receiveSnapshot(source, transfer);
       return;
     }
     this.ignored(sender, group, transfer.from, "unknownGroup");
@@ -461,11 +461,11 @@ export class HostEngine implements TransportHandler {
     now: number,
   ): void {
     try {
-      const origin = this.connections.relay.senderOf(sender, envelope);
-      if (origin === null) return;
-      const ignored = typeof origin === "string"
-        ? origin
-        : member.receive(origin, envelope, now);
+      const source = this.connections.relay.senderOf(sender, envelope);
+      if (source === null) return;
+      const ignored = typeof source === "string"
+        ? source
+        : member.receive(source, envelope, now);
       if (ignored !== null) {
         this.ignored(sender, member.group, envelope.message.from, ignored);
       } else this.#mark(member);

@@ -64,16 +64,16 @@ export function isVoteRequest(
  *
  * A member without entries follows any leader, because it has nothing to lose.
  * But its vote in a first election confirms that it has the same initial
- * members as the candidate, so the origins must match.
+ * members as the candidate, so the cluster ids must match.
  */
 export function conflictOf(
   { conf, id, lastIndex }: Pick<RawNode, "conf" | "id" | "lastIndex">,
-  { message, origin = 0 }: Pick<Envelope, "message" | "origin">,
+  { message, clusterId = 0 }: Pick<Envelope, "message" | "clusterId">,
 ): Conflict["kind"] | null {
   if (message.from === id) return "sameId";
-  if (origin !== 0 && conf.origin !== origin) {
+  if (clusterId !== 0 && conf.clusterId !== clusterId) {
     const isFirst = isVoteRequest(message) && message.lastLogIndex === 0;
-    if (lastIndex > 0 && conf.origin !== 0) {
+    if (lastIndex > 0 && conf.clusterId !== 0) {
       return isFirst ? "otherMembers" : "otherGroup";
     }
     if (lastIndex === 0 && isFirst) return "otherMembers";

@@ -110,9 +110,13 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
 
   /** Sends a message at the end of this turn. `Snapshots` sends snapshots. */
   send(message: Message): void {
-    const origin = this.peers.originFor(message);
+    const clusterId = this.peers.clusterIdFor(message);
     for (const address of this.peers.addressesFor(message)) {
-      this.engine.outbox.add(address, { group: this.group, origin, message });
+      this.engine.outbox.add(address, {
+        group: this.group,
+        clusterId,
+        message,
+      });
     }
   }
 

@@ -73,8 +73,8 @@ export class MessageGate {
     message: InstallSnapshot,
   ): IgnoredReason | null {
     const { clock, engine, group, peers } = this.#context;
-    const { origin } = message.snapshot.conf;
-    const ignored = peers.admit(sender, { origin, message }, clock.now());
+    const { clusterId } = message.snapshot.conf;
+    const ignored = peers.admit(sender, { clusterId, message }, clock.now());
     if (ignored !== null) engine.ignored(sender, group, message.from, ignored);
     return ignored;
   }
@@ -97,7 +97,7 @@ export class MessageGate {
 
   #ignored(
     sender: Sender,
-    { message, origin }: Envelope,
+    { message, clusterId }: Envelope,
     reason: IgnoredReason,
   ): void {
     const { from } = message;
@@ -119,7 +119,7 @@ export class MessageGate {
     if (isMismatch && notice === undefined) {
       const hasData = this.#context.core.lastIndex > 0;
       const own = hasData ? "otherGroup" : "otherMembers";
-      this.#reject(from, sender.address, { reason: own, origin });
+      this.#reject(from, sender.address, { reason: own, clusterId });
     }
     const isMissed = reason === "otherCluster" ||
       reason === "otherGroup" && notice === "replacedDisk";
@@ -137,11 +137,11 @@ export class MessageGate {
     address: string | undefined,
     {
       storageId,
-      origin = this.#context.peers.origin,
+      clusterId = this.#context.peers.clusterId,
       reason = "replacedDisk",
       term = 0,
     }: Partial<
-      & Pick<Envelope, "origin">
+      & Pick<Envelope, "clusterId">
       & Pick<Removed, "storageId" | "reason" | "term">
     >,
   ): void {
@@ -149,7 +149,7 @@ export class MessageGate {
     const { core: { conf: { version }, id }, engine, group } = this.#context;
     const head = { type: "removed", from: id, to, term } as const;
     const message = { ...head, reason, version, storageId };
-    engine.outbox.add(address, { group, origin, message });
+    engine.outbox.add(address, { group, clusterId, message });
     this.#context.wake();
   }
 }

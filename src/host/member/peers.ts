@@ -161,9 +161,9 @@ export class Peers {
    * member has no data of any group, so it follows the first leader that
    * contacts it.
    */
-  get origin(): number {
+  get clusterId(): number {
     const { conf, lastIndex } = this.#core;
-    return lastIndex === 0 ? 0 : conf.origin;
+    return lastIndex === 0 ? 0 : conf.clusterId;
   }
 
   /** True while the first election needs other members and has not happened. */
@@ -172,11 +172,12 @@ export class Peers {
   }
 
   /**
-   * Returns the origin for an outgoing message. A vote request always has one,
-   * so that the voters of a first election can compare the initial members.
+   * Returns the cluster id for an outgoing message. A vote request always has
+   * one, so that the voters of a first election can compare the initial
+   * members.
    */
-  originFor(message: Message): number {
-    return isVoteRequest(message) ? this.#core.conf.origin : this.origin;
+  clusterIdFor(message: Message): number {
+    return isVoteRequest(message) ? this.#core.conf.clusterId : this.clusterId;
   }
 
   /**
@@ -300,10 +301,10 @@ export class Peers {
    */
   admit(
     sender: Sender,
-    envelope: Pick<Envelope, "message" | "origin">,
+    envelope: Pick<Envelope, "message" | "clusterId">,
     now: number,
   ): IgnoredReason | null {
-    const { message, origin = 0 } = envelope;
+    const { message, clusterId = 0 } = envelope;
     const { address, storageId } = sender;
     const isForOther = message.to !== this.#core.id;
     const kind = conflictOf(this.#core, envelope);
@@ -312,7 +313,7 @@ export class Peers {
     if (kind === null) this.conflicts.resolve(address);
     else this.conflicts.add({ kind, id: message.from, address }, now);
     if (isForOther) return "wrongReceiver";
-    if (this.#isOther(origin)) return "otherGroup";
+    if (this.#isOther(clusterId)) return "otherGroup";
     if (kind === "sameId") return "unknownSender";
     if (kind === "otherMembers") return kind;
     const peer = this.#peers.get(message.from);
@@ -487,8 +488,9 @@ export class Peers {
    * Returns true if the sender belongs to a different group that has the same
    * id as this group.
    */
-  #isOther(origin: number): boolean {
-    return origin !== 0 && this.origin !== 0 && origin !== this.origin;
+  #isOther(clusterId: number): boolean {
+    return clusterId !== 0 && this.clusterId !== 0 &&
+      clusterId !== this.clusterId;
   }
 
   /**

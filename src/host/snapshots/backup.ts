@@ -49,7 +49,7 @@ export interface GroupBackup {
 const SLICE_BYTES = 64 << 10;
 
 /** Where and when a backup is taken. */
-export interface BackupOrigin {
+export interface BackupContext {
   readonly deployment: string;
   readonly group: number;
   readonly clock: Clock;
@@ -58,7 +58,7 @@ export interface BackupOrigin {
 /** Turns a captured state into a backup. */
 export function backupOf(
   { meta, source }: Capture,
-  { deployment, group, clock }: BackupOrigin,
+  { deployment, group, clock }: BackupContext,
 ): GroupBackup {
   const { index, term, conf } = meta;
   const takenAtMs = Math.round(clock.wallNow());

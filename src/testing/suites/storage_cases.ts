@@ -194,8 +194,8 @@ export const DURABILITY_CASES: StorageCases = {
       ...commands(2 ** 40, 6, 400),
     ];
     const hardState = { term: 2 ** 52, vote: 2 ** 51, commit: 5 };
-    const origin = 2 ** 32 - 1;
-    const conf = { index: 4, conf: { ...RICH_CONF, origin } };
+    const clusterId = 2 ** 32 - 1;
+    const conf = { index: 4, conf: { ...RICH_CONF, clusterId } };
     await storage.write([createGroup(3, 2 ** 45)]);
     await storage.write([{ group: 3, hardState, entries, conf }]);
     await storage.write([createGroup(2 ** 50)]);
@@ -226,7 +226,7 @@ export const DURABILITY_CASES: StorageCases = {
 
   async "a group can start from a snapshot (thesis §5.3)"(bench) {
     const [storage] = await bench.open();
-    const conf = { ...RICH_CONF, origin: 1 };
+    const conf = { ...RICH_CONF, clusterId: 1 };
     const snapshot = { ...metaAt(100, 7), conf };
     await storage.write([{
       group: 1,

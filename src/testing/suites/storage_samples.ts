@@ -33,7 +33,7 @@ export const RICH_CONF: ConfState = {
     { id: 2, address: "[2001:db8::1]:9000" },
   ],
   storageIds: [{ id: 1, storageId: "0f" }],
-  origin: 0,
+  clusterId: 0,
 };
 
 const PLAIN_CONF: ConfState = {

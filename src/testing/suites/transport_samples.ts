@@ -24,7 +24,7 @@ export const CONF: ConfState = {
   removed: [5],
   addresses: [{ id: 1, address: "a:1" }, { id: 2, address: "b:2" }],
   storageIds: [{ id: 1, storageId: "0f" }],
-  origin: 0xffff_ffff,
+  clusterId: 0xffff_ffff,
 };
 
 /** Entries of every type, from index 8 on. */
@@ -163,7 +163,7 @@ export function sampleFrames(): readonly (readonly Envelope[])[] {
   const together = messages.map((message, at) => ({ group: at + 1, message }));
   const relayed = messages.slice(0, RELAYS.length).map((message, at) => ({
     group: at + 1,
-    origin: at + 1,
+    clusterId: at + 1,
     relay: RELAYS[at],
     message,
   }));

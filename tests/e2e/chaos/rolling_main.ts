@@ -47,9 +47,9 @@ async function main(): Promise<number> {
     report: (line) => console.log(line),
   });
   for (const failure of failures.slice(0, 50)) console.error(failure);
-  const origin = from === undefined ? "" : ` from ${from}`;
+  const upgrade = from === undefined ? "" : ` from ${from}`;
   console.log(
-    `${runtime}${origin}, ${transport}: ${failures.length} failed and ${repeatedCount} repeated; ${
+    `${runtime}${upgrade}, ${transport}: ${failures.length} failed and ${repeatedCount} repeated; ${
       describeTimes(times)
     }`,
   );

@@ -68,8 +68,8 @@ const IDLE_MS = 5_000;
  * does not wait for the rest.
  */
 const FILLER = new Uint8Array(40 << 10);
-/** The `origin` of a group in another cluster. */
-const OTHER_ORIGIN = 0xdead_beef;
+/** The `clusterId` of a group in another cluster. */
+const OTHER_CLUSTER_ID = 0xdead_beef;
 /**
  * The lowest term of the attackers that is above the term of the cluster. No
  * member may ever adopt it.
@@ -197,7 +197,7 @@ async function hostileFrames(
     frames.push(isIntact ? frame : damageContent(draw, frame));
     if (!isIntact) damaged++;
   }
-  frames.push(damage(draw, strangeFrame(draw, OTHER_ORIGIN)));
+  frames.push(damage(draw, strangeFrame(draw, OTHER_CLUSTER_ID)));
   const records = [hello, Buffer.concat(frames)].map((payload) =>
     dialler.record(payload)
   );
@@ -245,7 +245,7 @@ function helloOfStranger(
  * Returns a valid frame with extreme numbers. A member must ignore it, because
  * its sender is not a member.
  */
-function strangeFrame(draw: Draw, origin?: number): Uint8Array {
+function strangeFrame(draw: Draw, clusterId?: number): Uint8Array {
   const sample = pick(draw, Object.values(SAMPLES));
   const changes = Object.entries(sample).flatMap(([name, value]) =>
     typeof value === "number" && draw(3) === 0
@@ -262,17 +262,19 @@ function strangeFrame(draw: Draw, origin?: number): Uint8Array {
     term: isAppend ? HOSTILE_TERM : pick(draw, NUMBERS),
   };
   const group = draw(8) === 0 ? 1 + draw(1_000) : 1;
-  const envelope = { group, origin, message };
+  const envelope = { group, clusterId, message };
   return encodeFrame([
-    isHarmless(envelope) ? envelope : { ...envelope, origin: OTHER_ORIGIN },
+    isHarmless(envelope)
+      ? envelope
+      : { ...envelope, clusterId: OTHER_CLUSTER_ID },
   ]);
 }
 
 /** Returns true if a member must ignore the message. */
-function isHarmless({ message, origin = 0, relay }: Envelope): boolean {
+function isHarmless({ message, clusterId = 0, relay }: Envelope): boolean {
   const { from, type } = message;
   return relay === undefined &&
-    (origin !== 0 || from <= MEMBERS || HARMLESS.has(type));
+    (clusterId !== 0 || from <= MEMBERS || HARMLESS.has(type));
 }
 
 /**

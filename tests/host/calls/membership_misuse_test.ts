@@ -223,7 +223,8 @@ describe("a member that created its own group by mistake", () => {
       const { leader, members } = await world.ledGroup({ members: FOUNDERS });
       // Both logs have entries of term 1 at the same indexes, so they seem to
       // match. The group then continues in a later term. Without a check of the
-      // origin (H87), the group's leader would overwrite the data of member 4.
+      // cluster id (H87), the group's leader would overwrite the data of member
+      // 4.
       const written = ["a", "b", "c", "d", "e", "f"];
       await write(world, leader, written);
       await world.value(leader.transferLeadership(leader.id % 3 + 1));

@@ -133,7 +133,7 @@ describe("the data directory of a member", () => {
       const { follower, leader, members } = await registered(world);
       const from = follower.id;
       const { address, events } = world.place(from);
-      const { conf: { origin }, lastIndex, term } = follower.status();
+      const { conf: { clusterId }, lastIndex, term } = follower.status();
       // The second process was started with an empty directory.
       for (const { id: to } of members) {
         if (to === from) continue;
@@ -141,7 +141,7 @@ describe("the data directory of a member", () => {
           ...{ type: "requestPreVote", from, to, term: term + 1 },
           ...{ lastLogIndex: lastIndex, lastLogTerm: term },
         };
-        const envelopes = [{ group: 1, origin, message }];
+        const envelopes = [{ group: 1, clusterId, message }];
         world.network.inject(address, addressOf(to), envelopes, "0".repeat(32));
       }
       await world.advance(3_000);

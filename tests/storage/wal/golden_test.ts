@@ -100,7 +100,7 @@ const BATCHES: readonly GroupWrite[][] = [
         removed: [6],
         addresses: [{ id: 1, address: "a:1" }],
         storageIds: [{ id: 1, storageId: "0f" }],
-        origin: 0,
+        clusterId: 0,
       },
     },
   }],

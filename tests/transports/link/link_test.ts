@@ -370,7 +370,7 @@ describe("the options of a network transport", () => {
     const data = new Uint8Array(maxCommandBytes + REQUEST_HEADER_BYTES);
     const envelope = {
       group: index,
-      origin: 2 ** 32 - 1,
+      clusterId: 2 ** 32 - 1,
       relay,
       message: {
         type: "appendEntries",

@@ -15,7 +15,7 @@ import type {
 /** The parts of a configuration that the checkers compare: all roles. */
 export type ConfRoles = Omit<
   ConfState,
-  "addresses" | "storageIds" | "origin"
+  "addresses" | "storageIds" | "clusterId"
 >;
 
 interface Part {

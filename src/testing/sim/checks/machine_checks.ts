@@ -54,7 +54,7 @@ export interface Reporter {
    * Where the machine's state came from, as part of an error message. Empty at
    * the first start.
    */
-  readonly origin: string;
+  readonly circumstance: string;
   /** Indexes after which the machine's state was compared. */
   readonly comparedAt: Set<LogIndex>;
 }
@@ -88,9 +88,9 @@ export class MachineChecks {
   }
 
   started(node: MemberId): Reporter {
-    const origin = this.#started.has(node) ? " after a restart" : "";
+    const circumstance = this.#started.has(node) ? " after a restart" : "";
     this.#started.add(node);
-    return { node, origin, comparedAt: new Set() };
+    return { node, circumstance, comparedAt: new Set() };
   }
 
   /**
@@ -134,7 +134,7 @@ export class MachineChecks {
       "stateMachineSafety",
       `Entry ${
         describeEntry(index, entry)
-      }: member ${first.from.node} answered ${before}${first.from.origin}, and ${other}${now}${from.origin}`,
+      }: member ${first.from.node} answered ${before}${first.from.circumstance}, and ${other}${now}${from.circumstance}`,
     );
   }
 
@@ -168,7 +168,7 @@ export class MachineChecks {
       "stateMachineSafety",
       `Query ${
         describeData(query)
-      } after entry ${readAt}: member ${first.from.node} answered ${before}${first.from.origin}, and member ${from.node} answered ${now}${from.origin}`,
+      } after entry ${readAt}: member ${first.from.node} answered ${before}${first.from.circumstance}, and member ${from.node} answered ${now}${from.circumstance}`,
     );
   }
 
@@ -190,8 +190,8 @@ export class MachineChecks {
     if (first === undefined) {
       this.#states.set(index, { from, value });
     } else if (first.value !== value) {
-      const [one, other] = [first.from, from].map(({ node, origin }) =>
-        `member ${node}${origin}`
+      const [one, other] = [first.from, from].map(({ node, circumstance }) =>
+        `member ${node}${circumstance}`
       );
       const equalAt = lastCommon(first.from, from);
       fail(

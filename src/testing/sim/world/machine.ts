@@ -270,7 +270,7 @@ export class WatchedMachine
       this.#batch = [];
       this.#reporter = {
         ...this.#reporter,
-        origin: ` after it restored the snapshot at index ${meta.index}`,
+        circumstance: ` after it restored the snapshot at index ${meta.index}`,
       };
       this.#look(() => this.#restored(meta.index));
       this.#compare(this.#machine.appliedIndex ?? meta.index);

@@ -150,13 +150,13 @@ async function startServers(
   if (one === undefined) throw new Error("no server");
   const { group } = one.first;
   await group.ready;
-  const { origin } = group.status().conf;
+  const { clusterId } = group.status().conf;
   prepare?.(servers);
   await group.propose({
     type: "put",
     key: "/groups/7",
     value: new TextEncoder().encode(
-      JSON.stringify({ members: MEMBERS, origin, ...entry }),
+      JSON.stringify({ members: MEMBERS, clusterId, ...entry }),
     ),
   });
   const seventh = await one.seventh;
@@ -253,8 +253,10 @@ describe("the groups of a KV server", () => {
         Promise.reject(new Error(`no memory${tries++ < 3 ? "" : "!"}`)),
     });
     await server.first.group.ready;
-    const { origin } = server.first.group.status().conf;
-    const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
+    const { clusterId } = server.first.group.status().conf;
+    const value = new TextEncoder().encode(
+      JSON.stringify({ members, clusterId }),
+    );
     for (let number = 7; tries < 5; number++) {
       const key = `/groups/${number === 7 ? 7 : `change-${number}`}`;
       await server.first.group.propose({ type: "put", key, value });
@@ -305,8 +307,10 @@ describe("the groups of a KV server", () => {
     });
     const key = "/groups/7";
     await group.ready;
-    const { origin } = group.status().conf;
-    const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
+    const { clusterId } = group.status().conf;
+    const value = new TextEncoder().encode(
+      JSON.stringify({ members, clusterId }),
+    );
     await group.propose({ type: "put", key, value });
     await server.seventh;
     assertEquals(await get("/kv"), 200);
@@ -320,16 +324,16 @@ describe("the groups of a KV server", () => {
 
   it("do not start again without their data after a restore of the first group", async () => {
     const { group, servers } = await startServers(new MemoryNetwork());
-    const { origin } = group.status().conf;
+    const { clusterId } = group.status().conf;
     await Promise.all(servers.map((server) => server.stop()));
     const cases = [
-      { from: origin, voters: [1, 2, 3] },
-      { from: origin + 1, voters: [] },
+      { from: clusterId, voters: [1, 2, 3] },
+      { from: clusterId + 1, voters: [] },
     ];
     for (const { from, voters } of cases) {
       const { servers, seventh } = await startServers(
         new MemoryNetwork(),
-        { origin: from },
+        { clusterId: from },
       );
       assertEquals(seventh.group.status().conf.voters, voters);
       await Promise.all(servers.map((server) => server.stop()));
@@ -362,8 +366,10 @@ describe("the groups of a KV server", () => {
     fourth.mayStart = new Promise((resolve) => release = resolve);
     const { group } = server.first;
     await group.changeMembership({ add: [{ id: 4, address: "host-4:1" }] });
-    const { origin } = group.status().conf;
-    const value = new TextEncoder().encode(JSON.stringify({ members, origin }));
+    const { clusterId } = group.status().conf;
+    const value = new TextEncoder().encode(
+      JSON.stringify({ members, clusterId }),
+    );
     const create = (number: number) =>
       group.propose({ type: "put", key: `/groups/${number}`, value });
     for (let number = 10; number < 30; number++) await create(number);

@@ -201,7 +201,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/bootstrap_mistakes_test.ts"],
     patches: [{
       file: PEERS,
-      find: `if (this.#isOther(origin)) return "otherGroup";`,
+      find: `if (this.#isOther(clusterId)) return "otherGroup";`,
       replace: ``,
     }],
   },
