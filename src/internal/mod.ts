@@ -61,4 +61,5 @@ export {
   encodeHeaders,
   type Headers,
 } from "../../transports/http/http2/hpack.ts";
+export { detectHttpVersion } from "../../transports/http/http_version.ts";
 export { keepAccepting } from "../../transports/node/keep_accepting.ts";

@@ -8,28 +8,18 @@ import type { Socket } from "node:net";
 import type { Headers } from "./http2/hpack.ts";
 import { requestOf } from "./requests.ts";
 
-/** A complete response. */
-export interface Answer {
-  readonly status: number;
-  readonly headers: Readonly<Record<string, string>>;
-  readonly body: Uint8Array;
-}
-
 /** Options of {@linkcode serveHttp1}. */
 export interface Http1Options {
   /** Milliseconds after which an idle connection is closed. */
   readonly idleMs: number;
-  /** Handles a request. `request` is `undefined` if it is not valid. */
-  readonly answer: (
-    headers: Headers,
-    request: Request | undefined,
-  ) => Promise<Answer>;
+  /** Never rejects. `request` is `undefined` if it is not valid. */
+  readonly respond: (request: Request | undefined) => Promise<Response>;
 }
 
 /** Takes over a connected socket. The caller handles its errors and limits. */
 export function serveHttp1(
   socket: Socket,
-  { answer, idleMs }: Http1Options,
+  { idleMs, respond }: Http1Options,
 ): void {
   const options = { keepAliveTimeout: idleMs };
   let isAnswering = false;
@@ -38,8 +28,7 @@ export function serveHttp1(
     // host with thousands of short requests at once.
     if (isAnswering) return void socket.destroy();
     isAnswering = true;
-    const headers = headersOf(incoming);
-    const { request, handler } = requestOf(headers);
+    const { request, handler } = requestOf(headersOf(incoming));
     incoming.on("data", async (chunk: Uint8Array) => {
       incoming.pause();
       await handler.data(chunk);
@@ -49,14 +38,15 @@ export function serveHttp1(
     incoming.on("error", () => {});
     incoming.on("close", () => handler.close());
     outgoing.on("error", () => {});
-    answer(headers, request).then(({ body, headers, status }) => {
-      outgoing.writeHead(status, {
-        ...headers,
+    respond(request).then(async (response) => {
+      const body = new Uint8Array(await response.arrayBuffer());
+      outgoing.writeHead(response.status, {
+        ...Object.fromEntries(response.headers),
         "content-length": body.length,
       });
       isAnswering = false;
       outgoing.end(body);
-    });
+    }).catch(() => socket.destroy());
   });
   // Deno closes the connection after each response if the server does not
   // listen.

@@ -4,8 +4,13 @@
  *
  * @module
  */
+import { EventEmitter } from "node:events";
 import { connect, type Socket } from "node:net";
-import { Http2Connection } from "./http2/connection.ts";
+import {
+  type CallHandler,
+  type Http2Call,
+  Http2Connection,
+} from "./http2/connection.ts";
 import { encodeHeaders } from "./http2/hpack.ts";
 import {
   type ByteChannel,
@@ -13,11 +18,11 @@ import {
   type HostPort,
   RejectedError,
 } from "../link/channel.ts";
+import { DuplexChannel, type DuplexTraits } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
 import { connected } from "../node/sockets.ts";
 import { dialTls, type TlsSource } from "../node/tls.ts";
 import {
-  channelOf,
   CONTENT_TYPE,
   errorOf,
   INADEQUATE_SECURITY,
@@ -107,4 +112,43 @@ function openStream(
     },
   };
   return channel;
+}
+
+/**
+ * Returns a channel for the body of a request and its response. The handler must
+ * receive the data of the call.
+ */
+function channelOf(
+  call: Http2Call,
+  traits: DuplexTraits,
+): { readonly channel: DuplexChannel; readonly handler: CallHandler } {
+  let reading = Promise.resolve();
+  let resume: (() => void) | undefined;
+  const stream = Object.assign(new EventEmitter(), {
+    write(bytes: Uint8Array, done: () => void) {
+      void call.sendData(bytes).then(done);
+      call.flush();
+    },
+    end: () => call.end(),
+    pause() {
+      if (resume !== undefined) return;
+      reading = new Promise((resolve) => {
+        resume = resolve;
+      });
+    },
+    resume() {
+      resume?.();
+      resume = undefined;
+    },
+  });
+  const channel = new DuplexChannel(stream, traits);
+  const handler: CallHandler = {
+    data(bytes) {
+      stream.emit("data", bytes);
+      return reading;
+    },
+    end: () => void stream.emit("end"),
+    close: () => void stream.emit("close"),
+  };
+  return { channel, handler };
 }

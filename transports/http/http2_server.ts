@@ -1,7 +1,8 @@
 /**
- * A server for HTTP/2 with prior knowledge or with mutual TLS. It serves frame
- * streams itself and passes all other requests to the routes. Clients may also
- * send single requests with HTTP/1.1, because `fetch` uses it on most runtimes.
+ * A server for HTTP/2 with prior knowledge or with mutual TLS. It limits the
+ * connections, and passes every request to the transport's Hono app. Clients may
+ * also send single requests with HTTP/1.1, because `fetch` uses it on most
+ * runtimes.
  *
  * @module
  */
@@ -22,35 +23,31 @@ import {
 } from "../link/channel.ts";
 import { type HandshakeLimits, Handshakes, listenOn } from "../node/sockets.ts";
 import { listenTls, type TlsSource } from "../node/tls.ts";
-import { type Answer, serveHttp1 } from "./http1_connection.ts";
-import { CONNECTION_HEADER, type Sender } from "./posts.ts";
+import { serveHttp1 } from "./http1_connection.ts";
+import { detectHttpVersion } from "./http_version.ts";
 import { requestOf } from "./requests.ts";
-import {
-  channelOf,
-  CONTENT_TYPE,
-  encodeGoaway,
-  STATUS_OF,
-  WINDOW_BYTES,
-} from "./streams.ts";
+import type { Sender, StreamControl } from "./sender.ts";
+import { encodeGoaway, WINDOW_BYTES } from "./streams.ts";
 
 /**
  * Options of the server. The limits for handshakes apply to connections without a
  * frame stream, and to TLS handshakes.
  */
 export interface Http2ServerOptions extends HandshakeLimits {
-  /** Path for frame streams. */
-  readonly path: string;
   /** Credentials for mutual TLS. Without them, the server does not use TLS. */
   readonly tls: TlsSource | undefined;
   /** Maximum number of connections. */
   readonly maxConnections: number;
-  /** Handles all requests that are not frame streams. */
-  readonly respond: (request: Request, sender: Sender) => Promise<Response>;
+  /** Handles every request. With HTTP/2, both bodies are streamed. */
+  readonly respond: (
+    request: Request,
+    sender: Sender,
+  ) => Response | Promise<Response>;
 }
 
 /** Limits of a connection. A frame stream gets more after its handshake. */
 const LIMITS = {
-  // One call carries the frames of a host. The other calls are for `respond`.
+  // One call carries the frames of a host. The others are single requests.
   maxCalls: 8,
   window: 65_535,
   maxReceived: 1 << 20,
@@ -61,22 +58,18 @@ const LIMITS = {
  * Maximum number of consecutive calls on a connection that do not come from a
  * host.
  */
-const MAX_STRANGE_CALLS = 16;
-
-/** Number of bytes that show which version of HTTP a client uses. */
-const START_BYTES = 4;
-/** The first bytes of a client that uses HTTP/1.1. */
-const HTTP1_START = /^(?:GET |HEAD|POST|PUT |DELE|CONN|OPTI|TRAC|PATC)$/;
-const NOTHING = new Uint8Array(0);
+const MAX_UNKNOWN_CALLS = 16;
+/** Time for a client to end a frame stream that the server has ended. */
+const LINGER_MS = 1_000;
 
 /** Starts the server. Rejects if the port is not available. */
 export async function listenHttp2(
   at: HostPort,
   options: Http2ServerOptions,
-  events: ListenEvents,
+  events: Pick<ListenEvents, "refused">,
 ): Promise<Listening> {
   const { maxHalfOpen, tls } = options;
-  const connections = new Connections(options, events);
+  const connections = new ServerConnections(options, events);
   const accept = (socket: Socket) => connections.add(socket);
   let close: () => Promise<void>;
   if (tls === undefined) {
@@ -114,8 +107,8 @@ interface Connection extends Sender {
    * Number of calls from clients that are not hosts, since the last call from
    * a host. If `isHost` is true, the count restarts every second.
    */
-  strangeCalls: number;
-  /** When the current second of `strangeCalls` began. */
+  unknownCalls: number;
+  /** When the current second of `unknownCalls` began. */
   countedSinceMs: number;
 }
 
@@ -123,14 +116,17 @@ interface Connection extends Sender {
  * The open connections of a server. Limits their number, and closes connections
  * that do not open a frame stream in time.
  */
-class Connections {
+class ServerConnections {
   readonly #options: Http2ServerOptions;
-  readonly #events: ListenEvents;
+  readonly #events: Pick<ListenEvents, "refused">;
   readonly #open = new Set<Connection>();
   /** The connections without a frame stream. */
   readonly #silent: Handshakes<Connection>;
 
-  constructor(options: Http2ServerOptions, events: ListenEvents) {
+  constructor(
+    options: Http2ServerOptions,
+    events: Pick<ListenEvents, "refused">,
+  ) {
     this.#options = options;
     this.#events = events;
     this.#silent = new Handshakes(options, (connection, code) => {
@@ -152,12 +148,12 @@ class Connections {
         tls === undefined ? null : tls.distrustOf(socket, address),
       greeted() {
         connection.isHost = true;
-        connection.strangeCalls = 0;
+        connection.unknownCalls = 0;
       },
       frameStreams: new Set(),
       hasRequests: false,
       isHost: false,
-      strangeCalls: 0,
+      unknownCalls: 0,
       countedSinceMs: 0,
     };
     socket.setNoDelay(true);
@@ -171,8 +167,8 @@ class Connections {
       return this.#drop(connection, "tooManyConnections");
     }
     this.#silent.start(connection);
-    peek(socket, (start) => {
-      if (HTTP1_START.test(start)) this.#serveHttp1(connection);
+    detectHttpVersion(socket, (version) => {
+      if (version === 1) this.#serveHttp1(connection);
       else this.#serveHttp2(connection);
     });
   }
@@ -193,10 +189,11 @@ class Connections {
     const { handshakeTimeoutMs } = this.#options;
     serveHttp1(connection.socket, {
       idleMs: handshakeTimeoutMs,
-      answer: (headers, request) =>
-        isFrameStream(headers, this.#options)
-          ? Promise.resolve({ status: 505, headers: {}, body: NOTHING })
-          : this.#answer(request, connection),
+      respond: async (request) => {
+        const response = await this.#respond(request, connection);
+        this.#countRequest(response, connection);
+        return response;
+      },
     });
   }
 
@@ -213,93 +210,102 @@ class Connections {
     // A proxy may use the connection for several hosts, some of which are
     // refused again and again.
     if (connection.isHost && now - connection.countedSinceMs >= 1_000) {
-      connection.strangeCalls = 0;
+      connection.unknownCalls = 0;
       connection.countedSinceMs = now;
     }
-    connection.strangeCalls += 1;
-    if (connection.strangeCalls > MAX_STRANGE_CALLS) {
+    connection.unknownCalls += 1;
+    if (connection.unknownCalls > MAX_UNKNOWN_CALLS) {
       if (!connection.isHost) {
         throw new Http2Error(ERROR.calm, "Too many requests without a hello");
       }
       call.cancel(ERROR.calm);
       return { data() {}, end() {}, close() {} };
     }
-    if (isFrameStream(headers, this.#options)) {
-      // The handshake of the stream has its own time limit.
-      this.#silent.finish(connection);
-      return this.#openFrames(call, connection);
-    }
-    // Creating a `Request` is slow, so handle other routes without one.
-    const isKnown = headers.get(":path") === this.#options.path;
-    if (!isKnown || headers.get(":method") !== "POST") {
-      sendHeaders(call, isKnown ? 405 : 404, { allow: "POST" });
-      call.end();
-      return { data() {}, end() {}, close() {} };
-    }
+    return this.#dispatch(call, headers, connection);
+  }
+
+  /** Passes a call to the app as a request, and streams its response. */
+  #dispatch(
+    call: Http2Call,
+    headers: Headers,
+    connection: Connection,
+  ): CallHandler {
     const { request, handler } = requestOf(headers);
-    this.#answer(request, connection).then(({ body, headers, status }) => {
-      sendHeaders(call, status, headers);
-      void call.sendData(body);
-      call.end();
+    let markClosed = () => {};
+    const closed = new Promise<void>((resolve) => {
+      markClosed = resolve;
     });
-    return handler;
+    let stream: StreamControl | undefined;
+    const { checkPeer, greeted, remote } = connection;
+    const openStream = () =>
+      stream ??= this.#openStream(call, connection, closed);
+    this.#respond(request, { checkPeer, greeted, openStream, remote })
+      .then((response) => {
+        if (stream === undefined) this.#countRequest(response, connection);
+        return sendResponse(call, response, closed);
+      })
+      .catch(() => call.cancel());
+    return {
+      ...handler,
+      close() {
+        handler.close();
+        markClosed();
+      },
+    };
+  }
+
+  async #respond(
+    request: Request | undefined,
+    sender: Sender,
+  ): Promise<Response> {
+    if (request === undefined) return new Response(null, { status: 400 });
+    try {
+      return await this.#options.respond(request, sender);
+    } catch {
+      return new Response(null, { status: 500 });
+    }
   }
 
   /**
-   * Passes a request to the routes. Each successful request of a host restarts
-   * the timer of the connection. A request must never stop the timer. Otherwise,
-   * a client could keep a connection open forever with one request.
+   * Each successful single request of a host restarts the timer of the
+   * connection. Such a request must never stop the timer. Otherwise, a client
+   * could keep a connection open forever with one request.
    */
-  async #answer(
-    request: Request | undefined,
-    connection: Connection,
-  ): Promise<Answer> {
-    const { respond } = this.#options;
-    const response = request === undefined
-      ? new Response(null, { status: 400 })
-      : await respond(request, connection)
-        .catch(() => new Response(null, { status: 500 }));
-    const body = new Uint8Array(await response.arrayBuffer());
-    const { headers, status } = response;
-    if (status === 200) {
-      connection.hasRequests = true;
-      const isTimed = connection.isHost && this.#silent.finish(connection);
-      if (isTimed) this.#silent.start(connection);
-    }
-    return { status, headers: Object.fromEntries(headers), body };
+  #countRequest({ status }: Response, connection: Connection): void {
+    if (status !== 200) return;
+    connection.hasRequests = true;
+    const isTimed = connection.isHost && this.#silent.finish(connection);
+    if (isTimed) this.#silent.start(connection);
   }
 
-  #openFrames(call: Http2Call, connection: Connection): CallHandler {
-    const { checkPeer, frameStreams, remote, socket } = connection;
+  /** @param closed Resolves when the call is over. */
+  #openStream(
+    call: Http2Call,
+    connection: Connection,
+    closed: Promise<void>,
+  ): StreamControl {
+    const { frameStreams, socket } = connection;
+    // The handshake of the stream has its own time limit.
+    this.#silent.finish(connection);
     frameStreams.add(call);
-    const { channel, handler } = channelOf(call, {
-      remote,
-      destroy: () => {
+    return {
+      accept() {
+        // Before the handshake, the peer may send at most 64 KiB more than this
+        // host has read.
+        call.widen(WINDOW_BYTES);
+        connection.greeted();
+      },
+      async linger() {
+        const timer = setTimeout(() => call.cancel(), LINGER_MS);
+        await closed;
+        clearTimeout(timer);
+      },
+      reset: () => {
         if (call.cancel()) return void socket.destroy();
         const isLast = frameStreams.delete(call) && frameStreams.size === 0;
         if (isLast) this.#silent.start(connection);
       },
-    });
-    this.#events.accept(Object.assign(channel, {
-      async answer(
-        frame: Uint8Array,
-        refusal: RefusalCode | null,
-      ): Promise<void> {
-        const status = refusal === null ? 200 : STATUS_OF[refusal];
-        // Before the handshake, the peer may send at most 64 KiB more than this
-        // host has read.
-        if (refusal === null) {
-          call.widen(WINDOW_BYTES);
-          connection.isHost = true;
-          connection.strangeCalls = 0;
-        }
-        sendHeaders(call, status, { "content-type": CONTENT_TYPE });
-        await channel.write(frame);
-        if (refusal !== null) await channel.end();
-      },
-      checkPeer,
-    }));
-    return handler;
+    };
   }
 
   #drop(connection: Connection, code: RefusalCode): void {
@@ -313,30 +319,6 @@ class Connections {
   }
 }
 
-/**
- * Waits for the first bytes of a connection. The socket delivers them again
- * when `use` returns.
- */
-function peek(socket: Socket, use: (start: string) => void): void {
-  let start = "";
-  const chunks: Uint8Array[] = [];
-  const look = (chunk: Uint8Array) => {
-    chunks.push(chunk);
-    start += String.fromCharCode(...chunk.subarray(0, START_BYTES));
-    if (start.length < START_BYTES) return;
-    socket.off("data", look);
-    socket.pause();
-    for (const chunk of chunks.reverse()) socket.unshift(chunk);
-    // On Deno, `node:http` loses data if it gets the socket in this event.
-    setTimeout(() => {
-      if (socket.destroyed) return;
-      use(start.slice(0, START_BYTES));
-      socket.resume();
-    }, 0);
-  };
-  socket.on("data", look);
-}
-
 const REASONS: Partial<Readonly<Record<RefusalCode, string>>> = {
   malformedFrame: "the peer does not use HTTP correctly",
   handshakeTimeout: "the peer opened no frame stream in time",
@@ -344,22 +326,27 @@ const REASONS: Partial<Readonly<Record<RefusalCode, string>>> = {
 };
 
 /**
- * Returns true if a call is a frame stream, and not a single request, a request
- * for another route, or a request of a web page.
+ * Sends a response, and reads its body only as fast as the client does. Cancels
+ * the body when `closed` resolves.
  */
-function isFrameStream(
-  headers: Headers,
-  { path }: Http2ServerOptions,
-): boolean {
-  return headers.get(":path") === path && headers.get(":method") === "POST" &&
-    !headers.has(CONNECTION_HEADER) && !headers.has("origin");
-}
-
-function sendHeaders(
+async function sendResponse(
   call: Http2Call,
-  status: number,
-  headers: Readonly<Record<string, string>>,
-): void {
-  const encoded = encodeHeaders({ ":status": `${status}`, ...headers });
-  call.sendHeaders(encoded, false);
+  { body, headers, status }: Response,
+  closed: Promise<void>,
+): Promise<void> {
+  const fields = { ":status": `${status}`, ...Object.fromEntries(headers) };
+  call.sendHeaders(encodeHeaders(fields), false);
+  if (body !== null) {
+    const reader = body.getReader();
+    closed.then(() => reader.cancel()).catch(() => {});
+    for (;;) {
+      const { done, value } = await reader.read();
+      if (done) break;
+      const sent = call.sendData(value);
+      // The peer measures the round trip with pings, so do not delay them.
+      call.flush();
+      await sent;
+    }
+  }
+  call.end();
 }

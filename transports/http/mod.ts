@@ -4,9 +4,10 @@
  * encryption and authentication, and the option `secret` turns on
  * authentication without encryption.
  *
- * By default, the transport listens on the address of the host. It can also
- * share a server with an API. That server must support HTTP/2 and stream the
- * request bodies. Pass its requests to {@linkcode HttpTransport.fetch}.
+ * The stream is a route of a Hono app. By default, the transport serves this app
+ * on the address of the host. It can also share a server with an API. That
+ * server must support HTTP/2 and stream the request bodies. Pass its requests to
+ * {@linkcode HttpTransport.fetch}.
  *
  * Some runtimes, such as Workers, cannot open HTTP/2 sessions. On these
  * runtimes, set the option `fetch`. The transport then sends single `POST`
@@ -29,6 +30,7 @@
  *
  * @module
  */
+import type { Hono } from "hono";
 import {
   checkOptions,
   type OptionTable,
@@ -51,7 +53,7 @@ import { noop, Tasks } from "../../src/util/tasks.ts";
 import { dialHttp2 } from "./http2_client.ts";
 import { type Http2ServerOptions, listenHttp2 } from "./http2_server.ts";
 import { PostClient } from "./posts.ts";
-import { createRaftRoutes, type RequestHandler } from "./routes.ts";
+import { createApp, type RouteEnv } from "./routes.ts";
 import { DEFAULT_PATH } from "./streams.ts";
 import type {
   ByteChannel,
@@ -125,8 +127,8 @@ export class HttpTransport extends LinkTransport {
    * Handles a request from the server on which this transport is mounted.
    * Responds with 404 for other paths, and 503 if the transport uses `tls`.
    */
-  fetch(request: Request): Promise<Response> {
-    return this.#carrier.respond(request);
+  async fetch(request: Request): Promise<Response> {
+    return await this.#carrier.app.fetch(request, {});
   }
 
   /** Stops the transport. Idempotent. */
@@ -138,13 +140,11 @@ export class HttpTransport extends LinkTransport {
 
 /** Provides HTTP/2 streams as channels. */
 class HttpCarrier implements Carrier {
-  /**
-   * Handles all requests, except for frame streams that arrive on the
-   * transport's own port.
-   */
-  readonly respond: RequestHandler;
+  /** Handles all requests, on the transport's own port or mounted. */
+  readonly app: Hono<RouteEnv>;
   /** The last requests of closed connections. */
   readonly ending: Tasks = new Tasks(noop);
+  readonly #path: string;
   readonly #server: Http2ServerOptions;
   readonly #isMounted: boolean;
   readonly #isLocalOnly: boolean;
@@ -177,22 +177,23 @@ class HttpCarrier implements Carrier {
     const accept = (channel: ByteChannel) => this.#accept(channel);
     // If a client sends no request for this time, it has given up.
     const fetchTimeoutMs = 2 * config.keepaliveMs * config.maxMissedPings;
-    this.respond = createRaftRoutes({ path, accept, fetchTimeoutMs });
+    this.#path = path;
+    this.app = createApp({ path, accept, fetchTimeoutMs });
     this.#server = {
-      path,
       tls: tls === undefined ? undefined : new TlsSource(tls),
       handshakeTimeoutMs: config.handshakeTimeoutMs,
       maxConnections: config.maxInbound + config.maxHalfOpen,
       maxHalfOpen: config.maxHalfOpen,
       random: config.random,
-      respond: this.respond,
+      respond: (request, sender) => this.app.fetch(request, { sender }),
     };
   }
 
   dial(at: HostPort, signal: AbortSignal): Promise<ByteChannel> {
     const fetch = this.#fetch;
-    if (fetch === undefined) return dialHttp2(at, { ...this.#server, signal });
-    const { path } = this.#server;
+    const path = this.#path;
+    const { tls } = this.#server;
+    if (fetch === undefined) return dialHttp2(at, { path, signal, tls });
     const options = { fetch, path, tasks: this.ending };
     return Promise.resolve(new PostClient(at, options));
   }

@@ -34,6 +34,7 @@ import { systemClock } from "../../src/util/clock.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import { withDeadline } from "../link/timing.ts";
+import type { Sender } from "./sender.ts";
 import { CONTENT_TYPE, errorOf, STATUS_OF } from "./streams.ts";
 
 /** Header with the id of a connection that consists of single requests. */
@@ -218,18 +219,6 @@ function fetchError(error: unknown): DialError {
   const refused = code === "ECONNREFUSED" || code === "ConnectionRefused" ||
     what.includes("Connection refused");
   return new DialError(`Cannot connect: ${what}`, { refused });
-}
-
-/** The peer that has sent a request. */
-export interface Sender extends Required<Pick<ByteChannel, "checkPeer">> {
-  /** Address of the peer, for log messages. */
-  readonly remote: string;
-  /**
-   * Called for each request that belongs to a connection whose hello was read.
-   * If the hosts use a shared secret, the peer has proved that it knows the
-   * secret.
-   */
-  readonly greeted: () => void;
 }
 
 /** Options of {@linkcode PostServer}. */

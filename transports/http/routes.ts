@@ -1,18 +1,19 @@
 /**
- * The HTTP routes of the transport. Frame streams need a server that streams
- * request bodies. Connections that consist of single requests work on any
- * server.
+ * The Hono app of the transport. It gets every request, from the transport's own
+ * server or from the server on which the transport is mounted. Frame streams
+ * need a server that streams request bodies. Connections that consist of single
+ * requests work on any server.
  *
  * @module
  */
-import { Hono } from "hono";
-import { FetchChannel } from "./fetch_channel.ts";
+import { type Context, Hono, type Next } from "hono";
 import {
   CONNECTION_HEADER,
   PostServer,
   type PostServerOptions,
-  type Sender,
 } from "./posts.ts";
+import type { Sender } from "./sender.ts";
+import { StreamChannel } from "./stream_channel.ts";
 
 /** Options of the routes. */
 export interface RouteOptions extends PostServerOptions {
@@ -20,46 +21,54 @@ export interface RouteOptions extends PostServerOptions {
   readonly path: string;
 }
 
-/**
- * Responds to a request. `sender` is `undefined` if another server has received
- * the request.
- */
-export type RequestHandler = (
-  request: Request,
-  sender?: Sender,
-) => Promise<Response>;
+/** The environment of the app. */
+export interface RouteEnv {
+  /** `sender` is missing if another server has received the request. */
+  Bindings: { readonly sender?: Sender };
+}
 
-/** Creates the routes. */
-export function createRaftRoutes(options: RouteOptions): RequestHandler {
-  const app = new Hono<{ Bindings: { sender: Sender | undefined } }>();
+/** Creates the app. */
+export function createApp(options: RouteOptions): Hono<RouteEnv> {
+  const { accept, path } = options;
   const posts = new PostServer(options);
-  app.post(options.path, (context) => {
-    // A web page could send valid frames to any address that its browser can
-    // reach. So refuse requests with an `Origin` header. Browsers send this
-    // header, and hosts never do.
-    if (context.req.header("origin") !== undefined) {
-      return problem(403, "Cannot connect: web pages may not connect");
+  const app = new Hono<RouteEnv>();
+  app.post(path, refuseWebPages);
+  app.post(path, async ({ env, req }, next) => {
+    if (req.header(CONNECTION_HEADER) === undefined) return await next();
+    return await posts.respond(req.raw, env.sender);
+  });
+  app.post(path, ({ env: { sender }, req: { raw: { body } } }) => {
+    if (sender !== undefined && sender.openStream === undefined) {
+      return problem(505, "Cannot connect: a frame stream needs HTTP/2");
     }
-    if (context.req.header(CONNECTION_HEADER) !== undefined) {
-      return posts.respond(context.req.raw, context.env.sender);
-    }
-    const { body } = context.req.raw;
     if (body === null) {
       return problem(400, "Cannot connect: the request has no body");
     }
-    const channel = new FetchChannel(body);
-    if (!options.accept(channel)) {
+    const channel = new StreamChannel(body, sender);
+    if (!accept(channel)) {
       channel.destroy();
       return problem(503, "Cannot connect: the transport is not running");
     }
     return channel.response;
   });
   app.all(
-    options.path,
+    path,
     () => problem(405, "Cannot connect: expected POST", { allow: "POST" }),
   );
   app.notFound(() => problem(404, "Cannot find the route"));
-  return async (request, sender) => await app.fetch(request, { sender });
+  return app;
+}
+
+/**
+ * A web page could send valid frames to any address that its browser can reach.
+ * Browsers send an `Origin` header with such requests, and hosts never do.
+ */
+async function refuseWebPages(
+  { req }: Context<RouteEnv>,
+  next: Next,
+): Promise<Response | void> {
+  if (req.header("origin") === undefined) return await next();
+  return problem(403, "Cannot connect: web pages may not connect");
 }
 
 function problem(

@@ -3,10 +3,7 @@
  *
  * @module
  */
-import { EventEmitter } from "node:events";
-import type { CallHandler, Http2Call } from "./http2/connection.ts";
 import { DialError, type RefusalCode, RejectedError } from "../link/channel.ts";
-import { DuplexChannel, type DuplexTraits } from "../link/duplex_channel.ts";
 
 /** Default path for frame streams. */
 export const DEFAULT_PATH = "/balsa/v1/frames";
@@ -69,43 +66,4 @@ export function encodeGoaway(message: string): Uint8Array {
   goaway.setUint32(13, INADEQUATE_SECURITY);
   bytes.set(text, 26);
   return bytes;
-}
-
-/**
- * Returns a channel for the body of a request and its response. The handler must
- * receive the data of the call.
- */
-export function channelOf(
-  call: Http2Call,
-  traits: DuplexTraits,
-): { readonly channel: DuplexChannel; readonly handler: CallHandler } {
-  let reading = Promise.resolve();
-  let resume: (() => void) | undefined;
-  const stream = Object.assign(new EventEmitter(), {
-    write(bytes: Uint8Array, done: () => void) {
-      void call.sendData(bytes).then(done);
-      call.flush();
-    },
-    end: () => call.end(),
-    pause() {
-      if (resume !== undefined) return;
-      reading = new Promise((resolve) => {
-        resume = resolve;
-      });
-    },
-    resume() {
-      resume?.();
-      resume = undefined;
-    },
-  });
-  const channel = new DuplexChannel(stream, traits);
-  const handler: CallHandler = {
-    data(bytes) {
-      stream.emit("data", bytes);
-      return reading;
-    },
-    end: () => void stream.emit("end"),
-    close: () => void stream.emit("close"),
-  };
-  return { channel, handler };
 }

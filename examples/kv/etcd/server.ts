@@ -6,7 +6,11 @@
 import type { Server as HttpServer } from "node:http";
 import { createServer, type Server, type Socket } from "node:net";
 import { type SecureContext, TLSSocket } from "node:tls";
-import { type Http2Connection, keepAccepting } from "@balsa/raft/internal";
+import {
+  detectHttpVersion,
+  type Http2Connection,
+  keepAccepting,
+} from "@balsa/raft/internal";
 import { Api, type ApiOptions } from "./api.ts";
 import { Clients } from "./clients.ts";
 import { createGateway } from "./gateway.ts";
@@ -39,11 +43,6 @@ const FIRST_BYTES_MS = 10_000;
 const KEEP_ALIVE_MS = 60_000;
 /** Time limit for running calls when the server closes. */
 const GRACE_MS = 1_000;
-/**
- * The first two bytes of an HTTP/2 connection. No HTTP/1.1 method that the
- * gateway supports begins with them.
- */
-const PREFACE = "PR";
 
 /** Handles etcd clients on one port. Closes when its group stops. */
 export class EtcdServer {
@@ -51,10 +50,14 @@ export class EtcdServer {
   readonly port: number;
   readonly #listener: Server;
   readonly #api: Api;
-  readonly #connections: Connections;
+  readonly #connections: EtcdConnections;
   #closed: Promise<void> | undefined;
 
-  private constructor(listener: Server, api: Api, connections: Connections) {
+  private constructor(
+    listener: Server,
+    api: Api,
+    connections: EtcdConnections,
+  ) {
     const bound = listener.address();
     this.port = typeof bound === "object" && bound !== null ? bound.port : 0;
     this.#listener = listener;
@@ -66,7 +69,7 @@ export class EtcdServer {
   static async listen(options: EtcdServerOptions): Promise<EtcdServer> {
     const { host, maxConnections, port, tls } = options;
     const api = new Api(options);
-    const connections = new Connections(api, maxConnections);
+    const connections = new EtcdConnections(api, maxConnections);
     const listener = createServer(
       {
         noDelay: true,
@@ -108,7 +111,7 @@ export class EtcdServer {
 }
 
 /** The connections of a server. */
-class Connections {
+class EtcdConnections {
   readonly #api: Api;
   readonly #gateway: HttpServer;
   readonly #grpc = new Set<Http2Connection>();
@@ -143,27 +146,12 @@ class Connections {
       plain.once("close", () => socket.destroy());
     }
     this.#clients.add(plain, socket);
-    let start = "";
-    const chunks: Uint8Array[] = [];
-    const choose = (chunk: Uint8Array) => {
-      chunks.push(chunk);
-      start += String.fromCharCode(...chunk.subarray(0, PREFACE.length));
-      if (start.length < PREFACE.length) return;
+    detectHttpVersion(plain, (version) => {
       clearTimeout(timer);
-      plain.off("data", choose);
-      plain.pause();
-      // Put the bytes back into the stream now. If the stream ends first, it no
-      // longer accepts them.
-      for (const chunk of chunks.reverse()) plain.unshift(chunk);
-      // On Deno, the HTTP server loses data if it gets the socket in this event.
-      setTimeout(() => {
-        if (socket.destroyed) return;
-        if (start.startsWith(PREFACE)) this.#serveGrpc(plain, socket);
-        else this.#gateway.emit("connection", plain);
-        plain.resume();
-      }, 0);
-    };
-    plain.on("data", choose);
+      if (socket.destroyed) return;
+      if (version === 2) this.#serveGrpc(plain, socket);
+      else this.#gateway.emit("connection", plain);
+    });
   }
 
   #serveGrpc(plain: Socket, socket: Socket): void {

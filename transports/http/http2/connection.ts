@@ -1,10 +1,9 @@
 /**
  * HTTP/2 connections (RFC 9113) for gRPC and for the transport between hosts.
  *
- * This module does not use `node:http2`, because Deno 2.9 can crash in
- * `node:http2` when the peer closes the connection or sends damaged frames.
- * This module also sends all frames that are ready at the same time with one
- * write.
+ * This module does not use `node:http2`, which can abort the process on Deno 2.9
+ * (https://github.com/denoland/deno/issues/36788). It also sends all frames that
+ * are ready at the same time with one write.
  *
  * @module
  */

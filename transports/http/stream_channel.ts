@@ -4,26 +4,36 @@
  * @module
  */
 import type { ByteChannel, RefusalCode } from "../link/channel.ts";
+import type { Sender, StreamControl } from "./sender.ts";
 import { CONTENT_TYPE, STATUS_OF } from "./streams.ts";
 
-/** The server side of a long `POST` request, for any web server. */
-export class FetchChannel implements ByteChannel {
-  /** Always the same, because a `Request` has no address of its sender. */
-  readonly remote = "http";
+/** The server side of a frame stream, on the transport's server or any other. */
+export class StreamChannel implements ByteChannel {
+  /** Address of the sender, or `http` if it is unknown. */
+  readonly remote: string;
+  readonly checkPeer?: (address: string) => string | null;
   /**
    * Resolves with the response to the hello. If the channel is destroyed before
    * there is a response, resolves with an empty response of status 408.
    */
   readonly response: Promise<Response>;
   readonly #reader: ReadableStreamDefaultReader<Uint8Array>;
+  readonly #stream: StreamControl | undefined;
   #respond: (response: Response) => void = () => {};
   #sink: ReadableStreamDefaultController<Uint8Array> | undefined;
   /** Resolves the current write when the response body is pulled again. */
   #pulled: (() => void) | undefined;
-  #destroyed = false;
+  #isEnded = false;
 
-  /** Creates a channel that reads the body of the request. */
-  constructor(body: ReadableStream<Uint8Array>) {
+  /**
+   * Creates a channel that reads the body of the request.
+   *
+   * @param sender `undefined` if another server has received the request.
+   */
+  constructor(body: ReadableStream<Uint8Array>, sender: Sender | undefined) {
+    this.remote = sender?.remote ?? "http";
+    if (sender !== undefined) this.checkPeer = sender.checkPeer;
+    this.#stream = sender?.openStream?.();
     this.#reader = body.getReader();
     this.response = new Promise((resolve) => {
       this.#respond = resolve;
@@ -32,7 +42,7 @@ export class FetchChannel implements ByteChannel {
 
   async read(): Promise<Uint8Array | null> {
     const { done, value } = await this.#reader.read();
-    if (this.#destroyed) {
+    if (this.#isEnded) {
       throw new Error("Cannot read: the channel was destroyed");
     }
     return done ? null : value;
@@ -40,7 +50,7 @@ export class FetchChannel implements ByteChannel {
 
   write(bytes: Uint8Array): Promise<void> {
     const sink = this.#sink;
-    if (this.#destroyed || sink === undefined) {
+    if (this.#isEnded || sink === undefined) {
       return Promise.reject(new Error("Cannot write: no response is open"));
     }
     return new Promise((resolve) => {
@@ -51,6 +61,7 @@ export class FetchChannel implements ByteChannel {
   }
 
   async answer(frame: Uint8Array, refusal: RefusalCode | null): Promise<void> {
+    if (refusal === null && !this.#isEnded) this.#stream?.accept();
     const body = new ReadableStream<Uint8Array>({
       start: (controller) => {
         this.#sink = controller;
@@ -71,9 +82,15 @@ export class FetchChannel implements ByteChannel {
     if (refusal !== null) await this.end();
   }
 
-  end(): Promise<void> {
+  async end(): Promise<void> {
+    this.#endBodies();
+    await this.#stream?.linger();
     this.destroy();
-    return Promise.resolve();
+  }
+
+  destroy(): void {
+    this.#endBodies();
+    this.#stream?.reset();
   }
 
   /**
@@ -81,9 +98,9 @@ export class FetchChannel implements ByteChannel {
    * would log the error as its own failure. The peer treats a normal end and an
    * error in the same way.
    */
-  destroy(): void {
-    if (this.#destroyed) return;
-    this.#destroyed = true;
+  #endBodies(): void {
+    if (this.#isEnded) return;
+    this.#isEnded = true;
     try {
       this.#sink?.close();
     } catch {

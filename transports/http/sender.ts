@@ -1,0 +1,34 @@
+/**
+ * What the transport's own server tells the routes about a request. A standard
+ * `Request` contains neither the address nor the certificate of its sender.
+ *
+ * @module
+ */
+import type { ByteChannel } from "../link/channel.ts";
+
+/** The peer that has sent a request to the transport's own server. */
+export interface Sender extends Required<Pick<ByteChannel, "checkPeer">> {
+  /** Address of the peer, for log messages. */
+  readonly remote: string;
+  /**
+   * Called for each request that belongs to a connection whose hello was read.
+   * If the hosts use a shared secret, the peer has proved that it knows the
+   * secret.
+   */
+  readonly greeted: () => void;
+  /**
+   * Declares that the request is a frame stream, so that the server keeps its
+   * connection open. Missing with HTTP/1.1, which cannot carry frame streams.
+   */
+  readonly openStream?: () => StreamControl;
+}
+
+/** Controls the HTTP/2 stream below a request and its response. */
+export interface StreamControl {
+  /** Raises the limits of the stream, because its hello was accepted. */
+  accept(): void;
+  /** Waits for a short time until both sides have ended the stream. */
+  linger(): Promise<void>;
+  /** Resets the stream, and closes its connection if no other call uses it. */
+  reset(): void;
+}
