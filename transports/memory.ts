@@ -447,10 +447,6 @@ class MemoryTransport implements Transport {
     }
   }
 
-  disconnect(address: string): void {
-    this.#connected.delete(address);
-  }
-
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#closing.abort(stopped());

@@ -233,7 +233,7 @@ export interface CredentialStatus {
  * {@linkcode TransportHandler} only between `start` and `close`.
  *
  * **Concurrent calls.** Any number of snapshots may be transferred in both
- * directions during calls of `send` and `disconnect`.
+ * directions during calls of `send`.
  *
  * **Ownership of bytes.** Neither the caller nor the transport changes
  * envelopes that were passed to `send`. For received data see rule 7.
@@ -294,8 +294,6 @@ export interface Transport {
     transfer: SnapshotTransfer,
     signal: AbortSignal,
   ): Promise<void>;
-  /** Closes the connection to a peer and drops its queue. */
-  disconnect(address: string): void;
   /** Stops everything. Further calls do nothing. */
   close(): Promise<void>;
 }

@@ -48,7 +48,6 @@ function resending(transport: Transport): Transport {
       return !isLost;
     },
     sendSnapshot: (...args) => transport.sendSnapshot(...args),
-    disconnect: (address) => transport.disconnect(address),
     close: () => transport.close(),
   };
 }

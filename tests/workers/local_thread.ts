@@ -110,8 +110,6 @@ export class SilentTransport implements Transport {
     return Promise.reject(new Error("There are no connections"));
   }
 
-  disconnect(): void {}
-
   close(): Promise<void> {
     this.isClosed = true;
     return Promise.resolve();

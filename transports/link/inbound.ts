@@ -155,13 +155,6 @@ export class Inbound {
     tasks.start(this.#serve(connection));
   }
 
-  /** Closes all connections from `address`. */
-  disconnect(address: string): void {
-    for (const connection of this.#open) {
-      if (connection.address === address) connection.channel.destroy();
-    }
-  }
-
   /** Reports a refused connection or frame. */
   refused(
     remote: string,

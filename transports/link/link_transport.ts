@@ -167,12 +167,6 @@ export class LinkTransport implements Transport {
     }
   }
 
-  disconnect(address: string): void {
-    this.#links.get(address)?.close();
-    this.#links.delete(address);
-    this.#started?.inbound.disconnect(address);
-  }
-
   close(): Promise<void> {
     this.#closed ??= this.#stop();
     return this.#closed;

@@ -293,7 +293,6 @@ describe("RaftMetrics", () => {
       },
       send: () => true,
       sendSnapshot: () => Promise.resolve(),
-      disconnect: () => {},
       close: () => Promise.resolve(),
     };
     const [place] = await startHosts(1, { transport });

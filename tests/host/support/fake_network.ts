@@ -80,7 +80,6 @@ export class FakeNetwork {
           signal,
         );
       },
-      disconnect: () => {},
       close: () => {
         this.#handlers.delete(own);
         return Promise.resolve();

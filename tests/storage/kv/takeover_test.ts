@@ -109,7 +109,6 @@ class Cluster {
         return true;
       },
       sendSnapshot: () => Promise.reject(new Error("There are no snapshots")),
-      disconnect: () => {},
       close: () => Promise.resolve(void delete own.handler),
     };
   }

@@ -90,10 +90,6 @@ class Readdressed implements Transport {
       );
   }
 
-  disconnect(address: string): void {
-    this.#transport?.disconnect(address);
-  }
-
   close(): Promise<void> {
     return this.#transport?.close() ?? Promise.resolve();
   }

@@ -29,6 +29,7 @@ import {
   sampleSnapshot,
 } from "../../../src/testing/suites/transport_samples.ts";
 import type { SnapshotTransfer } from "../../../src/contracts/transport.ts";
+import { shakeHands } from "../handshake.ts";
 
 function cases(serve: Serve): void {
   const create = (setup: object) => new Mounted(serve, { ...setup, fetch });
@@ -136,10 +137,8 @@ describe("HttpTransport with mutual TLS", () => {
   it("accepts hosts that use fetch with a certificate for their address", async () => {
     const target = await host({ tls: HOSTS.host });
     const sender = await host({ fetch: fetchWith(HOSTS.host) });
-    for (let times = 0; times < 3; times++) {
-      await sender.connect(target);
-      sender.transport.disconnect(target.address);
-    }
+    await sender.connect(target);
+    for (let times = 0; times < 2; times++) await shakeHands(sender, target);
     assertEquals(target.refusals, []);
     await Promise.all([sender.transport.close(), target.transport.close()]);
   });

@@ -139,10 +139,6 @@ export class Mounted implements Transport {
     return this.#transport.sendSnapshot(...args);
   }
 
-  disconnect(address: string): void {
-    this.#transport.disconnect(address);
-  }
-
   async close(): Promise<void> {
     await this.#transport.close();
     await this.#server?.close();

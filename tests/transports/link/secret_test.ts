@@ -31,6 +31,7 @@ import { type Edit, Relay } from "../relay.ts";
 import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
 import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
+import { shakeHands } from "../handshake.ts";
 
 const DEPLOYMENT = "secret-plans";
 const OTHER = "another secret with 32 bytes or more";
@@ -368,7 +369,7 @@ describe("The option `secret`", () => {
       for (const from of hosts) {
         for (const to of hosts) {
           if (from === to) continue;
-          from.transport.disconnect(to.address);
+          await shakeHands(from, to);
           await from.connect(to);
         }
       }
@@ -384,9 +385,7 @@ describe("The option `secret`", () => {
     secrets[0] = [SECRET];
     const [first, second] = hosts;
     assert(first !== undefined && second !== undefined);
-    first.transport.disconnect(second.address);
-    const reason = await rejection(first, second.address);
-    assert(reason.includes("wrongSecret"), reason);
+    await assertRejects(() => shakeHands(first, second), Error, "wrongSecret");
     await close(...hosts);
   });
 });

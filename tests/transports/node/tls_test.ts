@@ -34,6 +34,7 @@ import type {
 } from "../../../transports/tcp/mod.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { RawSocket } from "../../support/raw_sockets.ts";
+import { shakeHands } from "../handshake.ts";
 
 /** Options that both transports have. */
 type Options = Omit<TcpTransportOptions, "sockets">;
@@ -409,8 +410,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
           await network.dial(host, { tls: HOSTS.host }),
           "connected",
         );
-        host.transport.disconnect(peer.address);
-        await host.connect(peer);
+        await shakeHands(host, peer);
         await refusal(host, ["ownCredentials", "keeps its old", words]);
         assertIncludes(`${host.transport.credentials?.problem}`, [words]);
       }
@@ -446,8 +446,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         for (const [at, host] of hosts.entries()) {
           own[at] = tls;
           const other = hosts[1 - at] ?? host;
-          host.transport.disconnect(other.address);
-          await host.connect(other);
+          await shakeHands(host, other);
           assertEquals(host.transport.credentials?.problem, null);
         }
       }

@@ -317,10 +317,6 @@ class Queues {
     return messages;
   }
 
-  forget(address: string): void {
-    this.#queues.delete(address);
-  }
-
   messages(): Carried[] {
     return [...this.#queues.values()].flatMap(changesIn);
   }
@@ -432,11 +428,6 @@ class WatchedTransport implements Transport {
       if (isLost && !signal.aborted) this.#marks.hit("snapshotLost");
       throw error;
     }
-  }
-
-  disconnect(address: string): void {
-    this.#queues.forget(address);
-    this.#link.disconnect(address);
   }
 
   close(): Promise<void> {

@@ -135,7 +135,6 @@ export class Wiring implements HostNetwork {
       },
       sendSnapshot: (address, transfer, signal) =>
         this.#sendSnapshot(host, address, { transfer, signal }),
-      disconnect: () => {},
       close: () => {
         isClosed = true;
         if (this.#endpoints.get(host)?.process === process) {
