@@ -15,14 +15,16 @@
  *
  * @module
  */
+import * as z from "zod";
 import { unlessAborted } from "../src/util/aborts.ts";
 import { copyEnvelope, envelopesBytes } from "../src/contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../src/contracts/errors.ts";
 import {
-  checkOptions,
-  type OptionTable,
-  SWITCH,
-} from "../src/util/option_checks.ts";
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../src/codec/options.ts";
 import {
   decodeFrame,
   encodeFrame,
@@ -86,18 +88,30 @@ export interface MemoryTransportOptions {
     | undefined;
 }
 
-const NETWORK_OPTIONS: OptionTable<MemoryNetworkOptions> = {
-  schedule: null,
-  wire: SWITCH,
-  maxQueueBytes: null,
-  random: null,
-};
+const NETWORK_OPTIONS = z.strictObject(
+  {
+    schedule: callback<(deliver: () => void) => void>().optional(),
+    wire: z.boolean().default(false),
+    maxQueueBytes: wholeNumber().default(32 << 20),
+    random: callback<() => number>().default(() => Math.random),
+  } satisfies OptionShape<MemoryNetworkOptions>,
+);
 
-const TRANSPORT_OPTIONS: OptionTable<MemoryTransportOptions> = {
-  protocol: null,
-};
+const TRANSPORT_OPTIONS = z.strictObject(
+  {
+    protocol: z.strictObject({ min: wholeNumber(), max: wholeNumber() })
+      .default(PROTOCOL_VERSIONS),
+  } satisfies OptionShape<MemoryTransportOptions>,
+);
 
-const FAULTS: OptionTable<MemoryFaults> = { loss: null, duplication: null };
+const PROBABILITY = z.number().min(0).max(1).optional();
+
+const FAULTS = z.strictObject(
+  {
+    loss: PROBABILITY,
+    duplication: PROBABILITY,
+  } satisfies OptionShape<MemoryFaults>,
+);
 
 /** A started transport. */
 interface Endpoint {
@@ -134,26 +148,26 @@ export class MemoryNetwork {
    * @throws {RangeError} If `maxQueueBytes` is not a positive integer.
    */
   constructor(options: MemoryNetworkOptions = {}) {
-    checkOptions("Cannot create a network", options, NETWORK_OPTIONS);
-    this.#schedule = options.schedule;
-    this.#wire = options.wire ?? false;
-    this.#maxQueueBytes = options.maxQueueBytes ?? 32 << 20;
-    this.#random = options.random ?? Math.random;
-    if (
-      !Number.isSafeInteger(this.#maxQueueBytes) || this.#maxQueueBytes < 1
-    ) {
-      throw new RangeError(
-        `Cannot create a network: maxQueueBytes is ${this.#maxQueueBytes}, expected a positive integer`,
-      );
-    }
+    const parsed = parseOptions(
+      "Cannot create a network",
+      NETWORK_OPTIONS,
+      options,
+    );
+    this.#schedule = parsed.schedule;
+    this.#wire = parsed.wire;
+    this.#maxQueueBytes = parsed.maxQueueBytes;
+    this.#random = parsed.random;
   }
 
   /** Creates a transport on this network. */
   transport(options: MemoryTransportOptions = {}): Transport {
-    checkOptions("Cannot create a transport", options, TRANSPORT_OPTIONS);
+    const { protocol } = parseOptions(
+      "Cannot create a transport",
+      TRANSPORT_OPTIONS,
+      options,
+    );
     return new MemoryTransport({
-      start: (identity, handler) =>
-        this.#attach(identity, handler, options.protocol ?? PROTOCOL_VERSIONS),
+      start: (identity, handler) => this.#attach(identity, handler, protocol),
       detach: (endpoint) => this.#detach(endpoint),
       send: (from, to, envelopes) => this.#send(from, to, envelopes),
       find: (from, to) => this.#find(from, to),
@@ -163,8 +177,7 @@ export class MemoryNetwork {
 
   /** Sets the fault probabilities. `{}` disables all faults. */
   setFaults(faults: MemoryFaults): void {
-    checkOptions("Cannot set faults", faults, FAULTS);
-    this.#faults = faults;
+    this.#faults = parseOptions("Cannot set faults", FAULTS, faults);
   }
 
   /**

@@ -76,13 +76,13 @@ const walls: Readonly<Record<string, Wall>> = {
   "storage/tools": {
     code: [...fileStorage, "core", "rsm", "storage/wal", "transports/node"],
   },
-  "transports/memory": { code: common, types: ["core"] },
-  "transports/link": { code: [...common, "node:"], types: ["core"] },
+  "transports/memory": { code: [...common, "npm:zod"], types: ["core"] },
+  "transports/link": { code: [...common, "node:", "npm:zod"], types: ["core"] },
   "transports/node": {
     code: [...common, "transports/link", "node:", "npm:@noble/curves"],
   },
   "transports/tcp": {
-    code: [...common, "transports/link", "transports/node", "node:"],
+    code: [...common, "transports/link", "transports/node", "node:", "npm:zod"],
     types: ["core"],
   },
   "transports/http": {
@@ -92,6 +92,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "transports/node",
       "node:",
       "npm:hono",
+      "npm:zod",
     ],
     types: ["core"],
   },

@@ -31,14 +31,17 @@
  * @module
  */
 import type { Hono } from "hono";
+import * as z from "zod";
 import {
-  checkOptions,
-  type OptionTable,
-  SWITCH,
-} from "../../src/util/option_checks.ts";
+  callback,
+  type OptionShape,
+  parseOptions,
+} from "../../src/codec/options.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
+  CONFIGURING,
   LINK_OPTIONS,
+  type LinkConfig,
   type LinkOptions,
   resolveLinkOptions,
 } from "../link/options.ts";
@@ -52,7 +55,7 @@ import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { noop, Tasks } from "../../src/util/tasks.ts";
 import { dialHttp2 } from "./http2_client.ts";
 import { type Http2ServerOptions, listenHttp2 } from "./http2_server.ts";
-import { PostClient } from "./posts.ts";
+import { type Fetch, PostClient } from "./posts.ts";
 import { createApp, type RouteEnv } from "./routes.ts";
 import { DEFAULT_PATH } from "./streams.ts";
 import type {
@@ -98,14 +101,19 @@ export interface HttpTransportOptions
     | undefined;
 }
 
-const OPTIONS: OptionTable<HttpTransportOptions> = {
-  ...LINK_OPTIONS,
-  insecure: SWITCH,
-  path: null,
-  mounted: SWITCH,
-  fetch: null,
-  tls: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    ...LINK_OPTIONS,
+    insecure: z.boolean().default(false),
+    // `TlsSource` checks the credentials, and never shows the key in a message.
+    tls: z.custom<TlsOptions["tls"]>().optional(),
+    // Hono would read `*` and `:` as a pattern.
+    path: z.string().regex(/^\/[^?#\s*:]*$/, { error: "an absolute path" })
+      .default(DEFAULT_PATH),
+    mounted: z.boolean().default(false),
+    fetch: callback<Fetch>().optional(),
+  } satisfies OptionShape<HttpTransportOptions>,
+);
 
 /** Sends messages between hosts over HTTP/2. */
 export class HttpTransport extends LinkTransport {
@@ -114,12 +122,14 @@ export class HttpTransport extends LinkTransport {
   /**
    * Creates a transport. It does not listen before `start`.
    *
+   * @throws {TypeError} If an option is unknown or of the wrong type.
    * @throws {RangeError} If an option is out of range.
    */
   constructor(options: HttpTransportOptions = {}) {
-    checkOptions("Cannot configure the transport", options, OPTIONS);
-    const carrier = new HttpCarrier(options);
-    super(carrier, options);
+    const parsed = parseOptions(CONFIGURING, OPTIONS, options);
+    const config = resolveLinkOptions(parsed);
+    const carrier = new HttpCarrier(parsed, config);
+    super(carrier, config);
     this.#carrier = carrier;
   }
 
@@ -156,22 +166,15 @@ class HttpCarrier implements Carrier {
    */
   #events: ListenEvents | undefined;
 
-  constructor(options: HttpTransportOptions) {
-    const path = options.path ?? DEFAULT_PATH;
-    if (!/^\/[^?#\s*:]*$/.test(path)) {
-      throw new RangeError(
-        `Cannot configure the transport: path is "${path}", expected an absolute path`,
-      );
-    }
-    const config = resolveLinkOptions(options);
-    this.#isMounted = options.mounted ?? false;
+  constructor(options: z.output<typeof OPTIONS>, config: LinkConfig) {
+    this.#isMounted = options.mounted;
     this.#isLocalOnly = isLocalOnly(options);
-    const { tls, fetch } = options;
+    const { fetch, path, tls } = options;
     this.#fetch = fetch;
     if (tls !== undefined && (this.#isMounted || fetch !== undefined)) {
       const other = this.#isMounted ? "mounted" : "fetch";
       throw new RangeError(
-        `Cannot configure the transport: \`tls\` cannot be combined with \`${other}\``,
+        `${CONFIGURING}: \`tls\` cannot be combined with \`${other}\``,
       );
     }
     const accept = (channel: ByteChannel) => this.#accept(channel);

@@ -16,13 +16,8 @@ import {
 import { sendSnapshot } from "./bulk.ts";
 import { ByteBudget } from "./frame_reader.ts";
 import { Inbound } from "./inbound.ts";
-import {
-  type LinkConfig,
-  type LinkOptions,
-  resolveLinkOptions,
-} from "./options.ts";
+import type { LinkConfig } from "./options.ts";
 import { type LinkContext, OutboundLink } from "./outbound.ts";
-import { systemClock, type TimerClock } from "../../src/util/clock.ts";
 import { sleep } from "../../src/util/timers.ts";
 import { Tasks } from "../../src/util/tasks.ts";
 import type {
@@ -79,19 +74,11 @@ export class LinkTransport implements Transport {
   #handler: TransportHandler | undefined;
   #closed: Promise<void> | undefined;
 
-  /**
-   * Creates a transport that is not started. Tests can pass their own `clock`.
-   *
-   * @throws {RangeError} If an option is out of range.
-   */
-  constructor(
-    carrier: Carrier,
-    options: LinkOptions = {},
-    clock: TimerClock = systemClock(),
-  ) {
+  /** Creates a transport that is not started. */
+  constructor(carrier: Carrier, config: LinkConfig) {
     this.#carrier = carrier;
-    this.#config = resolveLinkOptions(options, clock);
-    this.#listen = options.listen;
+    this.#config = config;
+    this.#listen = config.listen;
   }
 
   /** Maximum size of a command, in bytes. Depends on `maxFrameBytes`. */

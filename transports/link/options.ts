@@ -3,7 +3,15 @@
  *
  * @module
  */
-import type { OptionTable } from "../../src/util/option_checks.ts";
+import * as z from "zod";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+  type WithDefaults,
+} from "../../src/codec/options.ts";
 import {
   DEFAULT_MAX_FRAME_BYTES,
   PROTOCOL_VERSIONS,
@@ -119,38 +127,22 @@ export interface LinkOptions {
  */
 export type Secrets = string | readonly string[];
 
-/** All option names, for `checkOptions`. */
-export const LINK_OPTIONS: OptionTable<LinkOptions> = {
-  listen: null,
-  maxFrameBytes: null,
-  maxQueueBytes: null,
-  maxReceiveBytes: null,
-  dialTimeoutMs: null,
-  handshakeTimeoutMs: null,
-  keepaliveMs: null,
-  maxMissedPings: null,
-  minBackoffMs: null,
-  maxBackoffMs: null,
-  maxInbound: null,
-  maxHalfOpen: null,
-  protocol: null,
-  random: null,
-  secret: null,
-};
+/**
+ * {@linkcode LinkOptions} with all defaults and a clock.
+ *
+ * @internal
+ */
+export interface LinkConfig
+  extends
+    WithDefaults<Omit<LinkOptions, "listen" | "secret">>,
+    Pick<LinkOptions, "listen"> {
+  readonly clock: TimerClock;
+  /** Returns the current secrets. Throws if they are not valid. */
+  readonly secrets: (() => readonly string[]) | undefined;
+}
 
-/** {@linkcode LinkOptions} with all defaults and a clock. */
-export type LinkConfig =
-  & {
-    readonly [K in Exclude<keyof LinkOptions, "listen" | "secret">]-?:
-      NonNullable<LinkOptions[K]>;
-  }
-  & {
-    readonly clock: TimerClock;
-    /**
-     * Returns the current secrets. Throws if they are not valid.
-     */
-    readonly secrets: (() => readonly string[]) | undefined;
-  };
+/** Start of the error messages about options. */
+export const CONFIGURING = "Cannot configure the transport";
 
 const MAX_FRAME_LIMIT = 1 << 30;
 /**
@@ -159,58 +151,65 @@ const MAX_FRAME_LIMIT = 1 << 30;
  * runtimes fire longer timers immediately.
  */
 const MAX_MS = 600_000;
+const MAX_BACKOFF_MS = 60_000;
+const MAX_VERSION = 65_535;
 const MIN_SECRET_BYTES = 32;
 
+type ParsedOptions =
+  & WithDefaults<Omit<LinkOptions, "listen" | "secret">>
+  & Pick<LinkOptions, "listen" | "secret">;
+
+/** The schemas of {@linkcode LinkOptions}, which each transport extends. */
+export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
+  listen: z.union([text(), z.literal(false)], {
+    error: '"host:port" or false',
+  }).optional(),
+  maxFrameBytes: wholeNumber(4_096, MAX_FRAME_LIMIT).default(
+    DEFAULT_MAX_FRAME_BYTES,
+  ),
+  maxQueueBytes: wholeNumber().default(32 << 20),
+  maxReceiveBytes: wholeNumber().default(256 << 20),
+  dialTimeoutMs: wholeNumber(1, MAX_MS).default(2_000),
+  handshakeTimeoutMs: wholeNumber(1, MAX_MS).default(3_000),
+  keepaliveMs: wholeNumber(1, MAX_MS).default(250),
+  maxMissedPings: wholeNumber(1, 1_000).default(20),
+  minBackoffMs: wholeNumber(1, MAX_BACKOFF_MS).default(50),
+  maxBackoffMs: wholeNumber(1, MAX_BACKOFF_MS).default(250),
+  maxInbound: wholeNumber().default(1_024),
+  maxHalfOpen: wholeNumber().default(64),
+  protocol: z.strictObject({
+    min: wholeNumber(1, MAX_VERSION),
+    max: wholeNumber(1, MAX_VERSION),
+  }).default(PROTOCOL_VERSIONS),
+  random: callback<() => number>().default(() => Math.random),
+  // Left to `checkSecrets`, because the usual messages would show the value.
+  secret: z.custom<LinkOptions["secret"]>().optional(),
+};
+
 /**
- * Applies the defaults and checks the values and their relations.
+ * Applies the defaults and checks the values and their relations. Ignores the
+ * options that only one kind of transport has.
  *
+ * @throws {TypeError} If an option is of the wrong type.
  * @throws {RangeError} If a value is out of range or contradicts another one.
  */
 export function resolveLinkOptions(
   options: LinkOptions,
   clock: TimerClock = systemClock(),
 ): LinkConfig {
-  const config: LinkConfig = {
-    maxFrameBytes: options.maxFrameBytes ?? DEFAULT_MAX_FRAME_BYTES,
-    maxQueueBytes: options.maxQueueBytes ?? 32 << 20,
-    maxReceiveBytes: options.maxReceiveBytes ?? 256 << 20,
-    dialTimeoutMs: options.dialTimeoutMs ?? 2_000,
-    handshakeTimeoutMs: options.handshakeTimeoutMs ?? 3_000,
-    keepaliveMs: options.keepaliveMs ?? 250,
-    maxMissedPings: options.maxMissedPings ?? 20,
-    minBackoffMs: options.minBackoffMs ?? 50,
-    maxBackoffMs: options.maxBackoffMs ?? 250,
-    maxInbound: options.maxInbound ?? 1_024,
-    maxHalfOpen: options.maxHalfOpen ?? 64,
-    protocol: options.protocol ?? PROTOCOL_VERSIONS,
-    random: options.random ?? Math.random,
-    clock,
-    secrets: resolveSecrets(options),
-  };
-  const {
-    clock: _clock,
-    protocol,
-    random: _random,
-    secrets: _secrets,
-    ...numbers
-  } = config;
-  for (const [name, value] of Object.entries(numbers)) {
-    const isTime = name.endsWith("Ms");
-    assertWithin(name, value, [1, isTime ? MAX_MS : Number.MAX_SAFE_INTEGER]);
-  }
-  assertWithin("maxMissedPings", config.maxMissedPings, [1, 1_000]);
-  assertWithin("maxFrameBytes", config.maxFrameBytes, [4_096, MAX_FRAME_LIMIT]);
-  const least = config.maxFrameBytes;
-  const most = Number.MAX_SAFE_INTEGER;
-  assertWithin("maxQueueBytes", config.maxQueueBytes, [least, most]);
-  assertWithin("maxReceiveBytes", config.maxReceiveBytes, [least, most]);
-  assertWithin("maxBackoffMs", config.maxBackoffMs, [
-    config.minBackoffMs,
-    60_000,
-  ]);
-  assertWithin("protocol.min", protocol.min, [1, 65_535]);
-  assertWithin("protocol.max", protocol.max, [protocol.min, 65_535]);
-  return config;
+  const { secret: _secret, ...parsed } = parseOptions(
+    CONFIGURING,
+    z.object(LINK_OPTIONS),
+    options,
+  );
+  const relations = z.object({
+    maxQueueBytes: wholeNumber(parsed.maxFrameBytes),
+    maxReceiveBytes: wholeNumber(parsed.maxFrameBytes),
+    maxBackoffMs: wholeNumber(parsed.minBackoffMs, MAX_BACKOFF_MS),
+    protocol: z.object({ max: wholeNumber(parsed.protocol.min, MAX_VERSION) }),
+  });
+  parseOptions(CONFIGURING, relations, parsed);
+  return { ...parsed, clock, secrets: resolveSecrets(options) };
 }
 
 /**
@@ -252,15 +251,4 @@ function checkSecrets(given: Secrets | undefined): readonly string[] {
     );
   }
   return secrets;
-}
-
-function assertWithin(
-  name: string,
-  value: number,
-  [least, most]: readonly [number, number],
-): void {
-  if (Number.isSafeInteger(value) && value >= least && value <= most) return;
-  throw new RangeError(
-    `Cannot configure the transport: ${name} is ${value}, expected an integer from ${least} to ${most}`,
-  );
 }

@@ -29,7 +29,10 @@ export const PROTECTION_ADVICE =
 
 /** Returns true if only this host may connect to a transport. */
 export function isLocalOnly(
-  { insecure, secret, tls }: ExposureOptions & LinkOptions & TlsOptions,
+  { insecure, secret, tls }:
+    & ExposureOptions
+    & Pick<LinkOptions, "secret">
+    & TlsOptions,
 ): boolean {
   return secret === undefined && tls === undefined && insecure !== true;
 }

@@ -18,11 +18,12 @@
  *
  * @module
  */
+import * as z from "zod";
 import {
-  checkOptions,
-  type OptionTable,
-  SWITCH,
-} from "../../src/util/option_checks.ts";
+  type OptionShape,
+  parseOptions,
+  withMethods,
+} from "../../src/codec/options.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   type ExposureOptions,
@@ -36,7 +37,9 @@ import { nodeSockets } from "./sockets_node.ts";
 import { tlsSockets } from "./sockets_tls.ts";
 import type { Carrier } from "../link/channel.ts";
 import {
+  CONFIGURING,
   LINK_OPTIONS,
+  type LinkConfig,
   type LinkOptions,
   resolveLinkOptions,
 } from "../link/options.ts";
@@ -61,12 +64,15 @@ export interface TcpTransportOptions
   readonly sockets?: Carrier | undefined;
 }
 
-const OPTIONS: OptionTable<TcpTransportOptions> = {
-  ...LINK_OPTIONS,
-  insecure: SWITCH,
-  sockets: null,
-  tls: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    ...LINK_OPTIONS,
+    insecure: z.boolean().default(false),
+    // `TlsSource` checks the credentials, and never shows the key in a message.
+    tls: z.custom<TlsOptions["tls"]>().optional(),
+    sockets: withMethods<Carrier>("dial", "listen").optional(),
+  } satisfies OptionShape<TcpTransportOptions>,
+);
 
 /**
  * The sockets of the runtime. All other code of the transport is the same on
@@ -83,17 +89,17 @@ const localSockets: Carrier = {
 };
 
 /** Chooses the sockets. Checks the credentials, if there are any. */
-function socketsOf(options: TcpTransportOptions): Carrier {
+function socketsOf(options: TcpTransportOptions, config: LinkConfig): Carrier {
   const { sockets, tls } = options;
   if (tls === undefined) {
     return sockets ?? (isLocalOnly(options) ? localSockets : runtimeSockets);
   }
   if (sockets !== undefined) {
     throw new RangeError(
-      "Cannot configure the transport: `tls` cannot be combined with `sockets`",
+      `${CONFIGURING}: \`tls\` cannot be combined with \`sockets\``,
     );
   }
-  return tlsSockets(new TlsSource(tls), resolveLinkOptions(options));
+  return tlsSockets(new TlsSource(tls), config);
 }
 
 /** Sends messages between hosts over TCP. */
@@ -101,10 +107,12 @@ export class TcpTransport extends LinkTransport {
   /**
    * Creates a transport. It does not listen before `start`.
    *
+   * @throws {TypeError} If an option is unknown or of the wrong type.
    * @throws {RangeError} If an option is out of range.
    */
   constructor(options: TcpTransportOptions = {}) {
-    checkOptions("Cannot configure the transport", options, OPTIONS);
-    super(socketsOf(options), options);
+    const parsed = parseOptions(CONFIGURING, OPTIONS, options);
+    const config = resolveLinkOptions(parsed);
+    super(socketsOf(parsed, config), config);
   }
 }

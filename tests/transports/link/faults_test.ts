@@ -15,7 +15,10 @@ import {
   type ListenEvents,
 } from "../../../transports/link/channel.ts";
 import { LinkTransport } from "../../../transports/link/link_transport.ts";
-import type { LinkOptions } from "../../../transports/link/options.ts";
+import {
+  type LinkOptions,
+  resolveLinkOptions,
+} from "../../../transports/link/options.ts";
 import { ManualClock } from "../../host/support/manual_clock.ts";
 import { microtasks } from "../../host/support/world.ts";
 import {
@@ -120,7 +123,10 @@ class Network {
       random: this.#random,
       ...setup,
     };
-    const transport = new LinkTransport(carrier, options, this.clock);
+    const transport = new LinkTransport(
+      carrier,
+      resolveLinkOptions(options, this.clock),
+    );
     const host = new Host(transport, { deployment: "tests", address });
     await host.start();
     return host;

@@ -144,7 +144,7 @@ describe("LinkTransport", () => {
         return Promise.resolve({ close: () => Promise.resolve() });
       },
     };
-    transport = new LinkTransport(carrier, {}, clock);
+    transport = new LinkTransport(carrier, resolveLinkOptions({}, clock));
     await transport.start({ deployment: "tests", address: "a:1" }, {
       receive: () => {},
       snapshot: () => Promise.resolve(),
@@ -292,7 +292,7 @@ describe("LinkTransport.start()", () => {
           )
           : Promise.resolve({ close: () => Promise.resolve() }),
     };
-    const transport = new LinkTransport(carrier, {}, clock);
+    const transport = new LinkTransport(carrier, resolveLinkOptions({}, clock));
     const starting = transport.start(identity, handler);
     starting.catch(() => {});
     await microtasks();

@@ -40,7 +40,10 @@ import {
 } from "../../../transports/link/channel.ts";
 import { DuplexChannel } from "../../../transports/link/duplex_channel.ts";
 import { LinkTransport } from "../../../transports/link/link_transport.ts";
-import type { LinkOptions } from "../../../transports/link/options.ts";
+import {
+  type LinkOptions,
+  resolveLinkOptions,
+} from "../../../transports/link/options.ts";
 import {
   ByteStream,
   type StreamOwner,
@@ -145,7 +148,7 @@ class RealLinks implements HostNetwork {
     const options = { ...this.#options, random: () => process.random() };
     const transport = new WatchedTransport(watch, (queues) => {
       const carrier = this.#carrier({ host, process }, queues);
-      return new LinkTransport(carrier, options, process);
+      return new LinkTransport(carrier, resolveLinkOptions(options, process));
     });
     this.#transports.set(host, transport);
     return transport;
