@@ -41,7 +41,7 @@ import {
 import { writerEnded } from "./common/errors.ts";
 import { messageOf, RaftError } from "../src/contracts/errors.ts";
 import { copyBytes, joinBytes } from "../src/util/bytes.ts";
-import { checkRange, storedEntryBytes } from "./common/log_bounds.ts";
+import { checkRange } from "./common/log_bounds.ts";
 import type {
   GroupWrite,
   OpenedStorage,
@@ -54,11 +54,12 @@ import type {
   StoredGroup,
   WriteOptions,
 } from "../src/contracts/storage.ts";
-import type {
-  Entry,
-  GroupId,
-  LogIndex,
-  SnapshotMeta,
+import {
+  type Entry,
+  entryBytes,
+  type GroupId,
+  type LogIndex,
+  type SnapshotMeta,
 } from "../src/core/types.ts";
 
 /** Options of {@linkcode MemoryStorage}. */
@@ -529,7 +530,7 @@ class Image {
       const entry = entryAt(image, index);
       if (entry === undefined) break;
       if (image.damaged.has(entry)) throw damage(group, index);
-      bytes += storedEntryBytes(entry);
+      bytes += entryBytes(entry);
       if (entries.length > 0 && bytes > maxBytes) break;
       entries.push(copyEntry(entry));
     }
@@ -576,7 +577,7 @@ function entryAt({ entries }: GroupImage, index: LogIndex): Entry | undefined {
 }
 
 function entriesBytes(entries: readonly Entry[]): number {
-  return entries.reduce((sum, entry) => sum + storedEntryBytes(entry), 0);
+  return entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
 }
 
 function snapshotBytes(
@@ -597,7 +598,7 @@ function tailOf(entries: readonly Entry[], maxBytes: number): Entry[] {
   while (at > 0) {
     const entry = entries[at - 1];
     if (entry === undefined) break;
-    bytes += storedEntryBytes(entry);
+    bytes += entryBytes(entry);
     if (bytes > maxBytes) break;
     at--;
   }

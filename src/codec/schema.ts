@@ -300,7 +300,7 @@ export interface Accept {
 }
 
 /** The response of a host that refuses a connection. */
-export interface Refusal {
+export interface HelloRefusal {
   readonly code: string;
   readonly message: string;
 }
@@ -439,8 +439,8 @@ export function parseAccept(input: unknown): Accept {
   };
 }
 
-/** Validates a decoded {@linkcode Refusal}. */
-export function parseRefusal(input: unknown): Refusal {
+/** Validates a decoded {@linkcode HelloRefusal}. */
+export function parseRefusal(input: unknown): HelloRefusal {
   const [code, message] = refusal.parse(input);
   return { code, message };
 }

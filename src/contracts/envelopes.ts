@@ -5,20 +5,17 @@
  * @module
  */
 import type { Message } from "../core/message.ts";
-import type { Entry } from "../core/types.ts";
+import { type Entry, entryBytes } from "../core/types.ts";
 import type { Envelope } from "./transport.ts";
 
-/** Bytes added to the payload size of each envelope and of each entry. */
+/** Bytes added to the payload size of each envelope. */
 const OVERHEAD_BYTES = 32;
 
 /** Returns the approximate size of an envelope in bytes, to limit queues. */
 export function envelopeBytes({ message }: Envelope): number {
   let bytes = OVERHEAD_BYTES;
   if (message.type === "appendEntries") {
-    for (const entry of message.entries) {
-      bytes += OVERHEAD_BYTES;
-      if (entry.type === "command") bytes += entry.data.length;
-    }
+    for (const entry of message.entries) bytes += entryBytes(entry);
   } else if (message.type === "propose") {
     for (const command of message.commands) bytes += command.length;
   }

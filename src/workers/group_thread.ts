@@ -14,7 +14,7 @@ import type {
   SnapshotTransfer,
   TransportHandler,
 } from "../contracts/transport.ts";
-import { type CallContext, cloneOf, Line } from "./line.ts";
+import { type CallContext, cloneOf, RpcChannel } from "./rpc_channel.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
 import type { GroupView } from "./served_group.ts";
 import { portToThread, type WorkerThread } from "./threads.ts";
@@ -52,7 +52,7 @@ const MAX_PEERS = 4_096;
 
 /** A worker thread that runs groups. */
 export class GroupThread {
-  readonly line: Line;
+  readonly rpc: RpcChannel;
   /** The groups that belong to this worker, also stopped ones. */
   readonly groups: Set<GroupId> = new Set();
   /** True if a group could not start or has stopped because of the storage. */
@@ -96,7 +96,7 @@ export class GroupThread {
         return this.#clock.now();
       },
     };
-    this.line = new Line(port, this.#clock, served, { isOpen: false });
+    this.rpc = new RpcChannel(port, this.#clock, served, { isOpen: false });
   }
 
   /** Counters of the worker's host. */
@@ -114,17 +114,17 @@ export class GroupThread {
     options: SharedOptions & { readonly data?: unknown },
   ): Promise<WorkerStarted> {
     this.#tickMs = options.tuning.tickMs;
-    // The line keeps this message until the worker listens. The caller may
+    // The channel keeps this message until the worker listens. The caller may
     // change `data` meanwhile.
     const args = [this.#number, cloneOf(options)];
     const timer = this.#clock.setTimer(() => {
-      if (this.line.isOpen) return;
+      if (this.rpc.isOpen) return;
       this.#ended(`it did not call runWorker() within ${LOAD_MS / 1_000} s`);
     }, LOAD_MS);
-    const started = await this.line.call<WorkerStarted>("start", args)
+    const started = await this.rpc.call<WorkerStarted>("start", args)
       .finally(() => this.#clock.clearTimer(timer));
     const onNotice = (event: HostEvent) => this.#note(event);
-    this.line.call("hostEvents", [], { onNotice }).catch(() => {});
+    this.rpc.call("hostEvents", [], { onNotice }).catch(() => {});
     return started;
   }
 
@@ -141,7 +141,7 @@ export class GroupThread {
       const onNotice = (view: GroupView) => {
         if (group !== undefined) return group.update(view);
         group = new RemoteGroup({
-          line: this.line,
+          rpc: this.rpc,
           number,
           clock: this.#viewClock,
           maxPendingCount: maxPendingCount + maxPendingReads,
@@ -151,7 +151,7 @@ export class GroupThread {
         resolve(group);
       };
       // This call lasts until the member has stopped.
-      this.line.call("runGroup", [number, options], { onNotice })
+      this.rpc.call("runGroup", [number, options], { onNotice })
         .catch((error) => {
           reject(error);
           // If the group was running, the thread has ended.
@@ -184,13 +184,13 @@ export class GroupThread {
     transfer: SnapshotTransfer,
     storageId: string | null,
   ): Promise<void> {
-    const source = this.line.sources.add(transfer);
+    const source = this.rpc.sources.add(transfer);
     const { chunks: _chunks, ...head } = transfer;
     const args = [address, head, source, storageId];
     try {
-      await this.line.call("receiveSnapshot", args);
+      await this.rpc.call("receiveSnapshot", args);
     } finally {
-      this.line.sources.release(source);
+      this.rpc.sources.release(source);
     }
   }
 
@@ -208,13 +208,13 @@ export class GroupThread {
       this.#ended(reason);
     }, limitMs);
     try {
-      await this.line.call("stop");
+      await this.rpc.call("stop");
     } catch (error) {
       // If the thread has ended, its host has stopped as well.
-      if (this.line.closedBy === null) throw error;
+      if (this.rpc.closedBy === null) throw error;
     } finally {
       this.#clock.clearTimer(timer);
-      this.line.close(new RaftError("stopped", "The host has stopped"));
+      this.rpc.close(new RaftError("stopped", "The host has stopped"));
       await this.#thread.terminate();
     }
   }
@@ -226,7 +226,7 @@ export class GroupThread {
     if (this.#waitingBytes >= MAX_WAITING_BYTES) return;
     const bytes = CALL_BYTES + dataBytes;
     this.#waitingBytes += bytes;
-    this.line.call("handle", args)
+    this.rpc.call("handle", args)
       .catch(() => {})
       .finally(() => this.#waitingBytes -= bytes);
   }
@@ -245,12 +245,12 @@ export class GroupThread {
   }
 
   #ended(reason: string): void {
-    if (this.line.closedBy !== null) return;
+    if (this.rpc.closedBy !== null) return;
     const error = new RaftError(
       "machineFailed",
       `Worker ${this.#number} has ended: ${reason}`,
     );
-    this.line.close(error);
+    this.rpc.close(error);
     this.#status = { ...this.#status, groupCount: 0 };
     this.#peers.clear();
     // After an error, some runtimes continue to run the thread.

@@ -47,7 +47,7 @@ import type {
   GroupStatus,
   StopReason,
 } from "../contracts/status.ts";
-import { copyOf, type Line } from "./line.ts";
+import { copyOf, type RpcChannel } from "./rpc_channel.ts";
 import {
   FREQUENT,
   type GroupCall,
@@ -58,7 +58,7 @@ import { recorderIsOff } from "../host/engine/flight_recorder.ts";
 
 /** Dependencies of {@linkcode RemoteGroup}. */
 export interface RemoteGroupOptions {
-  readonly line: Line;
+  readonly rpc: RpcChannel;
   /** Identifies the group in the worker. */
   readonly number: number;
   readonly clock: ViewClock;
@@ -220,17 +220,17 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   async backup(
     { signal, ...options }: BackupOptions = {},
   ): Promise<GroupBackup> {
-    const { line } = this.#options;
+    const { rpc } = this.#options;
     const sent = this.call<SentBackup>("backup", [], options);
     try {
       const { manifest, source } = signal === undefined
         ? await sent
         : await unlessAborted(sent, signal);
-      const release = () => line.release(source);
-      return { manifest, chunks: () => line.read(source), release };
+      const release = () => rpc.release(source);
+      return { manifest, chunks: () => rpc.read(source), release };
     } catch (error) {
       // The worker does not know of the abort, so it may still take the backup.
-      sent.then(({ source }) => line.release(source)).catch(() => {});
+      sent.then(({ source }) => rpc.release(source)).catch(() => {});
       throw error;
     }
   }
@@ -281,7 +281,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     options?: ProposeOptions,
     client?: string,
   ): Promise<T> {
-    const { line, number } = this.#options;
+    const { rpc, number } = this.#options;
     const { status } = this.#view;
     const outcome = (one: ProposalOutcome) =>
       PROPOSALS.has(method) ? one : undefined;
@@ -318,13 +318,13 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       this.#pendingCount--;
       this.#pendingBytes -= bytes;
     };
-    const sent = line.call<T>("invoke", [call], { signal, onNotice });
+    const sent = rpc.call<T>("invoke", [call], { signal, onNotice });
     sent.then(answered, answered);
     try {
       const result = signal === undefined ? sent : unlessAborted(sent, signal);
       return await (notices === undefined ? result : notices.settle(result));
     } catch (error) {
-      const { closedBy } = line;
+      const { closedBy } = rpc;
       if (closedBy === null || error !== closedBy) throw error;
       throw stopError(status, closedBy, outcome("unknown"));
     }
@@ -343,7 +343,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   }
 
   #subscribe(signal: AbortSignal | undefined): AsyncIterator<GroupEvent> {
-    const { line, number } = this.#options;
+    const { rpc, number } = this.#options;
     const { lastEvents } = this.#view;
     const stream = new EventStream<GroupEvent>(() => lastEvents, isLeadership);
     const left = new AbortController();
@@ -354,7 +354,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       return iterator;
     }
     const onNotice = (event: GroupEvent) => stream.emit(event);
-    line.call("events", [number], { signal: left.signal, onNotice })
+    rpc.call("events", [number], { signal: left.signal, onNotice })
       .then(() => stream.end(), async () => {
         // The call fails if the reader has left or the thread has ended.
         if (left.signal.aborted) return;
@@ -375,7 +375,7 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       await this.call("stop", []);
     } catch (error) {
       const isFromClose = wasRunning && isRaftError(error, "machineFailed") &&
-        this.#options.line.closedBy === null;
+        this.#options.rpc.closedBy === null;
       // The call also fails if the member has already stopped.
       if (isFromClose || this.#view.status.stopped === null) throw error;
       await this.closed;

@@ -12,7 +12,7 @@ import type {
   GroupEvent,
   GroupStatus,
 } from "../contracts/status.ts";
-import type { CallContext, Line } from "./line.ts";
+import type { CallContext, RpcChannel } from "./rpc_channel.ts";
 
 /** A group of any type. The other thread knows the types. */
 type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
@@ -52,7 +52,7 @@ export interface GroupView {
 /** A backup whose data the other thread can read. */
 export interface SentBackup {
   readonly manifest: GroupBackup["manifest"];
-  /** Number of the data, for `Line.read`. */
+  /** Number of the data, for `RpcChannel.read`. */
   readonly source: number;
 }
 
@@ -75,7 +75,7 @@ const MAX_SESSIONS = 1_024;
 
 /** Dependencies of {@linkcode ServedGroup}. */
 export interface ServedGroupOptions {
-  readonly line: Line;
+  readonly rpc: RpcChannel;
   /** Returns the time on the clock of the other thread. */
   readonly now: () => number;
   /** Sends the state of the group to the other thread. */
@@ -144,7 +144,7 @@ export class ServedGroup {
   /** Takes a backup. */
   async backup(options: BackupOptions): Promise<SentBackup> {
     const backup = await this.group.backup(options);
-    const source = this.#options.line.sources.add(backup);
+    const source = this.#options.rpc.sources.add(backup);
     return { manifest: backup.manifest, source };
   }
 

@@ -1,5 +1,5 @@
 /**
- * Connects a {@linkcode Line} to a worker thread. Deno and Bun have the web's
+ * Connects a {@linkcode RpcChannel} to a worker thread. Deno and Bun have the web's
  * `Worker` and the `Worker` of `node:worker_threads`. Node has only the
  * `Worker` of `node:worker_threads`.
  *
@@ -7,7 +7,7 @@
  */
 import { parentPort } from "node:worker_threads";
 import { messageOf } from "../contracts/errors.ts";
-import type { Port } from "./line.ts";
+import type { Port } from "./rpc_channel.ts";
 
 /**
  * A worker thread: `Worker` of `node:worker_threads`, or on Deno and Bun also

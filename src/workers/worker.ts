@@ -27,7 +27,7 @@ import type {
   Transport,
   TransportHandler,
 } from "../contracts/transport.ts";
-import { type CallContext, Line, type Port } from "./line.ts";
+import { type CallContext, type Port, RpcChannel } from "./rpc_channel.ts";
 import { type GroupCall, ServedGroup } from "./served_group.ts";
 import { portToParent } from "./threads.ts";
 
@@ -128,7 +128,7 @@ export function serveGroups<D>(options: WorkerOptions<D>, port: Port): void {
 class GroupRunner<D> {
   readonly #options: WorkerOptions<D>;
   readonly #clock: Clock;
-  readonly #line: Line;
+  readonly #rpc: RpcChannel;
   /** The running groups, by the numbers that the other thread chose. */
   readonly #groups = new Map<number, ServedGroup>();
   /** The numbers of the running groups. */
@@ -150,7 +150,7 @@ class GroupRunner<D> {
   constructor(options: WorkerOptions<D>, port: Port, clock: Clock) {
     this.#options = options;
     this.#clock = clock;
-    this.#line = new Line(port, clock, this, { isOpen: true });
+    this.#rpc = new RpcChannel(port, clock, this, { isOpen: true });
     this.#report().catch(() => {});
   }
 
@@ -196,7 +196,7 @@ class GroupRunner<D> {
       machine,
     );
     const served = new ServedGroup(group, {
-      line: this.#line,
+      rpc: this.#rpc,
       now: () => this.#clock.now() + this.#shift,
       notify,
     });
@@ -272,7 +272,7 @@ class GroupRunner<D> {
   /**
    * Installs a snapshot from another host.
    *
-   * @param source Number of the data, for `Line.read`.
+   * @param source Number of the data, for `RpcChannel.read`.
    */
   async receiveSnapshot(
     _context: CallContext,
@@ -283,7 +283,7 @@ class GroupRunner<D> {
   ): Promise<void> {
     await this.#handler?.snapshot?.(address, {
       ...transfer,
-      chunks: (fromOffset) => this.#line.read(source, fromOffset),
+      chunks: (fromOffset) => this.#rpc.read(source, fromOffset),
     }, storageId);
   }
 
@@ -375,7 +375,7 @@ class GroupRunner<D> {
       this.#groups.get(number)?.tell();
     }
     const host = await this.#host?.catch(() => undefined);
-    const time = await this.#line.call<number>("report", [host?.status()]);
+    const time = await this.#rpc.call<number>("report", [host?.status()]);
     this.#shift = Math.max(this.#shift, time - this.#clock.now());
   }
 }

@@ -252,8 +252,8 @@ export class WorkerHost<M extends Machines = Machines>
     options: DestroyOptions = {},
   ): Promise<void> {
     checkGroupId("Cannot destroy a group", group);
-    const { groups, line } = this.#placeOf(group);
-    await line.call("destroyGroup", [group, options]);
+    const { groups, rpc } = this.#placeOf(group);
+    await rpc.call("destroyGroup", [group, options]);
     groups.delete(group);
     this.#known.delete(group);
   }
@@ -305,8 +305,8 @@ export class WorkerHost<M extends Machines = Machines>
     });
     // Write last, so that a start with a wrong option leaves no record behind.
     await Promise.all(
-      found.map(({ storages: { own }, thread: { line } }) =>
-        line.call("recordStorages", [{ own, all }])
+      found.map(({ storages: { own }, thread: { rpc } }) =>
+        rpc.call("recordStorages", [{ own, all }])
       ),
     );
   }
@@ -391,7 +391,7 @@ export class WorkerHost<M extends Machines = Machines>
    */
   #threadOf(group: GroupId): GroupThread {
     const thread = this.#places.get(group) ??
-      this.#threads.find(({ line }) => line.closedBy === null) ??
+      this.#threads.find(({ rpc }) => rpc.closedBy === null) ??
       this.#threads[0];
     if (thread !== undefined) return thread;
     throw new RangeError("Cannot use a host without workers");
@@ -404,8 +404,8 @@ export class WorkerHost<M extends Machines = Machines>
   #placeOf(group: GroupId): GroupThread {
     const known = this.#places.get(group);
     if (known !== undefined) return known;
-    const load = ({ groups, hasFailedStorage, line }: GroupThread) =>
-      hasFailedStorage || line.closedBy !== null ? Infinity : groups.size;
+    const load = ({ groups, hasFailedStorage, rpc }: GroupThread) =>
+      hasFailedStorage || rpc.closedBy !== null ? Infinity : groups.size;
     const thread = this.#threads.reduce((one, other) =>
       load(other) < load(one) ? other : one
     );

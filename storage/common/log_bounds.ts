@@ -6,7 +6,6 @@
  * @module
  */
 import type {
-  Entry,
   GroupId,
   LogIndex,
   MemberId,
@@ -289,23 +288,4 @@ function checkInteger(
   throw new RangeError(
     `Cannot write to group ${write.group}: ${name} is ${value}, expected a whole number of at least ${least}`,
   );
-}
-
-/**
- * Returns the size of an entry for byte limits. The core counts the same size.
- */
-export function storedEntryBytes(entry: Entry): number {
-  switch (entry.type) {
-    case "command":
-      return 32 + entry.data.length;
-    case "noop":
-    case "omitted":
-      return 32;
-    case "confChange":
-      return 32 + 48 * (1 + entry.change.steps.length);
-    default: {
-      const unreachable: never = entry;
-      return unreachable;
-    }
-  }
 }

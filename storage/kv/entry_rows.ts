@@ -10,8 +10,12 @@ import {
   entryFromPayload,
   entryPayload,
 } from "../../src/codec/cbor.ts";
-import { storedEntryBytes } from "../common/log_bounds.ts";
-import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
+import {
+  type Entry,
+  entryBytes,
+  type GroupId,
+  type LogIndex,
+} from "../../src/core/types.ts";
 import { getSafeU64, joinBytes, setU64, viewOf } from "../../src/util/bytes.ts";
 import { numberedKey, parseNumberedKey, PART } from "./keys.ts";
 import type { KvRow, RowSet } from "./ordered_kv.ts";
@@ -123,6 +127,6 @@ export class EntryAssembler {
     this.#chunks = [new Uint8Array(0)];
     const term = getSafeU64(view, 1);
     const entry = entryFromPayload(head[0] ?? 0, term, this.#index, payload);
-    return { entry, bytes: storedEntryBytes(entry) };
+    return { entry, bytes: entryBytes(entry) };
   }
 }

@@ -4,18 +4,18 @@
  * @module
  */
 import { allMembers } from "../../src/core/tracker.ts";
-import type {
-  ConfState,
-  Entry,
-  GroupId,
-  HardState,
-  MemberId,
-  SnapshotMeta,
+import {
+  type ConfState,
+  type Entry,
+  entryBytes,
+  type GroupId,
+  type HardState,
+  type MemberId,
+  type SnapshotMeta,
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
-import { storedEntryBytes } from "../common/log_bounds.ts";
 import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
 import { entriesOf } from "./dump.ts";
 
@@ -92,7 +92,7 @@ export async function copyGroup(
   const from = Math.max(stored.firstIndex, snapshot.index + 1);
   for await (const entry of entriesOf(source.storage, stored, { from })) {
     batch.push(entry);
-    bytes += storedEntryBytes(entry);
+    bytes += entryBytes(entry);
     if (bytes >= BATCH_BYTES) await flush();
   }
   batch.push(...more);

@@ -5,9 +5,13 @@
  * @module
  */
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
-import { storedEntryBytes } from "../common/log_bounds.ts";
 import type { ReadRange } from "../../src/contracts/storage.ts";
-import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
+import {
+  type Entry,
+  entryBytes,
+  type GroupId,
+  type LogIndex,
+} from "../../src/core/types.ts";
 import type { RecordPlace } from "./entry_index.ts";
 import { corruption, failed } from "../common/errors.ts";
 import { readFully } from "../node/file_system.ts";
@@ -85,7 +89,7 @@ async function readRuns(
     const span = takeSpan(runs, at);
     at += span.length;
     for (const entry of await readSpanEntries(source, span)) {
-      bytes += storedEntryBytes(entry);
+      bytes += entryBytes(entry);
       if (entries.length > 0 && bytes > maxBytes) return entries;
       entries.push(entry);
     }

@@ -7,8 +7,12 @@
  * @module
  */
 import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
-import { storedEntryBytes } from "../common/log_bounds.ts";
-import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
+import {
+  type Entry,
+  entryBytes,
+  type GroupId,
+  type LogIndex,
+} from "../../src/core/types.ts";
 import type { GroupState } from "./groups.ts";
 import {
   examineSpan,
@@ -135,7 +139,7 @@ function newest(entries: Entry[], maxBytes: number): Entry[] {
   while (at > 0) {
     const entry = entries[at - 1];
     if (entry === undefined) break;
-    bytes += storedEntryBytes(entry) + OVERHEAD_BYTES;
+    bytes += entryBytes(entry) + OVERHEAD_BYTES;
     if (bytes > maxBytes) break;
     at--;
   }

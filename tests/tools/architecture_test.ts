@@ -21,6 +21,12 @@ interface Wall {
   readonly types?: readonly string[];
 }
 
+/**
+ * Counts as a type-only import. It imports nothing, and its few values belong to
+ * its types, such as the size of an entry.
+ */
+const CORE_TYPES = "src/core/types.ts";
+
 /** The parts that all higher parts may import. */
 const common: readonly string[] = ["util", "contracts", "codec"];
 
@@ -202,7 +208,8 @@ function breaches(): string[] {
     const wall = walls[room];
     const allowed = wall !== undefined &&
       (isAllowed(edge, wall.code) ||
-        edge.isTypeOnly && isAllowed(edge, wall.types ?? []));
+        (edge.isTypeOnly || edge.to === CORE_TYPES) &&
+          isAllowed(edge, wall.types ?? []));
     if (!allowed) found.push(describeImport(edge));
   }
   return found;

@@ -24,7 +24,7 @@ export class Relay {
   /** Changes the frames from the dialler. */
   editRequest: Edit = passOn;
   /** Changes the frames from the target. */
-  editAnswer: Edit = passOn;
+  editResponse: Edit = passOn;
 
   private constructor(listener: RawListener) {
     this.#listener = listener;
@@ -61,7 +61,7 @@ export class Relay {
     upstream.on("error", () => {});
     upstream.on("close", () => socket.destroy());
     socket.on("close", () => upstream.destroy());
-    const pass = framewise(socket, (...args) => this.editAnswer(...args));
+    const pass = framewise(socket, (...args) => this.editResponse(...args));
     upstream.on("data", pass);
     return upstream;
   }

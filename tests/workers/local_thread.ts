@@ -4,11 +4,11 @@ import type {
   Transport,
   TransportHandler,
 } from "../../src/contracts/transport.ts";
-import type { LineMessage, Port } from "../../src/workers/line.ts";
+import type { Port, RpcMessage } from "../../src/workers/rpc_channel.ts";
 import type { WorkerThread } from "../../src/workers/threads.ts";
 import { serveGroups, type WorkerOptions } from "../../src/workers/worker.ts";
 
-type Messages = readonly LineMessage[];
+type Messages = readonly RpcMessage[];
 
 /**
  * A thread that exists only for the code under test. Messages are copied as
@@ -20,7 +20,7 @@ export class LocalThread<D> implements WorkerThread {
   /** Resolves when the host of this worker has stopped after the end. */
   ended: Promise<void> | undefined;
   /** The types of all messages to this thread. */
-  readonly received: LineMessage["type"][] = [];
+  readonly received: RpcMessage["type"][] = [];
   readonly #clock = systemClock();
   readonly #listeners = new Map<string, (value: unknown) => void>();
   #receive: (messages: Messages) => void = () => {};

@@ -22,12 +22,12 @@ export function serveHttp1(
   { idleMs, respond }: Http1Options,
 ): void {
   const options = { keepAliveTimeout: idleMs };
-  let isAnswering = false;
+  let isResponding = false;
   const server = createServer(options, (incoming, outgoing) => {
     // Hosts wait for each response. Without this check, a client could block the
     // host with thousands of short requests at once.
-    if (isAnswering) return void socket.destroy();
-    isAnswering = true;
+    if (isResponding) return void socket.destroy();
+    isResponding = true;
     const { request, handler } = requestOf(headersOf(incoming));
     incoming.on("data", async (chunk: Uint8Array) => {
       incoming.pause();
@@ -44,7 +44,7 @@ export function serveHttp1(
         ...Object.fromEntries(response.headers),
         "content-length": body.length,
       });
-      isAnswering = false;
+      isResponding = false;
       outgoing.end(body);
     }).catch(() => socket.destroy());
   });

@@ -85,10 +85,10 @@ function openStream(
     ...target,
     "content-type": CONTENT_TYPE,
   }));
-  let answered: () => void = () => {};
+  let responded: () => void = () => {};
   let refused: (error: Error) => void = () => {};
   const ready = new Promise<void>((resolve, reject) => {
-    [answered, refused] = [resolve, reject];
+    [responded, refused] = [resolve, reject];
   });
   // The reader receives this error later. Until then, it must not count as
   // unhandled.
@@ -101,13 +101,13 @@ function openStream(
   call.handler = {
     ...handler,
     headers(headers) {
-      if (headers.get("content-type") === CONTENT_TYPE) return answered();
+      if (headers.get("content-type") === CONTENT_TYPE) return responded();
       refused(errorOf(Number(headers.get(":status"))));
     },
     close() {
       // The call has ended, perhaps without a response. Let the handshake read
       // the end of the stream, so that it fails immediately (H128).
-      answered();
+      responded();
       handler.close();
     },
   };

@@ -60,10 +60,10 @@ import { createApp, type RouteEnv } from "./routes.ts";
 import { DEFAULT_PATH } from "./streams.ts";
 import type {
   ByteChannel,
-  Carrier,
   HostPort,
   ListenEvents,
   Listening,
+  SocketFactory,
 } from "../link/channel.ts";
 
 export {
@@ -117,7 +117,7 @@ const OPTIONS = z.strictObject(
 
 /** Sends messages between hosts over HTTP/2. */
 export class HttpTransport extends LinkTransport {
-  readonly #carrier: HttpCarrier;
+  readonly #sockets: HttpSockets;
 
   /**
    * Creates a transport. It does not listen before `start`.
@@ -128,9 +128,9 @@ export class HttpTransport extends LinkTransport {
   constructor(options: HttpTransportOptions = {}) {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
     const config = resolveLinkOptions(parsed);
-    const carrier = new HttpCarrier(parsed, config);
-    super(carrier, config);
-    this.#carrier = carrier;
+    const sockets = new HttpSockets(parsed, config);
+    super(sockets, config);
+    this.#sockets = sockets;
   }
 
   /**
@@ -138,18 +138,18 @@ export class HttpTransport extends LinkTransport {
    * Responds with 404 for other paths, and 503 if the transport uses `tls`.
    */
   async fetch(request: Request): Promise<Response> {
-    return await this.#carrier.app.fetch(request, {});
+    return await this.#sockets.app.fetch(request, {});
   }
 
   /** Stops the transport. Idempotent. */
   override async close(): Promise<void> {
     await super.close();
-    await this.#carrier.ending.idle();
+    await this.#sockets.ending.idle();
   }
 }
 
 /** Provides HTTP/2 streams as channels. */
-class HttpCarrier implements Carrier {
+class HttpSockets implements SocketFactory {
   /** Handles all requests, on the transport's own port or mounted. */
   readonly app: Hono<RouteEnv>;
   /** The last requests of closed connections. */

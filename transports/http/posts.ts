@@ -373,7 +373,10 @@ class PostChannel implements ByteChannel {
     });
   }
 
-  async answer(frame: Uint8Array, refusal: RefusalCode | null): Promise<void> {
+  async sendVerdict(
+    frame: Uint8Array,
+    refusal: RefusalCode | null,
+  ): Promise<void> {
     if (refusal !== null) this.#status = STATUS_OF[refusal];
     await this.write(frame);
     if (refusal !== null) this.destroy();

@@ -60,7 +60,10 @@ export class StreamChannel implements ByteChannel {
     });
   }
 
-  async answer(frame: Uint8Array, refusal: RefusalCode | null): Promise<void> {
+  async sendVerdict(
+    frame: Uint8Array,
+    refusal: RefusalCode | null,
+  ): Promise<void> {
     if (refusal === null && !this.#isEnded) this.#stream?.accept();
     const body = new ReadableStream<Uint8Array>({
       start: (controller) => {

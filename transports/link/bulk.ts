@@ -103,7 +103,7 @@ export async function sendSnapshot(
     if (signal.aborted) throw signal.reason;
     // Read and write at the same time. The receiver can report a failure before
     // it has received the whole snapshot.
-    const { verdict, wanted } = readAnswers(opened, watch);
+    const { verdict, wanted } = readResponses(opened, watch);
     const maxBytes = Math.min(
       MAX_CHUNK_BYTES,
       dialler.config.maxFrameBytes - CHUNK_OVERHEAD_BYTES,
@@ -160,7 +160,7 @@ function failed(address: string, what: string, cause?: unknown): RaftError {
 }
 
 /** The responses of the receiver. Neither promise rejects. */
-interface Answers {
+interface Responses {
   /**
    * Resolves with an empty text if the receiver accepted the snapshot.
    * Otherwise, resolves with the reason for the failure.
@@ -173,7 +173,7 @@ interface Answers {
   readonly wanted: Promise<number>;
 }
 
-function readAnswers(opened: OpenedChannel, watch: Watch): Answers {
+function readResponses(opened: OpenedChannel, watch: Watch): Responses {
   let want: (offset: number) => void = () => {};
   const wanted = new Promise<number>((resolve) => {
     want = resolve;

@@ -30,14 +30,14 @@ export interface ByteChannel {
    */
   write(bytes: Uint8Array): Promise<void>;
   /**
-   * Sends the acceptor's response to a hello. After a refusal, this also ends
-   * the channel. If this method is missing, `write` sends the response.
+   * Sends the acceptor's response to a hello. After a refusal, this also ends the
+   * channel. If this method is missing, `write` sends the response.
    */
-  answer?(frame: Uint8Array, refusal: RefusalCode | null): Promise<void>;
+  sendVerdict?(frame: Uint8Array, refusal: RefusalCode | null): Promise<void>;
   /**
    * Checks that the peer's certificate belongs to the host of `address`.
    * Returns `null` if it does, otherwise the reason for the refusal. Missing if
-   * the carrier does not check certificates.
+   * the socket factory does not check certificates.
    */
   checkPeer?(address: string): string | null;
   /** Closes the channel after all written bytes were sent. Never rejects. */
@@ -62,12 +62,14 @@ export type RefusalCode =
   | "handlerFailed";
 
 /** Sends the response to a hello. After a refusal, also ends the channel. */
-export async function answerHello(
+export async function respondToHello(
   channel: ByteChannel,
   frame: Uint8Array,
   refusal: RefusalCode | null,
 ): Promise<void> {
-  if (channel.answer !== undefined) return await channel.answer(frame, refusal);
+  if (channel.sendVerdict !== undefined) {
+    return await channel.sendVerdict(frame, refusal);
+  }
   await channel.write(frame);
   if (refusal !== null) await channel.end();
 }
@@ -91,7 +93,7 @@ export interface ListenEvents {
  *
  * @internal
  */
-export interface Carrier {
+export interface SocketFactory {
   /**
    * Connects to a host. If `signal` is aborted, this rejects soon and leaves no
    * connection open.
@@ -103,15 +105,15 @@ export interface Carrier {
   listen(at: HostPort, events: ListenEvents): Promise<Listening>;
   /**
    * Called before `listen`, with the address as `host:port`. Rejects if
-   * listening there would let strangers join the deployment.
+   * listening there would let unknown peers join the deployment.
    */
   checkExposure?(address: string): Promise<void>;
-  /** Absent if the carrier does not authenticate hosts. */
-  readonly credentials?: CarrierCredentials | undefined;
+  /** Absent if the socket factory does not authenticate hosts. */
+  readonly credentials?: SocketCredentials | undefined;
 }
 
-/** The credentials with which a {@linkcode Carrier} proves its address. */
-export interface CarrierCredentials {
+/** The credentials with which a {@linkcode SocketFactory} proves its address. */
+export interface SocketCredentials {
   /** The result of the latest check. */
   readonly status: CredentialStatus;
   /**
@@ -130,7 +132,7 @@ export interface CarrierCredentials {
 
 /** The host cannot be reached. */
 export class DialError extends Error {
-  /** True if the host reported that no process listens on the port. */
+  /** True if the server responded that no process listens on the port. */
   readonly refused: boolean;
 
   /** Creates an error with the reason and the `refused` flag. */
@@ -166,7 +168,7 @@ export function parseAddress(address: string): HostPort {
 }
 
 /**
- * Host names that mean all addresses of a host, in the form that `URL`
+ * Host names that mean all addresses of a server, in the form that `URL`
  * returns. Other hosts cannot dial these names.
  */
 const WILDCARDS: ReadonlySet<string> = new Set([

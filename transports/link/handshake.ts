@@ -23,21 +23,21 @@ import {
   MAX_HANDSHAKE_BYTES,
 } from "../../src/codec/wire.ts";
 import {
-  answerHello,
   type ByteChannel,
-  type Carrier,
   DialError,
   parseAddress,
   type RefusalCode,
   RejectedError,
+  respondToHello,
+  type SocketFactory,
 } from "./channel.ts";
 import { type ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
 import {
-  answerProof,
-  checkAnswer,
+  checkAcceptorProof,
   encodeProof,
   NONCE_BYTES,
   RecordChannel,
+  respondToProof,
   WrongSecretError,
 } from "./secret.ts";
 import { withDeadline } from "./timing.ts";
@@ -55,7 +55,7 @@ export interface OpenedChannel {
 
 /** The context of a dialler. */
 export interface Dialler {
-  readonly carrier: Carrier;
+  readonly sockets: SocketFactory;
   readonly identity: TransportIdentity;
   readonly config: LinkConfig;
   readonly budget: ByteBudget;
@@ -70,19 +70,19 @@ export interface Dialler {
 export function openChannel(
   dialler: Dialler,
   address: string,
-  { onAnswer, purpose, signal }: {
+  { onResponse, purpose, signal }: {
     readonly purpose: Hello["purpose"];
     readonly signal: AbortSignal;
     /** Called when the connection is open, before the handshake starts. */
-    readonly onAnswer?: () => void;
+    readonly onResponse?: () => void;
   },
 ): Promise<OpenedChannel> {
-  const { carrier, config } = dialler;
+  const { sockets, config } = dialler;
   const { clock, dialTimeoutMs: ms } = config;
   const deadline = { clock, ms, outer: signal };
   return withDeadline(deadline, async (limit) => {
-    const channel = await carrier.dial(parseAddress(address), limit);
-    onAnswer?.();
+    const channel = await sockets.dial(parseAddress(address), limit);
+    onResponse?.();
     const giveUp = () => channel.destroy();
     limit.addEventListener("abort", giveUp);
     try {
@@ -116,7 +116,7 @@ async function proveSecret(
   try {
     const nonce = randomBytes(NONCE_BYTES);
     await channel.write(encodeProof(secret, nonce));
-    const keys = checkAnswer(await nextAnswer(reader), secret, nonce);
+    const keys = checkAcceptorProof(await nextResponse(reader), secret, nonce);
     return new RecordChannel(channel, reader, keys);
   } catch (error) {
     reader.dispose();
@@ -142,7 +142,7 @@ async function greet(
   const reader = new FrameReader(channel, { maxBytes, budget });
   try {
     await channel.write(encodeControlFrame(FRAME_KIND.hello, hello));
-    const accept = readAccept(await nextAnswer(reader), config.protocol);
+    const accept = readAccept(await nextResponse(reader), config.protocol);
     reader.maxBytes = config.maxFrameBytes;
     return { channel, reader, accept };
   } catch (error) {
@@ -157,7 +157,7 @@ async function greet(
  *
  * @throws {RejectedError} If it is a refusal.
  */
-async function nextAnswer(reader: FrameReader): Promise<Frame> {
+async function nextResponse(reader: FrameReader): Promise<Frame> {
   const frame = await reader.next();
   if (frame === null) {
     throw new DialError("Cannot connect: the peer closed the connection", {
@@ -184,8 +184,8 @@ function readAccept({ kind, body }: Frame, versions: ProtocolRange): Accept {
 }
 
 /**
- * Responds to a dialler that must prove that it knows one of the secrets.
- * Returns this secret and the channel for the hello.
+ * Responds to a dialler that must prove that it knows one of the secrets. Returns
+ * this secret and the channel for the hello.
  *
  * @throws {WrongSecretError} If the first frame is not a valid proof.
  */
@@ -195,8 +195,8 @@ export async function acceptSecret(
   secrets: readonly string[],
 ): Promise<{ readonly channel: ByteChannel; readonly secret: string }> {
   const nonce = randomBytes(NONCE_BYTES);
-  const { frame, keys, secret } = answerProof(first, secrets, nonce);
-  await answerHello(channel, frame, null);
+  const { frame, keys, secret } = respondToProof(first, secrets, nonce);
+  await respondToHello(channel, frame, null);
   return { channel: new RecordChannel(channel, reader, keys), secret };
 }
 

@@ -34,7 +34,11 @@ import type {
   TransportHandler,
   TransportIdentity,
 } from "../../src/contracts/transport.ts";
-import { answerHello, type ByteChannel, type RefusalCode } from "./channel.ts";
+import {
+  type ByteChannel,
+  type RefusalCode,
+  respondToHello,
+} from "./channel.ts";
 import type { LinkConfig } from "./options.ts";
 
 const PONG = encodeControlFrame(FRAME_KIND.pong, 0);
@@ -89,11 +93,11 @@ interface Connection {
    */
   silentSweeps: number;
   /** True while a pong is being written. */
-  isAnswering: boolean;
+  isResponding: boolean;
   /** True if a ping has arrived during the current write. */
   hasPing: boolean;
   /** Time of the latest pong. */
-  answeredAtMs: number;
+  respondedAtMs: number;
   /** Set if this host closed the connection during the handshake. */
   cause: { code: RefusalCode; reason: string } | undefined;
 }
@@ -144,9 +148,9 @@ export class Inbound {
       isOutdated: false,
       address: undefined,
       silentSweeps: 0,
-      isAnswering: false,
+      isResponding: false,
       hasPing: false,
-      answeredAtMs: config.clock.now(),
+      respondedAtMs: config.clock.now(),
       cause: undefined,
     };
     this.#makeRoom();
@@ -259,7 +263,7 @@ export class Inbound {
         const { code, message } = objection;
         this.refused(channel.remote, code, message, hello?.address);
       }
-      await answerHello(channel, frame, objection?.code ?? null);
+      await respondToHello(channel, frame, objection?.code ?? null);
       if (objection !== null || hello === undefined) return undefined;
       this.#halfOpen.delete(connection);
       reader.maxBytes = config.maxFrameBytes;
@@ -382,7 +386,7 @@ export class Inbound {
         }
       }
       case FRAME_KIND.ping:
-        return this.#answer(connection, PONG);
+        return this.#respond(connection, PONG);
       default:
         throw new RaftError(
           "malformedFrame",
@@ -398,17 +402,17 @@ export class Inbound {
    */
   #confirm(connection: Connection): void {
     const { clock, keepaliveMs } = this.#context.config;
-    const isLate = clock.now() - connection.answeredAtMs > 2 * keepaliveMs;
-    if (isLate) this.#answer(connection, PROGRESS);
+    const isLate = clock.now() - connection.respondedAtMs > 2 * keepaliveMs;
+    if (isLate) this.#respond(connection, PROGRESS);
   }
 
-  #answer(connection: Connection, frame: Uint8Array): void {
-    if (connection.isAnswering) {
+  #respond(connection: Connection, frame: Uint8Array): void {
+    if (connection.isResponding) {
       if (frame === PONG) connection.hasPing = true;
       return;
     }
-    connection.isAnswering = true;
-    connection.answeredAtMs = this.#context.config.clock.now();
+    connection.isResponding = true;
+    connection.respondedAtMs = this.#context.config.clock.now();
     this.#context.tasks.start(write(connection, frame));
   }
 
@@ -485,6 +489,6 @@ async function write(connection: Connection, pong: Uint8Array): Promise<void> {
   } catch {
     connection.channel.destroy();
   } finally {
-    connection.isAnswering = false;
+    connection.isResponding = false;
   }
 }

@@ -6,12 +6,12 @@
  */
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
-  type Carrier,
   checkPeerAddress,
   type HostPort,
   type ListenEvents,
   type Listening,
   parseAddress,
+  type SocketFactory,
 } from "./channel.ts";
 import { sendSnapshot } from "./bulk.ts";
 import { ByteBudget } from "./frame_reader.ts";
@@ -52,12 +52,12 @@ interface Started {
 }
 
 /**
- * The common part of all network transports. It works with any carrier.
+ * The common part of all network transports. It works with any socket factory.
  *
  * @internal
  */
 export class LinkTransport implements Transport {
-  readonly #carrier: Carrier;
+  readonly #sockets: SocketFactory;
   readonly #config: LinkConfig;
   readonly #listen: string | false | undefined;
   /**
@@ -75,8 +75,8 @@ export class LinkTransport implements Transport {
   #closed: Promise<void> | undefined;
 
   /** Creates a transport that is not started. */
-  constructor(carrier: Carrier, config: LinkConfig) {
-    this.#carrier = carrier;
+  constructor(sockets: SocketFactory, config: LinkConfig) {
+    this.#sockets = sockets;
     this.#config = config;
     this.#listen = config.listen;
   }
@@ -88,7 +88,7 @@ export class LinkTransport implements Transport {
 
   /** The state of the TLS credentials. `undefined` without TLS. */
   get credentials(): CredentialStatus | undefined {
-    return this.#carrier.credentials?.status;
+    return this.#sockets.credentials?.status;
   }
 
   async start(
@@ -164,9 +164,9 @@ export class LinkTransport implements Transport {
     handler: TransportHandler,
   ): Promise<Started> {
     if (this.#listen !== false) {
-      await this.#carrier.checkExposure?.(this.#listen ?? identity.address);
+      await this.#sockets.checkExposure?.(this.#listen ?? identity.address);
     }
-    const { credentials } = this.#carrier;
+    const { credentials } = this.#sockets;
     await credentials?.start(identity.address, (problem) => {
       this.#refused(identity.address, "ownCredentials", problem);
     });
@@ -176,7 +176,7 @@ export class LinkTransport implements Transport {
       this.#refused(identity.address, "handlerFailed", messageOf(error));
     });
     const context: LinkContext = {
-      carrier: this.#carrier,
+      sockets: this.#sockets,
       identity,
       config,
       budget,
@@ -231,7 +231,7 @@ export class LinkTransport implements Transport {
     const end = clock.now() + ADDRESS_IN_USE_MS;
     for (;;) {
       try {
-        return await this.#carrier.listen(at, events);
+        return await this.#sockets.listen(at, events);
       } catch (error) {
         if (!isAddressInUse(error) || clock.now() >= end) throw error;
         await sleep(10, { clock });
@@ -255,7 +255,7 @@ export class LinkTransport implements Transport {
     // Close the listener last, because `close` may wait until all connections
     // have ended.
     await listening.close();
-    await this.#carrier.credentials?.settled();
+    await this.#sockets.credentials?.settled();
     this.#links.clear();
   }
 

@@ -44,20 +44,20 @@ const PROVEN_AFTER_MS = 1_000;
  */
 const LATE_PINGS = 3;
 /**
- * If the peer responds only on the second connection, the link replaces the
- * main connection after this many consecutive pings without a response. Until
- * then, the host can send large messages through a third host. This is
- * necessary if the network loses only large packets, because a new connection
- * would stall too.
+ * If the peer responds only on the second connection, the link replaces the main
+ * connection after this many consecutive pings without a response. Until then,
+ * the host can send large messages through a third host. This is necessary if
+ * the network loses only large packets, because a new connection would stall
+ * too.
  */
 const DEAD_PINGS = 6;
 const FIRST_BUFFER_BYTES = 16 << 10;
 
 /**
- * A connection is stalled if a ping is not acknowledged within this time plus
- * two round trips. If TCP loses the same data repeatedly, it waits up to
- * several seconds before it tries again, and all later heartbeats wait too. So
- * followers would start elections.
+ * A connection is stalled if a ping gets no response within this time plus two
+ * round trips. If TCP loses the same data repeatedly, it waits up to several
+ * seconds before it tries again, and all later heartbeats wait too. So followers
+ * would start elections.
  */
 const STALLED_MS = 100;
 /** Maximum size of a frame with data that overtakes a stalled connection. */
@@ -139,7 +139,7 @@ export class OutboundLink {
   #lastSendMs = 0;
   /** Time of the latest ping that was sent with a frame. */
   #probedAtMs = 0;
-  /** True until the ping of `#probedAtMs` is acknowledged. */
+  /** True until the ping of `#probedAtMs` has its response. */
   #isProbing = false;
   /**
    * True if the next response belongs to the ping of `#probedAtMs`, because the
@@ -153,7 +153,7 @@ export class OutboundLink {
   /** Number of bytes before the oldest ping without a response. */
   #pingedBytes: number | undefined;
   /** Number of bytes before the latest ping with a response. */
-  #answeredBytes = 0;
+  #confirmedBytes = 0;
   /**
    * Until this time, the peer counts as alive even if it only reports that it
    * is receiving data. Later reports do not count, because a damaged length may
@@ -225,9 +225,8 @@ export class OutboundLink {
    */
   contact(): void {
     this.#second?.contact();
-    // Do not end an attempt that the peer has responded to. Otherwise, two
-    // hosts that connect at the same time could end each other's attempts
-    // forever.
+    // Do not end an attempt to which the peer has responded. Otherwise, two hosts
+    // that connect at the same time could end each other's attempts forever.
     if (this.#now() >= this.#hangsFromMs) this.#attempt.abort();
     if (this.#wasReached) return;
     this.#backoff.reset();
@@ -284,14 +283,14 @@ export class OutboundLink {
 
   #isStalled(): boolean {
     // The second connection may work while the main one is being replaced.
-    if (this.#channel === undefined) return this.#second?.isAnswering === true;
+    if (this.#channel === undefined) return this.#second?.isResponding === true;
     const limitMs = STALLED_MS + 2 * this.#roundTripMs;
     return this.#role === "main" && this.#isProbing &&
       this.#now() - this.#probedAtMs > limitMs;
   }
 
   /** True if the link is connected and the peer has responded recently. */
-  get isAnswering(): boolean {
+  get isResponding(): boolean {
     return this.#channel !== undefined && this.#missedPings <= 1;
   }
 
@@ -340,7 +339,7 @@ export class OutboundLink {
     const { signal } = this.#closing;
     while (!signal.aborted && this.#isWanted()) {
       // Do not dial twice at the same time.
-      if (this.#second?.isAnswering === false) this.#closeSecond();
+      if (this.#second?.isResponding === false) this.#closeSecond();
       const startMs = this.#now();
       const opened = await this.#open();
       if (opened === undefined && this.#attempt.signal.aborted) continue;
@@ -398,8 +397,8 @@ export class OutboundLink {
     this.#attempt = new AbortController();
     this.#hangsFromMs = this.#now() + HANGING_MS;
     const { signal } = this.#attempt;
-    const onAnswer = () => this.#hangsFromMs = Infinity;
-    const options = { purpose: "messages", signal, onAnswer } as const;
+    const onResponse = () => this.#hangsFromMs = Infinity;
+    const options = { purpose: "messages", signal, onResponse } as const;
     try {
       return await openChannel(this.#context, this.#address, options);
     } catch (error) {
@@ -436,7 +435,7 @@ export class OutboundLink {
     this.#isOutdated = false;
     this.#missedPings = 0;
     this.#isProbing = false;
-    this.#writtenBytes = this.#answeredBytes = 0;
+    this.#writtenBytes = this.#confirmedBytes = 0;
     this.#pingedBytes = this.#patientUntilMs = undefined;
     const { version: _version, ...peer } = accept;
     const connected = { type: "connected", ...peer } as const;
@@ -451,11 +450,11 @@ export class OutboundLink {
       for (;;) {
         const frame = await reader.next();
         if (frame === null || frame.kind !== FRAME_KIND.pong) break;
-        const isAnswer = frame.body[0] !== RECEIVING;
-        if (!isAnswer && this.#now() > (this.#patientUntilMs ?? 0)) continue;
+        const isResponse = frame.body[0] !== RECEIVING;
+        if (!isResponse && this.#now() > (this.#patientUntilMs ?? 0)) continue;
         if (this.#missedPings > LATE_PINGS) this.#tell(connected);
         this.#missedPings = 0;
-        if (isAnswer) this.#answered();
+        if (isResponse) this.#responded();
       }
     } catch {
       // An error has the same effect as a normal end: the link dials again.
@@ -468,8 +467,8 @@ export class OutboundLink {
     }
   }
 
-  #answered(): void {
-    this.#answeredBytes = this.#pingedBytes ?? this.#answeredBytes;
+  #responded(): void {
+    this.#confirmedBytes = this.#pingedBytes ?? this.#confirmedBytes;
     this.#pingedBytes = this.#patientUntilMs = undefined;
     if (!this.#isProbing) return;
     this.#isProbing = false;
@@ -496,7 +495,7 @@ export class OutboundLink {
   }
 
   /**
-   * Sends a ping, or closes the connection after too many unanswered ones. A
+   * Sends a ping, or closes the connection after too many missed ones. A
    * successful write does not prove that the peer is alive: if packets are
    * lost, the operating system keeps accepting data for many minutes.
    */
@@ -505,7 +504,7 @@ export class OutboundLink {
       this.#closeSecond();
     }
     const isDead = this.#missedPings >= this.#context.config.maxMissedPings ||
-      this.#missedPings >= DEAD_PINGS && this.#second?.isAnswering === true;
+      this.#missedPings >= DEAD_PINGS && this.#second?.isResponding === true;
     if (isDead) {
       this.#channel?.destroy();
       return;
@@ -528,7 +527,7 @@ export class OutboundLink {
     const bytes = this.#writtenBytes + this.#out.length;
     this.#pingedBytes ??= bytes;
     this.#patientUntilMs ??= this.#now() +
-      (bytes - this.#answeredBytes) / LEAST_BYTES_PER_MS;
+      (bytes - this.#confirmedBytes) / LEAST_BYTES_PER_MS;
     this.#out.raw(PING);
   }
 

@@ -92,7 +92,7 @@ export function encodeProof(secret: string, dialler: Uint8Array): Uint8Array {
  *
  * @throws {WrongSecretError} If the dialler uses none of the secrets.
  */
-export function answerProof(
+export function respondToProof(
   { kind, body }: Frame,
   secrets: readonly string[],
   acceptor: Uint8Array,
@@ -117,9 +117,9 @@ export function answerProof(
       "The connecting host uses a shared secret that the accepting host does not know",
     );
   }
-  const answer = mac(secret, "balsa/1 acceptor", dialler, acceptor);
+  const response = mac(secret, "balsa/1 acceptor", dialler, acceptor);
   return {
-    frame: encodeProofFrame(FRAME_KIND.acceptorProof, acceptor, answer),
+    frame: encodeProofFrame(FRAME_KIND.acceptorProof, acceptor, response),
     keys: {
       send: mac(secret, "balsa/1 to dialler", dialler, acceptor),
       receive: mac(secret, "balsa/1 to acceptor", dialler, acceptor),
@@ -133,7 +133,7 @@ export function answerProof(
  *
  * @throws {WrongSecretError} If the acceptor does not know the secret.
  */
-export function checkAnswer(
+export function checkAcceptorProof(
   { kind, body }: Frame,
   secret: string,
   dialler: Uint8Array,

@@ -1,5 +1,5 @@
 /**
- * Keeps a transport without authentication away from other hosts.
+ * Keeps a transport without authentication away from other servers.
  *
  * @module
  */
@@ -15,7 +15,7 @@ import type { TlsOptions } from "./tls.ts";
  */
 export interface ExposureOptions {
   /**
-   * Accepts connections from other hosts without `secret` and `tls`. Anyone
+   * Accepts connections from other servers without `secret` and `tls`. Anyone
    * who can connect can then change the data, so use it only in a network that
    * you trust. Without this option, `start` throws a `RangeError` unless the
    * transport listens on a loopback address. Default `false`.
@@ -27,7 +27,7 @@ export interface ExposureOptions {
 export const PROTECTION_ADVICE =
   "Protect it with the option `secret` or `tls`. In a network that you trust, use `insecure: true`";
 
-/** Returns true if only this host may connect to a transport. */
+/** Returns true if only this server may connect to a transport. */
 export function isLocalOnly(
   { insecure, secret, tls }:
     & ExposureOptions
@@ -43,7 +43,7 @@ export function isLocalOnly(
  *
  * @param address Address to listen on, as `host:port`.
  * @param advice End of the error message: how to protect the port.
- * @throws {RangeError} If other hosts can reach the address.
+ * @throws {RangeError} If other servers can reach the address.
  */
 export async function refuseExposed(
   address: string,

@@ -15,13 +15,13 @@ import {
 import { messageOf } from "../../src/contracts/errors.ts";
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import {
-  type CarrierCredentials,
   formatAddress,
   type ListenEvents,
   type Listening,
   parseAddress,
   type RefusalCode,
   RejectedError,
+  type SocketCredentials,
 } from "../link/channel.ts";
 import { includesAll, isWronglyTrusted } from "./certificates.ts";
 import { type TlsCredentials, tlsSettings } from "./credentials.ts";
@@ -65,7 +65,7 @@ export interface TlsOptions {
 type WithParent<S extends Socket> = S & { readonly _parent?: Socket | null };
 
 /** The credentials of a host, and the connections that depend on them. */
-export class TlsSource implements CarrierCredentials {
+export class TlsSource implements SocketCredentials {
   readonly #own: OwnCredentials;
   /** The authorities with which each open connection was checked. */
   readonly #open = new Map<Socket, string>();

@@ -35,7 +35,7 @@ import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { denoSockets } from "./sockets_deno.ts";
 import { nodeSockets } from "./sockets_node.ts";
 import { tlsSockets } from "./sockets_tls.ts";
-import type { Carrier } from "../link/channel.ts";
+import type { SocketFactory } from "../link/channel.ts";
 import {
   CONFIGURING,
   LINK_OPTIONS,
@@ -61,7 +61,7 @@ export interface TcpTransportOptions
    * combined with `tls`. The transport does not check who can reach these
    * sockets.
    */
-  readonly sockets?: Carrier | undefined;
+  readonly sockets?: SocketFactory | undefined;
 }
 
 const OPTIONS = z.strictObject(
@@ -70,7 +70,7 @@ const OPTIONS = z.strictObject(
     insecure: z.boolean().default(false),
     // `TlsSource` checks the credentials, and never shows the key in a message.
     tls: z.custom<TlsOptions["tls"]>().optional(),
-    sockets: withMethods<Carrier>("dial", "listen").optional(),
+    sockets: withMethods<SocketFactory>("dial", "listen").optional(),
   } satisfies OptionShape<TcpTransportOptions>,
 );
 
@@ -78,18 +78,21 @@ const OPTIONS = z.strictObject(
  * The sockets of the runtime. All other code of the transport is the same on
  * every runtime.
  */
-const runtimeSockets: Carrier = "Deno" in globalThis
+const runtimeSockets: SocketFactory = "Deno" in globalThis
   ? denoSockets
   : nodeSockets;
 
 /** The sockets of a transport without authentication. */
-const localSockets: Carrier = {
+const localSockets: SocketFactory = {
   ...runtimeSockets,
   checkExposure: (address) => refuseExposed(address, PROTECTION_ADVICE),
 };
 
 /** Chooses the sockets. Checks the credentials, if there are any. */
-function socketsOf(options: TcpTransportOptions, config: LinkConfig): Carrier {
+function socketsOf(
+  options: TcpTransportOptions,
+  config: LinkConfig,
+): SocketFactory {
   const { sockets, tls } = options;
   if (tls === undefined) {
     return sockets ?? (isLocalOnly(options) ? localSockets : runtimeSockets);

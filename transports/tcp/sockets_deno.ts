@@ -9,12 +9,12 @@ import { unlessAborted } from "../../src/util/aborts.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import {
   type ByteChannel,
-  type Carrier,
   DialError,
   formatAddress,
   type HostPort,
   type ListenEvents,
   type Listening,
+  type SocketFactory,
 } from "../link/channel.ts";
 import { mayUseAddresses, names } from "../node/names.ts";
 import { sleep } from "../../src/util/timers.ts";
@@ -30,12 +30,12 @@ const READ_BYTES = 64 << 10;
 /**
  * After accepting this many connections, the listener pauses, so that the host
  * can read its other sockets. Without the pause, thousands of connections from
- * a stranger would delay the heartbeats.
+ * an unknown peer would delay the heartbeats.
  */
 const MAX_ACCEPTED = 16;
 
 /** The sockets of Deno. */
-export const denoSockets: Carrier = { dial, listen };
+export const denoSockets: SocketFactory = { dial, listen };
 
 async function dial(
   { host, port }: HostPort,

@@ -6,8 +6,8 @@
 import { connect, createServer, type Socket } from "node:net";
 import {
   type ByteChannel,
-  type Carrier,
   formatAddress,
+  type SocketFactory,
 } from "../link/channel.ts";
 import { DuplexChannel } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
@@ -15,7 +15,7 @@ import { connected, listenOn } from "../node/sockets.ts";
 import type { HostPort, ListenEvents, Listening } from "../link/channel.ts";
 
 /** The sockets of `node:net`. */
-export const nodeSockets: Carrier = { dial, listen };
+export const nodeSockets: SocketFactory = { dial, listen };
 
 function dial(at: HostPort, signal: AbortSignal): Promise<ByteChannel> {
   const options = { event: "connect", signal, open: channelOf } as const;

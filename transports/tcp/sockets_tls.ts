@@ -3,14 +3,17 @@
  *
  * @module
  */
-import type { Carrier } from "../link/channel.ts";
+import type { SocketFactory } from "../link/channel.ts";
 import { refuse } from "../link/handshake.ts";
 import type { HandshakeLimits } from "../node/sockets.ts";
 import { dialTls, listenTls, type TlsSource } from "../node/tls.ts";
 import { channelOf } from "./sockets_node.ts";
 
 /** Returns sockets that use the credentials from `tls`. */
-export function tlsSockets(tls: TlsSource, limits: HandshakeLimits): Carrier {
+export function tlsSockets(
+  tls: TlsSource,
+  limits: HandshakeLimits,
+): SocketFactory {
   return {
     dial: (at, signal) => dialTls(at, { tls, signal, open: channelOf }),
     listen: (at, { accept, refused }) =>

@@ -15,7 +15,7 @@ import type { Envelope, Transport } from "../../contracts/transport.ts";
 const MAX_FRAME_BYTES = 4 << 20;
 
 /** A frame that is being filled. */
-interface Frame {
+interface OutboundFrame {
   readonly address: string;
   readonly envelopes: Envelope[];
   /** Approximate size of the envelopes. */
@@ -33,9 +33,9 @@ export class Outbox {
   readonly #transport: Pick<Transport, "send">;
   readonly #onDropped: FrameDropped;
   /** Frames in the order in which they were created. */
-  #frames: Frame[] = [];
+  #frames: OutboundFrame[] = [];
   /** The frame that is being filled, by address. */
-  readonly #open = new Map<string, Frame>();
+  readonly #open = new Map<string, OutboundFrame>();
   #frameCount = 0;
 
   constructor(transport: Pick<Transport, "send">, onDropped: FrameDropped) {

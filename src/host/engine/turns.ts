@@ -141,7 +141,7 @@ export interface HostObserver {
 }
 
 /** Messages that arrived together and wait for the next turn. */
-interface Frame {
+interface InboundFrame {
   readonly sender: Sender;
   readonly envelopes: readonly Envelope[];
 }
@@ -189,7 +189,7 @@ export class HostEngine implements TransportHandler {
   readonly #absenceTicker: Ticker;
   readonly #leaseGuard: LeaseGuard;
   /** Messages that arrived since the last turn. */
-  #inbox: Frame[] = [];
+  #inbox: InboundFrame[] = [];
   /** Members to process in the next turn. Their `marked` is true. */
   #marked: Participant[] = [];
   /**

@@ -261,11 +261,11 @@ const MESSAGE_CASES: TransportCases = {
 
 async function refuses(
   bench: TransportBench,
-  stranger: { readonly deployment?: string } & TransportSetup,
+  unknownPeer: { readonly deployment?: string } & TransportSetup,
 ): Promise<void> {
   const [a, b] = await bench.pair();
   await a.connect(b);
-  const { deployment = DEPLOYMENT, ...setup } = stranger;
+  const { deployment = DEPLOYMENT, ...setup } = unknownPeer;
   const foreign = await bench.host(undefined, { deployment, setup });
   await eventually("the foreign peer is refused and notified", () => {
     foreign.transport.send(b.address, HELLO);

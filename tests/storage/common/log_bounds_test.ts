@@ -4,16 +4,11 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
-import {
-  type Entry,
-  entryBytes,
-  type TermRun,
-} from "../../../src/core/types.ts";
+import type { TermRun } from "../../../src/core/types.ts";
 import {
   checkGroupWrite,
   compactBounds,
   type LogBounds,
-  storedEntryBytes,
   termAt,
 } from "../../../storage/common/log_bounds.ts";
 import {
@@ -149,28 +144,6 @@ describe("termAt()", () => {
       }
       assertThrows(() => termAt(bounds, 9), RangeError);
       assertThrows(() => termAt(bounds, 11 + log.length), RangeError);
-    }
-  });
-});
-
-describe("storedEntryBytes()", () => {
-  it("returns the same size as the core", () => {
-    const samples: Entry[] = [
-      { type: "noop", term: 1, index: 1 },
-      command(1, 2, 0),
-      command(1, 3, 1000),
-      {
-        type: "confChange",
-        term: 1,
-        index: 4,
-        change: {
-          transition: "auto",
-          steps: [{ type: "addVoter", node: 2 }, { type: "remove", node: 3 }],
-        },
-      },
-    ];
-    for (const entry of samples) {
-      assertEquals(storedEntryBytes(entry), entryBytes(entry));
     }
   });
 });

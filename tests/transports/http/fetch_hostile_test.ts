@@ -48,7 +48,7 @@ describe("a connection of single requests", () => {
   let good: Host;
   before(async () => {
     target = await host({ maxHalfOpen: 8, maxInbound: 16 });
-    // On a busy machine, answers to pings can be late.
+    // On a busy machine, responses to pings can be late.
     good = await host({ keepaliveMs: 2_000 });
     await good.connect(target);
   });
@@ -92,9 +92,9 @@ describe("a connection of single requests", () => {
   });
 
   it("refuses requests of unknown connections and invalid ids", async () => {
-    const stranger = new PostPeer(target.address);
-    assertEquals(await statusOf(stranger, BEAT, "1"), 404);
-    assertEquals(await statusOf(stranger, BEAT, "end"), 200);
+    const unknownPeer = new PostPeer(target.address);
+    assertEquals(await statusOf(unknownPeer, BEAT, "1"), 404);
+    assertEquals(await statusOf(unknownPeer, BEAT, "end"), 200);
     for (const id of ["", "1", "x".repeat(36), "0".repeat(5_000)]) {
       const peer = new PostPeer(target.address, id);
       assertEquals(await statusOf(peer, helloTo(target)), 404);

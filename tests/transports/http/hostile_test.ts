@@ -53,7 +53,7 @@ function startHosts(options: HttpTransportOptions = {}): void {
   before(async () => {
     const limits = { maxHalfOpen: 8, maxFrameBytes: MAX_FRAME_BYTES };
     target = await host({ ...limits, ...options });
-    // On a busy machine, answers to pings can be late.
+    // On a busy machine, responses to pings can be late.
     good = await host({ keepaliveMs: 2_000 });
     await good.connect(target);
   });

@@ -43,7 +43,7 @@ function start(): Uint8Array {
   );
 }
 
-function piece(...content: readonly unknown[]): Uint8Array {
+function chunkFrame(...content: readonly unknown[]): Uint8Array {
   return encodeControlFrame(FRAME_KIND.snapshotChunk, content);
 }
 
@@ -86,9 +86,9 @@ const AB = new Uint8Array([...A, ...B]);
 describe("a snapshot transfer", () => {
   it("keeps only undamaged data", async () => {
     const host = receiver();
-    const spoilt = piece(3, B, crc32(AB) ^ 1);
+    const spoilt = chunkFrame(3, B, crc32(AB) ^ 1);
     const error = await assertRejects(
-      () => feed(host, [piece(0, A, crc32(A)), spoilt]),
+      () => feed(host, [chunkFrame(0, A, crc32(A)), spoilt]),
       RaftError,
     );
     assertEquals(error.code, "malformedFrame");
@@ -97,17 +97,20 @@ describe("a snapshot transfer", () => {
 
   it("can only resume at the end of the kept data", async () => {
     const host = receiver();
-    await feed(host, [piece(0, A, crc32(A))]);
+    await feed(host, [chunkFrame(0, A, crc32(A))]);
     assertEquals(host.kept, A);
     for (const at of [0, 2, 4]) {
       const error = await assertRejects(
-        () => feed(host, [piece(at, B, crc32(B))]),
+        () => feed(host, [chunkFrame(at, B, crc32(B))]),
         RaftError,
       );
       assertEquals(error.code, "malformedFrame");
       assertEquals(host.kept, A);
     }
-    const said = await feed(host, [piece(3, B, crc32(B)), end(5, crc32(B))]);
+    const said = await feed(host, [
+      chunkFrame(3, B, crc32(B)),
+      end(5, crc32(B)),
+    ]);
     assertEquals(said, [
       encodeControlFrame(FRAME_KIND.snapshotWanted, 3),
       encodeControlFrame(FRAME_KIND.snapshotAck, [true, ""]),
@@ -119,7 +122,7 @@ describe("a snapshot transfer", () => {
     const ends = [[], [end(4, crc32(AB))], [end(5, crc32(AB) ^ 1)]];
     for (const last of ends) {
       const host = receiver();
-      const frames = [piece(0, AB, crc32(AB)), ...last];
+      const frames = [chunkFrame(0, AB, crc32(AB)), ...last];
       await feed(host, frames).catch(() => {});
       assertEquals(host.snapshots, []);
     }
@@ -127,12 +130,12 @@ describe("a snapshot transfer", () => {
 
   it("requires a checksum in every chunk", async () => {
     const host = receiver();
-    await assertRejects(() => feed(host, [piece(0, A)]), RaftError);
+    await assertRejects(() => feed(host, [chunkFrame(0, A)]), RaftError);
     assertEquals(host.kept.length, 0);
   });
 
   it("is refused if it contains an empty chunk", async () => {
-    const empty = piece(0, new Uint8Array(0), 0);
+    const empty = chunkFrame(0, new Uint8Array(0), 0);
     const error = await assertRejects(
       () => feed(receiver(), [empty]),
       RaftError,

@@ -9,10 +9,10 @@ import type { PeerState } from "../../../src/contracts/transport.ts";
 import { Host } from "../../../src/testing/suites/transport_host.ts";
 import {
   type ByteChannel,
-  type Carrier,
   DialError,
   formatAddress,
   type ListenEvents,
+  type SocketFactory,
 } from "../../../transports/link/channel.ts";
 import { LinkTransport } from "../../../transports/link/link_transport.ts";
 import {
@@ -110,7 +110,7 @@ class Network {
   readonly #random = seededRandom(1);
 
   async host(address: string, setup: LinkOptions = {}): Promise<Host> {
-    const carrier: Carrier = {
+    const sockets: SocketFactory = {
       dial: (at, signal) => this.#dial(formatAddress(at), signal),
       listen: (at, events) => {
         this.#listeners.set(formatAddress(at), events);
@@ -124,7 +124,7 @@ class Network {
       ...setup,
     };
     const transport = new LinkTransport(
-      carrier,
+      sockets,
       resolveLinkOptions(options, this.clock),
     );
     const host = new Host(transport, { deployment: "tests", address });
@@ -373,7 +373,7 @@ describe("a peer", () => {
     assertEquals(network.dials.length, 1);
   });
 
-  it("at a great distance can connect while strangers open many connections", async () => {
+  it("at a great distance can connect while unknown peers open many connections", async () => {
     const { network, from, to } = await pair();
     network.weather = "distant";
     // More than 64 of them arrive before the hello.

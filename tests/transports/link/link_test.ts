@@ -14,12 +14,12 @@ import {
 } from "../../../src/codec/wire.ts";
 import {
   type ByteChannel,
-  type Carrier,
   checkPeerAddress,
   DialError,
   formatAddress,
   type ListenEvents,
   parseAddress,
+  type SocketFactory,
 } from "../../../transports/link/channel.ts";
 import { ByteBudget } from "../../../transports/link/frame_reader.ts";
 import { openChannel } from "../../../transports/link/handshake.ts";
@@ -123,7 +123,7 @@ describe("checkPeerAddress()", () => {
 describe("LinkTransport", () => {
   let dialCount: number;
   /** Answers an attempt to connect. */
-  let dial: Carrier["dial"];
+  let dial: SocketFactory["dial"];
   let listener: ListenEvents | undefined;
   let clock: ManualClock;
   let transport: LinkTransport;
@@ -134,7 +134,7 @@ describe("LinkTransport", () => {
     dial = () =>
       Promise.reject(new DialError("unreachable", { refused: true }));
     clock = new ManualClock();
-    const carrier: Carrier = {
+    const sockets: SocketFactory = {
       dial: (...where) => {
         dialCount++;
         return dial(...where);
@@ -144,7 +144,7 @@ describe("LinkTransport", () => {
         return Promise.resolve({ close: () => Promise.resolve() });
       },
     };
-    transport = new LinkTransport(carrier, resolveLinkOptions({}, clock));
+    transport = new LinkTransport(sockets, resolveLinkOptions({}, clock));
     await transport.start({ deployment: "tests", address: "a:1" }, {
       receive: () => {},
       snapshot: () => Promise.resolve(),
@@ -283,7 +283,7 @@ describe("LinkTransport.start()", () => {
   /** Starts a transport whose address is in use for `busyMs` milliseconds. */
   async function start(busyMs: number): Promise<void> {
     const clock = new ManualClock();
-    const carrier: Carrier = {
+    const sockets: SocketFactory = {
       dial: () => Promise.reject(new DialError("refused", { refused: true })),
       listen: () =>
         clock.now() < busyMs
@@ -292,7 +292,7 @@ describe("LinkTransport.start()", () => {
           )
           : Promise.resolve({ close: () => Promise.resolve() }),
     };
-    const transport = new LinkTransport(carrier, resolveLinkOptions({}, clock));
+    const transport = new LinkTransport(sockets, resolveLinkOptions({}, clock));
     const starting = transport.start(identity, handler);
     starting.catch(() => {});
     await microtasks();
@@ -313,7 +313,7 @@ describe("LinkTransport.start()", () => {
 describe("openChannel()", () => {
   it("returns the memory of an incomplete response to the budget", async () => {
     const hello = encodeControlFrame(FRAME_KIND.accept, ["x".repeat(1_000)]);
-    const carrier: Carrier = {
+    const sockets: SocketFactory = {
       dial: () => {
         return Promise.resolve(channelWith([hello.subarray(0, 500)]));
       },
@@ -324,7 +324,7 @@ describe("openChannel()", () => {
     const { signal } = new AbortController();
     for (const link of [{}, { secret: "a secret with at least 32 bytes!" }]) {
       const config = resolveLinkOptions(link);
-      const dialler = { carrier, identity, config, budget };
+      const dialler = { sockets, identity, config, budget };
       const options = { purpose: "messages", signal } as const;
       await assertRejects(
         () => openChannel(dialler, "b:1", options),

@@ -17,10 +17,10 @@ import {
   FrameReader,
 } from "../../../transports/link/frame_reader.ts";
 import {
-  answerProof,
-  checkAnswer,
+  checkAcceptorProof,
   encodeProof,
   RecordChannel,
+  respondToProof,
 } from "../../../transports/link/secret.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
@@ -128,14 +128,18 @@ describe("The handshake with a shared secret", () => {
     });
     const proof = encodeProof(secret, dialler);
     const secrets = [OTHER, secret];
-    const { frame, keys } = answerProof(frameOf(proof), secrets, acceptor);
+    const { frame, keys } = respondToProof(frameOf(proof), secrets, acceptor);
     assertEquals([toHex(proof), toHex(frame)], [
       "0000004104000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f" +
       "65083f236bd159429cd942ffb8dcc3b8b641176548dbe04ca3789832877e7338",
       "0000004105202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f" +
       "c81eabf1eab3c72501c2a986fb0b2d1767e2fe5d3e02c797399538f59ecb684f",
     ]);
-    const { send, receive } = checkAnswer(frameOf(frame), secret, dialler);
+    const { send, receive } = checkAcceptorProof(
+      frameOf(frame),
+      secret,
+      dialler,
+    );
     assertEquals(keys, { send: receive, receive: send });
     const output: Uint8Array[] = [];
     for (const key of [send, receive]) {
@@ -178,8 +182,8 @@ describe("RecordChannel", () => {
 describe("A host with a shared secret", () => {
   it("and a host with another secret refuse each other and report the reason", async () => {
     const target = await host();
-    const stranger = await host({ secret: [OTHER] });
-    const reason = await rejection(stranger, target.address);
+    const unknownPeer = await host({ secret: [OTHER] });
+    const reason = await rejection(unknownPeer, target.address);
     assert(reason.includes("wrongSecret"), reason);
     assert(reason.includes("does not know"), reason);
     assertEquals(new Set(codesOf(target)), new Set(["wrongSecret"]));
@@ -190,26 +194,29 @@ describe("A host with a shared secret", () => {
       }
     }
     assertEquals(target.received, []);
-    await close(target, stranger);
+    await close(target, unknownPeer);
   });
 
   it("and a host without a secret refuse each other and report the reason", async () => {
-    const [target, stranger] = [
+    const [target, unknownPeer] = [
       await host(),
       await host({ isOpen: true }),
     ];
     for (
-      const [from, to] of [[target, stranger], [stranger, target]] as const
+      const [from, to] of [[target, unknownPeer], [
+        unknownPeer,
+        target,
+      ]] as const
     ) {
       const reason = await rejection(from, to.address);
       assert(reason.includes("wrongSecret"), reason);
       assertEquals(new Set(codesOf(to)), new Set(["wrongSecret"]));
       assertEquals(to.received, []);
     }
-    await close(target, stranger);
+    await close(target, unknownPeer);
   });
 
-  it("responds to strangers over HTTP/2 with the status 403", async () => {
+  it("responds to unknown peers over HTTP/2 with the status 403", async () => {
     const address = await freeAddress();
     const identity = { deployment: DEPLOYMENT, address };
     const target = new Host(new HttpTransport({ secret: [SECRET] }), identity);
@@ -249,7 +256,7 @@ describe("A host with a shared secret", () => {
     await close(target);
   });
 
-  it("tells a stranger neither its deployment nor its address", async () => {
+  it("tells an unknown peer neither its deployment nor its address", async () => {
     const target = await host();
     const socket = await RawSocket.open(target.address);
     const peer = { from: "a:1", deployment: "guess", target: "b:1" };
@@ -495,7 +502,7 @@ describe("An attacker between two hosts with a shared secret", () => {
   it("cannot change the response to a hello", async () => {
     const scene = await Scene.open();
     const { relay, target, dialler } = scene;
-    relay.editAnswer = (frame, at) => [at === 1 ? flip(frame, -1) : frame];
+    relay.editResponse = (frame, at) => [at === 1 ? flip(frame, -1) : frame];
     const reason = await rejection(dialler, target.address);
     assert(reason.includes("tag is wrong"), reason);
     assertEquals(target.received, []);

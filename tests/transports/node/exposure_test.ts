@@ -1,4 +1,4 @@
-/** A host must not start with a port at which strangers could join. */
+/** A host must not start with a port at which unknown peers could join. */
 import { describe, it } from "node:test";
 import { assertRejects } from "@std/assert";
 import { RaftHost } from "../../../mod.ts";

@@ -29,11 +29,11 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const target = await host("host");
       const good = await host("host");
       await good.connect(target);
-      const strangers = [
+      const unknownPeers = [
         [await host("stranger"), "wrongCertificate"],
         [await host("host", SECRET.toUpperCase()), "wrongSecret"],
       ] as const;
-      for (const [stranger, expected] of strangers) {
+      for (const [stranger, expected] of unknownPeers) {
         const count = target.refusals.length;
         stranger.transport.send(target.address, []);
         await eventually("a refusal", () => target.refusals.length > count);

@@ -40,7 +40,7 @@ import { shakeHands } from "../handshake.ts";
 type Options = Omit<TcpTransportOptions, "sockets">;
 
 /** A host that trusts its own authority, which the others do not know. */
-const STRANGER = { ...HOSTS.stranger, ca: CA + OTHER_CA };
+const UNTRUSTED = { ...HOSTS.stranger, ca: CA + OTHER_CA };
 
 /** Creates hosts that use one of the transports. */
 class Network {
@@ -75,7 +75,7 @@ class Network {
     body: (target: Host) => Promise<void>,
   ): Promise<void> {
     const target = await this.host({ tls: HOSTS.host, ...options });
-    // On a busy machine, answers to pings can be late.
+    // On a busy machine, responses to pings can be late.
     const good = await this.host({ tls: HOSTS.host, keepaliveMs: 2_000 });
     try {
       await good.connect(target);
@@ -195,7 +195,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     it("refuses a host without a trusted certificate for its address, and both sides report the reason", () =>
       network.withTarget({}, async (target) => {
         const cases: readonly [tls: Options["tls"], words: string[]][] = [
-          [STRANGER, ["wrongCertificate", "is not trusted"]],
+          [UNTRUSTED, ["wrongCertificate", "is not trusted"]],
           [undefined, ["malformedFrame", "this host expects TLS"]],
         ];
         for (const [tls, words] of cases) {
@@ -352,7 +352,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         tls = { ...HOSTS.renewed, ca: CA + OTHER_CA };
         assertEquals(await certificateAt(target.address), "renewed");
 
-        const dialler = await network.host({ tls: STRANGER });
+        const dialler = await network.host({ tls: UNTRUSTED });
         await dialler.connect(target);
         await dialler.transport.close();
       });
@@ -364,7 +364,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const tls = () => ({ ...HOSTS.host, ca });
       const host = await network.host({ ...options, tls });
       const [old, current] = await Promise.all([
-        network.host({ tls: STRANGER }),
+        network.host({ tls: UNTRUSTED }),
         network.host({ tls: HOSTS.host }),
       ]);
       for (const peer of [old, current]) {
@@ -427,7 +427,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       tls = { ...HOSTS.expired, ca: CA };
       await refusal(host, ["ownCredentials", "until Jan  1 00:00:00 2021"]);
       assertEquals(await certificateAt(host.address), "host");
-      const state = await network.dial(host, { tls: STRANGER });
+      const state = await network.dial(host, { tls: UNTRUSTED });
       assertIncludes(state, ["rejected", "is not trusted"]);
       await host.transport.close();
     });
@@ -439,7 +439,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       );
       const steps = [
         { ...HOSTS.host, ca: CA + OTHER_CA },
-        STRANGER,
+        UNTRUSTED,
         { ...HOSTS.stranger, ca: OTHER_CA },
       ];
       for (const tls of steps) {

@@ -53,7 +53,7 @@ class Scene {
   }
 
   static async open(options: TcpTransportOptions = {}): Promise<Scene> {
-    // On a busy machine, answers to pings can be late.
+    // On a busy machine, responses to pings can be late.
     const good = await host({ keepaliveMs: 2_000 });
     const scene = new Scene(await host(options), good);
     await scene.good.connect(scene.target);
@@ -76,10 +76,10 @@ class Scene {
     await this.good.connect(this.target);
     const states = this.good.statesSinceConnected(this.target.address);
     assertEquals(states.map(({ type }) => type), ["connected"]);
-    const strangers = this.target.received.filter(({ address }) =>
+    const unknownPeers = this.target.received.filter(({ address }) =>
       address !== this.good.address && !this.heard.has(address)
     );
-    assertEquals(strangers, []);
+    assertEquals(unknownPeers, []);
   }
 
   async close(): Promise<void> {

@@ -32,11 +32,11 @@ import type {
 import type { SimParts } from "../../../src/testing/sim/world/context.ts";
 import {
   type ByteChannel,
-  type Carrier,
   DialError,
   type HostPort,
   type ListenEvents,
   type Listening,
+  type SocketFactory,
 } from "../../../transports/link/channel.ts";
 import { DuplexChannel } from "../../../transports/link/duplex_channel.ts";
 import { LinkTransport } from "../../../transports/link/link_transport.ts";
@@ -147,8 +147,8 @@ class RealLinks implements HostNetwork {
     };
     const options = { ...this.#options, random: () => process.random() };
     const transport = new WatchedTransport(watch, (queues) => {
-      const carrier = this.#carrier({ host, process }, queues);
-      return new LinkTransport(carrier, resolveLinkOptions(options, process));
+      const sockets = this.#sockets({ host, process }, queues);
+      return new LinkTransport(sockets, resolveLinkOptions(options, process));
     });
     this.#transports.set(host, transport);
     return transport;
@@ -174,7 +174,7 @@ class RealLinks implements HostNetwork {
     ];
   }
 
-  #carrier(owner: StreamOwner, queues: Queues): Carrier {
+  #sockets(owner: StreamOwner, queues: Queues): SocketFactory {
     return {
       dial: (at, signal) => {
         const takeQueued = () => queues.take(`${at.host}:${at.port}`);

@@ -1,7 +1,7 @@
 /**
- * Collects bytes that arrive in pieces. The size of the buffer depends on the
+ * Collects bytes that arrive in chunks. The size of the buffer depends on the
  * received bytes, not on the length that the sender declares. The buffer grows
- * by doubling, so many small pieces need little time.
+ * by doubling, so many small chunks need little time.
  */
 export class ByteBuffer {
   #bytes = new Uint8Array();
@@ -13,14 +13,14 @@ export class ByteBuffer {
   }
 
   /** Appends a copy of the bytes. */
-  add(piece: Uint8Array): void {
-    const length = this.#length + piece.length;
+  add(chunk: Uint8Array): void {
+    const length = this.#length + chunk.length;
     if (length > this.#bytes.length) {
       const larger = new Uint8Array(2 * length);
       larger.set(this.#bytes.subarray(0, this.#length));
       this.#bytes = larger;
     }
-    this.#bytes.set(piece, this.#length);
+    this.#bytes.set(chunk, this.#length);
     this.#length = length;
   }
 

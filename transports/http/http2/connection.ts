@@ -12,9 +12,9 @@ import {
   ERROR,
   FLAG,
   FRAME,
-  type Frame,
   FrameSocket,
   Http2Error,
+  type Http2Frame,
   MAX_FRAME_BYTES,
 } from "./frames.ts";
 import { HeldData } from "./held_data.ts";
@@ -307,17 +307,17 @@ export class Http2Connection {
         return;
       }
       const length = Math.min(left, room, MAX_FRAME_BYTES);
-      let piece = bytes.subarray(part.at, part.at + length);
+      let chunk = bytes.subarray(part.at, part.at + length);
       if (type === FRAME.headers && this.#hasNewTableSize) {
         // The next headers must begin with the new size (RFC 9113, section
         // 4.3.1). This side never uses the table.
         this.#hasNewTableSize = false;
-        piece = new Uint8Array([NO_TABLE, ...piece]);
+        chunk = new Uint8Array([NO_TABLE, ...chunk]);
       }
       part.at += length;
       const isWhole = part.at === bytes.length;
       this.#frames.write(
-        { type, flags: isWhole ? flags : 0, id: call.id, content: piece },
+        { type, flags: isWhole ? flags : 0, id: call.id, content: chunk },
         isWhole ? sent : undefined,
       );
       if (isData) {
@@ -383,7 +383,7 @@ export class Http2Connection {
     for (const call of [...this.#calls.values()]) this.#remove(call);
   }
 
-  #receive(frame: Frame): void {
+  #receive(frame: Http2Frame): void {
     const { content, flags, id } = frame;
     switch (frame.type) {
       case FRAME.data:
@@ -426,7 +426,7 @@ export class Http2Connection {
     }
   }
 
-  #receiveHeaders({ content, flags, id }: Frame): void {
+  #receiveHeaders({ content, flags, id }: Http2Frame): void {
     let headers: Headers;
     try {
       headers = this.#decoder.decode(content);
@@ -473,7 +473,7 @@ export class Http2Connection {
     if (call.isSent) this.#remove(call);
   }
 
-  #receiveData({ content, flags, id, length }: Frame): void {
+  #receiveData({ content, flags, id, length }: Http2Frame): void {
     this.#read += length;
     if (this.#read >= CONNECTION_WINDOW / 2) {
       this.#grant(0, this.#read);

@@ -76,7 +76,7 @@ export class Http2Error extends Error {
 }
 
 /** A received frame. */
-export interface Frame {
+export interface Http2Frame {
   readonly type: number;
   readonly flags: number;
   /** The id of the call. 0 means the whole connection. */
@@ -90,7 +90,7 @@ export interface Frame {
 /** The callbacks of a {@linkcode FrameSocket}. */
 export interface FrameHandler {
   /** Handles a frame. An exception ends the connection. */
-  receive(frame: Frame): void;
+  receive(frame: Http2Frame): void;
   /** The socket may accept more data. */
   resume(): void;
   /** Called if the peer breaks the protocol, before the connection ends. */
@@ -110,7 +110,7 @@ export class FrameSocket {
   /** Size of the incomplete frame and headers that `#waiting` contains. */
   #incompleteBytes = 0;
   /** Headers whose block continues in the next frame. */
-  #unfinished: { first: Frame; block: ByteBuffer } | undefined;
+  #unfinished: { first: Http2Frame; block: ByteBuffer } | undefined;
   /** Bytes for the next write. */
   #output: Uint8Array[] = [];
   #outputBytes = 0;
@@ -329,7 +329,7 @@ export class FrameSocket {
   }
 
   /** Removes padding and joins the parts of headers. */
-  #complete(frame: Frame): void {
+  #complete(frame: Http2Frame): void {
     const { flags, id, type } = frame;
     const open = this.#unfinished;
     const isNext = type === FRAME.continuation;
@@ -354,7 +354,7 @@ export class FrameSocket {
     this.#deliver({ ...headers.first, content: headers.block.take() });
   }
 
-  #deliver(frame: Frame): void {
+  #deliver(frame: Http2Frame): void {
     this.#waiting?.remove(this);
     this.#incompleteBytes = 0;
     this.#handler.receive(frame);

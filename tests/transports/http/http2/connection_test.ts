@@ -162,8 +162,8 @@ describe("An HTTP/2 connection", () => {
     const { client, clientFailed, serverFailed, wires } = pair(() => slow);
     client.request(HEADERS).handler = IGNORED;
     client.flush();
-    const piece = frame(0, new Uint8Array(16_384));
-    for (let count = 0; count < 4; count++) wires[0].write(piece);
+    const dataFrame = frame(0, new Uint8Array(16_384));
+    for (let count = 0; count < 4; count++) wires[0].write(dataFrame);
     const error = await serverFailed;
     assertEquals([error.code, error.message], [3, "The peer sends too much"]);
     assertEquals((await clientFailed).code, 3);
@@ -174,8 +174,8 @@ describe("An HTTP/2 connection", () => {
     const { client, serverFailed, wires } = pair(() => slow);
     client.request(HEADERS).handler = IGNORED;
     client.flush();
-    const piece = frame(0, new Uint8Array(1));
-    for (let count = 0; count < 5_000; count++) wires[0].write(piece);
+    const dataFrame = frame(0, new Uint8Array(1));
+    for (let count = 0; count < 5_000; count++) wires[0].write(dataFrame);
     assertEquals((await serverFailed).message, "The requests are too long");
   });
 

@@ -1,5 +1,5 @@
 /**
- * Calls between two threads. Each end of a {@linkcode Line} has an object whose
+ * Calls between two threads. Each end of a {@linkcode RpcChannel} has an object whose
  * methods the other end can call. Arguments and results are copied by
  * structured clone.
  *
@@ -18,9 +18,9 @@ import { ByteSources } from "./byte_sources.ts";
 /** Carries messages to another thread and back. */
 export interface Port {
   /** Sends a copy of the messages. Throws if they cannot be copied. */
-  post(messages: readonly LineMessage[]): void;
+  post(messages: readonly RpcMessage[]): void;
   /** Calls `receive` with the messages from the other thread. */
-  listen(receive: (messages: readonly LineMessage[]) => void): void;
+  listen(receive: (messages: readonly RpcMessage[]) => void): void;
 }
 
 /** The first argument of each method that the other thread calls. */
@@ -31,7 +31,7 @@ export interface CallContext {
   readonly notify: (value: unknown) => void;
 }
 
-/** Options of {@linkcode Line.call}. */
+/** Options of {@linkcode RpcChannel.call}. */
 export interface CallOptions {
   /**
    * If this signal aborts, the signal of the called method aborts too. The call
@@ -57,7 +57,7 @@ type SentError =
   };
 
 /** A message between two threads. `id` is the number of a call. */
-export type LineMessage =
+export type RpcMessage =
   | {
     readonly type: "call";
     readonly id: number;
@@ -80,8 +80,8 @@ interface Pending {
 }
 
 /** One end of the connection between two threads. */
-export class Line {
-  /** Data for the other thread, see {@linkcode Line.read}. */
+export class RpcChannel {
+  /** Data for the other thread, see {@linkcode RpcChannel.read}. */
   readonly sources: ByteSources = new ByteSources();
   readonly #port: Port;
   readonly #clock: Pick<Clock, "schedule">;
@@ -91,7 +91,7 @@ export class Line {
   /** For calls from the other thread that can be aborted, by number. */
   readonly #aborts = new Map<number, AbortController>();
   /** Messages that leave at the end of the current macrotask. */
-  #outgoing: LineMessage[] = [];
+  #outgoing: RpcMessage[] = [];
   /** True if the other thread listens. Messages wait until then. */
   #isOpen: boolean;
   #lastId = 0;
@@ -126,7 +126,7 @@ export class Line {
     return this.#isOpen;
   }
 
-  /** The error with which the line was closed, or `null`. */
+  /** The error with which the channel was closed, or `null`. */
   get closedBy(): RaftError | null {
     return this.#closedBy;
   }
@@ -185,7 +185,7 @@ export class Line {
     }
   }
 
-  #receive(message: LineMessage): void {
+  #receive(message: RpcMessage): void {
     switch (message.type) {
       case "call":
         return void this.#serve(message);
@@ -201,7 +201,7 @@ export class Line {
   }
 
   async #serve(
-    { args, hasSignal, id, method }: LineMessage & { readonly type: "call" },
+    { args, hasSignal, id, method }: RpcMessage & { readonly type: "call" },
   ): Promise<void> {
     const abort = hasSignal ? new AbortController() : undefined;
     if (abort !== undefined) this.#aborts.set(id, abort);
@@ -233,7 +233,7 @@ export class Line {
     return pending;
   }
 
-  #send(message: LineMessage): void {
+  #send(message: RpcMessage): void {
     if (this.#closedBy !== null) return;
     this.#outgoing.push(message);
     if (this.#isOpen && this.#outgoing.length === 1) this.#flushLater();
@@ -253,7 +253,7 @@ export class Line {
     });
   }
 
-  #sendAlone(message: LineMessage): void {
+  #sendAlone(message: RpcMessage): void {
     const { id, type } = message;
     try {
       this.#port.post([message]);
