@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isSameBytes } from "./bytes.ts";
 
 /**
  * Compares plain data, dates, maps, sets and byte arrays by content. The order
@@ -15,8 +16,7 @@ export function isSame(left: unknown, right: unknown): boolean {
     return false;
   }
   if (left instanceof Uint8Array && right instanceof Uint8Array) {
-    return left.length === right.length &&
-      left.every((byte, at) => byte === right[at]);
+    return isSameBytes(left, right);
   }
   if (left instanceof Date && right instanceof Date) {
     return Object.is(left.getTime(), right.getTime());

@@ -167,7 +167,7 @@ export function sampleFrames(): readonly (readonly Envelope[])[] {
     relay: RELAYS[at],
     message,
   }));
-  const data = new Uint8Array(3_000_000).map((_, at) => at * 31);
+  const data = multiplesOf(31, 3_000_000);
   return [...alone, together, relayed, [appendOf(8, data)]];
 }
 
@@ -187,7 +187,7 @@ export function sampleSnapshot(): {
   readonly transfer: SnapshotTransfer;
   readonly bytes: Uint8Array;
 } {
-  const bytes = new Uint8Array(2_500_000).map((_, at) => at * 7);
+  const bytes = multiplesOf(7, 2_500_000);
   const transfer = {
     group: 3,
     from: 4,
@@ -207,4 +207,12 @@ async function* chunksOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
     size = Math.min(3 * size + 1, 700_000);
     yield bytes.slice(at, at + size);
   }
+}
+
+/** Returns `length` bytes, each `step` above the previous one modulo 256. */
+function multiplesOf(step: number, length: number): Uint8Array {
+  const bytes = new Uint8Array(length);
+  // For megabytes, `map` takes many times longer than this loop.
+  for (let at = 0; at < length; at++) bytes[at] = at * step;
+  return bytes;
 }
