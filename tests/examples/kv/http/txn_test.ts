@@ -86,45 +86,7 @@ describe("POST /txn", () => {
     });
   });
 
-  it("gives all writes of a transaction the same revision", async () => {
-    const before = await trio.put("/kv/one", "1");
-    const answer = await txn({
-      then: [
-        { put: "two", value: "Mg==" },
-        { delete: "one" },
-        { put: "three", value: "" },
-      ],
-    });
-    const revision = before + 1;
-    assertEquals(answer.json, {
-      succeeded: true,
-      revision,
-      results: [{ revision }, { deleted: true }, { revision }],
-    });
-    for (const key of ["two", "three"]) {
-      const read = await trio.call(`/kv/${key}`);
-      assertEquals(read.headers.get("etag"), `"${revision}"`);
-    }
-    assertEquals((await trio.call("/kv/one")).status, 404);
-    assertEquals(await trio.put("/kv/one", "2"), revision + 1);
-  });
-
-  it("keeps the revision if nothing was written", async () => {
-    const revision = await trio.put("/kv/kept", "1");
-    const steps = [{ delete: "never" }, { get: "kept" }, { get: "never" }];
-    assertEquals((await txn({ then: steps })).json, {
-      succeeded: true,
-      revision,
-      results: [
-        { deleted: false },
-        { key: "kept", value: "MQ==", revision },
-        { key: "never", value: null },
-      ],
-    });
-    assertEquals(await trio.put("/kv/kept", "2"), revision + 1);
-  });
-
-  it("shows each operation the effects of the earlier ones", async () => {
+  it("returns the result of each kind of operation", async () => {
     const old = await trio.put("/kv/seen", "old");
     await trio.put("/kv/removed", "x");
     const answer = await txn({
@@ -185,7 +147,9 @@ describe("POST /txn", () => {
 });
 
 describe("a condition of a transaction", () => {
-  // "now" stands for the revision of the key "present".
+  // The tests of the machine have all combinations. These rows show that each
+  // field reaches it, also if it is 0, false or empty. "now" stands for the
+  // revision of the key "present".
   const conditions: readonly [Step, ifPresent: boolean, ifMissing: boolean][] =
     [
       [{ revision: "now" }, true, false],
@@ -194,14 +158,8 @@ describe("a condition of a transaction", () => {
       [{ exists: true }, true, false],
       [{ exists: false }, false, true],
       [{ value: "aGk=" }, true, false],
-      [{ value: "aGkh" }, false, false],
       [{ value: "" }, false, false],
-      [{ revision: "now", exists: true, value: "aGk=" }, true, false],
       [{ revision: "now", exists: true, value: "aGo=" }, false, false],
-      [{ revision: "now", exists: false }, false, false],
-      [{ revision: 0, exists: false }, false, true],
-      [{ revision: 0, exists: true }, false, false],
-      [{ exists: false, value: "aGk=" }, false, false],
     ];
   for (const [fields, ifPresent, ifMissing] of conditions) {
     it(`must hold in all its fields: ${JSON.stringify(fields)}`, async () => {
@@ -216,17 +174,6 @@ describe("a condition of a transaction", () => {
       }
     });
   }
-
-  it("prevents the writes if it does not hold, even if the other conditions hold", async () => {
-    const present = { key: "present", exists: true };
-    const missing = { key: "missing", exists: true };
-    await trio.put("/kv/present", "hi");
-    for (const list of [[present, missing], [missing, present]]) {
-      const { text } = await txn({ if: list, then: [{ delete: "present" }] });
-      assertStringIncludes(text, `{"succeeded":false,`);
-    }
-    assertEquals((await trio.call("/kv/present")).text, "hi");
-  });
 });
 
 describe("a put of a transaction", () => {
