@@ -72,8 +72,8 @@
  *
  * - A proposal that has resolved is on the disks of a majority. Every member
  *   applies it exactly once.
- * - A read on any member sees every write that was acknowledged before the read
- *   began. Only `stale` reads may miss recent writes.
+ * - Reads are linearizable on every member: they see every write that was
+ *   acknowledged before they began. Only `stale` reads may miss recent writes.
  * - Every call ends at its deadline (10 s by default) or earlier.
  * - If a member cannot continue, it stops and reports the reason in
  *   {@linkcode GroupStatus} and in its last event.

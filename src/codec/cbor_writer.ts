@@ -1,6 +1,6 @@
 /**
  * Writes CBOR into one growing buffer, so that a frame with a thousand entries
- * needs no allocation per entry. `codec.ts` reads CBOR.
+ * needs no allocation per entry. `cbor.ts` reads CBOR.
  *
  * @module
  */

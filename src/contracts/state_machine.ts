@@ -213,8 +213,8 @@ export interface StateMachine<Command, Result, Query, Answer> {
   /**
    * Returns an integer of 32 bits that depends on the whole replicated state and
    * on nothing else. The members compare these integers after writes. A member
-   * that differs from the majority stops; see the option `stateCheckMs` of the
-   * group. The member can do nothing else while this method runs.
+   * that differs from the majority stops; see the option `tuning.stateCheckMs`
+   * of the group. The member can do nothing else while this method runs.
    *
    * Return `undefined` if the state cannot be compared, for example because it is
    * too large. The member reports this as `stateProblem` in its status.

@@ -75,8 +75,9 @@ export interface GroupStatus {
   /**
    * What is wrong with the comparison of the members' states, or `null` if
    * nothing is: a voter has reported another state than this member has, the
-   * machine returns no checksum, or the member waits for its `recheck`. A
-   * difference appears with the first report, before any majority has decided.
+   * machine returns no checksum, or the member waits for its
+   * `recovery.recheck`. A difference appears with the first report, before any
+   * majority has decided.
    */
   readonly stateProblem: string | null;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */

@@ -246,8 +246,9 @@ export interface CredentialStatus {
 export interface Transport {
   /**
    * Maximum size of a command in a message, in bytes. Groups refuse a higher
-   * `maxEntryBytes` or `maxAppendBytes`, because they could not replicate larger
-   * commands. If the transport lacks this property, commands may have any size.
+   * `limits.maxEntryBytes` or `tuning.maxAppendBytes`, because they could not
+   * replicate larger commands. If the transport lacks this property, commands
+   * may have any size.
    *
    * The transport must leave room for the rest of the message, which includes
    * 17 bytes that identify a forwarded command.

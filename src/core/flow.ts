@@ -1,6 +1,6 @@
 /**
- * Limits the appends to one member: how many are in flight, how large they are,
- * and when the leader may send the same entries again.
+ * Flow control. Limits the appends to one member: how many are in flight, how
+ * large they are, and when the leader may send the same entries again.
  *
  * @module
  */

@@ -143,7 +143,7 @@ type Settings = z.output<typeof OPTIONS>;
  * `goneMs`. The autopilot measures how long each member has been silent. The
  * measurement starts again when the leader or the voters change, and after the
  * leader's process was suspended. The time during which the group is quiesced
- * (`quiesceTicks`) does not count.
+ * (`tuning.quiesceTicks`) does not count.
  *
  * Resolves when the member stops or the signal aborts.
  *

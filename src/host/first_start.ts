@@ -68,9 +68,9 @@ export function isSuperseded(
  *
  * @param first The group that starts together with the host, if there is one.
  * @throws {RangeError} If the `address` option is required and missing.
- * @throws {RaftError} `identityMismatch` if `moved` is set, but the storage has
- * no groups. The host would otherwise create its groups again, without their
- * data.
+ * @throws {RaftError} `identityMismatch` if `recovery.moved` is set, but the
+ * storage has no groups. The host would otherwise create its groups again,
+ * without their data.
  */
 export function hostAddress(
   { address, recovery: { moved } }: HostSettings,

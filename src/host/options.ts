@@ -367,8 +367,8 @@ export interface ReadOptions extends WaitOptions {
    *   any member before the read began. This costs a round of heartbeats
    *   (thesis §6.4). Reads that start at the same time share one round.
    * - `lease`: gives the same guarantee without the round of heartbeats while
-   *   the leader has a lease (see `leaseReads`; thesis §6.4.1). Without a
-   *   lease, the read works like `linearizable`.
+   *   the leader has a lease (see `tuning.leaseReads`; thesis §6.4.1). Without
+   *   a lease, the read works like `linearizable`.
    * - `stale`: the answer contains the writes that this member has applied. The
    *   read does not wait for other members. `staleMs` of the status is the
    *   maximum age of the answer.

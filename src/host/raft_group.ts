@@ -320,11 +320,11 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
   ): Promise<MembershipOutcome>;
 
   /**
-   * Stops this member. New proposals are rejected. The member first waits for
-   * pending proposals and then transfers the leadership. Each of these two
-   * steps takes about one election timeout at most. At the end the member
-   * settles all remaining calls, completes its writes and closes its state
-   * machine. Further calls return the same promise.
+   * Shuts this member down gracefully. New proposals are rejected. The member
+   * first waits for pending proposals and then transfers the leadership. Each
+   * of these two steps takes about one election timeout at most. At the end the
+   * member settles all remaining calls, completes its writes and closes its
+   * state machine. Further calls return the same promise.
    *
    * @throws {RaftError} `machineFailed` if `close` of the machine fails. The
    * member has stopped nevertheless.

@@ -132,9 +132,9 @@ export interface RaftHost extends AsyncDisposable {
    * respond.
    *
    * A destroyed member no longer knows its votes, so this host never starts a
-   * member with the same number in this group again. The host can join the
-   * group again as a member with a new number. With `wholeGroup` all numbers
-   * can be used again.
+   * member with the same id in this group again. The host can join the group
+   * again as a member with a new id. With `wholeGroup` all ids can be
+   * used again.
    *
    * @throws {RangeError} If `group` is not a valid group number.
    * @throws {RaftError} `unsupported` if the group runs on this host, or if the
@@ -145,9 +145,9 @@ export interface RaftHost extends AsyncDisposable {
   destroyGroup(group: GroupId, options?: DestroyOptions): Promise<void>;
 
   /**
-   * Stops all groups, then the transport, then the storage. It waits at most 5
-   * seconds for state machines that are still busy, and then closes them.
-   * Further calls return the same promise.
+   * Shuts down gracefully: stops all groups, then the transport, then the
+   * storage. It waits at most 5 seconds for state machines that are still busy,
+   * and then closes them. Further calls return the same promise.
    *
    * @throws {RaftError} `machineFailed` if `close` of a state machine fails. The
    * host has stopped nevertheless.

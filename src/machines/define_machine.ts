@@ -127,8 +127,8 @@ const CHUNK_BYTES = 256 << 10;
  * The members compare their states from time to time. A member whose state
  * differs from that of the majority stops with `diverged`. A state with more
  * than 100,000 values is not compared, because this would take too long, and
- * `explain()` then says so. The group option `stateCheckMs: 0` turns the
- * comparison off.
+ * `explain()` then says so. The group option `tuning: { stateCheckMs: 0 }`
+ * turns the comparison off.
  *
  * @throws {TypeError} If `initial` is not plain data or a function is missing.
  *

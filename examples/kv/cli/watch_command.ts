@@ -32,7 +32,7 @@ export interface WatchOptions {
  * revision. After a broken connection, continues with the next change. Ends when
  * standard output is closed or a server refuses the request.
  *
- * @throws {ExitError} Code 1, if no member responds the first request.
+ * @throws {ExitError} Code 1, if no member responds to the first request.
  */
 export async function runWatch(
   servers: Servers,

@@ -56,7 +56,7 @@ export interface KvCallOptions {
 /** Options of reads. */
 export interface KvReadOptions extends KvCallOptions {
   /**
-   * How recent the answer is. With `linearizable`, it contains every write that
+   * How recent the answer is. A `linearizable` answer contains every write that
    * was acknowledged before the call. `lease` is faster, but needs clocks that
    * run at the same speed. `stale` returns the state of one member, which may
    * be outdated.

@@ -90,7 +90,7 @@ const SHARED: readonly FlagSpec[] = [
   {
     name: "lease-reads",
     help:
-      "respond lease reads without a message round; must be equal on all members",
+      "serve lease reads without a message round; must be equal on all members",
   },
   {
     name: "snapshot-entries",

@@ -265,7 +265,7 @@ export class Groups {
     });
   }
 
-  /** See `group_bootstrap.ts`. Returns true if all groups have bootstrapped. */
+  /** See `bootstrap.ts`. Returns true if all groups have bootstrapped. */
   #shortenLists(): Promise<boolean> {
     const { first } = this.#options;
     return this.#each(listGroups(first.machine), async (listed) => {

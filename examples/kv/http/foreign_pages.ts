@@ -1,5 +1,6 @@
 /**
- * Refuses requests of web pages that belong to another server.
+ * Prevents cross-site request forgery (CSRF) by refusing requests of web pages
+ * that belong to another origin.
  *
  * An attacker can make the host name of a foreign page resolve to the address
  * of this server (DNS rebinding). The browser then believes that the page comes

@@ -43,7 +43,7 @@ export interface Listed {
   readonly raftGroup: number;
   /** The revision at which the entry was last changed. */
   readonly revision: number;
-  /** The initial members; see `group_bootstrap.ts`. */
+  /** The initial members; see `../groups/bootstrap.ts`. */
   readonly members: readonly MemberAddress[];
   /**
    * The `clusterId` that the first group had when this group was created. A

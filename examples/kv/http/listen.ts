@@ -262,8 +262,8 @@ function createHttpServer(
     });
     serve(incoming, outgoing);
   });
-  // Without this listener, Node responds an unknown Expect header with an empty
-  // 417 response.
+  // Without this listener, Node responds to an unknown Expect header with an
+  // empty 417 response.
   server.on("checkExpectation", serve);
   // Deno closes the connection after each response if the server does not
   // listen.

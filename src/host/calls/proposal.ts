@@ -32,7 +32,7 @@ export interface ProposalWait extends ForwardableWait {
 }
 
 /**
- * Milliseconds to wait for the leader's response before a repeatable command is
+ * Milliseconds to wait for the leader's response before a retryable command is
  * sent again. The wait doubles with each copy, which limits the number of
  * copies.
  */

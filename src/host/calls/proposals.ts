@@ -507,7 +507,7 @@ export class Proposals<R> {
 
   /**
    * Handles a proposal that may be in a log, but whose result will not arrive.
-   * Sends the command again if it is repeatable, and otherwise rejects it.
+   * Sends the command again if it is retryable, and otherwise rejects it.
    */
   #lost(proposal: Proposal<R>, error: RaftError): void {
     const { resendMs } = proposal;

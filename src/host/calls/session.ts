@@ -106,9 +106,10 @@ export interface Session<C, R> {
    * Proposes a command. Resolves when it is applied. The group never applies it
    * twice. Commands that wait at the same time may be applied in any order.
    *
-   * If the session chooses the sequences, at most `maxResultsPerClient` commands
-   * are in progress at the same time. Further ones wait. They count toward
-   * `maxPendingCount` and `maxPendingBytes`, like all other commands.
+   * If the session chooses the sequences, at most
+   * `sessions.maxResultsPerClient` commands are in progress at the same time.
+   * Further ones wait. They count toward `limits.maxPendingCount` and
+   * `limits.maxPendingBytes`, like all other commands.
    *
    * If the session sent the command several times, the returned `index` and
    * `term` may belong to a later copy. The machine received the `index` and the

@@ -2,8 +2,8 @@
  * The flight recorder. It keeps the latest inputs of each member's core, so
  * that a fault in production can be reproduced (see `sim/recording.ts`).
  *
- * A host has a recorder only with the option `flightRecorder`. Otherwise its
- * members use the plain core, and no code of this module runs.
+ * A host has a recorder only with the option `tuning.flightRecorder`. Otherwise
+ * its members use the plain core, and no code of this module runs.
  *
  * The core is synchronous, and its behaviour depends only on its state and its
  * inputs. A replay therefore needs the state at some time and all later inputs.

@@ -54,8 +54,8 @@ interface Move {
   readonly address: string;
   readonly configured: string;
   /**
-   * True if the operator gave the new address with the option `moved`. The
-   * leader then writes it to the log.
+   * True if the operator gave the new address with the option `recovery.moved`.
+   * The leader then writes it to the log.
    *
    * An address that was only observed can itself be outdated. For example, a
    * leader that is about to move still sends from its old address when the log

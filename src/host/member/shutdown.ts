@@ -1,5 +1,5 @@
 /**
- * Prepares and completes the stop of a member.
+ * Prepares and completes the graceful shutdown of a member.
  *
  * @module
  */

@@ -10,8 +10,8 @@
  * A member that loses the comparison immediately refuses all calls, and so do
  * all voters if nobody wins. The member stores this verdict, finds out which
  * key differs if its machine has the method `items`, and then stops. It starts
- * again only with the option `recheck`, and then serves only after a later
- * comparison has confirmed its state.
+ * again only with the option `recovery.recheck`, and then serves only after a
+ * later comparison has confirmed its state.
  *
  * A member whose machine returns no checksum takes no part in that comparison.
  * It reports nothing, and is neither confirmed nor convicted.

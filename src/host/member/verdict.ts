@@ -21,7 +21,7 @@ export interface VerdictRecord {
 
 /**
  * @throws {RaftError} `diverged` if the member's state was wrong, unless the
- * option `recheck` names this verdict.
+ * option `recovery.recheck` names this verdict.
  */
 export function refuseDiverged(
   { group, recheck }: Pick<GroupSettings, "group" | "recheck">,

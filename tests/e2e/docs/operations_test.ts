@@ -19,7 +19,7 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 const SITUATIONS: Readonly<Record<string, string>> = {
   "Record a fault": "cluster",
   "Prepare for failures": "",
-  "Stopping and rolling restarts": "choose_leader 2",
+  "Graceful shutdown and rolling restarts": "choose_leader 2",
   "Moving a data directory": "mkdir new-disk",
   // Member 1 has just restarted. The page shows how long ago it heard from the
   // others, so it must hear from one of them before they are lost.
@@ -100,7 +100,7 @@ const SITUATIONS: Readonly<Record<string, string>> = {
 const SHARED: readonly string[] = [
   "Record a fault",
   "Prepare for failures",
-  "Stopping and rolling restarts",
+  "Graceful shutdown and rolling restarts",
   "Moving a data directory",
   "Find the problem",
 ];
@@ -306,7 +306,7 @@ describe(PAGE, () => {
 
   /**
    * Runs the commands of a block and compares their output. Commands without
-   * `shown` must succeed. Commands that only read are repeated until they print
+   * `shown` must succeed. Commands that only read are retried until they print
    * what the page shows.
    */
   async function runCommands(site: Site, commands: string, shown?: Block) {
@@ -317,7 +317,7 @@ describe(PAGE, () => {
         return;
       }
       if (performance.now() < deadline) {
-        // On a busy machine, another member can win an election at any time.
+        // On a busy host, another member can win an election at any time.
         const leader = /^(\d+) +leader /m.exec(shown?.code ?? "")?.[1];
         if (leader !== undefined) await site.run(`offer_leadership ${leader}`);
         await sleep(500);

@@ -32,7 +32,7 @@ const AMBUSH_MS = 60;
 const BOUNCE_MS = 150;
 /** A machine can hang this many times as long as other faults last. */
 const HANG_FACTOR = 3;
-/** Share of pauses in which the whole machine is suspended (H117). */
+/** Share of pauses in which the whole server is suspended (H117). */
 const SUSPEND_PERMILLE = 300;
 
 /**

@@ -16,7 +16,7 @@ import type { CoreConfig } from "../../../core/config.ts";
  *   then crashes or isolates the sender.
  * - `duel`: makes several members campaign at the same time.
  * - `pause`, `pauseLeader`: stops a process for a while. Some pauses suspend
- *   the whole machine with its clock.
+ *   the whole server with its clock.
  * - `partition`, `isolateLeader`: cuts links.
  * - `swizzle`: cuts hosts off one by one and reconnects them in another order.
  * - `clog`: holds back the packets on some links.

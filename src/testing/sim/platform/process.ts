@@ -1,5 +1,5 @@
 /**
- * One process of a simulated host, and the clocks of its machine.
+ * One process of a simulated host, and the clocks of its server.
  *
  * @module
  */
@@ -176,7 +176,7 @@ export class SimProcess implements Clock {
     time.later(delay, { type: "timer", host }, () => {
       this.enter(() => {
         if (!this.#timers.has(timer)) return;
-        // If the machine was suspended, its clock has not reached the due time
+        // If the server was suspended, its clock has not reached the due time
         // yet.
         if (this.now() < dueAt) return this.#plan(timer, dueAt, callback);
         this.#timers.delete(timer);
@@ -215,14 +215,14 @@ export class SimClock {
 
   /**
    * The first virtual time, not before `now`, at which the monotonic clock
-   * shows `mono`. Assumes that the machine is not suspended.
+   * shows `mono`. Assumes that the server is not suspended.
    */
   timeOf(mono: number, now: number): number {
     const awakeMs = Math.ceil(mono * 1000 / this.ratePermille);
     return Math.max(now, awakeMs + this.#suspendedMs);
   }
 
-  /** Suspends the machine. Its monotonic clock stops. */
+  /** Suspends the server. Its monotonic clock stops. */
   suspend(now: number): void {
     this.#suspendedSince ??= now;
   }

@@ -206,7 +206,7 @@ function firstSightings(entries: RegisterHistory): Map<number, number> {
       for (const id of answer ?? result?.before ?? []) note(id, returnedAt);
     }
     if (operation.type === "command" && operation.command.expect !== 0) {
-      // A compare-and-set also depends on the write that it expects. Keep that
+      // A compare-and-swap also depends on the write that it expects. Keep that
       // write even if no client has seen it.
       const { expect } = operation.command;
       if (!firstSeen.has(expect)) firstSeen.set(expect, Infinity);

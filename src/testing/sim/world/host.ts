@@ -69,7 +69,7 @@ export interface MemberProgram {
   retire(member: SimMember, reason: "removed" | "replacedDisk"): void;
 }
 
-/** Number of election timeouts that an orderly stop may take. */
+/** Number of election timeouts that a graceful shutdown may take. */
 const STOP_TIMEOUTS = 4;
 /** Extra time that a stop may take for pending writes and machine calls. */
 const STOP_WORK_MS = 2_000;
@@ -194,7 +194,7 @@ export class SimHost {
     this.#markPause("paused");
   }
 
-  /** Suspends the whole machine. Its monotonic clock stops as well (H117). */
+  /** Suspends the whole server. Its monotonic clock stops as well (H117). */
   suspend(): void {
     if (!this.isRunning) return;
     this.process.stop();
