@@ -5,8 +5,8 @@
  * Cause: this member had neither pre-vote nor check-quorum, and its term was
  * higher than the term of the others. The others had check-quorum, so they
  * ignored its vote requests while they had a leader. The leader's messages had
- * an older term, and the member did not answer them. Only members with one of
- * the two options answered such messages (H06).
+ * an older term, and the member did not respond to them. Only members with one
+ * of the two options responded to such messages (H06).
  *
  * Why no test found it: in every directed test, all members have the same
  * options.

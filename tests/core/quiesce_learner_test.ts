@@ -5,12 +5,12 @@
  *
  * Cause: the learner pinged its leader after each random election timeout, in
  * case the leader was quiesced. Each ping reset the learner's timer. A member
- * that knows a leader answers candidates only if its timer has reached the
+ * that knows a leader responds to candidates only if its timer has reached the
  * minimum election timeout. If the random timeout was equal to the minimum, the
  * ping always reset the timer first. So the learner ignored all candidates.
  *
  * Why no test found it: the tests for quiesced groups have no learners, or the
- * leader answers the ping.
+ * leader responds to the ping.
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";

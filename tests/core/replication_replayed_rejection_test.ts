@@ -3,10 +3,11 @@
  * member stopped.
  *
  * Cause: the member had rejected an append before it received the entry. The
- * network repeated this rejection later, and the leader took each copy for the
- * answer to its latest probe. Three copies counted as proof of a lost log.
+ * network duplicated this rejection later, and the leader took each copy for
+ * the response to its latest probe. Three copies counted as proof of a lost
+ * log.
  *
- * Why no test found it: the copies must arrive while the answers to three
+ * Why no test found it: the copies must arrive while the responses to three
  * consecutive probes are delayed or lost.
  */
 import { describe, it } from "node:test";
@@ -29,7 +30,7 @@ function watched() {
     if (isRejection) rejections.push(message);
     return false;
   };
-  /** Repeats the rejections while all new answers to appends get lost. */
+  /** Repeats the rejections while all new responses to appends get lost. */
   const replay = (): void => {
     assert(rejections.length > 0);
     cluster.drop = ({ from, type }) =>

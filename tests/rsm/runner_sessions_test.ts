@@ -237,7 +237,7 @@ describe("MachineRunner sessions", () => {
 });
 
 /**
- * Applies a random log with many repeated commands: in one batch, one by one,
+ * Applies a random log with many retried commands: in one batch, one by one,
  * and in batches of several sizes. The outcomes must be equal.
  */
 async function compareBatchings(seed: number): Promise<void> {

@@ -29,7 +29,7 @@ function sized(size: number, session: string): Spec {
   return [`!repeat ${size - 2}`, session];
 }
 
-/** Repeats commands. Returns which of them the runner refused. */
+/** Retries commands. Returns which of them the runner refused. */
 function expiredOf(runner: Runner, ...specs: readonly Spec[]): string[] {
   const outcomes = brief(applyNow(runner, ...specs));
   return specs.flatMap(([, session = ""], at) =>
@@ -203,7 +203,7 @@ function randomLog(seed: number): {
     const choice = below(random, 60);
     if (choice > 1) {
       const sequence = Math.floor(at / 20) + below(random, 6);
-      // A repeated command has the same result.
+      // A retried command has the same result.
       const size = 26 + (client * 71 + sequence * 37) % 200;
       const spec = sized(size, `${client}/${sequence}`);
       entries.push(...entriesFor(encoder, [spec], at));

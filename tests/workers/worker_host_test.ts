@@ -129,7 +129,7 @@ describe("WorkerHost", () => {
     const groups = await Promise.all([1, 2, 3].map(startGroup));
     for (const { first, second, third } of groups) {
       // If the leader's thread gets no CPU time for a second, another member
-      // becomes the leader. A session then repeats an unanswered command.
+      // becomes the leader. A session then retries an unanswered command.
       await first.session("first").propose("a");
       await third.session("third").propose("b");
       const { index } = await second.session("second").propose("c");
@@ -168,7 +168,7 @@ describe("WorkerHost", () => {
       ..."abcde",
     ]);
     // Another transfer can follow before the first member knows the new leader.
-    // So repeat the transfer until both members agree.
+    // So retry the transfer until both members agree.
     while (second.status().role !== "leader" || first.status().leader !== 2) {
       await first.transferLeadership(2).catch(() => {});
     }
@@ -344,7 +344,7 @@ describe("WorkerHost with one member", () => {
         await first.session("first").propose("a");
         const lines = ["a"];
         // If the worker gets no CPU time for a moment, another member can
-        // become the leader. The session then repeats an unanswered command.
+        // become the leader. The session then retries an unanswered command.
         const session = third.session("third");
         do {
           while (second.status().role !== "leader") {

@@ -5,9 +5,9 @@
  *
  * Cause: a member that is refilling an empty disk does not campaign, because
  * its partial log may contain an old configuration in which it was the only
- * voter (H80). The other members report a removal only in answer to a request,
- * and this member sent none. Members that never campaign ask for this report
- * when they have no leader. But the code treated this member as one that
+ * voter (H80). The other members report a removal only in response to a
+ * request, and this member sent none. Members that never campaign ask for this
+ * report when they have no leader. But the code treated this member as one that
  * campaigns, so it did not ask.
  *
  * Found by: the simulator, seed 8947.

@@ -231,8 +231,8 @@ export class ProcessCluster {
   }
 
   /**
-   * Returns a member's status; `undefined` if the member does not answer within
-   * `timeoutMs`.
+   * Returns a member's status; `undefined` if the member does not respond
+   * within `timeoutMs`.
    */
   async view(id: number, timeoutMs = 1_000): Promise<MemberView | undefined> {
     try {

@@ -36,7 +36,7 @@ async function startTrio(site: Drill) {
   const { status } = await site.request(1, "/kv/first", {
     method: "PUT",
     body: "value of first",
-    // With this key, the members repeat the write if the leader changes.
+    // With this key, the members retry the write if the leader changes.
     headers: { "idempotency-key": "writer/1" },
   });
   assertEquals(status, 200);

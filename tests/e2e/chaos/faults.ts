@@ -194,7 +194,7 @@ export const PROCESS_FAULTS: readonly Fault[] = [
     keepsLeader: true,
   }),
   killing("all members are killed", ({ cluster }) => cluster.ids, {
-    // New processes answer their first requests slowly.
+    // New processes respond to their first requests slowly.
     maxOutageMs: 3 * ELECTION_MS,
   }),
   {

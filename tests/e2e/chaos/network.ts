@@ -241,7 +241,7 @@ async function addWires(size: number): Promise<ChildProcess[]> {
   const hub = spawn("vde_switch", ["--sock", socket, "--tap", "slow"], {
     stdio: ["pipe", "pipe", "ignore"],
   });
-  // The switch answers as soon as it is ready.
+  // The switch responds as soon as it is ready.
   hub.stdin.write("help\n");
   await once(hub.stdout, "readable");
   // A packet from one member to another passes two wires.

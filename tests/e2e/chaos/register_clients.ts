@@ -24,7 +24,7 @@ export const CLIENT_FLAGS: readonly string[] = ["--history", "10000000"];
 const KEYS = 4;
 /** Number of operations after which a key is replaced by a new one. */
 const KEY_OPERATIONS = 300;
-/** Timeout of a request. The members answer before this time. */
+/** Timeout of a request. The members respond before this time. */
 const REQUEST_MS = 5_000;
 /** Time in which failed reads at the end of a run are repeated. */
 const READ_MS = 30_000;
@@ -208,7 +208,7 @@ export class RegisterClients {
           `${input.type} of ${key}: unexpected response: ${error.message}`,
         );
       }
-      // Otherwise the member did not answer, so the outcome is unknown.
+      // Otherwise the member did not respond, so the outcome is unknown.
     }
     if (input.type === "read") operation.failed();
     return false;
@@ -245,7 +245,7 @@ export class RegisterClients {
 async function readChanges(url: string): Promise<string> {
   const signal = AbortSignal.timeout(CHANGES_MS);
   let revision: string | null = null;
-  // During an election, the member does not answer with a revision.
+  // During an election, the member does not respond with a revision.
   while (revision === null) {
     const response = await fetch(`${url}/kv?limit=1`, { signal });
     await response.arrayBuffer();

@@ -7,7 +7,7 @@ import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { sleep } from "../../support/waiting.ts";
 
-/** How long to repeat a read command until its output is as expected. */
+/** How long to retry a read command until its output is as expected. */
 const READ_MS = 20_000;
 
 /** A command of a console example, and the output that the document shows. */

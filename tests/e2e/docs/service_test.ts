@@ -16,7 +16,7 @@ const SECRET = "the secret of all members of the service";
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
 
-/** Repeats `attempt` until it returns true. */
+/** Retries `attempt` until it returns true. */
 async function repeat(
   goal: string,
   attempt: () => Promise<boolean>,
@@ -62,7 +62,7 @@ describe("the program in docs/service.md", () => {
     return [response.status, await response.text()];
   }
 
-  /** Writes a value. Repeats the request while the answer is 503. */
+  /** Writes a value. Retries the request while the response is 503. */
   function write(id: number, path: string, body: string): Promise<void> {
     return repeat(`write ${path}`, async () => {
       const [status, text] = await ask(id, path, { method: "PUT", body });
@@ -153,7 +153,7 @@ describe("the program in docs/service.md", () => {
           await one.changeMembership({ remove: [3] });
           return true;
         } catch (error) {
-          // The leader refuses the change until member 2 answers.
+          // The leader refuses the change until member 2 responds.
           if (isRaftError(error, "quorumAtRisk")) return false;
           throw error;
         }

@@ -1,7 +1,8 @@
 /**
  * The command `deno task etcd`. Sends the same random requests to a member and
- * to a real etcd, and compares all answers. Then runs the commands of `etcdctl`
- * against three members, and moves their data to etcd with a snapshot.
+ * to a real etcd, and compares all responses. Then runs the commands of
+ * `etcdctl` against three members, and moves their data to etcd with a
+ * snapshot.
  *
  * The programs `etcd` and `etcdctl` must be installed. On Debian, they are in
  * `etcd-server` and `etcd-client`.
@@ -67,7 +68,7 @@ if (missing.length > 0) {
   process.exitCode = isEqual && isRight ? 0 : 1;
 }
 
-/** Returns true if both servers give the same answers. */
+/** Returns true if both servers give the same responses. */
 async function compare(seed: number, count: number): Promise<boolean> {
   console.log(`Comparing ${count} operations with etcd, seed ${seed}`);
   const directory = temporaryDirectory();
@@ -121,7 +122,7 @@ function startEtcd(data: string, client: number, peer: number): ChildProcess {
   ], { stdio: "ignore" });
 }
 
-/** Waits until a server answers. */
+/** Waits until a server responds. */
 async function connect(port: number): Promise<TestClient> {
   for (;;) {
     const response = await fetch(`http://127.0.0.1:${port}/health`)

@@ -1,5 +1,5 @@
 /**
- * Random requests. All servers of etcd's API must give the same answers to
+ * Random requests. All servers of etcd's API must give the same responses to
  * them.
  */
 import { toJson } from "../../../examples/kv/etcd/json.ts";
@@ -30,7 +30,7 @@ import { below, seededRandom } from "../../support/random.ts";
 export interface Operation {
   /** The request as text, for the report of a difference. */
   readonly text: string;
-  /** Sends the request, and returns the answer or the error as text. */
+  /** Sends the request, and returns the response or the error as text. */
   run(client: TestClient): Promise<string>;
 }
 

@@ -50,7 +50,7 @@ export interface HostileOptions {
 export interface HostileReport {
   readonly violations: readonly string[];
   /**
-   * Whether the same member has led all the time. On a busy machine, the leader
+   * Whether the same member has led all the time. On a busy host, the leader
    * can also change without an attack.
    */
   readonly hasKeptLeader: boolean;

@@ -50,7 +50,7 @@ let lastSequence = 0;
 
 /** Runs a client command, which must succeed, and returns its output. */
 async function client(port: number, ...args: string[]): Promise<string> {
-  // With this key, the members repeat a write if the leader changes.
+  // With this key, the members retry a write if the leader changes.
   const once = args[0] === "put"
     ? ["--idempotency-key", `addresses-test/${++lastSequence}`]
     : [];
@@ -123,7 +123,7 @@ describe("a cluster behind port forwarding", () => {
       ));
       await client(http[0] ?? 0, "put", "a", "1");
       let places: (string | null)[] = [];
-      // A follower answers 503 until it knows the address of the leader.
+      // A follower responds with 503 until it knows the address of the leader.
       while (places.filter((place) => place !== null).length !== 1) {
         places = [];
         for (const port of http) {
@@ -339,7 +339,7 @@ describe("a joining member", () => {
     const join = ["--join", "--http", `127.0.0.1:${own}`];
     const first = [...join, "--members", `4=127.0.0.1:${right}`];
     const joined = await serve(4, ...first);
-    // Wait for the election: without a leader, POST /members answers 503.
+    // Wait for the election: without a leader, POST /members responds with 503.
     await client(http, "put", "a", "alone");
 
     const change = JSON.stringify({

@@ -18,7 +18,7 @@ const CHECK_MS = 50;
 /** No server has processed the request, so the balancer may retry it. */
 export class NotSeen extends Error {}
 
-/** Distributes requests to the servers whose `/readyz` answers 200. */
+/** Distributes requests to the servers whose `/readyz` responds with 200. */
 export class Balancer {
   readonly #ports: readonly number[];
   readonly #ready = new Set<number>();
@@ -114,7 +114,7 @@ export class Connection {
   /**
    * Sends a request and returns the response.
    *
-   * @throws {NotSeen} If the request may be repeated.
+   * @throws {NotSeen} If the request may be retried.
    */
   async send(request: string): Promise<BalancedAnswer> {
     this.#text = "";
@@ -146,7 +146,7 @@ export class Connection {
   }
 
   /**
-   * Returns `NotSeen` if the request may be repeated (RFC 9112, section 9.3.1),
+   * Returns `NotSeen` if the request may be retried (RFC 9112, section 9.3.1),
    * and another error otherwise.
    */
   #failure(): Error {

@@ -96,7 +96,7 @@ async function withServer(
 describe("the HTTP server", () => {
   it("closes connections that are idle for too long", async () => {
     await withServer({ idleMs: 50 }, async ({ address }) => {
-      // On a busy machine, the time can pass before the server has read the
+      // On a busy host, the time can pass before the server has read the
       // request.
       let text = "";
       while (text === "") {
@@ -144,7 +144,8 @@ describe("the HTTP server", () => {
       const second = new Client(port);
       await second.ask();
       first.send(`${put}ha`);
-      // When the server has answered these requests, it has received this part.
+      // When the server has responded to these requests, it has received this
+      // part.
       const third = new Client(port);
       for (let i = 0; i < 3; i++) await third.ask();
       const fourth = new Client(port);
@@ -223,7 +224,7 @@ describe("the HTTP server", () => {
       await withServer({}, async ({ address, connections }) => {
         const client = new Client(address.port).send(GET.repeat(count));
         // The server closes a connection with 20 000 open requests before it
-        // answers them.
+        // responds to them.
         if (count > 1_000) await client.closed;
         else while (connections.running < count) await nextTurn();
         client.end();
@@ -405,7 +406,7 @@ describe("the HTTP server", () => {
 });
 
 /**
- * Writes a value exactly once. If the server closes the connection, repeats the
+ * Writes a value exactly once. If the server closes the connection, retries the
  * request with the same idempotency key.
  */
 async function putSurely(port: number, sequence: number): Promise<unknown> {

@@ -95,7 +95,7 @@ async function confirm(page: Page): Promise<void> {
 /**
  * Waits until the action of the dialog has succeeded. An action can fail if the
  * leader changes, or if the page does not know the last change of the members
- * yet. Then the dialog stays open, and this function repeats the action.
+ * yet. Then the dialog stays open, and this function retries the action.
  */
 async function finish(page: Page): Promise<void> {
   const deadline = performance.now() + PATIENCE_MS;

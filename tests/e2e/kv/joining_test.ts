@@ -105,12 +105,12 @@ describe("serve --join-at", () => {
     const put = await fetch(url, {
       method: "PUT",
       body: "kept",
-      // With this key, the members repeat the write if the leader changes.
+      // With this key, the members retry the write if the leader changes.
       headers: { "idempotency-key": "writer/1" },
     });
     assertEquals(put.status, 200, await put.text());
 
-    // The address in its --join-at does not answer any more.
+    // The address in its --join-at does not respond any more.
     await Promise.all([second.signal("SIGKILL"), third.signal("SIGKILL")]);
     await joinAt(1, 2).line(/^ready id=3 /);
     assertEquals(await (await fetch(url)).text(), "kept");

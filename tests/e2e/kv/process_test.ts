@@ -508,7 +508,7 @@ describe("the cluster of `deno task kv`", () => {
     assertEquals(await put(url(1), "x"), 200);
     const init: RequestInit = { method: "PUT", body: "y", redirect: "follow" };
     for (const id of [1, 2, 3]) {
-      // A follower answers 503 until it knows the address of the leader.
+      // A follower responds with 503 until it knows the address of the leader.
       const write = () => fetch(`${url(id)}?forward=no`, init);
       let response = await write();
       while (response.status === 503) {

@@ -109,7 +109,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
   });
 
   it("serves the client commands", async () => {
-    // With this key, the members repeat a write if the leader changes.
+    // With this key, the members retry a write if the leader changes.
     const once = ["--idempotency-key", "writer/1"];
     const put = await client("token-file", "put", "a", "1", ...once);
     assertEquals(put, { code: 0, text: "written at revision 1" });
@@ -130,7 +130,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
       const method = "POST";
       const created = await ask("/groups", ADMIN, {
         ...{ at: index, method, body },
-        // With this key, the members repeat the request if the leader changes.
+        // With this key, the members retry the request if the leader changes.
         headers: { "idempotency-key": `operator/${group}` },
       });
       assertEquals(created.status, 201, await created.text());

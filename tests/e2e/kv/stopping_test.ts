@@ -100,8 +100,8 @@ describe("a stopping member", () => {
   it("finishes a running request and announces the end of the connection", async () => {
     await withMember("0", async (server, at) => {
       const client = new RawClient(at).send(halfPut);
-      // When the member has answered this request, it is already processing the
-      // PUT, which was sent earlier.
+      // When the member has responded to this request, it is already processing
+      // the PUT, which was sent earlier.
       await exchange(at, healthz);
       const ended = server.signal("SIGTERM");
       await server.errorLine(/is stopping: SIGTERM/);

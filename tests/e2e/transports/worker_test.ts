@@ -104,7 +104,7 @@ async function serveWithWorker(secret: string): Promise<void> {
 }
 
 /**
- * Writes a value through the worker. Returns the status of its member. Repeats
+ * Writes a value through the worker. Returns the status of its member. Retries
  * the write if it fails, because the leader can change at any time.
  */
 async function send(

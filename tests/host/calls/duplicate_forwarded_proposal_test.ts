@@ -5,8 +5,8 @@
  * Cause: a transport may deliver a message twice. The leader refused the first
  * copy and accepted the second one later.
  *
- * Why no test found it: the simulator repeats proposals, but treats the outcome
- * of a repeated proposal as unknown.
+ * Why no test found it: the simulator retries proposals, but treats the outcome
+ * of a retried proposal as unknown.
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";

@@ -1,8 +1,8 @@
 /**
- * Symptom: the answer to one forwarded proposal was lost. The follower then
+ * Symptom: the response to one forwarded proposal was lost. The follower then
  * kept this proposal until the leader changed.
  *
- * Cause: a forwarded call was removed only after its answer or after an entry
+ * Cause: a forwarded call was removed only after its response or after an entry
  * of a later term. The call stayed in memory even if all its callers had
  * already received `unknown`.
  *

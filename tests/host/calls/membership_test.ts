@@ -410,7 +410,7 @@ describe("changeMembership() on a follower", () => {
         () => isLearner(leader, third.id),
       );
       await world.value(leader.changeMembership({ promote: [third.id] }));
-      // The member sends its request again, because it has no answer.
+      // The member sends its request again, because it has no response.
       await world.advance(700);
       assertEquals(leader.status().conf.version, version + 2);
       world.network.heal();

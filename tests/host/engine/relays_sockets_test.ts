@@ -104,7 +104,7 @@ describe("A member whose packets to the leader vanish", () => {
   });
 });
 
-/** Repeats a call until it succeeds, but at most 20 times. */
+/** Retries a call until it succeeds, but at most 20 times. */
 async function retry(call: () => Promise<unknown>): Promise<void> {
   for (let count = 1;; count++) {
     try {

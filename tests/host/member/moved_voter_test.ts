@@ -3,8 +3,8 @@
  * leader could be elected.
  *
  * Cause: the restarted member had the entry with the new address, but did not
- * know that it was committed. The moved voter's answer said that the entry
- * was committed. But the restarted member ignored all answers from the new
+ * know that it was committed. The moved voter's response said that the entry
+ * was committed. But the restarted member ignored all responses from the new
  * address.
  *
  * Found by: the simulator, seed 1347.

@@ -342,7 +342,7 @@ describe("RaftGroup.status()", () => {
       await world.advance(200);
       const status = leader.status();
       assertEquals(status.ready, true);
-      // A quorum has answered heartbeats that are at most one tick old.
+      // A quorum has responded to heartbeats that are at most one tick old.
       assert(status.staleMs !== null && status.staleMs <= TICK_MS);
       assertEquals(status.members.map(({ id }) => id), [1, 2, 3]);
       for (const member of status.members) {

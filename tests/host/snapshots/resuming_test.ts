@@ -1,7 +1,7 @@
 /**
  * Tests snapshots that fail to arrive: the connection breaks, the disk is full,
  * or the stored snapshot is damaged. A transfer must resume if possible, and
- * must not be repeated for ever (H56, H60, H65, H66).
+ * must not be retried for ever (H56, H60, H65, H66).
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";

@@ -125,7 +125,8 @@ describe("KeptLease", () => {
       const lost = await new KeptLease({ propose }, options).keep();
       sleep(ttlMs - 60_000);
       assertEquals(lost.aborted, false);
-      // The answer to the next renewal cannot arrive before the following line.
+      // The response to the next renewal cannot arrive before the following
+      // line.
       sleep(60_000);
       assertEquals(lost.aborted, true);
     }));

@@ -30,7 +30,7 @@ async function* state(): AsyncGenerator<Uint8Array, void, undefined> {
   }
 }
 
-/** Runs a test with a server that always sends the same answer. */
+/** Runs a test with a server that always sends the same response. */
 async function serving(
   answer: (response: ServerResponse) => Promise<void> | void,
   test: (url: string) => Promise<void>,

@@ -226,7 +226,7 @@ describe("force-new-cluster", () => {
           group.status().role === "leader"
         );
         await leader?.group.transferLeadership().catch((error) => {
-          // On a slow computer the transfer can fail. The loop then repeats it.
+          // On a slow computer the transfer can fail. The loop then retries it.
           if (!isRaftError(error)) throw error;
         });
       }

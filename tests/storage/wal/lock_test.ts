@@ -81,7 +81,7 @@ async function lockNameOf(folder: string, pid: number): Promise<string> {
   return `${start}-${kernel}-${pid}-01234567`;
 }
 
-/** Simulates a file system that answers a renewal only after `answer()`. */
+/** Simulates a file system that responds to a renewal only after `answer()`. */
 async function withSlowRenewals(
   body: (renewals: {
     /** Lets the timers of all locks fire once. */

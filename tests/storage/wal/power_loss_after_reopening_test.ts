@@ -10,7 +10,7 @@
  * written (H44).
  *
  * Why no test found it: in the tests, all data of a killed process was durable,
- * and a failed flush could be repeated.
+ * and a failed flush could be retried.
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";

@@ -22,7 +22,7 @@ const WRITERS: SimOverrides = {
 
 type Propose = () => Promise<Committed<unknown>>;
 
-/** Wrong answers of a host to proposals. */
+/** Wrong responses of a host to proposals. */
 const LIES: readonly {
   readonly check: CheckName;
   readonly wrong: string;

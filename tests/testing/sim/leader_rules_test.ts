@@ -189,7 +189,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
 describe("PreferenceChecks", () => {
   const WAIT = 8;
 
-  /** A leader after some ticks. Member 2 has just answered it. */
+  /** A leader after some ticks. Member 2 has just responded to it. */
   function lead(ticks: number): { leader: Leader; checks: PreferenceChecks } {
     const leader = new Leader();
     leader.conf = { ...EMPTY_CONF, voters: [1, 2, 3] };

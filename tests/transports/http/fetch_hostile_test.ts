@@ -48,7 +48,7 @@ describe("a connection of single requests", () => {
   let good: Host;
   before(async () => {
     target = await host({ maxHalfOpen: 8, maxInbound: 16 });
-    // On a busy machine, responses to pings can be late.
+    // On a busy host, responses to pings can be late.
     good = await host({ keepaliveMs: 2_000 });
     await good.connect(target);
   });
@@ -188,7 +188,7 @@ describe("a connection of single requests", () => {
     } as const;
     const frame = encodeControlFrame(FRAME_KIND.hello, helloToArray(hello));
     const sender = await open(frame);
-    // The host answers with a request for the snapshot data. It could send its
+    // The host responds with a request for the snapshot data. It could send its
     // refusal of the snapshot only in the response to another request, but the
     // test sends none.
     let answer = await sender.post(startOfSnapshot());

@@ -53,7 +53,7 @@ function startHosts(options: HttpTransportOptions = {}): void {
   before(async () => {
     const limits = { maxHalfOpen: 8, maxFrameBytes: MAX_FRAME_BYTES };
     target = await host({ ...limits, ...options });
-    // On a busy machine, responses to pings can be late.
+    // On a busy host, responses to pings can be late.
     good = await host({ keepaliveMs: 2_000 });
     await good.connect(target);
   });
@@ -252,7 +252,7 @@ describe("the HTTP port", () => {
       stream.write(helloOf(peer));
       const answered = await status;
       if (answered === 0 || answered === 408) {
-        // On a busy machine, a handshake can exceed the time limit.
+        // On a busy host, a handshake can exceed the time limit.
         await leave(session);
         continue;
       }

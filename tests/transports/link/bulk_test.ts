@@ -51,12 +51,12 @@ function end(offset: number, checksum: number): Uint8Array {
   return encodeControlFrame(FRAME_KIND.snapshotEnd, [offset, checksum]);
 }
 
-/** Sends frames to a host and returns its answers. */
+/** Sends frames to a host and returns its responses. */
 async function feed(
   host: Host,
   frames: readonly Uint8Array[],
   { said = [], config = resolveLinkOptions({}) }: {
-    /** Gets the answers while the transfer runs. */
+    /** Gets the responses while the transfer runs. */
     readonly said?: Uint8Array[];
     readonly config?: LinkConfig;
   } = {},

@@ -363,7 +363,7 @@ describe("a peer", () => {
   it("at a great distance gets all messages on one connection", async () => {
     const { network, from, to } = await pair();
     network.weather = "distant";
-    // The second message leaves just before the answer to an earlier ping
+    // The second message leaves just before the response to an earlier ping
     // arrives.
     for (const ms of [640, 570, 130, 500]) {
       from.transport.send(to.address, BEAT);

@@ -122,7 +122,7 @@ describe("checkPeerAddress()", () => {
 
 describe("LinkTransport", () => {
   let dialCount: number;
-  /** Answers an attempt to connect. */
+  /** Responds to an attempt to connect. */
   let dial: SocketFactory["dial"];
   let listener: ListenEvents | undefined;
   let clock: ManualClock;

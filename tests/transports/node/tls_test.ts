@@ -75,7 +75,7 @@ class Network {
     body: (target: Host) => Promise<void>,
   ): Promise<void> {
     const target = await this.host({ tls: HOSTS.host, ...options });
-    // On a busy machine, responses to pings can be late.
+    // On a busy host, responses to pings can be late.
     const good = await this.host({ tls: HOSTS.host, keepaliveMs: 2_000 });
     try {
       await good.connect(target);
@@ -161,7 +161,7 @@ async function resumeSession(
       socket.destroy();
       resolve(session);
     });
-    // Bun reads the session only together with other data. The answer to this
+    // Bun reads the session only together with other data. The response to this
     // malformed frame is enough.
     socket.write(new Uint8Array(5));
   });

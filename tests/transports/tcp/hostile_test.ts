@@ -53,7 +53,7 @@ class Scene {
   }
 
   static async open(options: TcpTransportOptions = {}): Promise<Scene> {
-    // On a busy machine, responses to pings can be late.
+    // On a busy host, responses to pings can be late.
     const good = await host({ keepaliveMs: 2_000 });
     const scene = new Scene(await host(options), good);
     await scene.good.connect(scene.target);
@@ -98,7 +98,7 @@ describe("the TCP port", () => {
   after(() => scene.close());
 
   /**
-   * Sends `bytes` as the first bytes of a new connection. Returns the answer
+   * Sends `bytes` as the first bytes of a new connection. Returns the response
    * and the reported code.
    */
   async function refusal(
@@ -226,7 +226,7 @@ describe("the limits of the TCP port", () => {
       const socket = await RawSocket.open(scene.target.address);
       socket.write(helloOf(scene.peer).subarray(0, 9));
       await socket.closed();
-      // On a busy machine, the correct peer can exceed the time limit too.
+      // On a busy host, the correct peer can exceed the time limit too.
       assertEquals(new Set(scene.codes()), new Set(["handshakeTimeout"]));
       await scene.unharmed();
     }));
@@ -334,7 +334,7 @@ describe("a peer of the TCP transport", () => {
     const dialler = await host(options);
     const listener = await RawListener.open();
     listener.onData = (socket, bytes) => {
-      // Accept the hello, but answer no pings.
+      // Accept the hello, but acknowledge no pings.
       if (bytes[4] === FRAME_KIND.hello) {
         socket.write(
           encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
@@ -364,7 +364,7 @@ describe("a peer of the TCP transport", () => {
     let hasOvertaken = false;
     listener.onData = (socket, bytes) => {
       first ??= socket;
-      // Accept the hello, but answer no pings.
+      // Accept the hello, but acknowledge no pings.
       if (bytes[4] === FRAME_KIND.hello) {
         socket.write(
           encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),

@@ -1,6 +1,6 @@
 /**
  * `deno task crash`: opens every disk that a crash during a run can leave, and
- * prints how to repeat failures.
+ * prints how to reproduce failures.
  *
  * ```text
  * deno task crash [--seed N] [--states N]

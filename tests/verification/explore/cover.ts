@@ -6,8 +6,8 @@
  * counts of `budget.ts` is higher in A than in B.
  *
  * A message stays in flight even after its delivery, because the network may
- * repeat it. So every step that is possible in B is also possible in A, and the
- * search can leave out B.
+ * duplicate it. So every step that is possible in B is also possible in A, and
+ * the search can leave out B.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
  * The messages to one member. A message stays in flight for ever, even after
  * its delivery. So the search also covers messages that are lost, late or
- * repeated.
+ * duplicated.
  *
  * @module
  */

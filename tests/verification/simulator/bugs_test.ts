@@ -10,7 +10,7 @@ const SEED_BUDGET = 60;
 /** One group of three members and a short run. */
 const SHORT = { ticks: 600, members: 3, groups: 1 };
 
-/** Clients that repeat commands, and members that restore snapshots. */
+/** Clients that retry commands, and members that restore snapshots. */
 const SESSIONS: SimOverrides = {
   ticks: 400,
   sessions: {

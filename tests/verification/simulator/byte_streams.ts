@@ -380,8 +380,8 @@ export class Pipe {
   }
 
   /**
-   * The other end is closed. Its machine answers with a reset, unless it has no
-   * power.
+   * The other end is closed. Its server responds with a reset, unless it has
+   * no power.
    */
   #refuse(): void {
     if (this.#world.isSilent(this.#to.owner.host)) return this.#sendAgain();

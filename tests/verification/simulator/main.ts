@@ -1,5 +1,5 @@
 /**
- * `deno task sim`: runs seeds of the simulator and prints how to repeat
+ * `deno task sim`: runs seeds of the simulator and prints how to reproduce
  * failures.
  *
  * @module

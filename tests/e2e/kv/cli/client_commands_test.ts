@@ -560,7 +560,7 @@ describe("the client commands", () => {
 
   /** Runs a command that must succeed, and returns its output. */
   async function succeed(command: string, ...args: string[]): Promise<string> {
-    // With this key, the members repeat a write if the leader changes.
+    // With this key, the members retry a write if the leader changes.
     const once = ["put", "delete"].includes(command)
       ? ["--idempotency-key", `client-test/${++lastSequence}`]
       : [];

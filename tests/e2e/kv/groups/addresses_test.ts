@@ -26,7 +26,7 @@ async function createThroughFollower(): Promise<void> {
     const response = await fetch(`${cluster.url(leader % 3 + 1)}/groups`, {
       method: "POST",
       body: '{"group":7}',
-      // With this key, the members repeat the request if the leader changes.
+      // With this key, the members retry the request if the leader changes.
       headers: { "idempotency-key": "operator/1" },
     });
     assertEquals(response.status, 201, await response.text());

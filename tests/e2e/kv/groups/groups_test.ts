@@ -41,7 +41,7 @@ let lastSequence = 0;
 
 /**
  * Returns the headers of a request that takes effect only once. If the leader
- * changes, the members repeat such a write, and other writes can fail. A pause
+ * changes, the members retry such a write, and other writes can fail. A pause
  * of the machine can cause an election at any time.
  */
 function once(): Record<string, string> {
@@ -63,7 +63,7 @@ async function call(
   return { status: response.status, text: await response.text() };
 }
 
-/** Repeats the same request until it returns this status. */
+/** Retries the same request until it returns this status. */
 async function untilStatus(
   status: number,
   member: number,
@@ -159,7 +159,7 @@ describe("groups of the KV server", () => {
     assertEquals(created.status, 201, created.text);
     assertEquals((await call(2, "PUT", "/groups/9/kv/a", "9")).status, 200);
     await cluster.start(3);
-    // The member answers when it has started the group.
+    // The member responds when it has started the group.
     assertEquals((await call(3, "GET", "/groups/9/kv/a")).text, "9");
     assertEquals(
       (await untilStatus(404, 3, "GET", "/groups/8/kv/a")).status,

@@ -58,13 +58,13 @@ class StoppingServers extends GrantingServers {
 
 /**
  * Grants every lock, but the first response is lost. Like a member, refuses a
- * repeated request that no longer waits.
+ * retried request that no longer waits.
  */
 class ForgetfulServers extends GrantingServers {
   readonly #onLost: () => void;
   #key = "";
 
-  /** `onLost` runs before the client repeats its request. */
+  /** `onLost` runs before the client retries its request. */
   constructor(onLost: () => void) {
     super(() => {});
     this.#onLost = onLost;

@@ -104,7 +104,7 @@ describe("kv restart-plan", () => {
   let list = "";
   /** The voters of group 7. */
   let voters: readonly number[] = [];
-  /** The name with which member 3 answers. */
+  /** The name with which member 3 responds. */
   let sender: string | null = null;
   let healthy = "";
   let out: string[] = [];

@@ -112,10 +112,10 @@ async function withManualIntervals(
 }
 
 /**
- * Returns a client whose first members never answer. The last member answers.
+ * Returns a client whose first members never respond. The last member responds.
  * Their hosts are `m1`, `m2` and so on.
  *
- * @param silent Number of members that never answer.
+ * @param silent Number of members that never respond.
  * @param hosts Gets the host of every request.
  */
 function afterSilent(

@@ -19,7 +19,7 @@ const { setTimeout: setRealTimeout } = globalThis;
  * Watches two members until the second connection begins. Returns the hosts of
  * both connections.
  *
- * @param answer Answers all requests of the client.
+ * @param answer Responds to all requests of the client.
  */
 async function hostsOf(
   answer: (url: string, request: KvRequest) => Promise<Response>,

@@ -13,10 +13,10 @@ import type {
 } from "../../../../examples/kv/etcd/messages.ts";
 import { decode, encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
 
-/** Length of the header before each answer. */
+/** Length of the header before each response. */
 const HEADER_BYTES = 5;
 
-/** An answer with an error. */
+/** A response with an error. */
 export class CallError extends Error {
   readonly code: number;
 
@@ -88,19 +88,21 @@ export const authenticate: Method<"Authenticate"> = method(
 export const alarm: Method<"Alarm"> = method("Maintenance", "Alarm");
 export const snapshot: Method<"Snapshot"> = method("Maintenance", "Snapshot");
 
-/** A stream of requests and answers. */
+/** A stream of requests and responses. */
 export interface OpenStream<Q extends MessageName, A extends MessageName> {
-  /** All answers so far. */
+  /** All responses so far. */
   readonly answers: readonly Message<A>[];
   send(request: Reply<Q>): void;
-  /** Waits until the answers pass a test. Rejects if the stream ends before. */
+  /**
+   * Waits until the responses pass a test. Rejects if the stream ends before.
+   */
   until(test: (answers: readonly Message<A>[]) => boolean): Promise<void>;
   /** Resolves with the error of the stream, if it has one. */
   readonly ended: Promise<CallError | undefined>;
   close(): void;
-  /** Ends the requests, but not the answers. */
+  /** Ends the requests, but not the responses. */
   endRequests(): void;
-  /** Stops reading answers until {@linkcode OpenStream.resume}. */
+  /** Stops reading responses until {@linkcode OpenStream.resume}. */
   pause(): void;
   resume(): void;
 }
@@ -114,7 +116,7 @@ export class TestClient {
     this.#session.on("error", () => {});
   }
 
-  /** Calls a method with one request and one answer. */
+  /** Calls a method with one request and one response. */
   async call<Q extends MessageName, A extends MessageName>(
     rpc: Rpc<Q, A>,
     request: Reply<Q>,
@@ -152,12 +154,12 @@ export class TestClient {
       for (const check of waiting) check();
     });
     let parts: Uint8Array[] = [];
-    /** Number of bytes until the end of the next answer. */
+    /** Number of bytes until the end of the next response. */
     let missing = HEADER_BYTES;
     stream.on("data", (chunk: Uint8Array) => {
       parts.push(chunk);
       missing -= chunk.length;
-      // Join the parts only once, because an answer can have thousands of
+      // Join the parts only once, because a response can have thousands of
       // parts.
       if (missing > 0) return;
       let rest = joinBytes(parts);

@@ -198,7 +198,7 @@ describe("The JSON gateway with clients that do not read", () => {
       const url = `http://127.0.0.1:${port}/v3/kv/range`;
       const response = await fetch(url, { method: "POST", body });
       assertEquals((await response.json()).count, "1");
-      // The answer does not fit into the socket buffers of the idle client.
+      // The response does not fit into the socket buffers of the idle client.
       let received = 0;
       idle.on("data", (chunk: Uint8Array) => received += chunk.length);
       const closed = new Promise((resolve) => idle.once("close", resolve));

@@ -26,7 +26,7 @@ const observe: Rpc<"LeaderRequest", "LeaderResponse"> = {
 
 /**
  * Lets lease 1 hold a lock and lease 2 wait for it. Then ends lease 1. Returns a
- * function that returns the answer to the waiting client.
+ * function that returns the response to the waiting client.
  */
 async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
   const { group, machine } = store;

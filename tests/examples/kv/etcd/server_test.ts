@@ -506,7 +506,8 @@ describe("HTTP/2 connections of EtcdServer", () => {
       };
       await talk(member, PREFACE);
       Socket.prototype.unshift = unshift;
-      // When the server answers this client, it has handled the earlier one.
+      // When the server responds to this client, it has handled the earlier
+      // one.
       const other = new TestClient(server.port);
       await other.call(range, ALL);
       let closed = 0;

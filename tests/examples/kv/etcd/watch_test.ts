@@ -151,7 +151,7 @@ describe("watches of EtcdServer", () => {
       await group.propose(put("a"));
       const method = watchMethods(new EtcdStore({ group, machine })).Watch;
       assert(method?.type === "stream");
-      /** The names of the fields of each answer. */
+      /** The names of the fields of each response. */
       const answers: string[][] = [];
       mock.timers.enable({ apis: ["setInterval"] });
       const receiver = method.open(JSON_FORMAT, {

@@ -45,7 +45,7 @@ async function withSeventh(
   }
 }
 
-/** Restarts the servers, and expects no answer from group 7 in the replay. */
+/** Restarts the servers, and expects no response from group 7 in the replay. */
 async function restartSlowly(
   servers: GroupServers,
   during: () => void = () => {},

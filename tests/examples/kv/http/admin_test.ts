@@ -121,7 +121,7 @@ describe("POST /leader", () => {
     assertError(await lead({ "if-match": '"3"' }), 412, "preconditionFailed");
     assertEquals(trio.leader, before);
     let answer = await lead();
-    // If this process pauses, a transfer can time out. So repeat the transfer
+    // If this process pauses, a transfer can time out. So retry the transfer
     // until it succeeds.
     while (answer.status === 503) {
       // This read waits until the group has a leader.
@@ -139,7 +139,7 @@ describe("POST /members", () => {
     trio.call("/members", { method: "POST", body, member });
 
   /**
-   * Sends a change to the leader. Repeats it if another member has become
+   * Sends a change to the leader. Retries it if another member has become
    * leader.
    */
   async function change(body: string): Promise<Answer> {

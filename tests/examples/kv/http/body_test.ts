@@ -40,7 +40,7 @@ function put(server: HttpServer, length?: number, start = ""): RawClient {
   );
 }
 
-/** Answers with the body of the request. */
+/** Responds with the body of the request. */
 function echo(bodies: BodyReader): FetchHandler {
   return async (request, env) => {
     try {

@@ -204,8 +204,8 @@ describe("a read above the store's revision", () => {
     const read = trio.call(`${path}&revision=${revision}`, {
       member: follower,
     });
-    // The member answers this second read only after the first one has started
-    // to wait for the revision.
+    // The member responds to this second read only after the first one has
+    // started to wait for the revision.
     const stale = await trio.call(path, { member: follower });
     assertError(stale, 404, "noSuchKey");
     network.heal();
@@ -290,7 +290,7 @@ describe("reads of the past without a quorum", () => {
     const member = small.follower;
     const headers = { "idempotency-key": "writer/1" };
     const call = { method: "PUT", body: "kept", member, headers };
-    // On a busy machine, a request can take longer than the short timeout.
+    // On a busy host, a request can take longer than the short timeout.
     while ((await small.call("/kv/a", call)).status !== 200);
     while ((await small.call("/kv/a", { member })).status !== 200);
     await small.stop([1, 2, 3].filter((id) => id !== member));

@@ -35,7 +35,7 @@ let url = "";
 /** Resolves when a client has cancelled the response to `/endless`. */
 let cancelled: Promise<void>;
 
-/** Answers with the method and the body. `/endless` never ends. */
+/** Responds with the method and the body. `/endless` never ends. */
 async function answer(request: Request): Promise<Response> {
   const { method } = request;
   if (new URL(request.url).pathname !== "/endless") {
@@ -210,7 +210,7 @@ describe("the HTTP server with TLS", () => {
       tls: () => context,
       idleMs: 1_000,
     });
-    // On a busy machine, the time can pass before the server has read the
+    // On a busy host, the time can pass before the server has read the
     // request.
     let text = "";
     while (text === "") {

@@ -31,7 +31,7 @@ import { until } from "../../../support/waiting.ts";
 const LIMIT = 1 << 20;
 const bodies = new BodyReader();
 
-/** Answers with the key and the length of the body. */
+/** Responds with the key and the length of the body. */
 async function echo(request: Request, env?: RequestEnv): Promise<Reply> {
   if (request.method === "HEAD") {
     return new Response(null, { headers: { "content-length": "5" } });
@@ -112,7 +112,7 @@ for (const isTls of [false, true]) {
       ) {
         const length = `Content-Length: ${body.length}\r\n`;
         const head = `${start} HTTP/1.1\r\n${fields}${length}`;
-        // Only `node:http` answers requests with the header Trailer.
+        // Only `node:http` responds to requests with the header Trailer.
         const expected = contentOf(
           await raw(`${head}Trailer: y\r\n\r\n${body}`),
         );
@@ -324,7 +324,7 @@ describe("pipelined requests", () => {
     const request = (path: string) => `GET ${path} HTTP/1.1\r\nHost: x\r\n\r\n`;
     const client = new RawClient(server)
       .send(request("/first") + request("/second"));
-    // When the server has answered these requests, it has also received the
+    // When the server has responded to these requests, it has also received the
     // request for `/second`.
     for (let i = 0; i < 3; i += 1) await exchange(server, request("/other"));
     release();

@@ -563,7 +563,7 @@ describe("A client that waits for a lock", () => {
     const b = { owner: "b", waitMs };
     const answers = [locks.lock("l", b, { key, member: stopped })];
     await locks.waiting("l", 1, member);
-    // This client does not repeat its request.
+    // This client does not retry its request.
     answers.push(locks.lock("l", { owner: "c", waitMs }, { member: stopped }));
     await locks.waiting("l", 2, member);
     const last = locks.lock("l", { owner: "d", waitMs }, { member });
@@ -585,7 +585,7 @@ describe("A client that waits for a lock", () => {
     const locks = new Locks(trio);
     const { leader: member } = trio;
     const taking = { key: "a/1", member };
-    // On a busy machine, a request can take longer than the short timeout.
+    // On a busy host, a request can take longer than the short timeout.
     while ((await locks.lock("l", { owner: "a" }, taking)).status !== 200);
     const body = { owner: "b", waitMs: 3_000 };
     const answer = locks.lock("l", body, { member });

@@ -127,7 +127,7 @@ describe("kv record", () => {
         JSON.stringify({ file: other, bytes: 9 }),
       ]);
       assertEquals(paths, ["/record", "/record", "/record"]);
-      // A proxy answers with a page.
+      // A proxy responds with a page.
       type = "text/html";
       const page = join(directory, "page");
       assertEquals([await record(page), existsSync(page)], [1, false]);

@@ -17,8 +17,8 @@ import { below, seededRandom } from "../../../support/random.ts";
 import { until } from "../../../support/waiting.ts";
 
 /**
- * Opens a watch. Repeats the request while the member answers 503 because it is
- * behind and cannot reach the other members.
+ * Opens a watch. Retries the request while the member responds with 503 because
+ * it is behind and cannot reach the other members.
  */
 async function open(
   { app }: TrioMember,
@@ -33,7 +33,7 @@ async function open(
 }
 
 /**
- * Repeats a request until it succeeds. The store applies the write only once.
+ * Retries a request until it succeeds. The store applies the write only once.
  * Returns the revision.
  */
 async function write(
@@ -69,7 +69,7 @@ describe("a watch", () => {
     for (let round = 1; round <= 3; round++) {
       const { leader } = trio;
       const group = trio.members[leader - 1]?.group;
-      // If this process pauses, a transfer can time out. So repeat the transfer
+      // If this process pauses, a transfer can time out. So retry the transfer
       // until it succeeds.
       while (group?.status().role === "leader") {
         const options = { timeoutMs: 10_000 };
@@ -113,7 +113,8 @@ describe("a watch", () => {
       while (!isOver) {
         const call = { method: "PUT", body: `${writes}`, member: anyMember() };
         const { status } = await trio.call(`/kv/${key}`, call);
-        // An isolated member answers 503. The write may still take effect.
+        // An isolated member responds with 503. The write may still take
+        // effect.
         if (status === 200) writes++;
       }
     };

@@ -8,7 +8,7 @@ import { Log } from "../../../../examples/kv/util/log.ts";
 import { processIo } from "../../../../examples/kv/util/process_io.ts";
 
 /**
- * Asks a server that answers with a web page, until the machine gives up. Each
+ * Asks a server that responds with a web page, until the machine gives up. Each
  * request takes four minutes. Returns the number of requests.
  */
 async function requestsUntilFailure(status: number): Promise<number> {
