@@ -29,7 +29,7 @@ const BATCH_BYTES = 4 << 20;
  * counters by the same number. After a skip, all counters are still far below
  * 2^53.
  */
-const DEFAULT_SKIP = 1_000_000_000_000;
+export const DEFAULT_SKIP = 1_000_000_000_000;
 /** Largest number of revisions to skip. */
 export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
 
@@ -120,20 +120,6 @@ export async function createGroup(
     hardState: { term: 0, vote: null, commit: 0 },
     entries: [],
   }]);
-}
-
-/**
- * Checks the number of revisions to skip.
- *
- * @throws {RangeError} If `count` is out of range.
- */
-export function readSkip(count: number = DEFAULT_SKIP): number {
-  if (Number.isSafeInteger(count) && count >= 1 && count <= MAX_SKIP) {
-    return count;
-  }
-  throw new RangeError(
-    `Cannot skip ${count} revisions, expected an integer from 1 to ${MAX_SKIP}`,
-  );
 }
 
 /**

@@ -4,6 +4,7 @@
  * @module
  */
 import { Buffer, isUtf8 } from "node:buffer";
+import * as z from "zod";
 import { decodeCbor } from "../../src/codec/cbor.ts";
 import type {
   ConfChange,
@@ -14,9 +15,10 @@ import type {
 } from "../../src/core/types.ts";
 import { isRaftError } from "../../src/contracts/errors.ts";
 import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../../src/codec/options.ts";
 import { decodeEntry } from "../../src/rsm/command_codec.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
@@ -36,11 +38,13 @@ export interface DumpOptions {
   readonly through?: LogIndex | undefined;
 }
 
-const OPTIONS: OptionTable<DumpOptions> = {
-  group: null,
-  from: null,
-  through: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    group: wholeNumber(0),
+    from: wholeNumber(0).optional(),
+    through: wholeNumber(0).optional(),
+  } satisfies OptionShape<DumpOptions>,
+);
 
 /**
  * A log entry in a form that JSON can represent.
@@ -83,8 +87,7 @@ export async function* dump(
   directory: string,
   options: DumpOptions,
 ): AsyncGenerator<DumpedEntry, void, undefined> {
-  checkOptions("Cannot dump", options, OPTIONS);
-  let { from } = options;
+  let { from } = parseOptions("Cannot dump", OPTIONS, options);
   for (let look = 1;; look++) {
     const log = await openReadOnly(directory);
     try {

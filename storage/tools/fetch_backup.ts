@@ -5,12 +5,16 @@
  */
 import fs from "node:fs";
 import { dirname } from "node:path";
+import * as z from "zod";
 import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
+  abortSignal,
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+} from "../../src/codec/options.ts";
 import { errorCode } from "../common/errors.ts";
 import { nodeFileSystem } from "../node/file_system.ts";
 import type { ProgressListener } from "./copy_group.ts";
@@ -41,14 +45,16 @@ export interface FetchBackupOptions {
 /** Longest time without data before the command gives up. */
 const SILENCE_MS = 60_000;
 
-const OPTIONS: OptionTable<FetchBackupOptions> = {
-  url: null,
-  headers: null,
-  ca: null,
-  file: null,
-  progress: null,
-  signal: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
+    headers: z.record(z.string(), z.string()).optional(),
+    ca: z.string().optional(),
+    file: text(),
+    progress: callback<ProgressListener>().optional(),
+    signal: abortSignal().optional(),
+  } satisfies OptionShape<FetchBackupOptions>,
+);
 
 /**
  * Downloads a backup into a file and verifies it. When the promise resolves,
@@ -63,8 +69,7 @@ const OPTIONS: OptionTable<FetchBackupOptions> = {
 export async function fetchBackup(
   options: FetchBackupOptions,
 ): Promise<CheckedBackup> {
-  checkOptions("Cannot fetch a backup", options, OPTIONS);
-  const { file } = options;
+  const { file } = parseOptions("Cannot fetch a backup", OPTIONS, options);
   if (fs.existsSync(file)) throw isThere(file);
   const body = await bodyOf(options);
   // Use a unique name, because another process may fetch the same backup.

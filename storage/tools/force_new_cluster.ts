@@ -12,6 +12,7 @@
  * @module
  */
 import { resolve } from "node:path";
+import * as z from "zod";
 import type {
   ConfChangeStep,
   ConfState,
@@ -23,9 +24,12 @@ import type {
 } from "../../src/core/types.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import {
-  checkOptions,
-  type OptionTable,
-} from "../../src/util/option_checks.ts";
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+} from "../../src/codec/options.ts";
 import {
   newestConf,
   type Storage,
@@ -40,9 +44,10 @@ import {
 import {
   copyGroup,
   createGroup,
+  DEFAULT_SKIP,
   idsOf,
+  MAX_SKIP,
   type ProgressListener,
-  readSkip,
   skipEntry,
 } from "./copy_group.ts";
 import {
@@ -109,21 +114,25 @@ export interface ForceOptions {
   readonly progress?: ProgressListener | undefined;
 }
 
-const OPTIONS: OptionTable<ForceOptions> = {
-  directory: null,
-  groups: null,
-  asGroup: null,
-  deployment: null,
-  others: null,
-  skipRevisions: null,
-  progress: null,
-};
-
-const GROUP_OPTIONS: OptionTable<ForcedGroup> = {
-  group: null,
-  id: null,
-  address: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    directory: text(),
+    groups: z.array(
+      z.strictObject(
+        {
+          group: wholeNumber(0),
+          id: wholeNumber(),
+          address: text().optional(),
+        } satisfies OptionShape<ForcedGroup>,
+      ),
+    ),
+    asGroup: wholeNumber().optional(),
+    deployment: text(),
+    others: z.array(text()).optional(),
+    skipRevisions: wholeNumber(1, MAX_SKIP).optional(),
+    progress: callback<ProgressListener>().optional(),
+  } satisfies OptionShape<ForceOptions>,
+);
 
 /**
  * The plan for one group.
@@ -198,10 +207,7 @@ export interface ForceOutcome extends ForcePlan {
 export async function planForceNewCluster(
   options: ForceOptions,
 ): Promise<ForcePlan> {
-  checkOptions("Cannot force a new cluster", options, OPTIONS);
-  for (const group of options.groups) {
-    checkOptions("Cannot force a new cluster", group, GROUP_OPTIONS);
-  }
+  parseOptions("Cannot force a new cluster", OPTIONS, options);
   const log = await openReadOnly(options.directory);
   try {
     if (log.heldBy !== null) throw inUse(log);
@@ -364,7 +370,7 @@ async function planFor(
     deployment,
     groups,
     asGroup: asGroup ?? null,
-    skipRevisions: readSkip(options.skipRevisions),
+    skipRevisions: options.skipRevisions ?? DEFAULT_SKIP,
     leftOut,
   };
 }
@@ -374,9 +380,8 @@ function requireRenamed(
   asGroup: GroupId,
   groups: readonly ForcedGroup[],
 ): void {
-  const isValid = Number.isSafeInteger(asGroup) && asGroup >= 1 &&
-    asGroup !== TOMBSTONE_GROUP;
-  if (isValid && groups.length === 1 && groups[0]?.group !== asGroup) return;
+  const isNewId = asGroup !== TOMBSTONE_GROUP && asGroup !== groups[0]?.group;
+  if (isNewId && groups.length === 1) return;
   throw new RangeError(
     `Cannot force a new cluster: groups ${
       groups.map(({ group }) => group).join(", ")
@@ -410,7 +415,7 @@ async function planGroup(
     );
   }
   const removed = [...seen].sort((a, b) => a - b);
-  if (!Number.isSafeInteger(id) || id < 1 || seen.has(id)) {
+  if (seen.has(id)) {
     throw new RangeError(
       `Cannot force a new cluster: id ${id} is not new in group ${group}, expected an id other than ${
         removed.join(", ")

@@ -5,12 +5,15 @@
  * @module
  */
 import fs from "node:fs";
+import * as z from "zod";
+import { MAX_SKIP } from "./copy_group.ts";
 import type { GroupId, MemberAddress, MemberId } from "../../src/core/types.ts";
 import {
-  checkOptions,
-  type OptionTable,
-  SWITCH,
-} from "../../src/util/option_checks.ts";
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+} from "../../src/codec/options.ts";
 import type {
   OpenedStorage,
   StorageIdentity,
@@ -49,17 +52,24 @@ export interface ForceAtStart
   readonly storageId: string;
 }
 
-const RESTORE_OPTIONS: OptionTable<RestoreAtStart> = {
-  file: null,
-  sameDeployment: SWITCH,
-  skipRevisions: null,
-};
-
-const FORCE_OPTIONS: OptionTable<ForceAtStart> = {
-  storageId: null,
-  others: null,
-  skipRevisions: null,
-};
+const OPTIONS = z.object({
+  recovery: z.object({
+    restore: z.strictObject(
+      {
+        file: text(),
+        sameDeployment: z.boolean().optional(),
+        skipRevisions: wholeNumber(1, MAX_SKIP).optional(),
+      } satisfies OptionShape<RestoreAtStart>,
+    ).optional(),
+    forceNewCluster: z.strictObject(
+      {
+        storageId: z.string(),
+        others: z.array(text()).optional(),
+        skipRevisions: wholeNumber(1, MAX_SKIP).optional(),
+      } satisfies OptionShape<ForceAtStart>,
+    ).optional(),
+  }),
+});
 
 /** The member that starts, and how to recover its data. */
 export interface RecoveryOptions {
@@ -82,16 +92,8 @@ export class RecoveringStorage extends WalStorage {
 
   /** @throws {TypeError | RangeError} If an option is wrong. */
   constructor(options: RecoveryOptions) {
-    const { directory, forceNewCluster, restore } = options;
-    super({ directory });
-    const what = "Cannot start a member";
-    if (restore !== undefined) {
-      checkOptions(`${what} with restore`, restore, RESTORE_OPTIONS);
-    }
-    if (forceNewCluster !== undefined) {
-      const name = `${what} with forceNewCluster`;
-      checkOptions(name, forceNewCluster, FORCE_OPTIONS);
-    }
+    super({ directory: options.directory });
+    parseOptions("Cannot start a member", OPTIONS, { recovery: options });
     this.#options = options;
   }
 

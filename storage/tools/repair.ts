@@ -27,9 +27,9 @@ import { type GroupTrace, withConf } from "./check_segment.ts";
 import {
   copyGroup,
   createGroup,
+  DEFAULT_SKIP,
   type GroupSource,
   type ProgressListener,
-  readSkip,
   skipEntry,
 } from "./copy_group.ts";
 import { holderOf } from "./data_directory.ts";
@@ -256,7 +256,7 @@ async function copyAll(
     const isAlone = saved.others.length === 0 &&
       newest.conf.voters.includes(node);
     const last = { index: lastIndex, term };
-    const more = isAlone ? [skipEntry(last, readSkip())] : [];
+    const more = isAlone ? [skipEntry(last, DEFAULT_SKIP)] : [];
     const target = { storage, id: node, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;

@@ -4,6 +4,7 @@
  * @module
  */
 import fs from "node:fs";
+import * as z from "zod";
 import type {
   BackupManifest,
   BackupReader,
@@ -19,18 +20,20 @@ import type {
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import {
-  checkOptions,
-  type OptionTable,
-  SWITCH,
-} from "../../src/util/option_checks.ts";
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+} from "../../src/codec/options.ts";
 import type { Storage } from "../../src/contracts/storage.ts";
 import {
   createGroup,
+  DEFAULT_SKIP,
   idsOf,
   installSnapshot,
   MAX_SKIP,
   type ProgressListener,
-  readSkip,
   skipEntry,
 } from "./copy_group.ts";
 import { ToolError } from "./tool_error.ts";
@@ -87,17 +90,19 @@ export interface RestoreOptions {
   readonly progress?: ProgressListener | undefined;
 }
 
-const OPTIONS: OptionTable<RestoreOptions> = {
-  file: null,
-  directory: null,
-  deployment: null,
-  group: null,
-  id: null,
-  members: null,
-  sameDeployment: SWITCH,
-  skipRevisions: null,
-  progress: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    file: text(),
+    directory: text(),
+    deployment: text(),
+    group: wholeNumber().optional(),
+    id: wholeNumber(),
+    members: z.array(z.object({ id: wholeNumber(), address: z.string() })),
+    sameDeployment: z.boolean().optional(),
+    skipRevisions: wholeNumber(1, MAX_SKIP).default(DEFAULT_SKIP),
+    progress: callback<ProgressListener>().optional(),
+  } satisfies OptionShape<RestoreOptions>,
+);
 
 /**
  * A backup that was read completely and has no errors.
@@ -160,8 +165,8 @@ export async function verifyBackup(
 export async function restore(
   options: RestoreOptions,
 ): Promise<RestoreOutcome> {
-  checkOptions("Cannot restore", options, OPTIONS);
-  const { file, directory, deployment, id, progress } = options;
+  const { file, directory, deployment, id, progress, skipRevisions } =
+    parseOptions("Cannot restore", OPTIONS, options);
   requireEmpty(directory);
   const checked = await verifyBackup(file);
   const { digest, groups, manifest } = checked;
@@ -177,7 +182,7 @@ export async function restore(
   }
   // Check the options for all groups before anything is written.
   for (const one of groups) confFor(one, digest, options);
-  const steps = Math.ceil(readSkip(options.skipRevisions) / SKIP_STEP);
+  const steps = Math.ceil(skipRevisions / SKIP_STEP);
   const { storageId } = await placeDirectory(directory, {
     deployment,
     fill: async (storage) => {
@@ -243,8 +248,7 @@ function confFor(
 ): ConfState {
   const { deployment, group = manifest.group, members, id: node } = options;
   const ids = [...new Set(members.map(({ id }) => id))].sort((a, b) => a - b);
-  const isValid = ids.length === members.length && ids.includes(node) &&
-    ids.every((id) => Number.isSafeInteger(id) && id >= 1);
+  const isValid = ids.length === members.length && ids.includes(node);
   if (!isValid) {
     throw new RangeError(
       `Cannot restore "${options.file}": the member ids are ${

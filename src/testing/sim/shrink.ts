@@ -3,8 +3,14 @@
  *
  * @module
  */
+import * as z from "zod";
 import { DEFAULT_CONFIG } from "../../core/config.ts";
-import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../../codec/options.ts";
 import type { SimOptions, SimOverrides } from "./options/options.ts";
 import { isGroup, merged, overridden } from "./options/overrides.ts";
 import type { SimFailure, SimResult } from "./simulate.ts";
@@ -21,12 +27,14 @@ export interface ShrinkOptions {
   readonly onProgress?: ((result: SimResult, runs: number) => void) | undefined;
 }
 
-const OPTIONS: OptionTable<ShrinkOptions> = {
-  run: null,
-  overrides: null,
-  maxRuns: null,
-  onProgress: null,
-};
+const OPTIONS = z.strictObject(
+  {
+    run: callback<ShrinkOptions["run"]>(),
+    overrides: z.custom<SimOverrides>().optional(),
+    maxRuns: wholeNumber(0).optional(),
+    onProgress: callback<ShrinkOptions["onProgress"]>().optional(),
+  } satisfies OptionShape<ShrinkOptions>,
+);
 
 /**
  * A smaller failing run.
@@ -60,7 +68,7 @@ const DEFAULT_MAX_RUNS = 400;
 export async function shrink(
   options: ShrinkOptions,
 ): Promise<Shrunk | undefined> {
-  checkOptions("Cannot shrink", options, OPTIONS);
+  parseOptions("Cannot shrink", OPTIONS, options);
   const first = await options.run(options.overrides ?? {});
   return first.failure === undefined
     ? undefined

@@ -3,15 +3,17 @@
  *
  * @module
  */
+import * as z from "zod";
+import { describeFound } from "../../util/option_checks.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import { resolveConfig } from "../../core/config.ts";
 import { InvariantError } from "../../core/invariant.ts";
 import { checkMachine } from "../../host/settings.ts";
 import {
-  checkOptions,
-  describeFound,
-  type OptionTable,
-} from "../../util/option_checks.ts";
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+} from "../../codec/options.ts";
 import type { MarkCounts } from "./base/marks.ts";
 import { SimRandom } from "./base/prng.ts";
 import {
@@ -113,19 +115,21 @@ const LIVENESS_CHECKS: ReadonlySet<CheckName> = new Set<CheckName>([
 
 type AnyOptions = SimulateOptions<unknown, unknown, unknown, unknown>;
 
-const OPTIONS: OptionTable<AnyOptions> = {
-  seed: null,
-  overrides: null,
-  machine: null,
-  next: null,
-  checkHistory: null,
-  hooks: null,
-  parts: null,
-  onEvent: null,
-};
-
-/** The options that are functions. */
-const FUNCTIONS = ["machine", "next", "checkHistory", "onEvent"] as const;
+const OPTIONS = z.strictObject(
+  {
+    seed: wholeNumber(0),
+    // `overridden` checks them against the options of the seed.
+    overrides: z.custom<SimOverrides>().optional(),
+    machine: plainFunction<AnyOptions["machine"]>(
+      "a function that returns a new state machine",
+    ).optional(),
+    next: plainFunction<AnyOptions["next"]>().optional(),
+    checkHistory: plainFunction<AnyOptions["checkHistory"]>().optional(),
+    hooks: z.custom<SimHooks>().optional(),
+    parts: z.custom<SimParts>().optional(),
+    onEvent: plainFunction<AnyOptions["onEvent"]>().optional(),
+  } satisfies OptionShape<AnyOptions>,
+);
 
 /**
  * Runs a simulation with one seed. Production hosts run on virtual time, first
@@ -217,27 +221,7 @@ function sum<T>(items: readonly T[], count: (item: T) => number): number {
 
 /** Checks all options except the content of `overrides`. */
 function checkSimulateOptions(options: object): void {
-  checkOptions("Cannot simulate", options, OPTIONS);
-  const { machine, next, seed }: Partial<Record<string, unknown>> = {
-    ...options,
-  };
-  if (!Number.isSafeInteger(seed) || Number(seed) < 0) {
-    throw new RangeError(
-      `Cannot simulate: the seed is ${
-        describeFound(seed)
-      }, expected an integer of at least 0`,
-    );
-  }
-  for (const name of FUNCTIONS) {
-    const value: unknown = Reflect.get(options, name);
-    const isFunction = typeof value === "function" && !isClass(value);
-    if (value === undefined || isFunction) continue;
-    throw new TypeError(
-      `Cannot simulate: ${name} is ${describeKind(value)}, expected a function${
-        name === "machine" ? " that returns a new state machine" : ""
-      }`,
-    );
-  }
+  const { machine, next } = parseOptions("Cannot simulate", OPTIONS, options);
   if ((machine === undefined) !== (next === undefined)) {
     throw new TypeError(
       `Cannot simulate: ${
@@ -245,9 +229,18 @@ function checkSimulateOptions(options: object): void {
       } is missing, expected both machine and next`,
     );
   }
-  if (typeof machine === "function") {
+  if (machine !== undefined) {
     checkMachine("Cannot start a simulation", machine(new Map()));
   }
+}
+
+/** A function, and not the class or the instance that is easily passed for it. */
+function plainFunction<T>(message = "a function"): z.ZodType<T, T> {
+  return z.custom<T>().check(({ value, issues }) => {
+    if (typeof value === "function" && !isClass(value)) return;
+    const params = { isTypeError: true, found: `is ${describeKind(value)}` };
+    issues.push({ code: "custom", input: value, message, params });
+  });
 }
 
 function isClass(value: unknown): value is { readonly name: string } {

@@ -214,7 +214,7 @@ describe("restore", () => {
         );
         assertMatch(
           error.message,
-          /expected an integer from 1 to 10000000000000$/,
+          /expected a whole number from 1 to 10000000000000$/,
         );
         assert(!existsSync(site.path("new")));
       }

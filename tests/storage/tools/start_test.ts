@@ -245,7 +245,7 @@ describe("startMember() with restore", () => {
         ],
         [
           { recovery: { restore: { ...restore, files: 1 } } },
-          'there is no option "files"',
+          'there is no option "recovery.restore.files"',
         ],
       ];
       for (const [more, message] of wrong) {

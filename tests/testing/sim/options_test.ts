@@ -49,14 +49,14 @@ describe("options of simulate()", () => {
       [{ seeds: 5 }, 'Cannot simulate: there is no option "seeds"'],
       [
         { overrides: { tick: 5 } },
-        'Cannot simulate with overrides: there is no option "tick"',
+        'there is no option "overrides.tick"',
       ],
-      [{ overrides: { seed: 5 } }, 'there is no option "seed"'],
+      [{ overrides: { seed: 5 } }, 'there is no option "overrides.seed"'],
       [
         { overrides: { protocol: { snapshots: { evryCount: 5 } } } },
-        'with overrides.protocol.snapshots: there is no option "evryCount"',
+        '"overrides.protocol.snapshots.evryCount"',
       ],
-      [{ overrides: { core: { ticks: 5 } } }, 'there is no option "ticks"'],
+      [{ overrides: { core: { ticks: 5 } } }, '"overrides.core.ticks"'],
       [
         { overrides: { flags: [[{ preVotes: true }]] } },
         'there is no option "preVotes"',
@@ -70,10 +70,6 @@ describe("options of simulate()", () => {
   it("are rejected if a value is not allowed", async () => {
     const cases: [overrides: object, message: string][] = [
       [{ members: 9 }, "members is 9"],
-      [
-        { members: "three" },
-        'members is "three"',
-      ],
       [{ groups: 0 }, "groups is 0"],
       [{ ticks: -9 }, "ticks is -9"],
       [
@@ -82,16 +78,15 @@ describe("options of simulate()", () => {
       ],
       [
         { faults: { kinds: ["crush"] } },
-        'faults.kinds is ["crush"]',
+        'faults.kinds[0] is "crush"',
       ],
-      [{ faults: { shapes: [] } }, "faults.shapes is [], expected at least"],
+      [{ faults: { shapes: [] } }, "faults.shapes has 0 items"],
       [{ tail: "none" }, 'tail is "none", expected one of "all", '],
-      [{ flags: [{}] }, "flags is [an object], expected a list for"],
       [
         { disk: { loadFailPermille: 1001 } },
         "expected a whole number from 0 to",
       ],
-      [{ clock: { ratePermille: [0] } }, "ratePermille is [0], expected"],
+      [{ clock: { ratePermille: [0] } }, "ratePermille[0] is 0"],
       [{ core: { electionTicks: 0 } }, "electionTicks is 0"],
     ];
     for (const [overrides, message] of cases) {
@@ -105,8 +100,8 @@ describe("options of simulate()", () => {
   });
 
   it("are rejected if the seed is invalid", async () => {
-    for (const seed of [-1, 0.5, NaN, 2 ** 53, "7", undefined]) {
-      await assertRejects(() => start({ seed }), RangeError, "the seed is");
+    for (const seed of [-1, 0.5, NaN, 2 ** 53]) {
+      await assertRejects(() => start({ seed }), RangeError, "seed is");
     }
   });
 
@@ -120,7 +115,11 @@ describe("options of simulate()", () => {
       [{ next: 5 }, "next is 5"],
       [{ checkHistory: {} }, "checkHistory is an object"],
       [{ overrides: null }, "overrides is null, expected an object"],
-      [{ overrides: { faults: [] } }, "overrides.faults is [], expected an"],
+      [{ overrides: { faults: [] } }, "overrides.faults is an array"],
+      [{ overrides: { members: "three" } }, 'members is "three"'],
+      [{ overrides: { flags: [{}] } }, "flags[0] is an object"],
+      [{ seed: "7" }, 'seed is "7"'],
+      [{ seed: undefined }, "seed is missing"],
     ];
     for (const [options, message] of cases) {
       await assertRejects(() => start(options), TypeError, message);
