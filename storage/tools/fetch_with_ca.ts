@@ -120,7 +120,7 @@ function contentOf(
       controller.close();
     },
     cancel: () => void message.destroy(),
-    // Read a short response to its end, even if the caller ignores it. Otherwise,
-    // its connection would stay open.
+    // Read a short response to its end, even if the caller ignores it.
+    // Otherwise, its connection would stay open.
   }, { highWaterMark: 2 });
 }

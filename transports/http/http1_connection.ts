@@ -24,8 +24,8 @@ export function serveHttp1(
   const options = { keepAliveTimeout: idleMs };
   let isResponding = false;
   const server = createServer(options, (incoming, outgoing) => {
-    // Hosts wait for each response. Without this check, a client could block the
-    // host with thousands of short requests at once.
+    // Hosts wait for each response. Without this check, a client could block
+    // the host with thousands of short requests at once.
     if (isResponding) return void socket.destroy();
     isResponding = true;
     const { request, handler } = requestOf(headersOf(incoming));

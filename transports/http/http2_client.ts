@@ -115,8 +115,8 @@ function openStream(
 }
 
 /**
- * Returns a channel for the body of a request and its response. The handler must
- * receive the data of the call.
+ * Returns a channel for the body of a request and its response. The handler
+ * must receive the data of the call.
  */
 function channelOf(
   call: Http2Call,

@@ -14,11 +14,11 @@
  * of the server. If the client has nothing to send but waits for the server, it
  * sends empty requests.
  *
- * The header `balsa-busy` of a response means that the server does not read more
- * data yet. The client then sends only empty requests until a response arrives
- * without this header. The server can respond to an empty request at once, and
- * can send its own data in the response. It could not respond to a request
- * whose data it has not read.
+ * The header `balsa-busy` of a response means that the server does not read
+ * more data yet. The client then sends only empty requests until a response
+ * arrives without this header. The server can respond to an empty request at
+ * once, and can send its own data in the response. It could not respond to a
+ * request whose data it has not read.
  *
  * @module
  */

@@ -30,8 +30,8 @@ export interface ByteChannel {
    */
   write(bytes: Uint8Array): Promise<void>;
   /**
-   * Sends the acceptor's response to a hello. After a refusal, this also ends the
-   * channel. If this method is missing, `write` sends the response.
+   * Sends the acceptor's response to a hello. After a refusal, this also ends
+   * the channel. If this method is missing, `write` sends the response.
    */
   sendVerdict?(frame: Uint8Array, refusal: RefusalCode | null): Promise<void>;
   /**

@@ -44,11 +44,11 @@ const PROVEN_AFTER_MS = 1_000;
  */
 const LATE_PINGS = 3;
 /**
- * If the peer responds only on the second connection, the link replaces the main
- * connection after this many consecutive pings without a response. Until then,
- * the host can send large messages through a third host. This is necessary if
- * the network loses only large packets, because a new connection would stall
- * too.
+ * If the peer responds only on the second connection, the link replaces the
+ * main connection after this many consecutive pings without a response. Until
+ * then, the host can send large messages through a third host. This is
+ * necessary if the network loses only large packets, because a new connection
+ * would stall too.
  */
 const DEAD_PINGS = 6;
 const FIRST_BUFFER_BYTES = 16 << 10;
@@ -225,8 +225,9 @@ export class OutboundLink {
    */
   contact(): void {
     this.#second?.contact();
-    // Do not end an attempt to which the peer has responded. Otherwise, two hosts
-    // that connect at the same time could end each other's attempts forever.
+    // Do not end an attempt to which the peer has responded. Otherwise, two
+    // hosts that connect at the same time could end each other's attempts
+    // forever.
     if (this.#now() >= this.#hangsFromMs) this.#attempt.abort();
     if (this.#wasReached) return;
     this.#backoff.reset();

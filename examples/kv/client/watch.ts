@@ -51,8 +51,8 @@ export interface KvClientWatchOptions {
  */
 const SILENCE_MS = 40_000;
 /**
- * Time limits for the headers of a response. A server without a leader waits for
- * 5 s by default before it refuses the watch.
+ * Time limits for the headers of a response. A server without a leader waits
+ * for 5 s by default before it refuses the watch.
  */
 export const MAX_ANSWER_MS = 7_000;
 const MIN_ANSWER_MS = 500;

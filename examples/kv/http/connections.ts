@@ -284,7 +284,8 @@ export class Connections {
   /**
    * Reserves memory for a large response until its client has read it. If there
    * is not enough, closes the connections whose clients have not read a large
-   * response for some time. You can call this method for each part of a response.
+   * response for some time. You can call this method for each part of a
+   * response.
    *
    * @returns False if all clients together leave too many bytes unread. The
    *   response must not be sent then.

@@ -337,7 +337,7 @@ const REFUSALS: Readonly<
   timeout: ["timeout", "the deadline passed before the change took effect"],
   unconfirmed: [
     "timeout",
-    "the change is in force, but too few voters know it yet; keep the removed members running, and repeat only their removal",
+    "the change is in force, but too few voters know it yet; keep the removed members running, and retry only their removal",
   ],
 };
 

@@ -72,8 +72,8 @@ export interface SessionProposeOptions extends WaitOptions {
   /**
    * Called with the index and the term of the command each time the leader has
    * appended it to its log, as for {@linkcode ProposeOptions}. A session also
-   * sends a command again if the leader does not respond, so the log can contain
-   * several copies. Only the first committed copy is applied.
+   * sends a command again if the leader does not respond, so the log can
+   * contain several copies. Only the first committed copy is applied.
    */
   readonly onAppended?: ProposeOptions["onAppended"];
 }
