@@ -105,7 +105,7 @@ class Log {
     const conf = { ...EMPTY_CONF, voters: [1] };
     const snapshot = { index: 0, term: 0, conf };
     await storage.write([
-      { group: GROUP, create: { node: 1, snapshot }, entries: [] },
+      { group: GROUP, create: { id: 1, snapshot }, entries: [] },
     ]);
     return new Log(storage);
   }

@@ -12,7 +12,7 @@ import { MemoryNetwork } from "../transports/memory.ts";
 import { type Cell, formatRatio, rate, spread, type Table } from "./stats.ts";
 import { sleep } from "../tests/support/waiting.ts";
 
-const NODES = [1, 2, 3];
+const IDS = [1, 2, 3];
 const IN_FLIGHT = [1, 64, 1_024];
 const PAYLOAD_BYTES = 256;
 const ROUNDS = 3;
@@ -57,7 +57,7 @@ interface Hosts {
 
 async function startHosts(): Promise<Hosts> {
   const network = new MemoryNetwork();
-  const members = NODES.map((id) => ({ id, address: `node-${id}:1` }));
+  const members = IDS.map((id) => ({ id, address: `node-${id}:1` }));
   const hosts: RaftHost[] = [];
   const groups: RaftGroup<Uint8Array, number, null, number>[] = [];
   for (const { id, address } of members) {

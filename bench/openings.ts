@@ -98,7 +98,7 @@ export async function fillLog(content: LogContent): Promise<null> {
 function createGroup(group: number): GroupWrite {
   const conf = { ...EMPTY_CONF, voters: [1] };
   const snapshot = { index: 0, term: 0, conf };
-  return { group, create: { node: 1, snapshot }, entries: [] };
+  return { group, create: { id: 1, snapshot }, entries: [] };
 }
 
 /** Opens a log in this process. Use a new process for each measurement. */

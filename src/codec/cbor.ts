@@ -208,15 +208,15 @@ export function entryFromPayload(
 }
 
 /**
- * Encodes a membership change as `[transition, [[type, node, text?]…]]`. The
+ * Encodes a membership change as `[transition, [[type, id, text?]…]]`. The
  * text is the storage id for a `register`, and otherwise the address.
  */
 export function encodeConfChange(change: ConfChange): Uint8Array {
   return encodeCbor([
     change.transition,
-    change.steps.map(({ type, node, address, storageId }) => {
+    change.steps.map(({ type, id, address, storageId }) => {
       const text = type === "register" ? storageId : address;
-      return text === undefined ? [type, node] : [type, node, text];
+      return text === undefined ? [type, id] : [type, id, text];
     }),
   ]);
 }

@@ -16,13 +16,13 @@ export const TOMBSTONE_GROUP: GroupId = Number.MAX_SAFE_INTEGER;
 
 /**
  * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a destroyed
- * member: the CBOR array `[group, node]`.
+ * member: the CBOR array `[group, id]`.
  */
 export function tombstoneEntry(
   index: LogIndex,
-  { group, node }: { readonly group: GroupId; readonly node: MemberId },
+  { group, id }: { readonly group: GroupId; readonly id: MemberId },
 ): Entry {
-  return { type: "command", term: 1, index, data: encodeCbor([group, node]) };
+  return { type: "command", term: 1, index, data: encodeCbor([group, id]) };
 }
 
 /** What the comparisons of the states have found about a host's member. */
@@ -68,7 +68,7 @@ export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
 
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
-  | { readonly group: GroupId; readonly node: MemberId }
+  | { readonly group: GroupId; readonly id: MemberId }
   | { readonly group: GroupId; readonly verdict: Verdict }
   | StorageSet;
 
@@ -91,7 +91,7 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
   }
   const [group, number, message] = value;
   if (![group, number].every(Number.isSafeInteger)) return undefined;
-  if (value.length === 2) return { group, node: number };
+  if (value.length === 2) return { group, id: number };
   if (message !== null && typeof message !== "string") return undefined;
   return { group, verdict: { index: number, message } };
 }

@@ -70,11 +70,11 @@ export function parseConfChange(input: unknown): ConfChange {
   const [transition, steps] = confChange.parse(input);
   return {
     transition,
-    steps: steps.map(([type, node, text]) => {
-      if (text === undefined) return { type, node };
+    steps: steps.map(([type, member, text]) => {
+      if (text === undefined) return { type, id: member };
       return type === "register"
-        ? { type, node, storageId: text }
-        : { type, node, address: text };
+        ? { type, id: member, storageId: text }
+        : { type, id: member, address: text };
     }),
   };
 }
@@ -116,9 +116,9 @@ export function parseConfState(input: unknown): ConfState {
     witnesses: shared(witnesses),
     autoLeave,
     removed: shared(removed),
-    addresses: addresses.map(([node, at]) => ({ id: node, address: at })),
-    storageIds: storageIds.map(([node, text]) => ({
-      id: node,
+    addresses: addresses.map(([member, at]) => ({ id: member, address: at })),
+    storageIds: storageIds.map(([member, text]) => ({
+      id: member,
       storageId: text,
     })),
     clusterId,

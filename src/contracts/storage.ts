@@ -77,7 +77,7 @@ export interface StoredGroup {
   /** Number of the group. */
   readonly group: GroupId;
   /** Id of the member. No other member can start with this data. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** The newest hard state. */
   readonly hardState: HardState;
   /**
@@ -118,7 +118,7 @@ export interface GroupWrite {
    * configuration later.
    */
   readonly create?: {
-    readonly node: MemberId;
+    readonly id: MemberId;
     readonly snapshot: SnapshotMeta;
   } | undefined;
   /** Replaces the stored hard state. */

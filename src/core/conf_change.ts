@@ -122,9 +122,9 @@ function takesVoteBesideWitness(
   steps: readonly ConfChangeStep[],
 ): boolean {
   return conf.witnesses.length > 0 &&
-    steps.some(({ type, node }) =>
+    steps.some(({ type, id }) =>
       (type === "remove" || type === "addLearner" || type === "addStaging") &&
-      conf.voters.includes(node) && !conf.witnesses.includes(node)
+      conf.voters.includes(id) && !conf.witnesses.includes(id)
     );
 }
 
@@ -163,42 +163,42 @@ function applySteps(
 ): ConfMisfit | undefined {
   for (const step of steps) {
     // Skip cancelled steps. The etcd library marks them with the id 0.
-    if (step.node === 0) continue;
+    if (step.id === 0) continue;
     applyStep(draft, step);
-    if (step.type === "remove" || !isMember(draft, step.node)) continue;
+    if (step.type === "remove" || !isMember(draft, step.id)) continue;
     if (step.address !== undefined) {
-      draft.addresses.set(step.node, step.address);
+      draft.addresses.set(step.id, step.address);
     }
     if (step.type === "register" && step.storageId !== undefined) {
-      const known = draft.storageIds.get(step.node) ?? step.storageId;
+      const known = draft.storageIds.get(step.id) ?? step.storageId;
       if (known !== step.storageId) return "otherStorage";
-      draft.storageIds.set(step.node, known);
+      draft.storageIds.set(step.id, known);
     }
   }
   return draft.voters.size === 0 ? "noVoters" : undefined;
 }
 
 function applyStep(draft: Draft, step: ConfChangeStep): void {
-  const { node } = step;
+  const { id } = step;
   switch (step.type) {
     case "addVoter":
     case "addWitness":
-      draft.learners.delete(node);
-      draft.learnersNext.delete(node);
-      draft.staging.delete(node);
-      draft.removed.delete(node);
-      draft.voters.add(node);
-      if (step.type === "addWitness") draft.witnesses.add(node);
-      else draft.witnesses.delete(node);
+      draft.learners.delete(id);
+      draft.learnersNext.delete(id);
+      draft.staging.delete(id);
+      draft.removed.delete(id);
+      draft.voters.add(id);
+      if (step.type === "addWitness") draft.witnesses.add(id);
+      else draft.witnesses.delete(id);
       return;
     case "addLearner":
     case "addStaging":
-      addLearner(draft, node);
-      if (step.type === "addLearner") draft.staging.delete(node);
-      else if (draft.learners.has(node)) draft.staging.add(node);
+      addLearner(draft, id);
+      if (step.type === "addLearner") draft.staging.delete(id);
+      else if (draft.learners.has(id)) draft.staging.add(id);
       return;
     case "remove":
-      remove(draft, node);
+      remove(draft, id);
       return;
     case "update":
     case "register":
@@ -214,34 +214,34 @@ function applyStep(draft: Draft, step: ConfChangeStep): void {
  * Makes a member a learner. A voter of the outgoing half becomes a learner when
  * the joint configuration is left.
  */
-function addLearner(draft: Draft, node: MemberId): void {
-  if (draft.learners.has(node)) return;
-  draft.voters.delete(node);
-  draft.witnesses.delete(node);
-  draft.learnersNext.delete(node);
-  draft.removed.delete(node);
-  if (draft.outgoing.has(node)) draft.learnersNext.add(node);
-  else draft.learners.add(node);
+function addLearner(draft: Draft, id: MemberId): void {
+  if (draft.learners.has(id)) return;
+  draft.voters.delete(id);
+  draft.witnesses.delete(id);
+  draft.learnersNext.delete(id);
+  draft.removed.delete(id);
+  if (draft.outgoing.has(id)) draft.learnersNext.add(id);
+  else draft.learners.add(id);
 }
 
 /**
  * Removes a member. A voter of the outgoing half remains a member until the
  * joint configuration is left.
  */
-function remove(draft: Draft, node: MemberId): void {
-  if (!isMember(draft, node)) return;
-  draft.voters.delete(node);
-  draft.learners.delete(node);
-  draft.learnersNext.delete(node);
-  draft.staging.delete(node);
-  if (!draft.outgoing.has(node)) forget(draft, node);
+function remove(draft: Draft, id: MemberId): void {
+  if (!isMember(draft, id)) return;
+  draft.voters.delete(id);
+  draft.learners.delete(id);
+  draft.learnersNext.delete(id);
+  draft.staging.delete(id);
+  if (!draft.outgoing.has(id)) forget(draft, id);
 }
 
-function forget(draft: Draft, node: MemberId): void {
-  draft.witnesses.delete(node);
-  draft.addresses.delete(node);
-  draft.storageIds.delete(node);
-  draft.removed.add(node);
+function forget(draft: Draft, id: MemberId): void {
+  draft.witnesses.delete(id);
+  draft.addresses.delete(id);
+  draft.storageIds.delete(id);
+  draft.removed.add(id);
 }
 
 /**
@@ -263,9 +263,9 @@ function witnessMisfit(before: ConfState, draft: Draft): "witness" | undefined {
   return undefined;
 }
 
-function isMember(draft: Draft, node: MemberId): boolean {
-  return draft.voters.has(node) || draft.outgoing.has(node) ||
-    draft.learners.has(node) || draft.learnersNext.has(node);
+function isMember(draft: Draft, id: MemberId): boolean {
+  return draft.voters.has(id) || draft.outgoing.has(id) ||
+    draft.learners.has(id) || draft.learnersNext.has(id);
 }
 
 function draftOf(conf: ConfState): Draft {

@@ -70,13 +70,13 @@ export function proposeForwardedChange(
   const { conf, progress } = raft.tracker;
   const mayCheck = raft.role === "leader" && force !== true &&
     raft.profile.validateConfChanges === true;
-  const late = change.steps.filter(({ node, type }) =>
-    type === "addVoter" && !isVoter(conf, node) && !isCaughtUp(raft, node)
+  const late = change.steps.filter(({ id, type }) =>
+    type === "addVoter" && !isVoter(conf, id) && !isCaughtUp(raft, id)
   );
   if (!mayCheck || late.length === 0) return proposeChange(raft, proposed);
   // A member of another group never catches up.
-  const isForeign = late.some(({ node }) =>
-    progress.get(node)?.catchUp.isForeign === true
+  const isForeign = late.some(({ id }) =>
+    progress.get(id)?.catchUp.isForeign === true
   );
   if (isForeign) return "invalidChange";
   // Check for other problems first. If the change is invalid, the sender must
@@ -168,10 +168,10 @@ export function maybePromote(raft: Raft): void {
   const { conf } = raft.tracker;
   if (conf.staging.length === 0 || isJoint(conf)) return;
   if (raft.pendingConfIndex > raft.log.appliedIndex) return;
-  const node = conf.staging.find((id) => isCaughtUp(raft, id));
-  if (node === undefined) return;
+  const id = conf.staging.find((id) => isCaughtUp(raft, id));
+  if (id === undefined) return;
   proposeChange(raft, {
-    change: { transition: "auto", steps: [{ type: "addVoter", node }] },
+    change: { transition: "auto", steps: [{ type: "addVoter", id }] },
   });
 }
 

@@ -63,7 +63,7 @@ export interface ProposeAnswer {
  * purpose.
  */
 export interface Load {
-  /** Unique until this node restarts. */
+  /** Unique until this member restarts. */
   readonly id: number;
   /**
    * Why the entries are needed: `apply` to apply them, or the id of the

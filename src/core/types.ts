@@ -103,7 +103,7 @@ export interface ConfChangeStep {
     | "update"
     | "register";
   /** The member. */
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** The new address of the member. If absent, the address does not change. */
   readonly address?: string | undefined;
   /** For `register`: identifies the data directory of the member. */

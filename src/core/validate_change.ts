@@ -67,31 +67,31 @@ function validateSteps(
   const known = new Set(allMembers(conf));
   const named = new Set<MemberId>();
   for (const step of steps) {
-    const { node, type } = step;
+    const { id, type } = step;
     if (!isWellFormed(step)) return "invalidChange";
-    if (removed.has(node)) return "removedMember";
+    if (removed.has(id)) return "removedMember";
     if (type === "update" || type === "register") {
-      if (!known.has(node)) return "unknownMember";
+      if (!known.has(id)) return "unknownMember";
       continue;
     }
     // Apart from `update` and `register`, a change may have only one step per
     // member.
-    if (named.has(node)) return "invalidChange";
-    named.add(node);
-    if (type === "remove" && !known.has(node)) return "unknownMember";
+    if (named.has(id)) return "invalidChange";
+    named.add(id);
+    if (type === "remove" && !known.has(id)) return "unknownMember";
     // Refuse `addStaging` for a voter, because the voter would first become a
     // learner and lose its vote.
-    if (type === "addStaging" && conf.voters.includes(node)) {
+    if (type === "addStaging" && conf.voters.includes(id)) {
       return "invalidChange";
     }
-    known.add(node);
+    known.add(id);
   }
   return null;
 }
 
 function isWellFormed(step: ConfChangeStep): boolean {
-  const { node, type, address, storageId } = step;
-  return Number.isSafeInteger(node) && node > 0 &&
+  const { id, type, address, storageId } = step;
+  return Number.isSafeInteger(id) && id > 0 &&
     (address === undefined ? type !== "update" : isText(
       address,
       MAX_ADDRESS_LENGTH,
@@ -111,10 +111,10 @@ function sharesAddress(
   result: ConfState,
   steps: readonly ConfChangeStep[],
 ): boolean {
-  return steps.some(({ node, type, address }) =>
+  return steps.some(({ id, type, address }) =>
     type !== "remove" && address !== undefined &&
     result.addresses.some((other) =>
-      other.id !== node && other.address === address
+      other.id !== id && other.address === address
     )
   );
 }

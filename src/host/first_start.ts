@@ -51,14 +51,14 @@ function isBlank({ damage, hardState, lastIndex }: StoredGroup): boolean {
  */
 export function isSuperseded(
   stored: StoredGroup,
-  { id: node, members = [], join }: FirstOptions,
+  { id: member, members = [], join }: FirstOptions,
 ): boolean {
-  const isComplete = join || members.some(({ id }) => id === node);
+  const isComplete = join || members.some(({ id }) => id === member);
   if (!isBlank(stored) || !isComplete) return false;
   // `firstState` refuses this contradiction, as it does at a first start.
   if (join && members.length > 0) return true;
   const given = sortedById(members);
-  return stored.node !== node || !isSame(given, stored.snapshot.conf.addresses);
+  return stored.id !== member || !isSame(given, stored.snapshot.conf.addresses);
 }
 
 /**
@@ -85,7 +85,7 @@ export function hostAddress(
   }
   const relevant = groups.filter((it) => address === undefined || !isBlank(it));
   const known = relevant.flatMap((group) =>
-    addressOf(newestConf(group).conf, group.node) ?? []
+    addressOf(newestConf(group).conf, group.id) ?? []
   );
   // The groups can have different addresses for this host. This happens if the
   // host moves again before all groups have recorded its previous move.
@@ -117,7 +117,7 @@ export function hostAddress(
  * directory for this member.
  */
 export function checkOwner(
-  { group, id: node }: { readonly group: GroupId; readonly id: MemberId },
+  { group, id: member }: { readonly group: GroupId; readonly id: MemberId },
   stored: StoredGroup,
   host: {
     readonly address: string;
@@ -126,15 +126,15 @@ export function checkOwner(
   },
 ): void {
   if (stored.damage !== undefined) throw stored.damage;
-  const what = `Cannot start group ${group} as member ${node}`;
-  if (stored.node !== node) {
+  const what = `Cannot start group ${group} as member ${member}`;
+  if (stored.id !== member) {
     throw new RaftError(
       "identityMismatch",
-      `${what}: the data belongs to member ${stored.node}`,
+      `${what}: the data belongs to member ${stored.id}`,
     );
   }
   const { conf } = newestConf(stored);
-  const registered = conf.storageIds.find(({ id }) => id === node);
+  const registered = conf.storageIds.find(({ id }) => id === member);
   if (registered !== undefined && registered.storageId !== host.storageId) {
     // Do not rely on the other voters to refuse this member. If this member is
     // the only voter, it would elect itself and replace entries that learners
@@ -143,7 +143,7 @@ export function checkOwner(
     const reason = removalReason(group, { reason: "replacedDisk", version });
     throw new RaftError(reason.code, `${what}: ${reason.message}`);
   }
-  const own = addressOf(conf, node);
+  const own = addressOf(conf, member);
   if (own === undefined || own === host.address || host.moved) return;
   throw new RaftError(
     "identityMismatch",
@@ -194,8 +194,8 @@ export function memberLocationsOf(
 ): MemberLocations {
   const { conf, index } = newestConf(stored);
   const moved = new Map(members.map(({ id, address }) => [id, address]));
-  moved.set(stored.node, own);
-  const isRecorded = addressOf(conf, stored.node) === own;
+  moved.set(stored.id, own);
+  const isRecorded = addressOf(conf, stored.id) === own;
   return {
     index,
     members: conf.addresses.map(({ id, address: stored }) => {
@@ -279,7 +279,7 @@ export function firstState(
 ): StoredGroup {
   return {
     group: name.group,
-    node: options.id,
+    id: options.id,
     hardState: INITIAL_HARD_STATE,
     snapshot: { index: 0, term: 0, conf: firstConf(options, name) },
     firstIndex: 1,
@@ -303,13 +303,13 @@ function firstConf(
 
 function foundingConf(
   name: GroupName,
-  node: MemberId,
+  member: MemberId,
   members: readonly MemberAddress[],
 ): ConfState {
-  if (!members.some(({ id }) => id === node)) {
+  if (!members.some(({ id }) => id === member)) {
     const ids = members.map(({ id }) => id).join(", ") || "none";
     throw new RangeError(
-      `Cannot start a group: it has no data yet, and member ${node} is missing from members: ${ids}`,
+      `Cannot start a group: it has no data yet, and member ${member} is missing from members: ${ids}`,
     );
   }
   const addresses = sortedById(members);
@@ -344,7 +344,7 @@ function sortedById(members: readonly MemberAddress[]): MemberAddress[] {
  * operator who has edited the list probably expects them to be members.
  */
 export function describeIgnoredMembers(
-  { conf, group, id: node }: GroupStatus,
+  { conf, group, id: member }: GroupStatus,
   peers: Pick<Peers, "addressOf">,
   { deployment, members = [] }: {
     readonly deployment: string;
@@ -352,7 +352,7 @@ export function describeIgnoredMembers(
   },
 ): string[] {
   const ignored = members.filter(({ id, address }) =>
-    id !== node && !conf.removed.includes(id) &&
+    id !== member && !conf.removed.includes(id) &&
     address !== addressOf(conf, id) &&
     (addressOf(conf, id) === undefined || address !== peers.addressOf(id))
   );

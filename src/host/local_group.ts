@@ -50,7 +50,7 @@ import {
   type SessionContext,
 } from "./calls/session.ts";
 import { type LeaderWork, whileLeading } from "./calls/while_leading.ts";
-import { RecordedNode, recorderIsOff } from "./engine/flight_recorder.ts";
+import { RecordedCore, recorderIsOff } from "./engine/flight_recorder.ts";
 import type { HostEngine } from "./engine/turns.ts";
 import { explain } from "./member/explanation.ts";
 import { describeIgnoredMembers } from "./first_start.ts";
@@ -274,7 +274,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
 
   recording(): Promise<Uint8Array> {
     const { core, group } = this.#member;
-    if (core instanceof RecordedNode) {
+    if (core instanceof RecordedCore) {
       return Promise.resolve(core.recording(group, this.status().stopped));
     }
     return Promise.reject(recorderIsOff());

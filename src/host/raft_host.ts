@@ -35,7 +35,7 @@ import {
 } from "./first_start.ts";
 import { EVENT_OPTIONS } from "./calls/pending_call.ts";
 import type { Transfers } from "./calls/transfers.ts";
-import { FlightRecorder, RecordedNode } from "./engine/flight_recorder.ts";
+import { FlightRecorder, RecordedCore } from "./engine/flight_recorder.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
@@ -400,11 +400,11 @@ export class LocalHost implements RaftHost {
       const member = this.#member(settings, parts);
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
-        const { group, node, snapshot } = stored;
+        const { group, id, snapshot } = stored;
         // Delete a superseded member, or what a failed `destroyGroup` has left.
         if (this.#stored.delete(group)) this.#stopped.add(group);
         if (this.#stopped.has(group)) await storage.destroyGroup(group);
-        await this.#write({ group, create: { node, snapshot }, entries: [] });
+        await this.#write({ group, create: { id, snapshot }, entries: [] });
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
       return this.#run(settings, member);
@@ -429,7 +429,7 @@ export class LocalHost implements RaftHost {
       if (stored !== undefined && options.wholeGroup !== true) {
         // Write the tombstone first, so that the member can never start again,
         // even if deleting the data fails.
-        await this.#tombstones.add(group, stored.node);
+        await this.#tombstones.add(group, stored.id);
       }
       // If the storage cannot delete all data now, the group stays in the list
       // of groups. But its loaded data is no longer valid.
@@ -475,8 +475,8 @@ export class LocalHost implements RaftHost {
     this.#stored.delete(TOMBSTONE_GROUP);
     await this.#tombstones.load(storage, buried);
     if (this.#use.isWorker !== true) this.#tombstones.requireOnlyStorage();
-    for (const { group, node } of this.#stored.values()) {
-      if (!this.#tombstones.has(group, node)) continue;
+    for (const { group, id } of this.#stored.values()) {
+      if (!this.#tombstones.has(group, id)) continue;
       this.#stored.delete(group);
       // The process ended before it had deleted the data of this member.
       await storage.destroyGroup(group).catch((error) => {
@@ -611,7 +611,7 @@ export class LocalHost implements RaftHost {
   #newCore(options: RawNodeOptions): RawNode {
     return this.#recorder === undefined
       ? new RawNode(options)
-      : new RecordedNode(options, this.#recorder);
+      : new RecordedCore(options, this.#recorder);
   }
 
   #run<C, R, Q, A>(

@@ -47,14 +47,14 @@ const NO_VERDICT: Verdict = { index: 0, message: null };
 
 /**
  * The tombstones of one host, stored in the log of {@linkcode TOMBSTONE_GROUP}.
- * Each entry is a command that holds the CBOR array `[group, node]`. An entry
- * with node 0 voids all earlier tombstones of the group. An entry with a verdict
+ * Each entry is a command that holds the CBOR array `[group, id]`. An entry
+ * with id 0 voids all earlier tombstones of the group. An entry with a verdict
  * replaces the group's earlier verdict. When most of the log is void, it is
  * rewritten from index 1.
  */
 export class Tombstones {
   readonly #write: (write: GroupWrite) => Promise<void>;
-  readonly #nodes = new Map<GroupId, readonly MemberId[]>();
+  readonly #ids = new Map<GroupId, readonly MemberId[]>();
   readonly #verdicts = new Map<GroupId, Verdict>();
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
@@ -94,7 +94,7 @@ export class Tombstones {
 
   /** The groups of which a member was destroyed on this host. */
   get groups(): readonly GroupId[] {
-    return [...this.#nodes.keys()];
+    return [...this.#ids.keys()];
   }
 
   /** The storages of all workers, if a `WorkerHost` has recorded them. */
@@ -122,19 +122,19 @@ export class Tombstones {
   }
 
   /** Returns true if this member was destroyed on this host. */
-  has(group: GroupId, node: MemberId): boolean {
-    return this.#nodes.get(group)?.includes(node) ?? false;
+  has(group: GroupId, id: MemberId): boolean {
+    return this.#ids.get(group)?.includes(id) ?? false;
   }
 
   /** Records a destroyed member. Resolves when this is durable. */
-  async add(group: GroupId, node: MemberId): Promise<void> {
-    if (this.has(group, node)) return;
-    await this.#append({ group, node });
+  async add(group: GroupId, id: MemberId): Promise<void> {
+    if (this.has(group, id)) return;
+    await this.#append({ group, id });
   }
 
   /** Invalidates all tombstones of a group. Resolves when this is durable. */
   async clear(group: GroupId): Promise<void> {
-    if (this.#nodes.has(group)) await this.#append({ group, node: 0 });
+    if (this.#ids.has(group)) await this.#append({ group, id: 0 });
   }
 
   /**
@@ -158,7 +158,7 @@ export class Tombstones {
 
   async #append(record: HostRecord): Promise<void> {
     const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
-    const create = this.#lastIndex === null ? { node: 1, snapshot } : undefined;
+    const create = this.#lastIndex === null ? { id: 1, snapshot } : undefined;
     const last = this.#lastIndex ?? 0;
     // Do not rewrite the log during another write. The record of that write is
     // not in memory yet and would be lost.
@@ -178,8 +178,8 @@ export class Tombstones {
 
   #all(): HostRecord[] {
     return [
-      ...[...this.#nodes].flatMap(([group, nodes]) =>
-        nodes.map((node) => ({ group, node }))
+      ...[...this.#ids].flatMap(([group, ids]) =>
+        ids.map((id) => ({ group, id }))
       ),
       ...[...this.#verdicts].map(([group, verdict]) => ({ group, verdict })),
       ...this.#storages === undefined ? [] : [this.#storages],
@@ -189,18 +189,18 @@ export class Tombstones {
   #take(record: HostRecord): void {
     if ("own" in record) return void (this.#storages = record);
     const { group } = record;
-    if ("node" in record) this.#note(group, record.node);
+    if ("id" in record) this.#note(group, record.id);
     else if (record.verdict.index === 0) this.#verdicts.delete(group);
     else this.#verdicts.set(group, record.verdict);
   }
 
-  #note(group: GroupId, node: MemberId): void {
-    const nodes = this.#nodes.get(group) ?? [];
-    if (node === 0) {
-      this.#nodes.delete(group);
-      this.#count -= nodes.length;
+  #note(group: GroupId, id: MemberId): void {
+    const ids = this.#ids.get(group) ?? [];
+    if (id === 0) {
+      this.#ids.delete(group);
+      this.#count -= ids.length;
     } else {
-      this.#nodes.set(group, [...nodes, node]);
+      this.#ids.set(group, [...ids, id]);
       this.#count++;
     }
   }
@@ -208,7 +208,7 @@ export class Tombstones {
 
 function entryOf(index: number, record: HostRecord): Entry {
   if ("own" in record) return storageSetEntry(index, record);
-  return "node" in record
+  return "id" in record
     ? tombstoneEntry(index, record)
     : verdictEntry(index, record.group, record.verdict);
 }

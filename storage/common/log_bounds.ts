@@ -17,7 +17,7 @@ import type { GroupWrite, ReadRange } from "../../src/contracts/storage.ts";
 
 /** The data of a group against which the next write is checked. */
 export interface LogBounds {
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly firstIndex: LogIndex;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */
   readonly lastIndex: LogIndex;
@@ -73,27 +73,27 @@ function checkCreate(
       `Cannot write to group ${write.group}: the group does not exist, and the write does not create it`,
     );
   }
-  const { node, snapshot } = write.create;
-  const isEmpty = current?.lastIndex === 0 && current.node === node;
+  const { id, snapshot } = write.create;
+  const isEmpty = current?.lastIndex === 0 && current.id === id;
   if (current !== undefined && !(isEmpty && snapshot.index === 0)) {
     throw new RangeError(
-      `Cannot create group ${write.group}: it already exists with member ${current.node}, and its log ends at ${current.lastIndex}`,
+      `Cannot create group ${write.group}: it already exists with member ${current.id}, and its log ends at ${current.lastIndex}`,
     );
   }
-  checkInteger(write, "create.node", node, 1);
+  checkInteger(write, "create.id", id, 1);
   checkInteger(write, "create.snapshot.index", snapshot.index, 0);
   checkInteger(write, "create.snapshot.term", snapshot.term, 0);
-  return emptyBounds(node, snapshot);
+  return emptyBounds(id, snapshot);
 }
 
 /** Returns the bounds of an empty log that continues a snapshot. */
 export function emptyBounds(
-  node: MemberId,
+  id: MemberId,
   { index, term }: EntryId,
 ): LogBounds {
   const firstIndex = index + 1;
   return {
-    node,
+    id,
     firstIndex,
     lastIndex: index,
     prevTerm: term,
@@ -136,7 +136,7 @@ export function installBounds(
     );
   }
   if (holdsEntry(bounds, snapshot)) return compactBounds(bounds, index);
-  return emptyBounds(bounds.node, snapshot);
+  return emptyBounds(bounds.id, snapshot);
 }
 
 /**
@@ -145,15 +145,15 @@ export function installBounds(
  * @throws {RangeError} If the log does not contain `index`.
  */
 export function compactBounds(bounds: LogBounds, index: LogIndex): LogBounds {
-  const { lastIndex, node } = bounds;
+  const { lastIndex, id } = bounds;
   const term = termAt(bounds, index);
-  if (index === lastIndex) return emptyBounds(node, { index, term });
+  if (index === lastIndex) return emptyBounds(id, { index, term });
   const firstIndex = index + 1;
   const termRuns = [
     { term: termAt(bounds, firstIndex), firstIndex },
     ...bounds.termRuns.filter((run) => run.firstIndex > firstIndex),
   ];
-  return { node, firstIndex, lastIndex, prevTerm: term, termRuns };
+  return { id, firstIndex, lastIndex, prevTerm: term, termRuns };
 }
 
 /** True if the entry is in the log or directly before it. */
@@ -245,7 +245,7 @@ export function appendBounds(
   group: GroupId,
   { count, first, term }: EntryRun,
 ): LogBounds {
-  const { firstIndex, node, prevTerm } = bounds;
+  const { firstIndex, id, prevTerm } = bounds;
   if (count === 0 || first < firstIndex || first > bounds.lastIndex + 1) {
     throw new RangeError(
       `Cannot write to group ${group}: ${count} entries from index ${first} do not fit its log, which has entries ${firstIndex} to ${bounds.lastIndex}`,
@@ -262,7 +262,7 @@ export function appendBounds(
     ? kept
     : [...kept, { term, firstIndex: first }];
   const lastIndex = first + count - 1;
-  return { node, firstIndex, lastIndex, prevTerm, termRuns };
+  return { id, firstIndex, lastIndex, prevTerm, termRuns };
 }
 
 /**

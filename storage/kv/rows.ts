@@ -14,7 +14,7 @@
  *            u32 length of the key, key, then u32 0 to delete the row, or
  *            u32 1 + length of the value, value to set the row
  * state      u8 1, or 0 if the group was destroyed; u8 1 if there is a vote;
- *            u64 node, term, vote, commit, firstIndex, lastIndex, term before
+ *            u64 member id, term, vote, commit, firstIndex, lastIndex, term before
  *            firstIndex; of the snapshot data: u64 id (0 if there is none),
  *            u64 length, u32 length of a chunk, u32 checksum of the chunks' checksums;
  *            of runs, snapshot metadata and configuration: u32 length (0 if

@@ -77,7 +77,7 @@ export function encodeState(state: StateRow): Uint8Array {
   body[0] = 1;
   body[1] = hardState.vote === null ? 0 : 1;
   const numbers = [
-    bounds.node,
+    bounds.id,
     hardState.term,
     hardState.vote ?? 0,
     hardState.commit,
@@ -119,7 +119,7 @@ export function decodeState(body: Uint8Array): StateRow | undefined {
   });
   return {
     bounds: {
-      node: number(0),
+      id: number(0),
       firstIndex: number(4),
       lastIndex: number(5),
       prevTerm: number(6),

@@ -59,7 +59,7 @@ export interface Problem {
  */
 export interface GroupTrace {
   /** Id of the member that owns the data. `undefined` if it is unknown. */
-  readonly node?: MemberId | undefined;
+  readonly id?: MemberId | undefined;
   /** True if the group has or had entries or a snapshot. */
   readonly hasData: boolean;
   /** The newest configuration. `undefined` if none is known. */
@@ -337,13 +337,13 @@ function traceOf(
     case RECORD.destroy:
       return null;
     case RECORD.create: {
-      const { node, snapshot } = readCreate(record);
-      return withConf({ node, hasData: false }, snapshot);
+      const { id, snapshot } = readCreate(record);
+      return withConf({ id, hasData: false }, snapshot);
     }
     case RECORD.checkpoint: {
       const checkpoint = readCheckpoint(record);
-      const { lastIndex, node } = checkpoint;
-      const trace = { node, hasData: lastIndex > 0 };
+      const { lastIndex, id } = checkpoint;
+      const trace = { id, hasData: lastIndex > 0 };
       return withConf(trace, newestConf(checkpoint));
     }
     case RECORD.snapshot:

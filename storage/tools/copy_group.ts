@@ -116,7 +116,7 @@ export async function createGroup(
   const snapshot = { index: 0, term: 0, conf };
   await storage.write([{
     group,
-    create: { node: id, snapshot },
+    create: { id, snapshot },
     hardState: { term: 0, vote: null, commit: 0 },
     entries: [],
   }]);

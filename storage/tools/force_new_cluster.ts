@@ -304,7 +304,7 @@ async function copyHostRecords(
   const entries: Entry[] = [];
   for await (const entry of entriesOf(log.storage, stored, {})) {
     const record = parseHostRecord(entry);
-    if (record === undefined || "node" in record) continue;
+    if (record === undefined || "id" in record) continue;
     if ("own" in record) {
       entries.push(storageSetEntry(entries.length + 1, record));
       continue;
@@ -395,20 +395,20 @@ async function planGroup(
   { group, id, address }: ForcedGroup,
 ): Promise<ForcedGroupPlan> {
   const { conf } = newestConf(stored);
-  const seen = new Set([...idsOf(conf), stored.node]);
-  let own = addressOf(conf, stored.node);
+  const seen = new Set([...idsOf(conf), stored.id]);
+  let own = addressOf(conf, stored.id);
   // The configuration of the snapshot contains all earlier ids. So read only
   // the entries after the snapshot.
   const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
   for await (const entry of entriesOf(log.storage, stored, { from })) {
-    if (entry.type === "omitted") throw isWitness(group, stored.node);
+    if (entry.type === "omitted") throw isWitness(group, stored.id);
     if (entry.type !== "confChange") continue;
     for (const step of entry.change.steps) {
-      if (step.node !== 0) seen.add(step.node);
-      if (step.node === stored.node) own = step.address ?? own;
+      if (step.id !== 0) seen.add(step.id);
+      if (step.id === stored.id) own = step.address ?? own;
     }
   }
-  if (conf.witnesses.includes(stored.node)) throw isWitness(group, stored.node);
+  if (conf.witnesses.includes(stored.id)) throw isWitness(group, stored.id);
   if (stored.lastIndex === 0) {
     throw new ToolError(
       `Cannot force a new cluster: group ${group} has no data in "${log.directory}"`,
@@ -425,12 +425,12 @@ async function planGroup(
   const at = address ?? own;
   if (at === undefined) {
     throw new RangeError(
-      `Cannot force a new cluster: group ${group} has no address for member ${stored.node}, expected an explicit address`,
+      `Cannot force a new cluster: group ${group} has no address for member ${stored.id}, expected an explicit address`,
     );
   }
   return {
     group,
-    formerId: stored.node,
+    formerId: stored.id,
     id,
     address: at,
     lastIndex: stored.lastIndex,
@@ -456,14 +456,14 @@ function closingEntries(
   },
   stored: StoredGroup,
 ): Entry[] {
-  const { id: node, address, removed, storageId, skip } = forced;
+  const { id, address, removed, storageId, skip } = forced;
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
   const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
   const term = Math.max(hardState.term, lastTerm) + 1;
   const steps: ConfChangeStep[] = [
-    { type: "addVoter", node, address },
-    { type: "register", node, storageId },
-    ...removed.map((id): ConfChangeStep => ({ type: "remove", node: id })),
+    { type: "addVoter", id, address },
+    { type: "register", id, storageId },
+    ...removed.map((id): ConfChangeStep => ({ type: "remove", id })),
   ];
   const leave = { transition: "auto", steps: [] } as const;
   const changes = [leave, { transition: "explicit", steps } as const, leave];
@@ -477,13 +477,13 @@ function closingEntries(
   return [...entries, skipEntry({ index, term }, skip)];
 }
 
-function addressOf(conf: ConfState, node: MemberId): string | undefined {
-  return conf.addresses.find(({ id }) => id === node)?.address;
+function addressOf(conf: ConfState, member: MemberId): string | undefined {
+  return conf.addresses.find(({ id }) => id === member)?.address;
 }
 
-function isWitness(group: GroupId, node: MemberId): ToolError {
+function isWitness(group: GroupId, id: MemberId): ToolError {
   return new ToolError(
-    `Cannot force a new cluster: member ${node} of group ${group} is a witness, which has no data`,
+    `Cannot force a new cluster: member ${id} of group ${group} is a witness, which has no data`,
   );
 }
 

@@ -162,8 +162,7 @@ export async function inspectGroup(
   storage: Pick<WalStorage, "snapshotReader">,
   stored: StoredGroup,
 ): Promise<GroupInspection> {
-  const { group, node: id, hardState, firstIndex, lastIndex, termRuns } =
-    stored;
+  const { group, id, hardState, firstIndex, lastIndex, termRuns } = stored;
   const { index: confIndex, conf } = newestConf(stored);
   return {
     group,

@@ -35,7 +35,12 @@ import {
 import { holderOf } from "./data_directory.ts";
 import { ToolError } from "./tool_error.ts";
 import { replaceDirectory, undoReplacement } from "./replace_directory.ts";
-import { type DroppedData, nodeOf, type Salvage, salvage } from "./salvage.ts";
+import {
+  type DroppedData,
+  memberIdOf,
+  type Salvage,
+  salvage,
+} from "./salvage.ts";
 import type { Verification } from "./verify.ts";
 
 /**
@@ -138,7 +143,7 @@ interface Examination {
   readonly log: Salvage;
   readonly kept: readonly KeptGroup[];
   /** Members of the lost groups, if their ids are known. */
-  readonly lost: readonly Pick<StoredGroup, "group" | "node">[];
+  readonly lost: readonly Pick<StoredGroup, "group" | "id">[];
 }
 
 async function examine(path: string): Promise<Examination> {
@@ -164,11 +169,11 @@ async function examine(path: string): Promise<Examination> {
     isNeeded && !groups.some((saved) => saved.group === group)
   );
   const members = lostGroups.filter((group) => group !== TOMBSTONE_GROUP)
-    .map((group) => ({ group, node: nodeOf(traces.get(group), log.owner) }));
-  const lost = members.flatMap(({ group, node }) =>
-    node === undefined ? [] : [{ group, node }]
+    .map((group) => ({ group, id: memberIdOf(traces.get(group), log.owner) }));
+  const lost = members.flatMap(({ group, id }) =>
+    id === undefined ? [] : [{ group, id }]
   );
-  const unprotectedGroups = members.filter(({ node }) => node === undefined)
+  const unprotectedGroups = members.filter(({ id }) => id === undefined)
     .map(({ group }) => group);
   const what = { dropped, groups, lostGroups, unprotectedGroups };
   const plan = { directory: path, verification, isNeeded, ...what };
@@ -181,16 +186,16 @@ async function examine(path: string): Promise<Examination> {
  */
 function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
   const { stored } = source;
-  const { group, node, lastIndex } = stored;
+  const { group, id: memberId, lastIndex } = stored;
   if (lastIndex === 0 && trace.hasData) return [];
-  if ((trace.node ?? node) !== node) return [];
+  if ((trace.id ?? memberId) !== memberId) return [];
   const own = newestConf(stored);
   const newest = withConf(trace, own).conf ?? own;
   const { conf } = newest;
-  const others = allMembers(conf).filter((id) => id !== node);
-  const isRegistered = conf.storageIds.some(({ id }) => id === node);
+  const others = allMembers(conf).filter((id) => id !== memberId);
+  const isRegistered = conf.storageIds.some(({ id }) => id === memberId);
   const needsNewCluster = isRegistered || others.length > 0;
-  const saved = { group, id: node, lastIndex, others, needsNewCluster };
+  const saved = { group, id: memberId, lastIndex, others, needsNewCluster };
   return [{ source, newest, saved }];
 }
 
@@ -246,7 +251,7 @@ async function copyAll(
   progress: ProgressListener | undefined,
 ): Promise<void> {
   for (const { newest, saved, source } of kept) {
-    const { group, lastIndex, node } = source.stored;
+    const { group, lastIndex, id: memberId } = source.stored;
     // A group without an election is in term 0, which no entry can have.
     const term = Math.max(1, source.stored.hardState.term);
     const hardState = { ...source.stored.hardState, term };
@@ -254,18 +259,18 @@ async function copyAll(
     // this is the only member, the entries are lost, and the member must not
     // assign their revisions again.
     const isAlone = saved.others.length === 0 &&
-      newest.conf.voters.includes(node);
+      newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
     const more = isAlone ? [skipEntry(last, DEFAULT_SKIP)] : [];
-    const target = { storage, id: node, hardState, more };
+    const target = { storage, id: memberId, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;
     // The member must not vote, because it may have forgotten votes and
     // entries. Register the damaged directory for the member. Hosts then refuse
     // to start the member from the repaired directory.
-    const registered = { id: node, storageId: log.owner.storageId };
+    const registered = { id: memberId, storageId: log.owner.storageId };
     const storageIds = newest.conf.storageIds
-      .filter(({ id }) => id !== node).concat(registered)
+      .filter(({ id }) => id !== memberId).concat(registered)
       .sort((a, b) => a.id - b.id);
     await storage.write([{
       group,
@@ -284,7 +289,7 @@ async function copyAll(
 /** Prevents members from starting again without their data (H80). */
 async function bury(
   storage: WalStorage,
-  members: readonly Pick<StoredGroup, "group" | "node">[],
+  members: readonly Pick<StoredGroup, "group" | "id">[],
 ): Promise<void> {
   const group = TOMBSTONE_GROUP;
   const stored = await storage.readGroup(group);

@@ -90,7 +90,7 @@ export class LogReplay {
 export class GroupReplay {
   readonly group: GroupId;
   /** `undefined` if all records with the id of the member are lost. */
-  node: MemberId | undefined;
+  id: MemberId | undefined;
   /** The initial configuration, as a snapshot at index 0. */
   #initial: SnapshotMeta | undefined;
   #hardState: HardState = INITIAL_HARD_STATE;
@@ -132,8 +132,8 @@ export class GroupReplay {
   add(record: RecordView, place: FramedPlace): void {
     switch (record.type) {
       case RECORD.create: {
-        const { node, snapshot } = readCreate(record);
-        this.node = node;
+        const { id, snapshot } = readCreate(record);
+        this.id = id;
         return this.#noteSnapshot(snapshot);
       }
       case RECORD.hardState:
@@ -164,16 +164,16 @@ export class GroupReplay {
    * initial configuration.
    */
   finish(
-    node: MemberId,
+    id: MemberId,
     stored: SnapshotMeta | undefined,
   ): GroupState | undefined {
     const snapshot = stored ?? this.#initial;
     if (snapshot === undefined) return undefined;
     this.#noteMembers(snapshot.conf);
-    const life = { group: this.group, node, born: 0 };
+    const life = { group: this.group, id, born: 0 };
     const state = new GroupState(life, snapshot, new LiveBytes());
     const intact = this.#intact.toSorted((a, b) => a.first - b.first);
-    for (const span of this.#spansAfter(snapshot, node)) {
+    for (const span of this.#spansAfter(snapshot, id)) {
       for (const { first, last, place, term } of intact) {
         const next = state.lastIndex + 1;
         const count = Math.min(last, span.last) - state.lastIndex;
@@ -196,7 +196,7 @@ export class GroupReplay {
 
   /** Returns each intact record of entries as a log of its own, in order. */
   fragments(): GroupState[] {
-    const life = { group: this.group, node: 0, born: 0 };
+    const life = { group: this.group, id: 0, born: 0 };
     return this.#intact.toSorted((a, b) => a.first - b.first).map((run) => {
       const { first, last, place, term } = run;
       const before = { index: first - 1, term: 0, conf: EMPTY_CONF };
@@ -207,10 +207,10 @@ export class GroupReplay {
   }
 
   /** Yields the spans that certainly belong to the same log as the snapshot. */
-  *#spansAfter(snapshot: SnapshotMeta, node: MemberId): Generator<Span> {
+  *#spansAfter(snapshot: SnapshotMeta, id: MemberId): Generator<Span> {
     if (snapshot.index < this.#firstIndex - 1) return;
     // Only another member can make a member replace its entries.
-    const isAlone = this.#members.size === 1 && this.#members.has(node);
+    const isAlone = this.#members.size === 1 && this.#members.has(id);
     let { index, term } = snapshot;
     let isKnown = index === 0 || this.#termAt(index) === term;
     for (const span of this.#spans) {
@@ -272,7 +272,7 @@ export class GroupReplay {
       isLinked: true,
     })).filter(({ last }) => last > 0);
     this.#isAfterGap = false;
-    this.node = checkpoint.node;
+    this.id = checkpoint.id;
     this.#firstIndex = firstIndex;
     this.#conf = conf;
     if (conf !== undefined) this.#noteMembers(conf.conf);

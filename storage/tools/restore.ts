@@ -246,14 +246,14 @@ function confFor(
   digest: string,
   options: RestoreOptions,
 ): ConfState {
-  const { deployment, group = manifest.group, members, id: node } = options;
+  const { deployment, group = manifest.group, members, id } = options;
   const ids = [...new Set(members.map(({ id }) => id))].sort((a, b) => a - b);
-  const isValid = ids.length === members.length && ids.includes(node);
+  const isValid = ids.length === members.length && ids.includes(id);
   if (!isValid) {
     throw new RangeError(
       `Cannot restore "${options.file}": the member ids are ${
         members.map(({ id }) => id).join(", ")
-      }, expected distinct positive ids that include ${node}`,
+      }, expected distinct positive ids that include ${id}`,
     );
   }
   const isSame = deployment === manifest.deployment;

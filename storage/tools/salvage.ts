@@ -127,7 +127,7 @@ async function hostRecords(
   if (entries.length === 0) return [];
   const stored = {
     group,
-    node: 1,
+    id: 1,
     hardState: INITIAL_HARD_STATE,
     snapshot: { index: 0, term: 0, conf: EMPTY_CONF },
     firstIndex: 1,
@@ -144,12 +144,12 @@ async function hostRecords(
 }
 
 /** Returns the id of this host's member. `undefined` if it is unknown. */
-export function nodeOf(
+export function memberIdOf(
   trace: GroupTrace | null | undefined,
   { storageId }: Pick<DirectoryOwner, "storageId">,
 ): MemberId | undefined {
   const registered = trace?.conf?.conf.storageIds ?? [];
-  return trace?.node ??
+  return trace?.id ??
     registered.find((member) => member.storageId === storageId)?.id;
 }
 
@@ -182,11 +182,11 @@ async function rebuild(
   const snapshots = await store.open();
   const groups = replay.groups.flatMap((replayed): GroupSource[] => {
     const { group } = replayed;
-    const node = replayed.node ?? nodeOf(traces.get(group), owner);
+    const id = replayed.id ?? memberIdOf(traces.get(group), owner);
     const file = snapshots.get(group)?.find((it) => it.state === "whole");
-    const state = node === undefined
+    const state = id === undefined
       ? undefined
-      : replayed.finish(node, file?.meta);
+      : replayed.finish(id, file?.meta);
     if (state === undefined) return [];
     const storage: GroupSource["storage"] = {
       read: (range) => readEntries(log, state, range),
@@ -200,10 +200,10 @@ async function rebuild(
 }
 
 function describeGroup(state: GroupState): StoredGroup {
-  const { conf, group, hardState, node, snapshot } = state;
+  const { conf, group, hardState, id, snapshot } = state;
   const { firstIndex, lastIndex, prevTerm, termRuns } = state;
   const bounds = { firstIndex, lastIndex, prevTerm, termRuns };
-  return { group, node, hardState, conf, snapshot, ...bounds, tail: [] };
+  return { group, id, hardState, conf, snapshot, ...bounds, tail: [] };
 }
 
 /** Reads the identity file, or else the identity in the segments. */

@@ -89,12 +89,12 @@ function survivorsOf(
   // The new cluster does not need the list of destroyed members.
   const groups = opened.groups.filter(({ group }) => group !== TOMBSTONE_GROUP);
   return groups.map((stored: StoredGroup) => {
-    const { group, lastIndex, node, prevTerm, termRuns } = stored;
+    const { group, lastIndex, id, prevTerm, termRuns } = stored;
     const { conf } = newestConf(stored);
     const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
-    const isWitness = conf.witnesses.includes(node);
+    const isWitness = conf.witnesses.includes(id);
     const log = { directory, storageId, lastTerm, lastIndex };
-    return { ...log, group, id: node, conf, isWitness };
+    return { ...log, group, id, conf, isWitness };
   });
 }
 

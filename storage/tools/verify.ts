@@ -300,7 +300,7 @@ async function* segmentsOf(
     if (!path.endsWith(".idx")) continue;
     const index = await checkIndex(place, path, ends.get(path));
     if (index === undefined) continue;
-    for (const [group, node] of membersIn(index)) members.set(group, node);
+    for (const [group, id] of membersIn(index)) members.set(group, id);
   }
   addMembers(traces, members);
 }
@@ -313,12 +313,12 @@ function addMembers(
   traces: GroupTraces,
   members: ReadonlyMap<GroupId, MemberId | null>,
 ): void {
-  for (const [group, node] of members) {
+  for (const [group, id] of members) {
     const trace = traces.get(group);
-    if (node === null) {
+    if (id === null) {
       if (trace === undefined) traces.set(group, null);
-    } else if (trace !== null && trace?.node === undefined) {
-      traces.set(group, { hasData: true, ...trace, node });
+    } else if (trace !== null && trace?.id === undefined) {
+      traces.set(group, { hasData: true, ...trace, id });
     }
   }
 }

@@ -66,8 +66,8 @@ export class AcceptedGroups {
   /** Adds a group that recovery found, with the snapshot that it has chosen. */
   add(state: GroupState, snapshot: SnapshotMeta): StoredGroup {
     const { conf, damage, group, hardState } = state;
-    const { node, firstIndex, lastIndex, prevTerm, termRuns } = state;
-    const bounds = { node, firstIndex, lastIndex, prevTerm, termRuns };
+    const { id, firstIndex, lastIndex, prevTerm, termRuns } = state;
+    const bounds = { id, firstIndex, lastIndex, prevTerm, termRuns };
     const hasFile = this.#files(group)
       .some(({ meta }) => isSameSnapshot(meta, snapshot));
     const data = hasFile || undefined;

@@ -28,7 +28,7 @@ import {
 /** The fixed-size fields of a group's checkpoint record. */
 export interface CheckpointHead {
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   /** Sequence of the frame that created the group. */
   readonly born: number;
   readonly hardState: HardState;
@@ -70,7 +70,7 @@ export function readCheckpointHead(record: RecordView): CheckpointHead {
   const at = payload + FIRST_AT;
   return {
     group,
-    node: getU64(view, payload),
+    id: getU64(view, payload),
     born: getU64(view, payload + 8),
     hardState: readHardState(record, 16),
     firstIndex: getU64(view, at),

@@ -76,7 +76,7 @@
  *
  * | type | record | payload |
  * |---|---|---|
- * | 1 | create | u64 node, then CBOR `[index, term, configuration]` of the initial snapshot |
+ * | 1 | create | u64 member id, then CBOR `[index, term, configuration]` of the initial snapshot |
  * | 2 | hard state | u64 term, u64 vote (0 if none), u64 commit, u8 whether there is a vote |
  * | 3 | entries | u64 term, u64 first index, u32 count, then per entry u8 type, u32 length n, n bytes |
  * | 4 | configuration | u64 index, then CBOR of the configuration |
@@ -98,7 +98,7 @@
  * A checkpoint record holds the state of its group after all earlier frames:
  *
  * ```text
- *  0 u64  node
+ *  0 u64  member id
  *  8 u64  sequence of the frame that created the group
  * 16 25  hard state, as in its record
  * 41 u64  first index

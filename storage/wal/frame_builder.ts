@@ -144,7 +144,7 @@ export class FrameBuilder {
   /** Appends the checkpoint record of a group. */
   checkpoint(state: GroupCheckpoint): void {
     const start = this.#begin(RECORD.checkpoint, state.group);
-    this.#u64(state.node);
+    this.#u64(state.id);
     this.#u64(state.born);
     this.#hardStateBody(state.hardState);
     this.#u64(state.firstIndex);
@@ -178,10 +178,10 @@ export class FrameBuilder {
 
   #create(
     group: GroupId,
-    create: { readonly node: MemberId; readonly snapshot: SnapshotMeta },
+    create: { readonly id: MemberId; readonly snapshot: SnapshotMeta },
   ): void {
     const start = this.#begin(RECORD.create, group);
-    this.#u64(create.node);
+    this.#u64(create.id);
     this.#raw(encodeCborBriefly(snapshotToArray(create.snapshot)));
     this.#end(start);
   }

@@ -58,7 +58,7 @@ const NOWHERE: RecordPlace = {
 /** The state of one group after all records so far. */
 export class GroupState implements GroupCheckpoint {
   readonly group: GroupId;
-  readonly node: MemberId;
+  readonly id: MemberId;
   /**
    * Sequence of the frame that created the group. Distinguishes groups that had
    * the same id at different times.
@@ -88,12 +88,12 @@ export class GroupState implements GroupCheckpoint {
 
   /** Creates the state of a new group. `live` counts its records. */
   constructor(
-    life: { readonly group: GroupId; readonly node: MemberId; born: number },
+    life: { readonly group: GroupId; readonly id: MemberId; born: number },
     snapshot: SnapshotMeta,
     live: LiveBytes,
   ) {
     this.group = life.group;
-    this.node = life.node;
+    this.id = life.id;
     this.born = life.born;
     this.index = new EntryIndex(live);
     this.snapshot = snapshot;
@@ -224,7 +224,7 @@ export class GroupTable {
     const found = readCheckpointHead(record);
     const state = this.#require(record.group);
     const { term, vote, commit } = found.hardState;
-    const isSame = state.node === found.node && state.born === found.born &&
+    const isSame = state.id === found.id && state.born === found.born &&
       state.firstIndex === found.firstIndex &&
       state.lastIndex === found.lastIndex &&
       state.prevTerm === found.prevTerm &&
@@ -244,16 +244,16 @@ export class GroupTable {
 
   #create(record: RecordView, born: number): void {
     const { group } = record;
-    const { node, snapshot } = readCreate(record);
+    const { id, snapshot } = readCreate(record);
     const known = this.#groups.get(group);
     if (known === undefined) {
-      const life = { group, node, born };
+      const life = { group, id, born };
       this.#groups.set(group, new GroupState(life, snapshot, this.live));
       return;
     }
     // A joining member learns its initial configuration later. Its group then
     // gets a second create record.
-    if (known.node !== node || known.lastIndex > 0 || snapshot.index > 0) {
+    if (known.id !== id || known.lastIndex > 0 || snapshot.index > 0) {
       throw new Error(`Cannot apply a record: group ${group} already exists`);
     }
     known.snapshot = snapshot;

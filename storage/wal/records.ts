@@ -88,9 +88,9 @@ export function isIntact(record: RecordView, recordSeed: number): boolean {
 /** Reads a create record. */
 export function readCreate(
   record: RecordView,
-): { readonly node: MemberId; readonly snapshot: SnapshotMeta } {
+): { readonly id: MemberId; readonly snapshot: SnapshotMeta } {
   return {
-    node: getU64(record.view, record.payload),
+    id: getU64(record.view, record.payload),
     snapshot: snapshotFromArray(decodeCbor(cborAt(record, 8))),
   };
 }

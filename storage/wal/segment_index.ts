@@ -230,9 +230,9 @@ export function membersIn(
     const { group } = record;
     if (type === RECORD.destroy) members.set(group, null);
     else if (type === RECORD.create) {
-      members.set(group, readCreate(record).node);
+      members.set(group, readCreate(record).id);
     } else if (type === RECORD.checkpoint) {
-      members.set(group, readCheckpointHead(record).node);
+      members.set(group, readCheckpointHead(record).id);
     }
     at = record.end;
   }

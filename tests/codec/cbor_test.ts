@@ -46,9 +46,9 @@ describe("Encoded membership changes", () => {
     const change = {
       transition: "explicit",
       steps: [
-        { type: "addLearner", node: 2 ** 40, address: "h:1" },
-        { type: "update", node: 2, address: "h:2" },
-        { type: "remove", node: 3 },
+        { type: "addLearner", id: 2 ** 40, address: "h:1" },
+        { type: "update", id: 2, address: "h:2" },
+        { type: "remove", id: 3 },
       ],
     } as const;
     assertEquals(decodeConfChange(encodeConfChange(change)), change);

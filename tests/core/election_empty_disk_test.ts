@@ -135,7 +135,7 @@ describe("an initial member with an empty disk (H80)", () => {
 
   it("does not lead in an old configuration in which it was the only voter", () => {
     const node = founder();
-    const steps = [1, 2].map((id) => ({ type: "remove", node: id } as const));
+    const steps = [1, 2].map((id) => ({ type: "remove", id } as const));
     const changes = [
       { transition: "implicit", steps } as const,
       { transition: "auto", steps: [] } as const,

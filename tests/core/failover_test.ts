@@ -233,7 +233,7 @@ describe("fast failover", () => {
     cluster.elect(1);
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "addLearner", node: 3 }],
+      steps: [{ type: "addLearner", id: 3 }],
     });
     cluster.settle();
     cluster.node(3).suspectLeader(1);

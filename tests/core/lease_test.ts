@@ -101,7 +101,7 @@ describe("a lease (§6.4.1)", () => {
     const [cluster, time] = led(5);
     cluster.node(1).proposeConfChange({
       transition: "explicit",
-      steps: [{ type: "remove", node: 4 }, { type: "remove", node: 5 }],
+      steps: [{ type: "remove", id: 4 }, { type: "remove", id: 5 }],
     });
     cluster.settle();
     assertEquals(cluster.node(1).conf.votersOutgoing, [1, 2, 3, 4, 5]);

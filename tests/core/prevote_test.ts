@@ -154,7 +154,7 @@ describe("pre-vote and check-quorum", () => {
     const change = (type: "addLearner" | "addVoter") => {
       cluster.node(1).proposeConfChange({
         transition: "auto",
-        steps: [{ type, node: 3 }],
+        steps: [{ type, id: 3 }],
       });
       cluster.settle();
     };

@@ -179,7 +179,7 @@ describe("a preferred leader", () => {
     time.pass(200);
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 3 }],
+      steps: [{ type: "remove", id: 3 }],
     });
     const waited = time.until(() => leaders(cluster)[0] === 2, 100);
     assert(waited <= 20, `it took over after ${waited} ticks`);
@@ -191,7 +191,7 @@ describe("a preferred leader", () => {
     });
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "addLearner", node: 3 }],
+      steps: [{ type: "addLearner", id: 3 }],
     });
     time.pass(60);
     assertEquals(leaders(cluster), [2]);

@@ -88,7 +88,7 @@ describe("an idle group", () => {
       "the configuration is joint": (cluster) => {
         cluster.node(1).proposeConfChange({
           transition: "explicit",
-          steps: [{ type: "addLearner", node: 3 }],
+          steps: [{ type: "addLearner", id: 3 }],
         });
       },
     };
@@ -289,7 +289,7 @@ describe("a quiesced group (H107)", () => {
     const [cluster, time] = idle();
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "addLearner", node: 3 }],
+      steps: [{ type: "addLearner", id: 3 }],
     });
     cluster.settle();
     cluster.drop = (m) => m.type === "quiesce" && m.to === 3;
@@ -411,7 +411,7 @@ describe("a group with a member that does not respond (H107)", () => {
     const [cluster, time] = idle();
     cluster.node(1).proposeConfChange({
       transition: "simple",
-      steps: [{ type: "addStaging", node: 4 }],
+      steps: [{ type: "addStaging", id: 4 }],
     });
     time.pass(2 * QUIESCE_TICKS);
     assertEquals(cluster.node(1).conf.staging, [4]);

@@ -89,7 +89,7 @@ class Forger {
     const types = ["addVoter", "addLearner", "addWitness", "remove"] as const;
     const steps = Array.from(
       { length: random.below(3) },
-      () => ({ type: random.pick(types), node: this.#id() }),
+      () => ({ type: random.pick(types), id: this.#id() }),
     );
     return { transition: random.pick(["auto", "explicit"] as const), steps };
   }

@@ -21,7 +21,7 @@ function transferToSlowMember(): readonly [Cluster, Member] {
   target.slowMachine = true;
   cluster.node(1).proposeConfChange({
     transition: "simple",
-    steps: [{ type: "addLearner", node: 4, address: "d:4" }],
+    steps: [{ type: "addLearner", id: 4, address: "d:4" }],
   });
   cluster.settle();
   cluster.node(1).transferLeadership(3);
@@ -45,7 +45,7 @@ describe("leadership transfer (§3.10)", () => {
     assertEquals(
       cluster.node(1).proposeConfChange({
         transition: "auto",
-        steps: [{ type: "addLearner", node: 4 }],
+        steps: [{ type: "addLearner", id: 4 }],
       }),
       { type: "dropped", reason: "transferring" },
     );
@@ -87,7 +87,7 @@ describe("leadership transfer (§3.10)", () => {
   it("waits until the target knows that it is a voter", () => {
     const [cluster, time] = led();
     const change = (type: "addLearner" | "addVoter") => {
-      const steps = [{ type, node: 3 }];
+      const steps = [{ type, id: 3 }];
       cluster.node(1).proposeConfChange({ transition: "simple", steps });
       cluster.settle();
     };
@@ -109,7 +109,7 @@ describe("leadership transfer (§3.10)", () => {
     const [cluster] = led();
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "addLearner", node: 3 }],
+      steps: [{ type: "addLearner", id: 3 }],
     });
     cluster.settle();
     for (const target of [1, 3, 9]) {
@@ -157,7 +157,7 @@ describe("leadership transfer (§3.10)", () => {
     const move = (address: string) =>
       cluster.node(1).proposeConfChange({
         transition: "simple",
-        steps: [{ type: "update", node: 3, address }],
+        steps: [{ type: "update", id: 3, address }],
       });
     move("right:1");
     cluster.settle();
@@ -286,7 +286,7 @@ describe("leadership transfer (§3.10)", () => {
     time.pass(2);
     cluster.node(1).proposeConfChange({
       transition: "simple",
-      steps: [{ type: "remove", node: 3 }],
+      steps: [{ type: "remove", id: 3 }],
     });
     cluster.settle();
     cluster.node(1).transferLeadership(2);
@@ -305,7 +305,7 @@ describe("leadership transfer (§3.10)", () => {
     time.pass(2);
     cluster.node(1).proposeConfChange({
       transition: "simple",
-      steps: [{ type: "remove", node: 1 }],
+      steps: [{ type: "remove", id: 1 }],
     });
     cluster.process(1);
     const removal = cluster.node(1).lastIndex;

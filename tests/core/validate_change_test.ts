@@ -46,19 +46,19 @@ function verdict(
 describe("validateChange()", () => {
   it("accepts valid changes", () => {
     const fit: readonly (readonly ConfChangeStep[])[] = [
-      [{ type: "addVoter", node: 4 }],
-      [{ type: "addLearner", node: 5, address: "e:1" }],
-      [{ type: "addStaging", node: 5 }],
-      [{ type: "addWitness", node: 5 }],
-      [{ type: "remove", node: 3 }],
-      [{ type: "addLearner", node: 3 }],
-      [{ type: "update", node: 4, address: "d:2" }],
-      [{ type: "register", node: 1, storageId: "bb" }],
+      [{ type: "addVoter", id: 4 }],
+      [{ type: "addLearner", id: 5, address: "e:1" }],
+      [{ type: "addStaging", id: 5 }],
+      [{ type: "addWitness", id: 5 }],
+      [{ type: "remove", id: 3 }],
+      [{ type: "addLearner", id: 3 }],
+      [{ type: "update", id: 4, address: "d:2" }],
+      [{ type: "register", id: 1, storageId: "bb" }],
       [
-        { type: "addVoter", node: 4 },
-        { type: "remove", node: 3 },
-        { type: "addLearner", node: 5 },
-        { type: "register", node: 5, storageId: "cc" },
+        { type: "addVoter", id: 4 },
+        { type: "remove", id: 3 },
+        { type: "addLearner", id: 5 },
+        { type: "register", id: 5, storageId: "cc" },
       ],
     ];
     for (const steps of fit) assertEquals(verdict(steps), null);
@@ -67,67 +67,67 @@ describe("validateChange()", () => {
   it("refuses every step that names a removed member", () => {
     const types = ["addVoter", "addLearner", "addWitness", "remove"] as const;
     for (const type of types) {
-      assertEquals(verdict([{ type, node: 9 }]), "removedMember");
+      assertEquals(verdict([{ type, id: 9 }]), "removedMember");
     }
     assertEquals(
-      verdict([{ type: "update", node: 9, address: "x:1" }]),
+      verdict([{ type: "update", id: 9, address: "x:1" }]),
       "removedMember",
     );
   });
 
   it("refuses to remove an unknown member, or to change its address or data directory", () => {
-    assertEquals(verdict([{ type: "remove", node: 7 }]), "unknownMember");
+    assertEquals(verdict([{ type: "remove", id: 7 }]), "unknownMember");
     assertEquals(
-      verdict([{ type: "update", node: 7, address: "x:1" }]),
+      verdict([{ type: "update", id: 7, address: "x:1" }]),
       "unknownMember",
     );
     assertEquals(
-      verdict([{ type: "register", node: 7, storageId: "cc" }]),
+      verdict([{ type: "register", id: 7, storageId: "cc" }]),
       "unknownMember",
     );
   });
 
   it("refuses a change that expects another version of the configuration (H90)", () => {
-    const steps: ConfChangeStep[] = [{ type: "remove", node: 3 }];
+    const steps: ConfChangeStep[] = [{ type: "remove", id: 3 }];
     assertEquals(verdict(steps, { expect: 4 }), "conflict");
     assertEquals(verdict(steps, { expect: 5 }), null);
   });
 
   it("refuses all changes of a joint configuration, except the one that leaves it", () => {
     const joint: ConfState = { ...CONF, votersOutgoing: [1, 2, 3] };
-    const step: ConfChangeStep = { type: "addLearner", node: 5 };
+    const step: ConfChangeStep = { type: "addLearner", id: 5 };
     assertEquals(verdict([step], { conf: joint }), "changePending");
     assertEquals(verdict([], { conf: joint, live: [1] }), null);
     assertEquals(verdict([]), "invalidChange");
   });
 
   it("refuses invalid ids, addresses and data directories (H15)", () => {
-    for (const node of [0, -1, 1.5, 2 ** 53]) {
-      assertEquals(verdict([{ type: "addLearner", node }]), "invalidChange");
+    for (const id of [0, -1, 1.5, 2 ** 53]) {
+      assertEquals(verdict([{ type: "addLearner", id }]), "invalidChange");
     }
     const bad: readonly ConfChangeStep[] = [
-      { type: "update", node: 4 },
-      { type: "update", node: 4, address: "" },
-      { type: "update", node: 4, address: "x".repeat(600) },
-      { type: "register", node: 4 },
-      { type: "addLearner", node: 5, storageId: "cc" },
+      { type: "update", id: 4 },
+      { type: "update", id: 4, address: "" },
+      { type: "update", id: 4, address: "x".repeat(600) },
+      { type: "register", id: 4 },
+      { type: "addLearner", id: 5, storageId: "cc" },
     ];
     for (const step of bad) assertEquals(verdict([step]), "invalidChange");
   });
 
   it("refuses changes that leave no voters or too many members (H84)", () => {
-    const all: ConfChangeStep[] = [1, 2, 3].map((node) => ({
+    const all: ConfChangeStep[] = [1, 2, 3].map((id) => ({
       type: "remove",
-      node,
+      id,
     }));
     assertEquals(verdict(all, { force: true }), "invalidChange");
     const many: ConfChangeStep[] = Array.from(
       { length: MAX_MEMBERS },
-      (_, i) => ({ type: "addLearner", node: 100 + i }),
+      (_, i) => ({ type: "addLearner", id: 100 + i }),
     );
     assertEquals(verdict(many), "invalidChange");
     assertEquals(
-      verdict([{ type: "addVoter", node: 4 }, { type: "remove", node: 2 }], {
+      verdict([{ type: "addVoter", id: 4 }, { type: "remove", id: 2 }], {
         transition: "simple",
         force: true,
       }),
@@ -137,10 +137,10 @@ describe("validateChange()", () => {
 
   it("refuses a change without any effect", () => {
     const idle: readonly ConfChangeStep[] = [
-      { type: "addVoter", node: 2 },
-      { type: "addLearner", node: 4 },
-      { type: "update", node: 4, address: "d:1" },
-      { type: "register", node: 2, storageId: "aa" },
+      { type: "addVoter", id: 2 },
+      { type: "addLearner", id: 4 },
+      { type: "update", id: 4, address: "d:1" },
+      { type: "register", id: 2, storageId: "aa" },
     ];
     for (const step of idle) {
       assertEquals(verdict([step]), "invalidChange");
@@ -153,26 +153,26 @@ describe("validateChange()", () => {
 
   it("refuses two steps for one member, and addStaging for a voter", () => {
     assertEquals(
-      verdict([{ type: "remove", node: 3 }, { type: "addVoter", node: 3 }]),
+      verdict([{ type: "remove", id: 3 }, { type: "addVoter", id: 3 }]),
       "invalidChange",
     );
-    assertEquals(verdict([{ type: "addStaging", node: 3 }]), "invalidChange");
+    assertEquals(verdict([{ type: "addStaging", id: 3 }]), "invalidChange");
   });
 
   it("refuses one address for two members (H88)", () => {
     assertEquals(
-      verdict([{ type: "addLearner", node: 5, address: "a:1" }]),
+      verdict([{ type: "addLearner", id: 5, address: "a:1" }]),
       "invalidChange",
     );
     assertEquals(
-      verdict([{ type: "update", node: 2, address: "d:1" }]),
+      verdict([{ type: "update", id: 2, address: "d:1" }]),
       "invalidChange",
     );
     // Two members may exchange their addresses in one change.
     assertEquals(
       verdict([
-        { type: "update", node: 1, address: "d:1" },
-        { type: "update", node: 4, address: "a:1" },
+        { type: "update", id: 1, address: "d:1" },
+        { type: "update", id: 4, address: "a:1" },
       ]),
       null,
     );
@@ -181,33 +181,33 @@ describe("validateChange()", () => {
   it("refuses role changes between witness and data member, and witnesses that could form a quorum (H89)", () => {
     const conf = WITH_WITNESS;
     const bad: readonly ConfChangeStep[] = [
-      { type: "addVoter", node: 3 },
-      { type: "addLearner", node: 3 },
-      { type: "addWitness", node: 2 },
+      { type: "addVoter", id: 3 },
+      { type: "addLearner", id: 3 },
+      { type: "addWitness", id: 2 },
     ];
     for (const step of bad) {
       assertEquals(verdict([step], { conf, force: true }), "invalidChange");
     }
     const crowd = { ...conf, voters: [1, 2, 3, 4], witnesses: [3, 4] };
     assertEquals(
-      verdict([{ type: "remove", node: 2 }], { conf: crowd, force: true }),
+      verdict([{ type: "remove", id: 2 }], { conf: crowd, force: true }),
       "invalidChange",
     );
-    assertEquals(verdict([{ type: "addVoter", node: 4 }], { conf }), null);
+    assertEquals(verdict([{ type: "addVoter", id: 4 }], { conf }), null);
   });
 
   it("refuses to change voters if no quorum of the new configuration is alive", () => {
-    const remove: ConfChangeStep[] = [{ type: "remove", node: 2 }];
+    const remove: ConfChangeStep[] = [{ type: "remove", id: 2 }];
     assertEquals(verdict(remove, { live: [1, 2] }), "quorumAtRisk");
     assertEquals(verdict(remove, { live: [1, 2], force: true }), null);
     assertEquals(verdict(remove, { live: [1, 3] }), null);
     // A new member that has not caught up does not count as alive (H81).
     const lone: ConfState = { ...EMPTY_CONF, voters: [1] };
-    const add: ConfChangeStep[] = [{ type: "addVoter", node: 2 }];
+    const add: ConfChangeStep[] = [{ type: "addVoter", id: 2 }];
     assertEquals(verdict(add, { conf: lone, live: [1] }), "quorumAtRisk");
     assertEquals(verdict(add, { conf: lone, live: [1, 2] }), null);
     // A new learner does not affect the quorum.
-    const learn: ConfChangeStep[] = [{ type: "addLearner", node: 5 }];
+    const learn: ConfChangeStep[] = [{ type: "addLearner", id: 5 }];
     assertEquals(verdict(learn, { live: [1] }), null);
   });
 
@@ -217,10 +217,10 @@ describe("validateChange()", () => {
       voters: [1, 2, 3],
       addresses: [1, 2, 3].map((id) => ({ id, address: `${id}:1` })),
     };
-    const move = (node: MemberId): ConfChangeStep => ({
+    const move = (id: MemberId): ConfChangeStep => ({
       type: "update",
-      node,
-      address: `new-${node}:1`,
+      id,
+      address: `new-${id}:1`,
     });
     assertEquals(verdict([move(2)], { conf }), null);
     assertEquals(verdict([move(2)], { conf, live: [1, 3] }), null);
@@ -238,9 +238,9 @@ describe("validateChange()", () => {
   it("needs a live quorum in both halves of a joint configuration", () => {
     const five: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3, 4, 5] };
     const steps: ConfChangeStep[] = [
-      { type: "remove", node: 3 },
-      { type: "remove", node: 4 },
-      { type: "remove", node: 5 },
+      { type: "remove", id: 3 },
+      { type: "remove", id: 4 },
+      { type: "remove", id: 5 },
     ];
     assertEquals(verdict(steps, { conf: five, live: [1, 2] }), "quorumAtRisk");
     assertEquals(verdict(steps, { conf: five, live: [1, 2, 3] }), null);

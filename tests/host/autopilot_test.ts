@@ -170,20 +170,20 @@ describe("runAutopilot() when a voter is gone", () => {
   it("replaces the voter by a standby in one change, but only after the configured time", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
-      const { id: node } = await trial.follower();
+      const { id: memberId } = await trial.follower();
       const { conf } = (await trial.leader()).status();
       trial.run();
       await world.advance(5_000);
-      trial.gone.add(node);
+      trial.gone.add(memberId);
       await world.advance(GONE_MS - 100);
       assertEquals(await trial.voters(), VOTERS);
       await world.advance(SURELY_GONE_MS - GONE_MS);
-      const rest = VOTERS.filter((id) => id !== node);
+      const rest = VOTERS.filter((id) => id !== memberId);
       assertEquals(await trial.voters(), [...rest, 4]);
       assertEvent(
         trial.events,
-        { type: "changed", change: { promote: [4], remove: [node] } },
-        `replace member ${node}`,
+        { type: "changed", change: { promote: [4], remove: [memberId] } },
+        `replace member ${memberId}`,
         "10 s",
       );
       // A joint configuration is entered and left, with nothing in between.
@@ -205,16 +205,16 @@ describe("runAutopilot() when a voter is gone", () => {
   it("replaces a lost voter if its removal would let the witnesses alone be a quorum", () =>
     withWorld(5, async (world) => {
       const trial = await Trial.start(world, [1, 2], {}, [3, 4]);
-      const { id: node } = await trial.follower();
+      const { id: memberId } = await trial.follower();
       trial.run();
-      trial.gone.add(node);
+      trial.gone.add(memberId);
       await world.advance(SURELY_GONE_MS);
-      const rest = [1, 2, 3, 4, 5].filter((id) => id !== node);
+      const rest = [1, 2, 3, 4, 5].filter((id) => id !== memberId);
       assertEquals(await trial.voters(), rest);
       assertEvent(
         trial.events,
-        { type: "changed", change: { promote: [5], remove: [node] } },
-        `replace member ${node}`,
+        { type: "changed", change: { promote: [5], remove: [memberId] } },
+        `replace member ${memberId}`,
         "10 s",
       );
     }));
@@ -222,15 +222,15 @@ describe("runAutopilot() when a voter is gone", () => {
   it("replaces a lost data member before it removes a lost witness", () =>
     withWorld(7, async (world) => {
       const trial = await Trial.start(world, [1, 2, 3], {}, [4, 5, 6]);
-      const { id: node } = await trial.follower();
+      const { id: memberId } = await trial.follower();
       trial.run();
-      trial.gone.add(node).add(4);
+      trial.gone.add(memberId).add(4);
       await world.advance(SURELY_GONE_MS);
       assertEquals(trial.events.map(({ change }) => change), [
-        { promote: [7], remove: [node] },
+        { promote: [7], remove: [memberId] },
       ]);
       await world.advance(SURELY_GONE_MS);
-      const rest = [1, 2, 3, 5, 6, 7].filter((id) => id !== node);
+      const rest = [1, 2, 3, 5, 6, 7].filter((id) => id !== memberId);
       assertEquals(await trial.voters(), rest);
     }));
 

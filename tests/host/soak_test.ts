@@ -41,7 +41,10 @@ class Deployment {
         host.startGroup({
           group: position + 1,
           id,
-          members: IDS.map((node) => ({ id: node, address: `host-${node}:1` })),
+          members: IDS.map((memberId) => ({
+            id: memberId,
+            address: `host-${memberId}:1`,
+          })),
           machine,
           snapshots: { entries: 12, trailing: 0 },
         })

@@ -30,7 +30,7 @@ describe("Tombstones", () => {
     await first.add(8, 2);
     await first.clear(8);
     for (const tombstones of [first, await load(storage)]) {
-      assertEquals([1, 2, 3, 4].map((node) => tombstones.has(7, node)), [
+      assertEquals([1, 2, 3, 4].map((id) => tombstones.has(7, id)), [
         false,
         true,
         false,
@@ -43,7 +43,7 @@ describe("Tombstones", () => {
     assert(last.has(7, 2) && last.has(8, 3) && !last.has(8, 2));
   });
 
-  it("stores each destroyed member as the CBOR array [group, node]", async () => {
+  it("stores each destroyed member as the CBOR array [group, id]", async () => {
     const storage = await openStorage();
     const tombstones = await load(storage);
     await tombstones.add(7, 2);
@@ -92,7 +92,7 @@ describe("Tombstones", () => {
       const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
       await storage.write([{
         group: TOMBSTONE_GROUP,
-        create: { node: 1, snapshot },
+        create: { id: 1, snapshot },
         entries: [{ type: "command", term: 1, index: 1, data }],
       }]);
       const error = await assertRejects(() => load(storage), RaftError);

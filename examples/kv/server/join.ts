@@ -72,7 +72,7 @@ export class MemberStorage extends WalStorage {
   /** Id of the data directory. Empty until the storage is open. */
   storageId = "";
   /** Id of the member. `undefined` if the directory has no data of it. */
-  node: number | undefined;
+  id: number | undefined;
   /**
    * True if the data contains the members of the cluster. A joining server
    * receives them with its first data.
@@ -99,8 +99,8 @@ export class MemberStorage extends WalStorage {
     const opened = await super.open(identity);
     this.storageId = opened.storageId;
     const first = opened.groups.find(({ group }) => group === FIRST_GROUP);
-    const node = first?.node;
-    this.node = node;
+    const id = first?.id;
+    this.id = id;
     this.knowsMembers = (first?.snapshot.conf.voters.length ?? 0) > 0;
     const others = opened.groups.map(({ group }) => group)
       .filter((group) => group !== FIRST_GROUP && group !== TOMBSTONE_GROUP);
@@ -113,12 +113,12 @@ export class MemberStorage extends WalStorage {
         } --id ID --deployment NAME --as-group 1`,
       );
     }
-    const isOwn = node === undefined || this.#id === null || node === this.#id;
+    const isOwn = id === undefined || this.#id === null || id === this.#id;
     if (isOwn) return opened;
     await this.close();
     throw new RaftError(
       "identityMismatch",
-      `Cannot start member ${this.#id}: the data belongs to member ${node}`,
+      `Cannot start member ${this.#id}: the data belongs to member ${id}`,
     );
   }
 }

@@ -373,7 +373,7 @@ async function startHost(
     }
     if (error instanceof RangeError && config.raft === null) {
       // After `force-new-cluster`, only the log contains the new address.
-      const hasData = parts.storage.node !== undefined;
+      const hasData = parts.storage.id !== undefined;
       throw lacksAddress(config, hasData ? "withoutAddress" : "empty");
     }
     throw startError(error, config);
@@ -393,7 +393,7 @@ async function identify(
   { asked, credentials, host, storage }: StartedHost,
   io: ProcessIo,
 ): Promise<MemberConfig> {
-  const id = config.id ?? (storage.knowsMembers ? storage.node : undefined);
+  const id = config.id ?? (storage.knowsMembers ? storage.id : undefined);
   if (id !== undefined) return { ...config, id };
   const { ca, tokens: { admin, client } } = credentials;
   const joined = await joinCluster({
@@ -459,7 +459,7 @@ async function startMember(
   started: StartedHost,
   io: ProcessIo,
 ): Promise<StartedMember> {
-  const { host, storage: { node } } = started;
+  const { host, storage: { id } } = started;
   const config = await identify(given, started, io);
   io.log.fields = { member: config.id };
   logHostEvents(host, config.id, io.log);
@@ -469,12 +469,12 @@ async function startMember(
   try {
     // The cluster has given the server a new id, because the old member was
     // removed or has another address.
-    if (node !== undefined && node !== config.id) {
+    if (id !== undefined && id !== config.id) {
       // With `wholeGroup`, the server can use its old id again. The cluster
       // assigns this id again if the server returns to its old address.
       await host.destroyGroup(FIRST_GROUP, { wholeGroup: true });
       io.log.info(
-        `member ${config.id} replaces member ${node}, which had received no data; if member ${node} is still in the cluster, run: kv remove ${node}`,
+        `member ${config.id} replaces member ${id}, which had received no data; if member ${id} is still in the cluster, run: kv remove ${id}`,
       );
     }
     const { group, machine } = await startKvGroup(

@@ -158,17 +158,17 @@ export function stepsOf(change: MembershipChange): ConfChangeStep[] {
   return [
     ...add.map(({ id, address, role = "voter" }): ConfChangeStep => ({
       type: STEP_OF_ROLE[role],
-      node: id,
+      id,
       address,
     })),
-    ...promote.map((node): ConfChangeStep => ({ type: "addVoter", node })),
-    ...demote.map((node): ConfChangeStep => ({ type: "addLearner", node })),
+    ...promote.map((id): ConfChangeStep => ({ type: "addVoter", id })),
+    ...demote.map((id): ConfChangeStep => ({ type: "addLearner", id })),
     ...update.map(({ id, address }): ConfChangeStep => ({
       type: "update",
-      node: id,
+      id,
       address,
     })),
-    ...remove.map((node): ConfChangeStep => ({ type: "remove", node })),
+    ...remove.map((id): ConfChangeStep => ({ type: "remove", id })),
   ];
 }
 
@@ -205,7 +205,7 @@ export function planOf(
     newVoters: [...voters.map(({ id }) => id), ...isForced ? [] : promote],
     learners: voters.map(({ id, address }) => ({
       type: "addLearner",
-      node: id,
+      id,
       address,
     })),
     options,
@@ -221,8 +221,11 @@ export function isMember(conf: ConfState, id: MemberId): boolean {
 }
 
 /** Returns the address of a member in a configuration. */
-export function addressOf(conf: ConfState, node: MemberId): string | undefined {
-  return conf.addresses.find(({ id }) => id === node)?.address;
+export function addressOf(
+  conf: ConfState,
+  memberId: MemberId,
+): string | undefined {
+  return conf.addresses.find(({ id }) => id === memberId)?.address;
 }
 
 /**

@@ -323,15 +323,15 @@ export class Memberships {
       // If all these members are already removed, the call succeeds. The caller
       // may have retried it after a timeout.
       const isDone = steps.length > 0 &&
-        steps.every(({ node, type }) =>
-          type === "remove" && conf.removed.includes(node)
+        steps.every(({ id, type }) =>
+          type === "remove" && conf.removed.includes(id)
         );
       if (isDone) return this.#done(conf, core.appliedIndex);
       if (this.#refuses(running)) return;
       // Add a learner again if the configuration does not contain the requested
       // address. An earlier change may have added it with a wrong address.
-      const missing = learners.filter(({ node, address }) =>
-        !conf.learners.includes(node) || addressOf(conf, node) !== address
+      const missing = learners.filter(({ id, address }) =>
+        !conf.learners.includes(id) || addressOf(conf, id) !== address
       );
       if (missing.length > 0) {
         const change = { transition: "simple", steps: missing } as const;
@@ -367,7 +367,7 @@ export class Memberships {
     if (options.expect !== undefined) return this.#fail("conflict");
     if (hasSteps(conf, plan.steps)) return this.#done(conf, index);
     const isCorrected = newVoters.some((id) => !isMember(conf, id)) ||
-      learners.some(({ address, node }) => addressOf(conf, node) !== address);
+      learners.some(({ address, id }) => addressOf(conf, id) !== address);
     if (stage === "catchingUp" && isCorrected) {
       this.#fail("corrected", `members ${newVoters.join(", ")}`);
     }
@@ -549,9 +549,9 @@ function replacesRunning(
 function isSameChange(one: ConfChange, other: ConfChange): boolean {
   return one.transition === other.transition &&
     one.steps.length === other.steps.length &&
-    one.steps.every(({ address, storageId, node, type }, at) => {
+    one.steps.every(({ address, storageId, id, type }, at) => {
       const step = other.steps[at];
-      return type === step?.type && node === step.node &&
+      return type === step?.type && id === step.id &&
         address === step.address && storageId === step.storageId;
     });
 }

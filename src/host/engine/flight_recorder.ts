@@ -135,7 +135,7 @@ class Segment extends SizeWriter {
   }
 }
 
-/** The memory that the {@linkcode RecordedNode}s of one host share. */
+/** The memory that the {@linkcode RecordedCore}s of one host share. */
 export class FlightRecorder {
   #previous: Segment | undefined;
   #newest = new Segment();
@@ -246,7 +246,7 @@ export function digestOfReady(name: string, result: unknown): number {
 }
 
 /** A core that records its inputs. */
-export class RecordedNode extends RawNode {
+export class RecordedCore extends RawNode {
   readonly #recorder: FlightRecorder;
   /** Marks the records of this member. */
   #member: number;

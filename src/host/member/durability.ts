@@ -78,7 +78,7 @@ export class Durability implements WriteOwner {
   #founded({ bootstrapConf: conf }: Ready): GroupWrite["create"] {
     if (conf === undefined) return undefined;
     const snapshot = { index: 0, term: 0, conf };
-    return { node: this.#context.core.id, snapshot };
+    return { id: this.#context.core.id, snapshot };
   }
 
   /**

@@ -384,8 +384,8 @@ export class Peers {
   #otherAddressesOf(id: MemberId): readonly string[] {
     const move = this.#moves.get(id);
     const changed = this.#core.uncommittedChanges.flatMap(({ steps }) =>
-      steps.flatMap(({ node, address }) =>
-        node === id && address !== undefined ? [address] : []
+      steps.flatMap(({ id: member, address }) =>
+        member === id && address !== undefined ? [address] : []
       )
     );
     return move?.isUnsure === true ? [...changed, move.address] : changed;

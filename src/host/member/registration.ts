@@ -38,12 +38,12 @@ function storageSteps(
   const { addresses, storageIds } = core.conf;
   if (storageIds.length === addresses.length) return [];
   const stepsFor = (
-    node: MemberId,
+    member: MemberId,
     storageId: string | null,
   ): ConfChangeStep[] =>
-    storageId === null || storageIds.some(({ id }) => id === node)
+    storageId === null || storageIds.some(({ id }) => id === member)
       ? []
-      : [{ type: "register", node, storageId }];
+      : [{ type: "register", id: member, storageId }];
   const others = core.status().progress.flatMap(({ id, lostLog, matchIndex }) =>
     id === core.id || matchIndex === 0 || lostLog
       ? []
@@ -74,7 +74,7 @@ function addressSteps({ core, peers }: MemberContext): ConfChangeStep[] {
   }
   return moved.map(({ id, address }) => ({
     type: "update",
-    node: id,
+    id,
     address,
   }));
 }

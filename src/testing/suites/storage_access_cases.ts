@@ -148,7 +148,7 @@ export const ACCESS_CASES: StorageCases = {
       ["an unknown group", append(2, commands(1, 1, 1))],
       ["a second creation", createGroup(1)],
       ["index 0", append(1, [command(5, 0)])],
-      ["node 0", createGroup(3, 0)],
+      ["member id 0", createGroup(3, 0)],
       ["a fractional term", append(1, [command(5.5, 7)])],
     ];
     for (const [what, misfit] of misfits) {
@@ -229,7 +229,7 @@ export const ACCESS_CASES: StorageCases = {
     );
     await storage.write([createGroup(1, 8), append(1, commands(2, 1, 1))]);
     [storage, opened] = await bench.reopen();
-    checkSame(opened.groups[0]?.node, 8, "wrong node id of the new group");
+    checkSame(opened.groups[0]?.id, 8, "wrong member id of the new group");
     checkSame(
       opened.groups[0]?.tail,
       commands(2, 1, 1),

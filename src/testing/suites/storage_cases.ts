@@ -185,8 +185,8 @@ export const DURABILITY_CASES: StorageCases = {
         change: {
           transition: "explicit",
           steps: [
-            { type: "addWitness", node: 9, address: "h:1" },
-            { type: "remove", node: 2 },
+            { type: "addWitness", id: 9, address: "h:1" },
+            { type: "remove", id: 2 },
           ],
         },
       },
@@ -230,7 +230,7 @@ export const DURABILITY_CASES: StorageCases = {
     const snapshot = { ...metaAt(100, 7), conf };
     await storage.write([{
       group: 1,
-      create: { node: 4, snapshot },
+      create: { id: 4, snapshot },
       entries: [command(8, 101)],
     }]);
     const [, opened] = await bench.reopen();

@@ -51,8 +51,8 @@ export function metaAt(index: number, term: number): SnapshotMeta {
 }
 
 /** A write that creates a group with an empty log. */
-export function createGroup(group: number, node = 1): GroupWrite {
-  return { group, create: { node, snapshot: metaAt(0, 0) }, entries: [] };
+export function createGroup(group: number, id = 1): GroupWrite {
+  return { group, create: { id, snapshot: metaAt(0, 0) }, entries: [] };
 }
 
 /** A command whose bytes depend on its term and index. */
@@ -69,11 +69,11 @@ export function command(
 /** The result of {@linkcode contents} for a group with an empty log. */
 export function emptyGroup(
   group: number,
-  node: number,
+  id: number,
 ): Record<string, unknown> {
   return {
     group,
-    node,
+    id,
     hardState: { term: 0, vote: null, commit: 0 },
     snapshot: metaAt(0, 0),
     conf: null,
@@ -132,7 +132,7 @@ export async function contents(
     );
     all.push({
       group,
-      node: stored.node,
+      id: stored.id,
       hardState: { ...stored.hardState },
       snapshot: stored.snapshot,
       conf: stored.conf ?? null,

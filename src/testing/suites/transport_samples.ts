@@ -39,9 +39,9 @@ export const ENTRIES: readonly Entry[] = [
     change: {
       transition: "auto",
       steps: [
-        { type: "addVoter", node: 4, address: "d:4" },
-        { type: "remove", node: 1 },
-        { type: "register", node: 2, storageId: "0f" },
+        { type: "addVoter", id: 4, address: "d:4" },
+        { type: "remove", id: 1 },
+        { type: "register", id: 2, storageId: "0f" },
       ],
     },
   },
@@ -122,7 +122,7 @@ export const SAMPLES: {
     leaderTerm: 3,
     commands: [new Uint8Array([7]), new Uint8Array(0)],
     change: {
-      change: { transition: "auto", steps: [{ type: "remove", node: 3 }] },
+      change: { transition: "auto", steps: [{ type: "remove", id: 3 }] },
       expect: 7,
       force: false,
     },

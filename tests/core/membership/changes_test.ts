@@ -53,7 +53,7 @@ describe("a membership change", () => {
     cluster.drop = (message) => message.type === "appendEntriesResponse";
     cluster.elect(1);
     assertEquals(cluster.node(1).role, "leader");
-    const add: ConfChangeStep[] = [{ type: "addLearner", node: 4 }];
+    const add: ConfChangeStep[] = [{ type: "addLearner", id: 4 }];
     assertEquals(reasonOf(propose(cluster, 1, add)), "changePending");
     cluster.drop = () => false;
     new Timeline(cluster).pass(2);
@@ -63,8 +63,8 @@ describe("a membership change", () => {
   it("is refused until the previous change is applied (H83)", () => {
     const { cluster } = led(3);
     cluster.member(1).slowMachine = true;
-    const add = (node: MemberId): ConfChangeStep[] => [
-      { type: "addLearner", node },
+    const add = (id: MemberId): ConfChangeStep[] => [
+      { type: "addLearner", id },
     ];
     assertEquals(reasonOf(propose(cluster, 1, add(4))), "appended");
     assertEquals(reasonOf(propose(cluster, 1, add(5))), "changePending");
@@ -78,14 +78,14 @@ describe("a membership change", () => {
   it("is refused until the leader has applied the unfinished change of a former leader (H83)", () => {
     const { cluster, time } = led(3);
     cluster.drop = (message) => message.type === "appendEntriesResponse";
-    propose(cluster, 1, [{ type: "addLearner", node: 4 }]);
+    propose(cluster, 1, [{ type: "addLearner", id: 4 }]);
     cluster.settle();
     cluster.node(2).campaign();
     cluster.drop = (message) =>
       message.from === 1 || message.type === "appendEntriesResponse";
     cluster.settle();
     time.until(() => cluster.node(2).role === "leader", 60);
-    const add: ConfChangeStep[] = [{ type: "addLearner", node: 5 }];
+    const add: ConfChangeStep[] = [{ type: "addLearner", id: 5 }];
     assertEquals(reasonOf(propose(cluster, 2, add)), "changePending");
     cluster.member(2).slowMachine = true;
     cluster.drop = () => false;
@@ -102,19 +102,19 @@ describe("a membership change", () => {
     const { cluster } = led(3);
     const guard = { expect: cluster.node(1).conf.version };
     assertEquals(
-      reasonOf(propose(cluster, 1, [{ type: "addLearner", node: 4 }], guard)),
+      reasonOf(propose(cluster, 1, [{ type: "addLearner", id: 4 }], guard)),
       "appended",
     );
     cluster.settle();
     assertEquals(
-      reasonOf(propose(cluster, 1, [{ type: "remove", node: 2 }], guard)),
+      reasonOf(propose(cluster, 1, [{ type: "remove", id: 2 }], guard)),
       "conflict",
     );
   });
 
   it("can be proposed on a follower, which returns the leader's response", () => {
     const { cluster } = led(3);
-    const add = change([{ type: "addLearner", node: 4 }]);
+    const add = change([{ type: "addLearner", id: 4 }]);
     const outcome = cluster.node(3).proposeConfChange(add, { expect: 0 }, 7);
     assertEquals(outcome, { type: "forwarded", to: 1 });
     cluster.settle();
@@ -135,17 +135,17 @@ describe("a membership change", () => {
     const { cluster, time } = led(3);
     cluster.drop = (message) => message.from === 3 || message.to === 3;
     time.pass(12);
-    const remove: ConfChangeStep[] = [{ type: "remove", node: 2 }];
+    const remove: ConfChangeStep[] = [{ type: "remove", id: 2 }];
     assertEquals(reasonOf(propose(cluster, 1, remove)), "quorumAtRisk");
     // Removing member 3, which does not respond, is allowed.
     assertEquals(
-      reasonOf(propose(cluster, 1, [{ type: "remove", node: 3 }])),
+      reasonOf(propose(cluster, 1, [{ type: "remove", id: 3 }])),
       "appended",
     );
     cluster.settle();
     assertEquals(cluster.node(1).conf.voters, [1, 2]);
-    const grow: ConfChangeStep[] = [{ type: "addVoter", node: 4 }];
-    const shrunk = propose(cluster, 1, [{ type: "remove", node: 2 }]);
+    const grow: ConfChangeStep[] = [{ type: "addVoter", id: 4 }];
+    const shrunk = propose(cluster, 1, [{ type: "remove", id: 2 }]);
     assertEquals(reasonOf(shrunk), "appended");
     cluster.settle();
     // If member 4 became the second voter now, the group could not commit
@@ -167,7 +167,7 @@ describe("a membership change", () => {
     }
     assert(others().every(({ recentActive }) => !recentActive));
     assertEquals(
-      reasonOf(propose(cluster, 1, [{ type: "remove", node: 2 }])),
+      reasonOf(propose(cluster, 1, [{ type: "remove", id: 2 }])),
       "appended",
     );
   });
@@ -177,7 +177,7 @@ describe("a restart after an applied membership change", () => {
   it("needs the configuration after this change", () => {
     const { cluster } = led(3);
     const before = cluster.node(1).conf;
-    propose(cluster, 1, [{ type: "remove", node: 3 }]);
+    propose(cluster, 1, [{ type: "remove", id: 3 }]);
     cluster.settle();
     const { appliedIndex, conf } = cluster.node(1);
     const state = { ...restored(cluster.member(1).disk, before), appliedIndex };
@@ -196,15 +196,15 @@ describe("a joint configuration (§4.3)", () => {
     propose(
       cluster,
       1,
-      [4, 5, 6].map((node) => ({
+      [4, 5, 6].map((id) => ({
         type: "addStaging",
-        node,
+        id,
       })),
     );
     cluster.settle();
     // The leader promotes the members one by one as they catch up.
     time.until(() => cluster.node(1).conf.voters.length === 6, 60);
-    propose(cluster, 1, [1, 2, 3].map((node) => ({ type: "remove", node })));
+    propose(cluster, 1, [1, 2, 3].map((id) => ({ type: "remove", id })));
     cluster.settle();
     time.until(() => leaders(cluster).some((id) => id > 3), 40);
     const [leader = 0] = leaders(cluster).filter((id) => id > 3);
@@ -220,7 +220,7 @@ describe("a joint configuration (§4.3)", () => {
   it("is ended by the new leader if the old leader fails (H82)", () => {
     const { cluster, time } = led(5);
     cluster.node(1).proposeConfChange(
-      change([{ type: "addLearner", node: 5 }], "implicit"),
+      change([{ type: "addLearner", id: 5 }], "implicit"),
     );
     // The leader fails as soon as all members have entered the joint
     // configuration.
@@ -241,7 +241,7 @@ describe("a joint configuration (§4.3)", () => {
   it("stays in force until an empty change ends it, if the transition is explicit", () => {
     const { cluster, time } = led(3);
     cluster.node(1).proposeConfChange(
-      change([{ type: "addLearner", node: 3 }], "explicit"),
+      change([{ type: "addLearner", id: 3 }], "explicit"),
     );
     cluster.settle();
     time.pass(30);
@@ -256,7 +256,7 @@ describe("a joint configuration (§4.3)", () => {
     const { cluster, time } = led(3);
     cluster.member(1).slowMachine = true;
     cluster.node(1).proposeConfChange(
-      change([{ type: "addLearner", node: 3 }], "implicit"),
+      change([{ type: "addLearner", id: 3 }], "implicit"),
     );
     cluster.settle();
     cluster.drop = (message) => message.type === "timeoutNow";
@@ -272,7 +272,7 @@ describe("a joint configuration (§4.3)", () => {
 describe("a leader that removes or demotes itself (§4.2.2)", () => {
   it("leads until the change is applied, and then a voter takes over immediately (H78)", () => {
     const { cluster, time } = led(3);
-    propose(cluster, 1, [{ type: "remove", node: 1 }]);
+    propose(cluster, 1, [{ type: "remove", id: 1 }]);
     cluster.process(1);
     assertEquals(cluster.node(1).role, "leader");
     cluster.settle();
@@ -288,7 +288,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
 
   it("transfers leadership when it becomes a learner, and still receives the log", () => {
     const { cluster, time } = led(3);
-    propose(cluster, 1, [{ type: "addLearner", node: 1 }]);
+    propose(cluster, 1, [{ type: "addLearner", id: 1 }]);
     cluster.settle();
     time.until(() => leaders(cluster).some((id) => id !== 1), 3);
     time.pass(2);
@@ -303,7 +303,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
   it('refuses proposals with the reason "transferring"', () => {
     const { cluster } = led(3);
     cluster.drop = (message) => message.type === "timeoutNow";
-    propose(cluster, 1, [{ type: "addLearner", node: 1 }]);
+    propose(cluster, 1, [{ type: "addLearner", id: 1 }]);
     cluster.settle();
     assertEquals(cluster.node(1).role, "leader");
     assertEquals(
@@ -314,7 +314,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
 
   it("refuses proposals even while no voter can take over", () => {
     const { cluster, time } = led(3);
-    propose(cluster, 1, [{ type: "addLearner", node: 1 }]);
+    propose(cluster, 1, [{ type: "addLearner", id: 1 }]);
     const isApplied = () => cluster.node(1).conf.learners.length === 1;
     for (let i = 0; i < 9 && !isApplied(); i++) {
       cluster.process(1);
@@ -341,7 +341,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
   it("sends timeoutNow again until the successor has applied the change (H77)", () => {
     const { cluster, time } = led(3);
     for (const id of [2, 3]) cluster.member(id).slowMachine = true;
-    propose(cluster, 1, [{ type: "remove", node: 1 }]);
+    propose(cluster, 1, [{ type: "remove", id: 1 }]);
     cluster.settle();
     time.pass(3);
     assertEquals(leaders(cluster), [1]);
@@ -362,7 +362,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
     // removal. Drop all messages from member 3, and member 2's acknowledgements
     // of entries 3 and 4.
     cluster.drop = isLate;
-    propose(cluster, 1, [{ type: "remove", node: 1 }]);
+    propose(cluster, 1, [{ type: "remove", id: 1 }]);
     cluster.node(1).propose([bytes("a")]);
     cluster.settle();
     assertEquals(cluster.node(1).conf.voters, [2, 3]);
@@ -382,7 +382,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
     cluster.drop = (message: Message) =>
       message.from === 1 && !message.type.endsWith("Response") &&
       (message.type !== "appendEntries" || message.entries.length === 0);
-    propose(cluster, 1, [{ type: "remove", node: 1 }]);
+    propose(cluster, 1, [{ type: "remove", id: 1 }]);
     cluster.settle();
     assertEquals(cluster.node(1).conf.voters, [2]);
     assertEquals(cluster.node(2).conf.voters, [2]);
@@ -397,7 +397,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
         config: { [PROFILE]: { stepDownOnRemoval } },
       });
       cluster.drop = (message) => message.type === "timeoutNow";
-      propose(cluster, 1, [{ type: "remove", node: 1 }]);
+      propose(cluster, 1, [{ type: "remove", id: 1 }]);
       cluster.settle();
       assertEquals(cluster.node(1).role === "follower", stepDownOnRemoval);
     }
@@ -406,7 +406,7 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
   it("stops leading after some time if no voter takes over", () => {
     const { cluster, time } = led(3);
     cluster.drop = (message) => message.type === "timeoutNow";
-    propose(cluster, 1, [{ type: "remove", node: 1 }]);
+    propose(cluster, 1, [{ type: "remove", id: 1 }]);
     cluster.settle();
     const ticks = time.until(() => cluster.node(1).role === "follower", 60);
     assert(ticks >= 30, `stepped down after only ${ticks} ticks`);

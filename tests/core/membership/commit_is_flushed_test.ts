@@ -26,7 +26,7 @@ const ENTRIES: readonly Entry[] = [
     type: "confChange",
     term: 1,
     index: 2,
-    change: { transition: "auto", steps: [{ type: "remove", node: 2 }] },
+    change: { transition: "auto", steps: [{ type: "remove", id: 2 }] },
   },
   { type: "noop", term: 1, index: 3 },
 ];

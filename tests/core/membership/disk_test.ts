@@ -271,7 +271,7 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
     cluster.elect(1);
     cluster.join(2);
     cluster.node(1).proposeConfChange(
-      { transition: "auto", steps: [{ type: "addVoter", node: 2 }] },
+      { transition: "auto", steps: [{ type: "addVoter", id: 2 }] },
       { force: true },
     );
     cluster.drop = ({ to }) => to === 2;
@@ -526,7 +526,7 @@ describe("a snapshot", () => {
   it("makes the core ignore membership changes that the snapshot already contains (H69)", () => {
     const node = follower();
     install(node, { index: 9, term: 2, conf });
-    const step = { type: "addLearner", node: 5 } as const;
+    const step = { type: "addLearner", id: 5 } as const;
     const change = { transition: "auto", steps: [step] } as const;
     assertEquals(node.applyConfChange(change, 4), conf);
     assertEquals(node.applyConfChange(change, 10).version, 5);

@@ -55,7 +55,7 @@ describe("a snapshot that was taken before its receiver became a member", () => 
         term: 2,
         change: {
           transition: "auto",
-          steps: [{ type: "addVoter", node: 3, address: "c:1" }],
+          steps: [{ type: "addVoter", id: 3, address: "c:1" }],
         },
       }],
     });

@@ -26,7 +26,7 @@ function committed(stepDownOnRemoval: "handOver" | false): number {
   cluster.elect(1);
   const leader = cluster.member(1);
   leader.node.proposeConfChange(
-    { transition: "auto", steps: [{ type: "remove", node: 1 }] },
+    { transition: "auto", steps: [{ type: "remove", id: 1 }] },
     { force: true },
   );
   leader.slowMachine = true;

@@ -21,9 +21,9 @@ function change(cluster: Cluster, step: ConfChangeStep): void {
   cluster.settle();
 }
 
-function stage(cluster: Cluster, node: MemberId): void {
-  cluster.join(node);
-  change(cluster, { type: "addStaging", node });
+function stage(cluster: Cluster, id: MemberId): void {
+  cluster.join(id);
+  change(cluster, { type: "addStaging", id });
 }
 
 describe("a staging member (§4.2.1)", () => {
@@ -68,8 +68,8 @@ describe("a staging member (§4.2.1)", () => {
     cluster.node(1).proposeConfChange({
       transition: "explicit",
       steps: [
-        { type: "addStaging", node: 4 },
-        { type: "addLearner", node: 3 },
+        { type: "addStaging", id: 4 },
+        { type: "addLearner", id: 3 },
       ],
     });
     cluster.settle();
@@ -117,7 +117,7 @@ describe("RawNode.isCaughtUp()", () => {
   it("works for learners and voters, but only on the leader", () => {
     const { cluster, time } = led();
     cluster.join(4);
-    change(cluster, { type: "addLearner", node: 4 });
+    change(cluster, { type: "addLearner", id: 4 });
     assert(!cluster.node(1).isCaughtUp(4));
     time.pass(3);
     assert(cluster.node(1).isCaughtUp(4));

@@ -23,7 +23,7 @@ import { bytes } from "../cluster.ts";
 
 const DEMOTION = {
   transition: "auto",
-  steps: [{ type: "addLearner", node: 2 }],
+  steps: [{ type: "addLearner", id: 2 }],
 } as const;
 
 /**

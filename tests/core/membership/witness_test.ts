@@ -48,7 +48,7 @@ describe("a witness (§11.7.2)", () => {
     write(cluster, "a");
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "addLearner", node: 4 }],
+      steps: [{ type: "addLearner", id: 4 }],
     });
     cluster.settle();
     write(cluster, "b");
@@ -300,14 +300,14 @@ describe("a data member in a group with witnesses", () => {
     const { cluster } = led({ conf: { voters: [1, 2, 3] } });
     cluster.node(1).proposeConfChange({
       transition: "simple",
-      steps: [{ type: "remove", node: 2 }],
+      steps: [{ type: "remove", id: 2 }],
     }, { force: true });
     cluster.settle();
     assertEquals(cluster.node(1).conf.voters, [1, 2, 3]);
     cluster.drop = ({ type }) => type === "removed";
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 2 }],
+      steps: [{ type: "remove", id: 2 }],
     });
     cluster.process(1);
     cluster.deliver();

@@ -76,9 +76,9 @@ function settle(state: ModelState, left: readonly number[]): ModelState {
 }
 
 function modelStep(state: ModelState, step: ConfChangeStep): ModelState {
-  const { type, node } = step;
-  if (node === 0 || type === "update") return state;
-  const known = state.members[node];
+  const { type, id } = step;
+  if (id === 0 || type === "update") return state;
+  const known = state.members[id];
   const flags: Flags = { ...known ?? NOBODY };
   if (type === "addVoter") {
     flags.incoming = true;
@@ -94,8 +94,8 @@ function modelStep(state: ModelState, step: ConfChangeStep): ModelState {
     flags.learner = false;
     flags.learnerNext = false;
   }
-  const members = { ...state.members, [node]: flags };
-  return settle({ ...state, members }, known === undefined ? [] : [node]);
+  const members = { ...state.members, [id]: flags };
+  return settle({ ...state, members }, known === undefined ? [] : [id]);
 }
 
 /**
@@ -158,7 +158,7 @@ function realCommand(
 
 const plainStep = fc.record({
   type: fc.constantFrom("addVoter", "addLearner", "remove", "update"),
-  node: fc.integer({ min: 0, max: 6 }),
+  id: fc.integer({ min: 0, max: 6 }),
 });
 const command: fc.Arbitrary<Command> = fc.oneof(
   fc.record({
@@ -183,7 +183,7 @@ const anyStep: fc.Arbitrary<ConfChangeStep> = fc.record({
     "update",
     "register",
   ),
-  node: fc.integer({ min: 0, max: 6 }),
+  id: fc.integer({ min: 0, max: 6 }),
   address: fc.option(fc.constantFrom("a:1", "b:2"), { nil: undefined }),
   storageId: fc.constantFrom("0".repeat(32), "f".repeat(32)),
 });

@@ -32,7 +32,7 @@ function withRemoval(): Cluster {
       message.commitIndex >= 2;
   cluster.node(1).proposeConfChange({
     transition: "auto",
-    steps: [{ type: "remove", node: 4 }],
+    steps: [{ type: "remove", id: 4 }],
   });
   cluster.settle();
   assertEquals(cluster.node(1).conf.voters, [1, 2, 3]);

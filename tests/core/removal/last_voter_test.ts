@@ -34,8 +34,8 @@ const LOG: readonly Entry[] = [
     change: {
       transition: "implicit",
       steps: [
-        { type: "addLearner", node: 1 },
-        { type: "addLearner", node: 3 },
+        { type: "addLearner", id: 1 },
+        { type: "addLearner", id: 3 },
       ],
     },
   },

@@ -26,7 +26,7 @@ function withRemovedLeader(): Cluster {
   new Timeline(cluster).pass(2);
   cluster.node(1).proposeConfChange({
     transition: "auto",
-    steps: [{ type: "remove", node: 1 }],
+    steps: [{ type: "remove", id: 1 }],
   });
   cluster.settle();
   assertEquals(cluster.node(1).conf.voters, [2, 3]);

@@ -17,7 +17,7 @@ import { EMPTY_CONF, RawNode } from "../../../src/core/mod.ts";
 
 const CHANGE = {
   transition: "auto",
-  steps: [{ type: "remove", node: 2 }],
+  steps: [{ type: "remove", id: 2 }],
 } as const;
 
 /** Creates member 1, which has applied the removal of member 2. */

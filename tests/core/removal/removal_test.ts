@@ -16,7 +16,7 @@ function without(gone: MemberId, options: ClusterOptions = {}): {
   time.pass(2);
   cluster.node(1).proposeConfChange({
     transition: "auto",
-    steps: [{ type: "remove", node: gone }],
+    steps: [{ type: "remove", id: gone }],
   });
   return { cluster, time };
 }
@@ -43,7 +43,7 @@ describe("a removed member (§4.2.3)", () => {
     new Timeline(late).pass(2);
     late.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 3 }],
+      steps: [{ type: "remove", id: 3 }],
     });
     // The leader commits before its own flush, because the other members have
     // the entry.
@@ -81,7 +81,7 @@ describe("a removed member (§4.2.3)", () => {
     cluster.drop = ({ type, to }) => type === "appendEntries" && to === 3;
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 4 }],
+      steps: [{ type: "remove", id: 4 }],
     });
     cluster.process(1);
     cluster.deliver();
@@ -154,7 +154,7 @@ describe("a removed member (§4.2.3)", () => {
       message.from === 4 || message.to === 4 || isProof(message);
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 4 }],
+      steps: [{ type: "remove", id: 4 }],
     });
     time.until(
       () => [2, 3].every((id) => cluster.node(id).conf.removed.includes(4)),
@@ -208,7 +208,7 @@ describe("a removed member (§4.2.3)", () => {
     time.pass(2);
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 6 }],
+      steps: [{ type: "remove", id: 6 }],
     });
     // Before the removal is committed, a follower asks for a pre-vote. Members 2
     // to 5 then get the removal and the next entries, but no new commit index.
@@ -370,7 +370,7 @@ describe("a removed member (§4.2.3)", () => {
     const [leader = 0] = leaders(cluster).filter((id) => id !== 1);
     cluster.node(leader).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 1 }],
+      steps: [{ type: "remove", id: 1 }],
     });
     cluster.settle();
     assertEquals(cluster.node(1).role, "leader");
@@ -431,7 +431,7 @@ describe("a message about a removal", () => {
     const change = (type: "remove" | "addVoter") => {
       cluster.node(1).proposeConfChange({
         transition: "auto",
-        steps: [{ type, node: 3 }],
+        steps: [{ type, id: 3 }],
       });
       cluster.settle();
     };
@@ -453,7 +453,7 @@ describe("votes (H11, H12)", () => {
     cluster.join(4);
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "addLearner", node: 4 }],
+      steps: [{ type: "addLearner", id: 4 }],
     });
     cluster.settle();
     time.pass(12);
@@ -462,7 +462,7 @@ describe("votes (H11, H12)", () => {
     cluster.member(4).slowMachine = true;
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "addVoter", node: 4 }],
+      steps: [{ type: "addVoter", id: 4 }],
     });
     cluster.settle();
     assertEquals(cluster.node(4).conf.learners, [4]);
@@ -483,7 +483,7 @@ describe("votes (H11, H12)", () => {
     assertEquals(cluster.node(1).role, "preCandidate");
     cluster.node(1).applyConfChange({
       transition: "auto",
-      steps: [{ type: "addLearner", node: 1 }],
+      steps: [{ type: "addLearner", id: 1 }],
     }, 1);
     assertEquals(cluster.node(1).role, "follower");
   });

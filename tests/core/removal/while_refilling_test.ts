@@ -54,7 +54,7 @@ describe("a member that has recovered only part of its lost log and has no leade
     const { cluster, time } = withHalfFilled();
     cluster.node(1).proposeConfChange({
       transition: "auto",
-      steps: [{ type: "remove", node: 3 }],
+      steps: [{ type: "remove", id: 3 }],
     }, { force: true });
     time.pass(5);
     assertEquals(cluster.node(2).conf.voters, [1, 2]);

@@ -23,7 +23,7 @@ try {
   const { groups: [found] } = await storage.open({ deployment: "suite" });
   if (words.includes("write")) {
     const conf = { ...EMPTY_CONF, voters: [1] };
-    const create = { node: 1, snapshot: { index: 0, term: 0, conf } };
+    const create = { id: 1, snapshot: { index: 0, term: 0, conf } };
     const entry = { type: "noop", term: 1, index: 1 } as const;
     await storage.write([{ group: 1, create, entries: [entry] }]);
   }

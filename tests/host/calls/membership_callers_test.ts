@@ -159,11 +159,11 @@ describe("a replaced leader that does not know its successor yet", () => {
       const leads = (one: TestGroup) => one.status().role === "leader";
       await world.until("another member leads", () => members.some(leads));
       const next = members.find(leads);
-      const node = members.find((one) => one !== next)?.id;
-      assert(next !== undefined && node !== undefined);
-      await world.value(next.changeMembership({ demote: [node] }));
-      await world.value(next.changeMembership({ promote: [node] }));
-      const fate = watch(old.changeMembership({ demote: [node] }));
+      const id = members.find((one) => one !== next)?.id;
+      assert(next !== undefined && id !== undefined);
+      await world.value(next.changeMembership({ demote: [id] }));
+      await world.value(next.changeMembership({ promote: [id] }));
+      const fate = watch(old.changeMembership({ demote: [id] }));
       await world.settle();
       world.network.heal();
       const result = await end(world, fate);
@@ -171,7 +171,7 @@ describe("a replaced leader that does not know its successor yet", () => {
         "all agree",
         () => old.status().conf.version === next.status().conf.version,
       );
-      const isDemoted = next.status().conf.learners.includes(node);
+      const isDemoted = next.status().conf.learners.includes(id);
       assertEquals(isDemoted, result === "resolved");
     }));
 });

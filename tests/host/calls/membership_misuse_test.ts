@@ -269,11 +269,11 @@ describe("Memberships.applied()", () => {
     });
     const wait = { deadline: 1_000, forward: true, signal: undefined };
     const change = memberships.request({ remove: [3] }, {}, wait);
-    const remove = (node: number): ConfChangeEntry => ({
+    const remove = (id: number): ConfChangeEntry => ({
       type: "confChange",
       term: 3,
       index: 5,
-      change: { transition: "simple", steps: [{ type: "remove", node }] },
+      change: { transition: "simple", steps: [{ type: "remove", id }] },
     });
     memberships.applied(remove(2), conf);
     assertEquals(memberships.pendingCount, 1);

@@ -381,11 +381,11 @@ describe("changeMembership() on a follower", () => {
       world.network.drop = ({ envelopes, to }) =>
         to === at &&
         envelopes.some(({ message }) => message.type === "proposeResponse");
-      const node = member.id % 3 + 1;
+      const id = member.id % 3 + 1;
       const { conf } = await world.value(
-        member.changeMembership({ demote: [node] }),
+        member.changeMembership({ demote: [id] }),
       );
-      assertEquals(conf.learners, [node]);
+      assertEquals(conf.learners, [id]);
       await world.advance(2_000);
       assertEquals(member.status().conf.version, version + 1);
     }));

@@ -14,7 +14,7 @@ import { WalStorage } from "../../../storage/wal/mod.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
-type Node = RaftGroup<number, number, null, number>;
+type Member = RaftGroup<number, number, null, number>;
 
 /** Adds numbers. */
 class Sum implements StateMachine<number, number, null, number> {
@@ -66,12 +66,12 @@ class FileSum extends Sum {
 /** Starts the member once for each function in `lives`, with the same files. */
 async function inLives(
   machineIn: (directory: string) => Sum,
-  lives: readonly ((node: Node) => Promise<void>)[],
+  lives: readonly ((member: Member) => Promise<void>)[],
 ): Promise<void> {
   const directory = temporaryDirectory();
   const address = "host-1:1";
   for (const live of lives) {
-    const node = await startCustomMember<number, number, null, number>({
+    const member = await startCustomMember<number, number, null, number>({
       deployment: "sessions",
       address,
       group: 1,
@@ -83,9 +83,9 @@ async function inLives(
       tuning: { tickMs: 10 },
     });
     try {
-      await live(node);
+      await live(member);
     } finally {
-      await node.stop();
+      await member.stop();
     }
   }
 }
@@ -93,31 +93,35 @@ async function inLives(
 describe("sessions of a member with a log in files", () => {
   it("continue after a restart, and never return the result of another command", () =>
     inLives(() => new Sum(), [
-      async (node) => {
-        const first = await node.session("till").propose(100, { sequence: 0 });
-        const second = await node.session("till").propose(7);
+      async (member) => {
+        const first = await member.session("till").propose(100, {
+          sequence: 0,
+        });
+        const second = await member.session("till").propose(7);
         assertEquals([first.result, second.result], [100, 107]);
       },
-      async (node) => {
-        const third = await node.session("till").propose(7);
+      async (member) => {
+        const third = await member.session("till").propose(7);
         assertEquals(third.result, 114);
-        const reused = () => node.session("till").propose(8, { sequence: 0 });
+        const reused = () => member.session("till").propose(8, { sequence: 0 });
         const error = await assertRejects(reused, RaftError);
         assertEquals(error.code, "sequenceReused");
-        assertEquals(await node.read(null), 114);
+        assertEquals(await member.read(null), 114);
       },
     ]));
 
   it("return the first result of a retried command after a restart, if the machine has its own disk", () => {
-    const repeat = async (node: Node) => {
-      const { result } = await node.session("till").propose(7, { sequence: 3 });
+    const repeat = async (member: Member) => {
+      const { result } = await member.session("till").propose(7, {
+        sequence: 3,
+      });
       assertEquals(result, 107);
-      assertEquals(await node.read(null), 107);
+      assertEquals(await member.read(null), 107);
     };
     return inLives((directory) => new FileSum(join(directory, "sum")), [
-      async (node) => {
-        await node.propose(100);
-        await repeat(node);
+      async (member) => {
+        await member.propose(100);
+        await repeat(member);
       },
       repeat,
       repeat,

@@ -61,13 +61,13 @@ interface Member extends RealMember {
 }
 
 async function start(
-  node: number,
+  id: number,
   addresses: readonly string[],
 ): Promise<Member> {
-  const address = addresses[node - 1] ?? "";
+  const address = addresses[id - 1] ?? "";
   const listen = await freeAddress();
   const filter = await Filter.open(address, listen);
-  const member = await startReal(node, addresses, {
+  const member = await startReal(id, addresses, {
     storage: new MemoryStorage(),
     transport: new TcpTransport({ listen }),
     tuning: { tickMs: 50 },

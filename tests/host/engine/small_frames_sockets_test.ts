@@ -14,8 +14,8 @@ async function withSmallFrames(
   const addresses: string[] = [];
   for (let id = 1; id <= 3; id++) addresses.push(await freeAddress());
   const members = await Promise.all(
-    [1, 2, 3].map((node) =>
-      startReal(node, addresses, {
+    [1, 2, 3].map((id) =>
+      startReal(id, addresses, {
         storage: new MemoryStorage(),
         transport: new TcpTransport({ maxFrameBytes }),
         tuning: { tickMs: 50 },

@@ -26,7 +26,7 @@ describe("WritePipeline", () => {
   const conf = { ...EMPTY_CONF, voters: [1] };
   const create = {
     group: 1,
-    create: { node: 1, snapshot: { index: 0, term: 0, conf } },
+    create: { id: 1, snapshot: { index: 0, term: 0, conf } },
     entries: [],
   };
   const empty = { group: 1, entries: [] };

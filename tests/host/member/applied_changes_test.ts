@@ -32,7 +32,7 @@ async function append(
 
 const ADD_FOURTH: ConfChange = {
   transition: "auto",
-  steps: [{ type: "addLearner", node: 4, address: "fourth:1" }],
+  steps: [{ type: "addLearner", id: 4, address: "fourth:1" }],
 };
 
 describe("an applied membership change", () => {

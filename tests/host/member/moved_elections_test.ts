@@ -58,13 +58,13 @@ function newAddress(id: MemberId): string {
  * moved members, then one more entry.
  */
 function logOf(moved: readonly MemberId[]): Entry[] {
-  const moves = moved.map((node, at): Entry => ({
+  const moves = moved.map((id, at): Entry => ({
     type: "confChange",
     term: 2,
     index: FIRST_MOVE + at,
     change: {
       transition: "simple",
-      steps: [{ type: "update", node, address: newAddress(node) }],
+      steps: [{ type: "update", id, address: newAddress(id) }],
     },
   }));
   return [
@@ -99,7 +99,7 @@ async function store(
   await storage.open({ deployment: "tests" });
   await storage.write([{
     group: 1,
-    create: { node: id, snapshot: { index: 0, term: 0, conf } },
+    create: { id, snapshot: { index: 0, term: 0, conf } },
     hardState: { term, vote: null, commit },
     entries,
   }]);

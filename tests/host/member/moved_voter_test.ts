@@ -35,7 +35,7 @@ function view(): Peers {
       termAt: () => 5,
       uncommittedChanges: [{
         transition: "simple",
-        steps: [{ type: "update", node: 2, address: NEW_ADDRESS }],
+        steps: [{ type: "update", id: 2, address: NEW_ADDRESS }],
       }],
     },
     { index: 0, members: [] },

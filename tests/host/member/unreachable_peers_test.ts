@@ -9,8 +9,11 @@ import {
 } from "../support/world.ts";
 
 describe("an unreachable peer", () => {
-  function stateOf(leader: TestGroup, node: number): string | null | undefined {
-    return leader.status().members.find(({ id }) => id === node)?.state;
+  function stateOf(
+    leader: TestGroup,
+    member: number,
+  ): string | null | undefined {
+    return leader.status().members.find(({ id }) => id === member)?.state;
   }
 
   it("is probed after the transport has reported it as unreachable", () =>

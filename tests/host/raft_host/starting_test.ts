@@ -156,7 +156,7 @@ describe("RaftHost.startGroup() refuses", () => {
       const storage = disk.storage();
       await storage.open({ deployment: "tests" });
       const conf = { ...EMPTY_CONF, voters: [1] };
-      const create = { node: 1, snapshot: { index: 5, term: 1, conf } };
+      const create = { id: 1, snapshot: { index: 5, term: 1, conf } };
       await storage.write([{ group: 1, create, entries: [] }]);
       await storage.close();
       await world.restartHost(1);

@@ -48,7 +48,10 @@ class Trio {
       const member = await host.startGroup({
         group,
         id,
-        members: IDS.map((node) => ({ id: node, address: `host-${node}:1` })),
+        members: IDS.map((memberId) => ({
+          id: memberId,
+          address: `host-${memberId}:1`,
+        })),
         machine: new Journal(),
         snapshots: { trailing: 3, entries: group === BUSY ? 20 : undefined },
       });

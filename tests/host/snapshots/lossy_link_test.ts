@@ -110,10 +110,10 @@ describe("a large snapshot over a connection that breaks", () => {
     // A broken connection loses the data in its socket buffers. Their size
     // depends on the speed of the disk, so count only what the member receives.
     let received = 0;
-    const start = (node: number, listen?: string) =>
-      startReal(node, addresses, {
-        storage: countingStorage(join(directory, `${node}`), (bytes) => {
-          if (node === 3) received += bytes;
+    const start = (id: number, listen?: string) =>
+      startReal(id, addresses, {
+        storage: countingStorage(join(directory, `${id}`), (bytes) => {
+          if (id === 3) received += bytes;
         }),
         transport: new TcpTransport({ listen }),
       });

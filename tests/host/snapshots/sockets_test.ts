@@ -19,8 +19,8 @@ describe("a member that was away", () => {
     it(`gets a snapshot over ${name} and continues from there`, async () => {
       const addresses: string[] = [];
       for (let id = 1; id <= 3; id++) addresses.push(await freeAddress());
-      const start = (node: number, storage = new MemoryStorage()) =>
-        startReal(node, addresses, { storage, transport: transport() });
+      const start = (id: number, storage = new MemoryStorage()) =>
+        startReal(id, addresses, { storage, transport: transport() });
       const disk = new MemoryStorage();
       const first = await start(1);
       const second = await start(2);

@@ -38,7 +38,7 @@ async function prepare(
   await storage.open({ deployment: "tests" });
   const snapshot = { index: 0, term: 0, conf: confOf(HOME) };
   await storage.write([
-    { group: 1, create: { node: 1, snapshot }, entries, conf: storedConf },
+    { group: 1, create: { id: 1, snapshot }, entries, conf: storedConf },
   ]);
   const writer = await storage.snapshotWriter(1, { index: 10, term: 1, conf });
   for await (const chunk of runner.snapshot().chunks()) {

@@ -32,7 +32,7 @@ function boundsOf(
     termRuns.push({ term, firstIndex: firstIndex + i });
   }
   const lastIndex = firstIndex + terms.length - 1;
-  return { node: 1, firstIndex, lastIndex, prevTerm, termRuns };
+  return { id: 1, firstIndex, lastIndex, prevTerm, termRuns };
 }
 
 /** All ascending lists of at most `length` terms from 1 to 3. */

@@ -146,7 +146,7 @@ async function fill(storage: Storage): Promise<void> {
         index: 3,
         change: {
           transition: "auto",
-          steps: [{ type: "addLearner", node: 4, address: "d:4" }],
+          steps: [{ type: "addLearner", id: 4, address: "d:4" }],
         },
       },
       command(2, 4, 300),

@@ -320,7 +320,7 @@ describe("dump", () => {
     };
     const snapshot = { index: 0, term: 0, conf: CONF };
     for (const group of [1, 2]) {
-      const create = { node: 1, snapshot };
+      const create = { id: 1, snapshot };
       await storage.write([{ group, create, entries: [] }]);
     }
     for (let index = 1; index <= 6; index++) await write(1, 1, index);
@@ -392,8 +392,8 @@ describe("balsa repair", () => {
   it("warns if records of destroyed members are lost", () =>
     withSite(async (site) => {
       const record = async (directory: string) => {
-        const create = { node: 1, snapshot: { index: 0, term: 0, conf: CONF } };
-        const entries = [tombstoneEntry(1, { group: 7, node: 3 })];
+        const create = { id: 1, snapshot: { index: 0, term: 0, conf: CONF } };
+        const entries = [tombstoneEntry(1, { group: 7, id: 3 })];
         const storage = await openLog(directory);
         await storage.write([{ group: TOMBSTONE_GROUP, create, entries }]);
         await storage.close();

@@ -73,7 +73,7 @@ async function writeLog(
     })),
   ];
   const hardState = { term: 1, vote: 1, commit: 1 };
-  const create = { node: 3, snapshot };
+  const create = { id: 3, snapshot };
   await storage.write([{ group: 1, create, hardState, entries }]);
   await storage.close();
 }
@@ -152,10 +152,8 @@ describe("force-new-cluster", () => {
 
   it("removes all old members, whatever the last configuration was", () =>
     withSite(async (site) => {
-      const step = (type: "addVoter" | "remove" | "addLearner", node: number) =>
-        type === "remove"
-          ? { type, node }
-          : { type, node, address: addressOf(node) };
+      const step = (type: "addVoter" | "remove" | "addLearner", id: number) =>
+        type === "remove" ? { type, id } : { type, id, address: addressOf(id) };
       const changes: readonly (readonly ConfChange[])[] = [
         // The log ends in a joint configuration.
         [{
@@ -348,7 +346,7 @@ describe("force-new-cluster", () => {
       );
     }));
 
-  it("rejects the name of the old deployment, and node ids that were already used", () =>
+  it("rejects the name of the old deployment, and member ids that were already used", () =>
     withSite(async (site) => {
       await stoppedTrio(site);
       assertMatch(

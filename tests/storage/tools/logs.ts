@@ -39,7 +39,7 @@ export async function makeLog(directory: string): Promise<WalStorage> {
   const storage = await openLog(directory);
   const snapshot = { index: 0, term: 0, conf: CONF };
   for (const group of [1, 2]) {
-    const create = { node: 1, snapshot };
+    const create = { id: 1, snapshot };
     await storage.write([{ group, create, entries: [] }]);
   }
   for (let index = 1; index <= ENTRY_COUNT; index++) {

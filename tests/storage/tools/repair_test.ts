@@ -449,7 +449,7 @@ describe("repair", () => {
         storageIds: [{ id: 1, storageId }],
       };
       const snapshot = { index: 0, term: 0, conf };
-      const create = { node: 1, snapshot };
+      const create = { id: 1, snapshot };
       await storage.write([{ group: 1, create, entries: [] }]);
       for (let index = 1; index <= ENTRY_COUNT; index++) {
         const entries = [entryAt(1, index)];
@@ -482,8 +482,8 @@ describe("repair", () => {
       const storage = await openLog(directory);
       await storage.write([{
         group: TOMBSTONE_GROUP,
-        create: { node: 1, snapshot: { index: 0, term: 0, conf: CONF } },
-        entries: [tombstoneEntry(1, { group: 7, node: 3 })],
+        create: { id: 1, snapshot: { index: 0, term: 0, conf: CONF } },
+        entries: [tombstoneEntry(1, { group: 7, id: 3 })],
       }]);
       await storage.close();
       const { snapshots: [snapshot] } = await inspect(directory);

@@ -55,10 +55,10 @@ async function append(
 async function create(
   storage: WalStorage,
   group: number,
-  node = 1,
+  id = 1,
 ): Promise<void> {
   const snapshot = { index: 0, term: 0, conf: CONF };
-  const create = { node, snapshot };
+  const create = { id, snapshot };
   await storage.write([{ group, create, entries: [] }]);
 }
 
@@ -268,7 +268,7 @@ describe("repair of the records of destroyed members", () => {
       for (const group of [1, TOMBSTONE_GROUP]) await create(storage, group);
       await append(storage, 1, 1, 3);
       for (const index of [1, 2, 3]) {
-        const entries = [tombstoneEntry(index, { group: 10 + index, node: 1 })];
+        const entries = [tombstoneEntry(index, { group: 10 + index, id: 1 })];
         await storage.write([{ group: TOMBSTONE_GROUP, entries }]);
       }
       await storage.close();

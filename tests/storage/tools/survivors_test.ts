@@ -66,7 +66,7 @@ async function write(site: Site, name: string, log: Log): Promise<void> {
   const storage = new WalStorage({ directory: site.path(name) });
   await storage.open({ deployment: OLD });
   const hardState = { term: 9, vote: null, commit: 1 };
-  const create = { node: id, snapshot: { index: 0, term: 0, conf } };
+  const create = { id, snapshot: { index: 0, term: 0, conf } };
   for (const [group, logged] of [[1, entries] as const, ...others]) {
     await storage.write([{ group, create, hardState, entries: logged }]);
   }
@@ -74,7 +74,7 @@ async function write(site: Site, name: string, log: Log): Promise<void> {
     const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
     await storage.write([{
       group,
-      create: { node: id, snapshot },
+      create: { id, snapshot },
       entries: [],
     }]);
   }
@@ -165,10 +165,10 @@ describe("force-new-cluster", () => {
     withSite(async (site) => {
       const others = (count: number) =>
         new Map([[57, noops(count)], [80, noops(9 - count)]]);
-      for (const node of [1, 2, 3]) {
-        const log = { id: node, entries: noops(1), others: others(node) };
-        await write(site, `${node}`, log);
-        const storage = new WalStorage({ directory: site.path(`${node}`) });
+      for (const id of [1, 2, 3]) {
+        const log = { id, entries: noops(1), others: others(id) };
+        await write(site, `${id}`, log);
+        const storage = new WalStorage({ directory: site.path(`${id}`) });
         await storage.open({ deployment: OLD });
         await storage.destroyGroup(1);
         await storage.close();
@@ -256,7 +256,7 @@ describe("force-new-cluster", () => {
   it("ignores the lists of destroyed members", () =>
     withSite(async (site) => {
       const others = new Map([[TOMBSTONE_GROUP, [
-        tombstoneEntry(1, { group: 9, node: 2 }),
+        tombstoneEntry(1, { group: 9, id: 2 }),
       ]]]);
       await write(site, "2", { id: 2, entries: noops(3), others });
       await write(site, "3", {

@@ -101,7 +101,7 @@ describe("WAL format version 1 after compaction", () => {
     assertEquals(state, [
       {
         group: 1,
-        node: 3,
+        id: 3,
         hardState: { term: 2 ** 33, vote: 3, commit: 1 },
         snapshot: metaAt(0, 0),
         conf: null,
@@ -113,7 +113,7 @@ describe("WAL format version 1 after compaction", () => {
       },
       {
         group: 2 ** 40,
-        node: 1,
+        id: 1,
         hardState: { term: 0, vote: null, commit: 0 },
         snapshot: metaAt(10, 6),
         conf: null,
@@ -136,7 +136,7 @@ describe("WAL format version 1 after compaction", () => {
     builder.relocate(group, { term: 6, first: 9, count: 2 }, entries);
     builder.checkpoint({
       group,
-      node: 3,
+      id: 3,
       born: 2 ** 35,
       hardState: { term: 9, vote: null, commit: 4 },
       firstIndex: 5,

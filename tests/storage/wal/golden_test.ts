@@ -82,7 +82,7 @@ const BATCHES: readonly GroupWrite[][] = [
         index: 3,
         change: {
           transition: "auto",
-          steps: [{ type: "addLearner", node: 4, address: "d:4" }],
+          steps: [{ type: "addLearner", id: 4, address: "d:4" }],
         },
       },
     ],
@@ -141,7 +141,7 @@ function goldenState(): unknown {
   const [created, changed] = [BATCHES[0]?.[0], BATCHES[1]?.[0]];
   return {
     group: 1,
-    node: 3,
+    id: 3,
     hardState: { term: 5, vote: null, commit: 2 },
     snapshot: created?.create?.snapshot,
     conf: changed?.conf,

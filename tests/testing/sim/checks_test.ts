@@ -76,10 +76,10 @@ const PARTS: readonly BrokenPart[] = [
     check: "stateMachineSafety",
     wrong: "a member that applies different entries than others (H37)",
     hooks: {
-      onReady: (node, ready) => ({
+      onReady: (id, ready) => ({
         ...ready,
         committedEntries: ready.committedEntries.map((entry) =>
-          node === 1 && entry.type === "command"
+          id === 1 && entry.type === "command"
             ? { type: "noop", index: entry.index, term: entry.term }
             : entry
         ),

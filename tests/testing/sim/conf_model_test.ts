@@ -34,7 +34,7 @@ function drawChange(random: SimRandom): ConfChange {
     { length: random.below(4) },
     (): ConfChangeStep => ({
       type: random.pick(TYPES),
-      node: random.between(1, 7),
+      id: random.between(1, 7),
     }),
   );
   return { transition: random.pick(TRANSITIONS), steps };
@@ -48,7 +48,7 @@ describe("rolesAfter()", () => {
       let current = conf([1, 2, 3]);
       for (let i = 0; i < 200; i++) {
         const change = drawChange(random);
-        const named = change.steps.map(({ node }) => node);
+        const named = change.steps.map(({ id }) => id);
         // The core rejects changes with several steps for one member.
         if (new Set(named).size < named.length) continue;
         if (typeof tryChange(current, change) === "string") continue;

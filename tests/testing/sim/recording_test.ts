@@ -12,7 +12,7 @@ import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
 import {
   FlightRecorder,
   INPUTS,
-  RecordedNode,
+  RecordedCore,
   RECORDING_MAGIC,
 } from "../../../src/host/engine/flight_recorder.ts";
 import { replayRecording, simulate } from "../../../src/testing/mod.ts";
@@ -30,8 +30,8 @@ import { newCoreOptions } from "../../verification/simulator/bench.ts";
 /** The recorder of the cores that these tests create themselves. */
 const recorder = new FlightRecorder();
 
-function newNode(): RecordedNode {
-  return new RecordedNode(newCoreOptions(1), recorder);
+function newNode(): RecordedCore {
+  return new RecordedCore(newCoreOptions(1), recorder);
 }
 
 /** Runs a test with hosts that have the option `flightRecorder`. */
@@ -97,7 +97,7 @@ async function replayOf(member: TestGroup) {
   return replaySame(await member.recording());
 }
 
-describe("RecordedNode", () => {
+describe("RecordedCore", () => {
   it("leaves out a call that CBOR cannot express, and continues", () => {
     const node = newNode();
     node.campaign();
@@ -105,7 +105,7 @@ describe("RecordedNode", () => {
     const address = "\ud800:9001";
     const outcome = node.proposeConfChange({
       transition: "auto",
-      steps: [{ type: "update", node: 1, address }],
+      steps: [{ type: "update", id: 1, address }],
     });
     assertEquals(outcome.type, "dropped");
     proposeTo(node, 1);
@@ -119,7 +119,7 @@ describe("replayRecording()", () => {
       let readyCount = 0;
       let inputCount = 0;
       // Replays at many moments, so that all kinds of states are restored.
-      class Checked extends RecordedNode {
+      class Checked extends RecordedCore {
         override ready() {
           const ready = super.ready();
           if (++readyCount % 150 === 0) fillSegment();
@@ -310,7 +310,7 @@ describe("the flight recorder", () => {
     }));
 
   it("keeps its inputs if the recorder of another host is full", () => {
-    const node = new RecordedNode(newCoreOptions(1), new FlightRecorder());
+    const node = new RecordedCore(newCoreOptions(1), new FlightRecorder());
     node.tick();
     fillSegment();
     fillSegment();
@@ -329,7 +329,7 @@ describe("the flight recorder", () => {
       ...["check", "constructor", "hasReady", "isCaughtUp", "saveOrRestore"],
       ...["status", "termAt"],
     ]);
-    const overridden = Object.getOwnPropertyNames(RecordedNode.prototype);
+    const overridden = Object.getOwnPropertyNames(RecordedCore.prototype);
     assertEquals(INPUTS.filter((name) => !overridden.includes(name)), []);
   });
 

@@ -124,7 +124,7 @@ describe("Checks of accepted membership changes", () => {
   const taken = { leader: 1, conf: CONF, guard: {}, holders: [1, 2, 3] };
   const change = {
     transition: "auto",
-    steps: [{ type: "addLearner", node: 5 }],
+    steps: [{ type: "addLearner", id: 5 }],
   } as const;
 
   it("reject a change for another version of the configuration (H90)", () => {
@@ -136,7 +136,7 @@ describe("Checks of accepted membership changes", () => {
   });
 
   it("reject a change that adds a removed member again (H80)", () => {
-    const steps = [{ type: "addVoter", node: 9 }] as const;
+    const steps = [{ type: "addVoter", id: 9 }] as const;
     assertViolation(
       () => checkTaken({ ...taken, change: { ...change, steps } }),
       "which was removed",
@@ -145,7 +145,7 @@ describe("Checks of accepted membership changes", () => {
 
   it("reject a change after which at least half of the voters have empty logs, unless it is forced (H81)", () => {
     const conf = { ...CONF, voters: [1], learners: [], staging: [] };
-    const steps = [{ type: "addVoter", node: 2 }] as const;
+    const steps = [{ type: "addVoter", id: 2 }] as const;
     const lonely = { ...taken, conf, change: { ...change, steps } };
     checkTaken({ ...lonely, holders: [1, 2] });
     checkTaken({ ...lonely, holders: [1], guard: { force: true } });

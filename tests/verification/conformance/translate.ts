@@ -77,11 +77,11 @@ export function confToKit(conf: ConfState): KitConf {
 export function stepsFromKit(changes: readonly string[]): ConfChangeStep[] {
   return changes.map((change) => {
     const type = STEP_TYPES[change.slice(0, 1)];
-    const node = Number(change.slice(1));
-    if (type === undefined || !Number.isSafeInteger(node)) {
+    const id = Number(change.slice(1));
+    if (type === undefined || !Number.isSafeInteger(id)) {
       throw new TypeError(`there is no change "${change}"`);
     }
-    return { type, node };
+    return { type, id };
   });
 }
 
@@ -113,7 +113,7 @@ export class Translator {
   changeToKit(change: ConfChange): KitChange {
     const { transition, steps } = change;
     const version = this.#changes.get(change)?.version ?? 2;
-    const changes = steps.map(({ type, node }) => `${LETTERS[type]}${node}`);
+    const changes = steps.map(({ type, id }) => `${LETTERS[type]}${id}`);
     if (version === 1) return { version, changes };
     return {
       version,

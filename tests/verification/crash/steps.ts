@@ -259,7 +259,7 @@ export class StepDrawer {
     const random = this.#random;
     const create = this.#groups.has(group)
       ? undefined
-      : { node: 1 + random.below(5), snapshot: metaAt(0, 0) };
+      : { id: 1 + random.below(5), snapshot: metaAt(0, 0) };
     const state = this.#groups.get(group) ??
       { first: 1, terms: new Map(), last: 0, snapshot: 0 };
     this.#groups.set(group, state);

@@ -24,7 +24,7 @@ export type Input =
 
 /** An input for one member. */
 export interface Action {
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly input: Input;
   /**
    * With `stalls`, the disk does not complete the writes of this input. See
@@ -50,11 +50,11 @@ export const PLAIN_INPUTS: readonly PlainInput[] = [
  * Returns an action as text, for example `2 deliver appendEntries 1->2 term 1
  * …`.
  */
-export function describeAction({ node, input, disk }: Action): string {
+export function describeAction({ id, input, disk }: Action): string {
   const what = input.type === "deliver"
     ? `deliver ${describeMessage(input.message)}`
     : input.type;
-  return `${node} ${what}${disk === "stalls" ? " (its disk stalls)" : ""}`;
+  return `${id} ${what}${disk === "stalls" ? " (its disk stalls)" : ""}`;
 }
 
 function describeMessage(message: Message): string {
@@ -80,7 +80,7 @@ export function describeEntry(entry: Entry): string {
       return `${entry.term}:${entry.type}`;
     case "confChange":
       return `${entry.term}:${
-        entry.change.steps.map(({ type, node }) => type + node).join("+")
+        entry.change.steps.map(({ type, id }) => type + id).join("+")
       }(${entry.change.transition})`;
     default: {
       const unreachable: never = entry;

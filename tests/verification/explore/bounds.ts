@@ -142,22 +142,22 @@ function changeOf(kind: ChangeKind, last: MemberId): ConfChange | undefined {
     case "add":
       return {
         transition: "auto",
-        steps: [{ type: "addVoter", node: last + 1 }],
+        steps: [{ type: "addVoter", id: last + 1 }],
       };
     case "remove":
-      return { transition: "auto", steps: [{ type: "remove", node: last }] };
+      return { transition: "auto", steps: [{ type: "remove", id: last }] };
     case "replace":
       return {
         transition: "implicit",
         steps: [
-          { type: "addVoter", node: last + 1 },
-          { type: "remove", node: last },
+          { type: "addVoter", id: last + 1 },
+          { type: "remove", id: last },
         ],
       };
     case "demote":
       return {
         transition: "auto",
-        steps: [{ type: "addLearner", node: last }],
+        steps: [{ type: "addLearner", id: last }],
       };
   }
 }

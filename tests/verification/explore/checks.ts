@@ -16,7 +16,7 @@ import { Violation } from "./violation.ts";
 export interface Facts {
   /** Two objects have the same id if all their other fields are equal. */
   readonly id: number;
-  readonly node: MemberId;
+  readonly member: MemberId;
   /** The entries in memory. */
   readonly log: readonly string[];
   /** The entries on disk. */
@@ -36,7 +36,7 @@ export interface Facts {
 export function factsOf(member: Member): Omit<Facts, "id"> {
   const { id, node, raft, entries, decided, led, decision } = member;
   return {
-    node: id,
+    member: id,
     log: entriesOf(raft).map(describeEntry),
     durable: entries.map(describeEntry),
     commit: node.commitIndex,
@@ -50,11 +50,11 @@ export function factsOf(member: Member): Omit<Facts, "id"> {
 
 /** Checks one member on its own. */
 export function checkMember(facts: Omit<Facts, "id">): void {
-  const { node, decided, log, commit } = facts;
+  const { member, decided, log, commit } = facts;
   for (let i = 0; i < commit; i++) {
     if (log[i] === decided[i]) continue;
     throw new Violation(
-      `Committed entries changed: member ${node} has ${log[i]} at ${
+      `Committed entries changed: member ${member} has ${log[i]} at ${
         i + 1
       }, but committed ${decided[i]}`,
     );
@@ -79,7 +79,7 @@ function checkElections(a: Facts, b: Facts): void {
   for (const term of a.led) {
     if (!b.led.includes(term)) continue;
     throw new Violation(
-      `Election safety: members ${a.node} and ${b.node} both led term ${term}`,
+      `Election safety: members ${a.member} and ${b.member} both led term ${term}`,
     );
   }
 }
@@ -97,7 +97,7 @@ function checkMatching(a: Facts, b: Facts): void {
       if (termOf(a.log[i]) !== termOf(b.log[i])) continue;
     } else if (differs === 0) continue;
     throw new Violation(
-      `Log matching: members ${a.node} and ${b.node} have [${a.log.join()}] and [${b.log.join()}]`,
+      `Log matching: members ${a.member} and ${b.member} have [${a.log.join()}] and [${b.log.join()}]`,
     );
   }
 }
@@ -114,7 +114,7 @@ function checkDecided(a: Facts, b: Facts): void {
     throw new Violation(
       `State machine safety: at index ${
         i + 1
-      } member ${a.node} committed ${left}, member ${b.node} ${right}`,
+      } member ${a.member} committed ${left}, member ${b.member} ${right}`,
     );
   }
 }
@@ -128,9 +128,9 @@ function checkCompleteness(leader: Facts, other: Facts): void {
   for (const [i, entry] of other.decided.entries()) {
     if (leader.log[i] === entry) continue;
     throw new Violation(
-      `Leader completeness: member ${leader.node} leads term ${leader.term} but lacks entry ${
+      `Leader completeness: member ${leader.member} leads term ${leader.term} but lacks entry ${
         i + 1
-      } ${entry}, which is committed on member ${other.node}`,
+      } ${entry}, which is committed on member ${other.member}`,
     );
   }
 }
@@ -146,10 +146,10 @@ function checkDecision(leader: Facts, members: readonly Facts[]): void {
   const { index, entry, conf } = decision;
   const holders = members
     .filter(({ durable }) => durable[index - 1] === entry)
-    .map(({ node }) => node);
+    .map(({ member }) => member);
   if (hasMajorities(conf, holders)) return;
   throw new Violation(
-    `Durability: member ${leader.node} committed ${entry} at ${index}, but of ${
+    `Durability: member ${leader.member} committed ${entry} at ${index}, but of ${
       JSON.stringify([conf.voters, conf.votersOutgoing])
     } only [${holders.join()}] have it on disk`,
   );

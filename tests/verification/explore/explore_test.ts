@@ -228,8 +228,8 @@ describe("parts of the search", () => {
     assertThrows(
       () =>
         replay(scenario, [
-          { node: 1, input: { type: "campaign" }, disk: "works" },
-          { node: 1, input: { type: "deliver", message }, disk: "works" },
+          { id: 1, input: { type: "campaign" }, disk: "works" },
+          { id: 1, input: { type: "deliver", message }, disk: "works" },
         ]),
       TypeError,
       "was not sent",

@@ -101,9 +101,9 @@ function replayFile(path: string, bounds: Bounds, hooks: Hooks): number {
   try {
     replay(scenarioOf(bounds), actions, hooks, (action, facts) => {
       console.log(describeAction(action));
-      for (const { node, term, leads, log, commit } of facts) {
+      for (const { member, term, leads, log, commit } of facts) {
         console.log(
-          `    ${node}: term ${term}${leads ? ", leads" : ""}, log [${
+          `    ${member}: term ${term}${leads ? ", leads" : ""}, log [${
             log.join(" ")
           }], commit ${commit}`,
         );

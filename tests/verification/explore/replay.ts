@@ -30,10 +30,10 @@ export function replay(
   );
   const sent = new Set<string>();
   for (const action of actions) {
-    const { node, input, disk } = action;
-    const member = members.get(node);
+    const { id, input, disk } = action;
+    const member = members.get(id);
     if (member === undefined) {
-      throw new TypeError(`Cannot replay: there is no member ${node}`);
+      throw new TypeError(`Cannot replay: there is no member ${id}`);
     }
     if (input.type === "deliver" && !sent.has(messageKey(input.message))) {
       throw new TypeError(

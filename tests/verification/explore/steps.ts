@@ -39,7 +39,7 @@ export function realActions(
       for (const number of locals.messagesTo(to, ids)) sent[to]?.add(number);
     }
     return {
-      node: locals.id,
+      id: locals.id,
       input: locals.inputOf(real >> 1),
       disk: real % 2 === 1 ? "stalls" : "works",
     };

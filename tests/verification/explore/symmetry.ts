@@ -18,7 +18,7 @@ export type Renaming = ReadonlyMap<MemberId, MemberId>;
  * identity. They permute the voters that are not part of the membership change.
  */
 export function renamingsOf(scenario: Scenario): readonly Renaming[] {
-  const named = new Set(scenario.change?.steps.map(({ node }) => node));
+  const named = new Set(scenario.change?.steps.map(({ id }) => id));
   const free = scenario.conf.voters.filter((id) => !named.has(id));
   return permutations(free).map((images) =>
     new Map(scenario.ids.map((id) => {
@@ -79,7 +79,7 @@ function renameEntry(entry: Entry, renaming: Renaming): Entry {
   if (entry.type !== "confChange") return entry;
   const steps = entry.change.steps.map((step) => ({
     ...step,
-    node: rename(step.node, renaming),
+    id: rename(step.id, renaming),
   }));
   return { ...entry, change: { ...entry.change, steps } };
 }

@@ -109,7 +109,7 @@ describe("KvMachine in the simulator", () => {
       },
       machine(_, owner) {
         const machine = new KvMachine();
-        if (owner !== undefined) machines.set(owner.node, machine);
+        if (owner !== undefined) machines.set(owner.id, machine);
         return machine;
       },
       next(_, serial) {

@@ -298,7 +298,7 @@ describe("simulate() with a user's state machine", () => {
       next: () => ({ type: "command", command: 1 }),
       machine(_, owner) {
         if (owner === undefined) unowned++;
-        else owners.add(`${owner.group} ${owner.node}`);
+        else owners.add(`${owner.group} ${owner.id}`);
         return new Adder();
       },
     });

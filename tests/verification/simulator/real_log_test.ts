@@ -71,7 +71,7 @@ class Setup {
   write(storage: Storage, index: number): Promise<void> {
     const create = index > 1
       ? undefined
-      : { node: 1, snapshot: { index: 0, term: 0, conf: CONF } };
+      : { id: 1, snapshot: { index: 0, term: 0, conf: CONF } };
     const batch: GroupWrite[] = [{ group: 1, create, entries: [entry(index)] }];
     this.pending.push({ type: "write", batch });
     return storage.write(batch);

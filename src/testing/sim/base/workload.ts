@@ -33,7 +33,7 @@ export interface HistoryEntry<Command, Result, Query, Answer> {
   /** Consistency of a query. Commands are always linearizable. */
   readonly consistency: ReadConsistency;
   /** The member that the client called. */
-  readonly node: MemberId;
+  readonly member: MemberId;
   /** Position of the invocation among all invocations and returns. */
   readonly invokedAt: number;
   /**
@@ -68,7 +68,7 @@ export interface MachineOwner {
   /** Number of the group. The first group is 1. */
   readonly group: GroupId;
   /** The id of the member. */
-  readonly node: MemberId;
+  readonly id: MemberId;
 }
 
 /**

@@ -285,11 +285,11 @@ export function checkTaken(taken: TakenChange): void {
       `Leader ${leader} accepted a change that expects configuration ${expect}, but its configuration is ${conf.version}`,
     );
   }
-  const back = change.steps.find(({ node }) => conf.removed.includes(node));
+  const back = change.steps.find(({ id }) => conf.removed.includes(id));
   if (back !== undefined) {
     fail(
       "changeRules",
-      `Leader ${leader} accepted a change (${back.type}) of member ${back.node}, which was removed`,
+      `Leader ${leader} accepted a change (${back.type}) of member ${back.id}, which was removed`,
     );
   }
   const { voters } = rolesAfter(conf, change);
@@ -322,7 +322,7 @@ export class PromotionChecks {
     this.#others.delete(id);
     if (role !== "leader" || lastIndex === before) return;
     if (conf.votersOutgoing.length > 0) return;
-    if (conf.staging.some((node) => core.isCaughtUp(node))) return;
+    if (conf.staging.some((memberId) => core.isCaughtUp(memberId))) return;
     this.#others.set(id, { after: before, last: lastIndex });
   }
 
@@ -384,8 +384,8 @@ export class ChangeChecks {
       const count = this.#counts.get(key);
       // A leader leaves joint configurations, promotes staging members and
       // updates the addresses of moved members by itself.
-      const isOwn = steps.every(({ node, type }) =>
-        type === "update" || steps.length === 1 && before.staging.includes(node)
+      const isOwn = steps.every(({ id, type }) =>
+        type === "update" || steps.length === 1 && before.staging.includes(id)
       );
       if (count === undefined || isOwn) continue;
       const times = (applied.get(key) ?? 0) + 1;
@@ -401,6 +401,6 @@ export class ChangeChecks {
 
 function keyOf(steps: readonly ConfChangeStep[]): string {
   return steps.map((step) =>
-    `${step.type} ${step.node} ${"address" in step ? step.address : ""}`
+    `${step.type} ${step.id} ${"address" in step ? step.address : ""}`
   ).join(", ");
 }

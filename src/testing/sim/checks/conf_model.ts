@@ -43,15 +43,15 @@ export function rolesAfter(before: ConfRoles, change: ConfChange): ConfRoles {
       part.outgoing = part.incoming === "voter";
     }
   }
-  for (const { type, node } of steps) {
-    const part = parts.get(node) ?? newPart();
+  for (const { type, id } of steps) {
+    const part = parts.get(id) ?? newPart();
     if (type === "addVoter" || type === "addWitness") {
-      parts.set(node, part);
+      parts.set(id, part);
       part.incoming = "voter";
       part.witness = type === "addWitness";
       part.staging = false;
     } else if (type === "addLearner" || type === "addStaging") {
-      parts.set(node, part);
+      parts.set(id, part);
       part.incoming = "learner";
       part.staging = type === "addStaging";
     } else if (type === "remove") {
@@ -152,8 +152,8 @@ function isDemoted(
   id: MemberId,
   steps: readonly ConfChangeStep[],
 ): boolean {
-  const verdicts = steps.filter(({ node, type }) =>
-    node === id && type !== "update" && type !== "register"
+  const verdicts = steps.filter(({ id: member, type }) =>
+    member === id && type !== "update" && type !== "register"
   );
   const last = verdicts[verdicts.length - 1]?.type;
   return last !== undefined && last !== "addVoter" && last !== "addWitness";

@@ -315,7 +315,7 @@ export class VoteRegister {
 
 /** The log of a leader at its election. */
 export interface LeaderLog {
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly life: number;
   /** Terms of the entries that earlier leaders appended, from index 1 on. */
   readonly inherited: readonly Term[];

@@ -49,7 +49,7 @@ interface First<T> {
 
 /** Identifies one run of a member's machine. Each restart creates a new one. */
 export interface Reporter {
-  readonly node: MemberId;
+  readonly id: MemberId;
   /**
    * Where the machine's state came from, as part of an error message. Empty at
    * the first start.
@@ -87,10 +87,10 @@ export class MachineChecks {
     this.#committed = committed;
   }
 
-  started(node: MemberId): Reporter {
-    const circumstance = this.#started.has(node) ? " after a restart" : "";
-    this.#started.add(node);
-    return { node, circumstance, comparedAt: new Set() };
+  started(id: MemberId): Reporter {
+    const circumstance = this.#started.has(id) ? " after a restart" : "";
+    this.#started.add(id);
+    return { id, circumstance, comparedAt: new Set() };
   }
 
   /**
@@ -105,7 +105,7 @@ export class MachineChecks {
     ) {
       fail(
         "stateMachineSafety",
-        `Member ${from.node} applies (index ${index}, term ${term}), but the committed log has term ${
+        `Member ${from.id} applies (index ${index}, term ${term}), but the committed log has term ${
           this.#committed.termAt(index)
         } there and ends at ${this.#committed.lastIndex}`,
       );
@@ -127,14 +127,14 @@ export class MachineChecks {
     }
     if (isSame(first.value, result)) return;
     const [before, now] = describeBoth(first.value, result);
-    const other = first.from.node === from.node
+    const other = first.from.id === from.id
       ? ""
-      : `member ${from.node} answered `;
+      : `member ${from.id} answered `;
     fail(
       "stateMachineSafety",
       `Entry ${
         describeEntry(index, entry)
-      }: member ${first.from.node} answered ${before}${first.from.circumstance}, and ${other}${now}${from.circumstance}`,
+      }: member ${first.from.id} answered ${before}${first.from.circumstance}, and ${other}${now}${from.circumstance}`,
     );
   }
 
@@ -168,7 +168,7 @@ export class MachineChecks {
       "stateMachineSafety",
       `Query ${
         describeData(query)
-      } after entry ${readAt}: member ${first.from.node} answered ${before}${first.from.circumstance}, and member ${from.node} answered ${now}${from.circumstance}`,
+      } after entry ${readAt}: member ${first.from.id} answered ${before}${first.from.circumstance}, and member ${from.id} answered ${now}${from.circumstance}`,
     );
   }
 
@@ -190,8 +190,8 @@ export class MachineChecks {
     if (first === undefined) {
       this.#states.set(index, { from, value });
     } else if (first.value !== value) {
-      const [one, other] = [first.from, from].map(({ node, circumstance }) =>
-        `member ${node}${circumstance}`
+      const [one, other] = [first.from, from].map(({ id, circumstance }) =>
+        `member ${id}${circumstance}`
       );
       const equalAt = lastCommon(first.from, from);
       fail(
@@ -227,7 +227,7 @@ function lastCommon(one: Reporter, other: Reporter): LogIndex {
 }
 
 /** @throws {TypeError} If a result is not plain data. */
-function checkPlain({ node }: Reporter, entry: Entry, result: unknown): void {
+function checkPlain({ id }: Reporter, entry: Entry, result: unknown): void {
   try {
     encodeCborBriefly(result);
   } catch (cause) {
@@ -235,7 +235,7 @@ function checkPlain({ node }: Reporter, entry: Entry, result: unknown): void {
     throw new TypeError(
       `Entry ${
         describeEntry(entry.index, entry)
-      }: the result of member ${node} is not plain data: ${
+      }: the result of member ${id} is not plain data: ${
         describePlace(cause.path)
       } is ${cause.what}`,
       { cause },

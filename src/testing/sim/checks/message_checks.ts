@@ -299,10 +299,10 @@ export class MessageChecks {
     action: string,
   ): LeaderLog {
     const leadership = this.#oracle.leaderLogs.get(term);
-    if (leadership?.node === member.id) return leadership;
+    if (leadership?.id === member.id) return leadership;
     return fail(
       "messageTruth",
-      `Member ${member.id} ${action} in term ${term}, but the leader of that term is ${leadership?.node}`,
+      `Member ${member.id} ${action} in term ${term}, but the leader of that term is ${leadership?.id}`,
     );
   }
 }

@@ -304,7 +304,7 @@ export class Oracle {
     if (before !== undefined) {
       fail(
         "electionSafety",
-        `Member ${member.id} (life ${member.life}) leads term ${term}, but member ${before.node} (life ${before.life}) already led it`,
+        `Member ${member.id} (life ${member.life}) leads term ${term}, but member ${before.id} (life ${before.life}) already led it`,
       );
     }
     this.votes(term, member.id, member.id);
@@ -317,7 +317,7 @@ export class Oracle {
     );
     const inherited = this.#termsBelow(term, core);
     this.leaderLogs.set(term, {
-      node: member.id,
+      id: member.id,
       life: member.life,
       inherited,
       lastIndex: core.lastIndex,

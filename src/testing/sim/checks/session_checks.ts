@@ -139,13 +139,13 @@ export class SessionChecks {
    * Returns the index at which the command took effect. For a retried command,
    * this is the index of the first copy.
    */
-  acknowledged(node: MemberId, index: LogIndex, result: unknown): LogIndex {
+  acknowledged(id: MemberId, index: LogIndex, result: unknown): LogIndex {
     const ref = this.#expected[index]?.ref;
     const effect = ref && this.#effects.get(nameOf(ref));
     if (effect === undefined || !isSame(effect.result, result)) {
       fail(
         "exactlyOnce",
-        `Member ${node} acknowledged the command at index ${index}, which ${
+        `Member ${id} acknowledged the command at index ${index}, which ${
           effect === undefined
             ? "never took effect"
             : `had another result at index ${effect.index}`
@@ -199,13 +199,13 @@ export class SessionChecks {
     return this.#expected[index];
   }
 
-  #takesEffect(node: MemberId, ref: SessionRef, effect: Effect): void {
+  #takesEffect(id: MemberId, ref: SessionRef, effect: Effect): void {
     const first = this.#effects.get(nameOf(ref));
     if (first === undefined) this.#effects.set(nameOf(ref), effect);
     else if (first.index !== effect.index) {
       fail(
         "exactlyOnce",
-        `Member ${node} applies command ${
+        `Member ${id} applies command ${
           nameOf(ref)
         } at index ${effect.index}, but it already took effect at ${first.index}`,
       );
@@ -235,7 +235,7 @@ export class SessionChecks {
    * outcome (H104). A command with a reused sequence number was not applied.
    */
   #checkRefusal(
-    node: MemberId,
+    id: MemberId,
     error: Error,
     { type }: Verdict,
     name: string,
@@ -247,7 +247,7 @@ export class SessionChecks {
     if (code === wantedCode && outcome === wantedOutcome) return;
     fail(
       "exactlyOnce",
-      `Member ${node} refuses ${name} with ${code} and outcome ${outcome}, expected ${wantedCode} and ${wantedOutcome}`,
+      `Member ${id} refuses ${name} with ${code} and outcome ${outcome}, expected ${wantedCode} and ${wantedOutcome}`,
     );
   }
 

@@ -91,26 +91,26 @@ export class ProtocolNemesis {
     const { network } = this.#group;
     switch (step.type) {
       case "crash":
-        return this.#crash(step.node);
+        return this.#crash(step.id);
       case "restart":
-        return this.#group.world.hostOf(step.node).start();
+        return this.#group.world.hostOf(step.id).start();
       case "isolate":
-        return this.#isolate(step.node);
+        return this.#isolate(step.id);
       case "cut":
         return network.cut(step.links);
       case "heal":
         return network.heal(step.links);
       case "bounce":
-        return this.#bounce(step.node);
+        return this.#bounce(step.id);
       case "campaign":
-        this.#group.memberOf(step.node)?.act((core) => core.campaign());
+        this.#group.memberOf(step.id)?.act((core) => core.campaign());
         return;
       case "read":
-        return this.#stranding.ask(step.node);
+        return this.#stranding.ask(step.id);
       case "change":
-        return this.#propose(step.node, this.#random.pick(MEMBERSHIP_KINDS));
+        return this.#propose(step.id, this.#random.pick(MEMBERSHIP_KINDS));
       case "join":
-        return this.#group.join(step.node);
+        return this.#group.join(step.id);
       case "next":
         this.#tidy();
         this.#make(this.#random.pick(this.#group.options.protocol.kinds));
@@ -196,14 +196,14 @@ export class ProtocolNemesis {
     return [this.#nextId, this.#nextId + 1].filter((id) => id <= maxIds);
   }
 
-  #propose(node: MemberId, kind: ChangeKind): void {
+  #propose(id: MemberId, kind: ChangeKind): void {
     const { marks, options } = this.#group;
     const { maxMembers } = options.protocol;
     // A change of an address applies to one group only, but a host must have
     // the same address in all its groups.
     if (kind === "update" && options.groups > 1) return;
     const freshIds = this.#freshIds;
-    this.#group.memberOf(node)?.act((core) => {
+    this.#group.memberOf(id)?.act((core) => {
       const { conf, id } = core;
       const inputs = { random: this.#random, leader: id, maxMembers, freshIds };
       const change = drawChange(kind, { ...inputs, conf });
@@ -224,8 +224,8 @@ export class ProtocolNemesis {
   }
 
   #joinAll({ steps }: ConfChange): void {
-    for (const { node } of steps) {
-      if (node >= this.#nextId) this.#join(node);
+    for (const { id } of steps) {
+      if (id >= this.#nextId) this.#join(id);
     }
   }
 
@@ -242,11 +242,11 @@ export class ProtocolNemesis {
   }
 
   /** Starts a new member immediately or after a delay. */
-  #join(node: MemberId): void {
-    this.#nextId = Math.max(this.#nextId, node + 1);
+  #join(id: MemberId): void {
+    this.#nextId = Math.max(this.#nextId, id + 1);
     const { gapMs } = this.#group.options.protocol;
     const delay = this.#random.chance(500) ? 0 : this.#random.below(gapMs + 1);
-    this.#after(delay, { type: "join", node });
+    this.#after(delay, { type: "join", id });
   }
 
   /**
@@ -267,19 +267,19 @@ export class ProtocolNemesis {
    * Proposes a change right after an election, and often crashes or isolates
    * the leader afterwards.
    */
-  #changeHastily(node: MemberId): void {
+  #changeHastily(id: MemberId): void {
     if (!this.#random.chance(500)) this.#trap = undefined;
     this.#group.marks.hit("hastyChangeProposed");
     const delay = this.#random.below(HASTE_MS);
-    this.#after(delay, { type: "change", node });
+    this.#after(delay, { type: "change", id });
     if (this.#random.chance(300)) return;
     const type = this.#random.chance(500) ? "crash" : "isolate";
-    this.#after(delay + this.#random.below(MAX_CRASH_DELAY_MS), { type, node });
+    this.#after(delay + this.#random.below(MAX_CRASH_DELAY_MS), { type, id });
   }
 
-  #crashSoon(node: MemberId, maxDelayMs: number): void {
+  #crashSoon(id: MemberId, maxDelayMs: number): void {
     this.#trap = undefined;
-    this.#after(this.#random.below(maxDelayMs), { type: "crash", node });
+    this.#after(this.#random.below(maxDelayMs), { type: "crash", id });
   }
 
   #campaign(member: SimMember): void {
@@ -321,11 +321,11 @@ export class ProtocolNemesis {
     this.#after(Math.floor(electionMs / 4), { type: "figureEight" });
   }
 
-  #crash(node: MemberId): void {
-    const member = this.#group.memberOf(node);
+  #crash(id: MemberId): void {
+    const member = this.#group.memberOf(id);
     if (member?.core === undefined) return;
-    this.#group.crash(node);
-    this.#later({ type: "restart", node });
+    this.#group.crash(id);
+    this.#later({ type: "restart", id });
   }
 
   /**
@@ -350,14 +350,14 @@ export class ProtocolNemesis {
     });
   }
 
-  #bounce(node: MemberId): void {
-    if (this.#group.memberOf(node)?.core === undefined) return;
-    this.#group.crash(node);
-    this.#after(1, { type: "restart", node });
+  #bounce(id: MemberId): void {
+    if (this.#group.memberOf(id)?.core === undefined) return;
+    this.#group.crash(id);
+    this.#after(1, { type: "restart", id });
   }
 
-  #isolate(node: MemberId): void {
-    const links = linksOf(node, this.#group.ids);
+  #isolate(id: MemberId): void {
+    const links = linksOf(id, this.#group.ids);
     this.#group.network.cut(links);
     this.#later({ type: "heal", links });
   }
@@ -442,10 +442,10 @@ function drawStep(
         ? pickOf(random, conf.learners, "remove")
         : pickOf(random, members, "remove");
     case "removeLeader":
-      return isLast ? undefined : { type: "remove", node: leader };
+      return isLast ? undefined : { type: "remove", id: leader };
     case "update": {
       const step = pickOf(random, members, "update");
-      const address = addressOf(step?.node ?? 0, random.between(1, 1_000));
+      const address = addressOf(step?.id ?? 0, random.between(1, 1_000));
       return step && { ...step, address };
     }
     default: {
@@ -461,18 +461,18 @@ function drawReplacement(inputs: ChangeInputs): ConfChange | undefined {
   const steps: ConfChangeStep[] = [];
   const voters = random.shuffle(conf.voters);
   const leaving = random.between(0, Math.min(2, voters.length - 1));
-  for (const node of voters.slice(0, leaving)) {
+  for (const id of voters.slice(0, leaving)) {
     const type = random.chance(700) ? "remove" : "addLearner";
-    steps.push({ type, node });
+    steps.push({ type, id });
   }
-  for (const node of conf.learners) {
-    if (random.chance(400)) steps.push({ type: "addVoter", node });
+  for (const id of conf.learners) {
+    if (random.chance(400)) steps.push({ type: "addVoter", id });
   }
   const room = maxMembers - membersOf(conf).length + leaving;
   const joiners = random.between(0, Math.max(0, Math.min(room, 2)));
-  for (const node of freshIds.slice(0, joiners)) {
+  for (const id of freshIds.slice(0, joiners)) {
     const type = random.chance(800) ? "addVoter" : "addLearner";
-    steps.push(joining(type, node));
+    steps.push(joining(type, id));
   }
   if (steps.length === 0) return undefined;
   return { transition: random.pick(JOINT_TRANSITIONS), steps };
@@ -487,8 +487,8 @@ function narrowed({ conf, leader }: ChangeInputs): ConfChange | undefined {
   if (witnesses.length > 0 || !voters.includes(leader)) return undefined;
   const others = voters.filter((id) => id !== leader);
   const steps = others.length > 0
-    ? others.map((node): ConfChangeStep => ({ type: "addLearner", node }))
-    : learners.map((node): ConfChangeStep => ({ type: "addVoter", node }));
+    ? others.map((id): ConfChangeStep => ({ type: "addLearner", id }))
+    : learners.map((id): ConfChangeStep => ({ type: "addVoter", id }));
   if (steps.length === 0) return undefined;
   return { transition: "auto", steps };
 }
@@ -508,20 +508,20 @@ function drawNonsense(inputs: ChangeInputs): ConfChange {
   ] as const;
   const steps = Array.from({ length: random.below(5) }, (): ConfChangeStep => {
     const type = random.pick(types);
-    const node = random.pick(ids);
+    const id = random.pick(ids);
     // The API requires an address for each new member.
     return type.startsWith("add")
-      ? { type, node, address: addressOf(node) }
-      : { type, node };
+      ? { type, id, address: addressOf(id) }
+      : { type, id };
   });
   return { transition: random.pick(TRANSITIONS), steps };
 }
 
 function joining(
   type: "addVoter" | "addLearner" | "addStaging" | "addWitness",
-  node: MemberId,
+  id: MemberId,
 ): ConfChangeStep {
-  return { type, node, address: addressOf(node) };
+  return { type, id, address: addressOf(id) };
 }
 
 function pickOf(
@@ -529,5 +529,5 @@ function pickOf(
   ids: readonly MemberId[],
   type: "addVoter" | "addLearner" | "remove" | "update",
 ): ConfChangeStep | undefined {
-  return ids.length === 0 ? undefined : { type, node: random.pick(ids) };
+  return ids.length === 0 ? undefined : { type, id: random.pick(ids) };
 }

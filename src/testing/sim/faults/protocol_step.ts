@@ -7,11 +7,11 @@ import type { MemberId } from "../../../core/types.ts";
 import type { Link } from "../platform/network.ts";
 
 export type ProtocolStep =
-  | { readonly type: NodeStep; readonly node: MemberId }
+  | { readonly type: MemberStep; readonly id: MemberId }
   | { readonly type: "cut" | "heal"; readonly links: readonly Link[] }
   | { readonly type: "figureEight" | "next" };
 
-type NodeStep =
+type MemberStep =
   | "crash"
   | "restart"
   | "isolate"

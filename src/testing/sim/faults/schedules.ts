@@ -68,12 +68,12 @@ export function drawJointPlan(
   const joining = ready.slice(0, random.below(ready.length + 1));
   const insideCount = voters.length - outside.length + joining.length;
   const stayingCount = random.below(Math.min(insideCount, outside.length));
-  const steps: ConfChangeStep[] = joining.map((node) => (
-    { type: "addVoter", node, address: `member-${node}:1` }
+  const steps: ConfChangeStep[] = joining.map((id) => (
+    { type: "addVoter", id, address: `member-${id}:1` }
   ));
-  for (const node of outside.slice(stayingCount)) {
-    const isDemoted = !witnesses.includes(node) && random.chance(300);
-    steps.push({ type: isDemoted ? "addLearner" : "remove", node });
+  for (const id of outside.slice(stayingCount)) {
+    const isDemoted = !witnesses.includes(id) && random.chance(300);
+    steps.push({ type: isDemoted ? "addLearner" : "remove", id });
   }
   const transition = random.pick(["implicit", "explicit"] as const);
   return { change: { transition, steps }, outside };
@@ -206,12 +206,12 @@ export class Stranding {
     type: "bounce" | "campaign",
     fromMs: number,
   ): void {
-    for (const node of outside) {
-      this.#after(fromMs + this.#random.below(LAST_FAULT_MS), { type, node });
+    for (const id of outside) {
+      this.#after(fromMs + this.#random.below(LAST_FAULT_MS), { type, id });
     }
-    const [node] = outside;
-    if (node === undefined) return;
-    this.#after(fromMs + 2 * LAST_FAULT_MS, { type: "campaign", node });
+    const [id] = outside;
+    if (id === undefined) return;
+    this.#after(fromMs + 2 * LAST_FAULT_MS, { type: "campaign", id });
   }
 
   /**
@@ -246,7 +246,7 @@ export class Stranding {
     );
     for (let i = 1; i <= HELD_READS; i++) {
       const delayMs = cutMs + i * HELD_MS / (HELD_READS + 1);
-      this.#after(delayMs, { type: "read", node: leader });
+      this.#after(delayMs, { type: "read", id: leader });
     }
   }
 
@@ -268,15 +268,15 @@ export class Stranding {
     const lastMs = isLong ? LONG_TIMEOUTS * electionMs : busyMs;
     this.#strand(outside, lastMs);
     const canBounce = this.#random.chance(500);
-    for (const node of canBounce ? outside : []) {
-      this.#after(this.#random.below(LAST_FAULT_MS), { type: "bounce", node });
+    for (const id of canBounce ? outside : []) {
+      this.#after(this.#random.below(LAST_FAULT_MS), { type: "bounce", id });
     }
     const stepMs = Math.ceil(electionMs / JOINT_STEPS);
     for (let delay = stepMs; delay < busyMs; delay += stepMs) {
-      const node = this.#random.pick(outside);
-      this.#after(delay, { type: "campaign", node });
+      const id = this.#random.pick(outside);
+      this.#after(delay, { type: "campaign", id });
       const readMs = delay + this.#random.below(stepMs);
-      this.#after(readMs, { type: "read", node: leader });
+      this.#after(readMs, { type: "read", id: leader });
     }
   }
 

@@ -221,7 +221,7 @@ export class SimClients {
   ): readonly Request[] {
     const invokedAt = ++this.#order;
     const requests = operations.map((operation): Request => ({
-      node: member.id,
+      member: member.id,
       operation,
       consistency: this.#drawConsistency(operation),
       invokedAt,
@@ -503,7 +503,7 @@ export class SimClients {
     if (index < request.floorIndex) {
       fail(
         "linearizability",
-        `Member ${request.node} answered as of index ${index}, but an earlier operation had already seen index ${request.floorIndex}`,
+        `Member ${request.member} answered as of index ${index}, but an earlier operation had already seen index ${request.floorIndex}`,
       );
     }
     this.seenIndex = Math.max(this.seenIndex, index);

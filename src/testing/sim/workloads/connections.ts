@@ -25,7 +25,7 @@ export type Reply<T> =
   };
 
 interface Call {
-  readonly node: MemberId;
+  readonly member: MemberId;
   readonly lose: () => void;
 }
 
@@ -41,8 +41,8 @@ export class Connections {
   }
 
   /** Breaks all connections to a member whose process has ended. */
-  #break(node: MemberId): void {
-    for (const call of this.#calls) if (call.node === node) call.lose();
+  #break(id: MemberId): void {
+    for (const call of this.#calls) if (call.member === id) call.lose();
   }
 
   /**
@@ -67,7 +67,10 @@ export class Connections {
         this.#calls.delete(call);
         resolve(reply);
       };
-      const call = { node: member.id, lose: () => end({ outcome: "unknown" }) };
+      const call = {
+        member: member.id,
+        lose: () => end({ outcome: "unknown" }),
+      };
       this.#calls.add(call);
       if (this.#random.chance(abortPermille)) {
         const { process } = host;

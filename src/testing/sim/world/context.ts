@@ -33,9 +33,9 @@ export interface SimHooks {
   /** Creates the core of a member; default: `new RawNode(options)`. */
   createCore?(options: RawNodeOptions): RawNode;
   /** Changes the stored state before the member starts with it. */
-  onRestore?(node: MemberId, restored: RestoredState): RestoredState;
+  onRestore?(id: MemberId, restored: RestoredState): RestoredState;
   /** Changes a Ready before the host processes it. */
-  onReady?(node: MemberId, ready: Ready, core: RawNode): Ready;
+  onReady?(id: MemberId, ready: Ready, core: RawNode): Ready;
   /** Changes a message of a Ready. */
   onSend?(message: Message, core: RawNode): Message;
   /**

@@ -448,7 +448,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const isFounder = this.conf.voters.includes(member.id);
     const machine = workload.machine(member.machineDisk, {
       group: this.group,
-      node: member.id,
+      id: member.id,
     });
     member.config = { ...options.core, ...flags };
     // The clients apply `forwardProposals` to their calls.

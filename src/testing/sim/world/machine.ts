@@ -476,11 +476,11 @@ export class WatchedMachine
 }
 
 export function machineError(
-  node: MemberId,
+  id: MemberId,
   action: string,
   cause: unknown,
 ): Error {
-  const message = `The machine of member ${node} cannot ${action}: ${
+  const message = `The machine of member ${id} cannot ${action}: ${
     messageOf(cause)
   }`;
   return new Error(message, { cause });

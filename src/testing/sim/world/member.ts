@@ -171,15 +171,15 @@ export class SimMember implements CheckedMember {
       }
     }
     const own = { ...options, restored };
-    const node = hooks.createCore?.(own) ?? new RawNode(own);
-    this.#watch(node);
-    this.core = node;
+    const core = hooks.createCore?.(own) ?? new RawNode(own);
+    this.#watch(core);
+    this.core = core;
     this.#wake = wake;
     this.#check(() => {
-      oracle.started(this, node);
-      checks.stepped(this, node);
+      oracle.started(this, core);
+      checks.stepped(this, core);
     });
-    return node;
+    return core;
   }
 
   end(): void {
@@ -188,65 +188,65 @@ export class SimMember implements CheckedMember {
   }
 
   /** Lets the checkers observe all calls to a core. */
-  #watch(node: RawNode): void {
+  #watch(core: RawNode): void {
     const { checks, members, oracle } = this.#team;
     const { marks } = this.#team.world;
     for (const name of STEPS) {
-      around(node, name, (run, ..._parameters) => {
+      around(core, name, (run, ..._parameters) => {
         const result = run();
-        this.#team.confUsed(node);
-        this.#check(() => checks.stepped(this, node));
+        this.#team.confUsed(core);
+        this.#check(() => checks.stepped(this, core));
         return result;
       });
     }
-    around(node, "tick", (tick) => {
-      const before = node.lastIndex;
+    around(core, "tick", (tick) => {
+      const before = core.lastIndex;
       tick();
-      this.#ticked(node, before);
+      this.#ticked(core, before);
     });
-    around(node, "step", (step, message) => {
+    around(core, "step", (step, message) => {
       this.#heardAt.set(message.from, this.host.process.now());
-      const before = node.commitIndex;
+      const before = core.commitIndex;
       this.#check(() => {
         // The core ignores a late vote of an earlier campaign.
         const isCounted = message.type === "requestVoteResponse" &&
-          !message.reject && node.role === "candidate" &&
-          node.term === message.term;
+          !message.reject && core.role === "candidate" &&
+          core.term === message.term;
         if (isCounted) {
           checkCounted(members, oracle.committed, message);
         }
         checks.hears(message);
       });
       const result = step();
-      const isNews = message.type === "heartbeat" && node.commitIndex > before;
+      const isNews = message.type === "heartbeat" && core.commitIndex > before;
       if (isNews) marks.hit("commitByHeartbeat");
       this.#check(() => {
-        checkHeard(node, message);
-        checks.heard(node, message);
-        checks.stepped(this, node);
+        checkHeard(core, message);
+        checks.heard(core, message);
+        checks.stepped(this, core);
       });
       return result;
     });
     let hasHandedOut = false;
-    around(node, "hasReady", (hasReady) => {
+    around(core, "hasReady", (hasReady) => {
       const isReady = hasReady();
       if (!isReady && hasHandedOut) {
-        this.#check(() => oracle.readysDrained(this, node));
+        this.#check(() => oracle.readysDrained(this, core));
       }
       hasHandedOut &&= isReady;
       return isReady;
     });
-    around(node, "ready", (ready) => {
+    around(core, "ready", (ready) => {
       hasHandedOut = true;
-      return this.#readyTaken(node, ready());
+      return this.#readyTaken(core, ready());
     });
-    this.#markCalls(node);
+    this.#markCalls(core);
   }
 
   /** Records the coverage marks for the host's calls to the core. */
-  #markCalls(node: RawNode): void {
+  #markCalls(core: RawNode): void {
     const { marks } = this.#team.world;
-    around(node, "readIndex", (readIndex, context) => {
+    around(core, "readIndex", (readIndex, context) => {
       this.#reads.asks(context);
       if (this.newReadCount === 0) marks.hit("readRetried");
       this.newReadCount = 0;
@@ -254,38 +254,38 @@ export class SimMember implements CheckedMember {
       if (result === "dropped") marks.hit("readDropped");
       return result;
     });
-    around(node, "reportSnapshot", (report, _, isThere) => {
+    around(core, "reportSnapshot", (report, _, isThere) => {
       if (!isThere) marks.hit("snapshotReportedFailed");
       report();
     });
-    around(node, "suspectLeader", (suspect, id) => {
-      if (node.leader === id) marks.hit("leaderRefused");
+    around(core, "suspectLeader", (suspect, id) => {
+      if (core.leader === id) marks.hit("leaderRefused");
       suspect();
     });
-    around(node, "wake", (wake) => {
-      if (node.absent.length > 0) marks.hit("quiescedWithoutMember");
+    around(core, "wake", (wake) => {
+      if (core.absent.length > 0) marks.hit("quiescedWithoutMember");
       wake();
     });
-    around(node, "dropLease", (drop) => {
+    around(core, "dropLease", (drop) => {
       marks.hit("clockJumped");
       drop();
     });
   }
 
-  #ticked(node: RawNode, before: LogIndex): void {
+  #ticked(core: RawNode, before: LogIndex): void {
     const { checks } = this.#team;
     const { marks, time: { now } } = this.#team.world;
     if (now - this.#tickedAt > TICK_GAP_MS) marks.hit("ticksLeftOut");
     this.#tickedAt = now;
-    if (this.#ticks++ % SAMPLE_TICKS === 0 && node.role === "leader") {
-      const { progress } = node.status();
+    if (this.#ticks++ % SAMPLE_TICKS === 0 && core.role === "leader") {
+      const { progress } = core.status();
       if (progress.some(({ paused }) => paused)) marks.hit("appendWindowFull");
     }
-    this.#check(() => checks.ticked(this, node, before));
+    this.#check(() => checks.ticked(this, core, before));
   }
 
-  #readyTaken(node: RawNode, taken: Ready): Ready {
-    const ready = this.#hooked(node, taken);
+  #readyTaken(core: RawNode, taken: Ready): Ready {
+    const ready = this.#hooked(core, taken);
     const { checks, oracle } = this.#team;
     const { marks } = this.#team.world;
     if (ready.bootstrapConf !== undefined) marks.hit("foundingLearned");
@@ -293,7 +293,7 @@ export class SimMember implements CheckedMember {
       marks.hit(purpose === "apply" ? "loadForApply" : "loadForFollower");
     }
     const first = ready.entries[0];
-    if (first !== undefined && first.index > node.stableIndex + 1) {
+    if (first !== undefined && first.index > core.stableIndex + 1) {
       marks.hit("readysOverlapped");
     }
     this.#check(() => {
@@ -302,20 +302,20 @@ export class SimMember implements CheckedMember {
           this.#team.sendsSnapshot(this, message);
         }
       }
-      checks.readyTaken(this, node, ready);
-      for (const state of ready.readStates) this.#reads.confirmed(node, state);
+      checks.readyTaken(this, core, ready);
+      for (const state of ready.readStates) this.#reads.confirmed(core, state);
       this.disk.handOut(ready);
       oracle.entriesWritten(this, ready.entries);
-      oracle.observe(this, node);
+      oracle.observe(this, core);
     });
     return ready;
   }
 
-  #hooked(node: RawNode, ready: Ready): Ready {
+  #hooked(core: RawNode, ready: Ready): Ready {
     const { onReady, onSend } = this.#team.world.hooks;
-    const taken = onReady?.(this.id, ready, node) ?? ready;
+    const taken = onReady?.(this.id, ready, core) ?? ready;
     if (onSend === undefined) return taken;
-    const change = (message: Message) => onSend(message, node);
+    const change = (message: Message) => onSend(message, core);
     return {
       ...taken,
       messages: taken.messages.map(change),
@@ -348,15 +348,15 @@ type WatchedMethod =
  * test creates.
  */
 function around<Name extends WatchedMethod>(
-  node: RawNode,
+  core: RawNode,
   name: Name,
   call: (
     run: () => ReturnType<RawNode[Name]>,
     ...parameters: Parameters<RawNode[Name]>
   ) => ReturnType<RawNode[Name]>,
 ): void {
-  const method = node[name];
+  const method = core[name];
   const watched = (...parameters: Parameters<RawNode[Name]>) =>
-    call(() => Reflect.apply(method, node, parameters), ...parameters);
-  Reflect.set(node, name, watched);
+    call(() => Reflect.apply(method, core, parameters), ...parameters);
+  Reflect.set(core, name, watched);
 }

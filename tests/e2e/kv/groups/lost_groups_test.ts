@@ -96,7 +96,7 @@ it("force-new-cluster names the command that deletes a group without data, and t
     await change(data, async (storage) => {
       await storage.destroyGroup(lost);
       const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
-      const create = { node: 1, snapshot };
+      const create = { id: 1, snapshot };
       await storage.write([{ group: lost, create, entries: [] }]);
       // With a second voter, member 1 alone is no quorum.
       const first = await storage.readGroup(1);

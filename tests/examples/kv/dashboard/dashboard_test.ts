@@ -59,10 +59,10 @@ function member(
 }
 
 /** Returns the report of a member that does not lead. */
-function following(node: number, changes: Partial<Report> = {}): Report {
+function following(id: number, changes: Partial<Report> = {}): Report {
   const unknown = { matchIndex: null, state: null };
   const members = [1, 2, 3].map((id) => member(id, unknown));
-  return leading({ id: node, role: "follower", members, ...changes });
+  return leading({ id, role: "follower", members, ...changes });
 }
 
 /** Returns reports that have just arrived. */
@@ -383,8 +383,8 @@ describe("the data of the dashboard", () => {
   });
 
   it("shows an event only once if several members report it", () => {
-    const event = (node: number, at: number, text: string) => ({
-      ...{ id: node, at, text },
+    const event = (id: number, at: number, text: string) => ({
+      ...{ id, at, text },
     });
     const reports = fresh(
       leading({ events: [event(1, 10, "new leader"), event(1, 40, "later")] }),

@@ -180,7 +180,7 @@ describe("WalStorage with snapshots", () => {
     assertEquals(await storage.snapshotReader(1), undefined);
     await takeSnapshot(storage, 1, metaAt(2, 1));
     const { opened: later } = await inspect(disk.kill());
-    assertEquals(later.groups[0]?.node, 2);
+    assertEquals(later.groups[0]?.id, 2);
     assertEquals(later.groups[0]?.snapshot, metaAt(2, 1));
     await storage.close();
   });

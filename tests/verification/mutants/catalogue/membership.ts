@@ -151,9 +151,9 @@ const CHANGES: readonly Mutant[] = [
       "a demoted voter becomes a learner before the joint configuration ends",
     patches: [{
       file: CONF_CHANGE,
-      find: `if (draft.outgoing.has(node)) draft.learnersNext.add(node);
-  else draft.learners.add(node);`,
-      replace: `draft.learners.add(node);`,
+      find: `if (draft.outgoing.has(id)) draft.learnersNext.add(id);
+  else draft.learners.add(id);`,
+      replace: `draft.learners.add(id);`,
     }],
   },
   {
@@ -162,7 +162,7 @@ const CHANGES: readonly Mutant[] = [
     what: "the group forgets the ids of removed members",
     patches: [{
       file: CONF_CHANGE,
-      find: `draft.removed.add(node);`,
+      find: `draft.removed.add(id);`,
       replace: ``,
     }],
   },
@@ -272,7 +272,7 @@ const MEMBERS: readonly Mutant[] = [
     tests: ["tests/core/validate_change_test.ts"],
     patches: [{
       file: VALIDATE,
-      find: `if (removed.has(node)) return "removedMember";`,
+      find: `if (removed.has(id)) return "removedMember";`,
       replace: ``,
     }],
   },

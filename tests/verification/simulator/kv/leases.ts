@@ -36,7 +36,7 @@ interface Lease {
 }
 
 interface Leader {
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly term: Term;
   readonly since: number;
   /** Time of the leader's last disturbance, or of its election. */
@@ -57,7 +57,7 @@ export interface AppliedCommand {
 
 /** A command that a machine has returned because a lease has expired. */
 export interface Decision {
-  readonly node: MemberId;
+  readonly id: MemberId;
   readonly term: Term;
   readonly command: KvCommand;
 }
@@ -80,11 +80,11 @@ export class LeaseChecks {
 
   /** Records the leaders. Called after each event, before all checks. */
   observe({ at, event: { host, type }, isPaused, states }: TraceLine): void {
-    for (const [, node, role, term, , applied, last] of states) {
+    for (const [, id, role, term, , applied, last] of states) {
       if (role !== "leader") continue;
       let leader = this.#leaders.get(term);
       if (leader === undefined) {
-        leader = { node, term, since: at, stableSince: at, pending: [] };
+        leader = { id, term, since: at, stableSince: at, pending: [] };
         this.#leaders.set(term, leader);
         if (term > (this.#newest?.term ?? 0)) this.#newest = leader;
       }
@@ -98,8 +98,8 @@ export class LeaseChecks {
         at - oldest > DISTURBED_MS;
       if (isDisturbed) leader.stableSince = at;
     }
-    const { node } = this.#newest ?? {};
-    const hasStopped = host === node &&
+    const { id } = this.#newest ?? {};
+    const hasStopped = host === id &&
       !states.some(([, , role, term]) =>
         role === "leader" && term === this.#newest?.term
       );
@@ -116,9 +116,9 @@ export class LeaseChecks {
   }
 
   /** Records a command that a machine returned during the last event. */
-  decided({ command, node, term }: Decision, at: number): void {
+  decided({ command, id, term }: Decision, at: number): void {
     const leader = this.#leaders.get(term);
-    if (leader?.node !== node || command.type !== "revoke") return;
+    if (leader?.id !== id || command.type !== "revoke") return;
     const key = keyOf(term, command);
     if (!this.#decidedAt.has(key)) this.#decidedAt.set(key, at);
   }
@@ -155,17 +155,17 @@ export class LeaseChecks {
    * it cannot end leases.
    */
   check({ at, event: { host } }: TraceLine): void {
-    if (this.#newest === undefined || this.#newest.node !== host) return;
-    const { node, stableSince, term } = this.#newest;
+    if (this.#newest === undefined || this.#newest.id !== host) return;
+    const { id: member, stableSince, term } = this.#newest;
     for (const [id, { isWaiting, renewedAt, ttlMs }] of this.#leases) {
       const longestMs = isWaiting ? Math.max(ttlMs, WAITING_TTL_MS) : ttlMs;
       // Ignore the time before `stableSince`. The host may have been paused
       // then, and its clock may have stood still.
       const start = Math.max(renewedAt, stableSince);
-      const lateMs = at - start - this.#trueMs(node, longestMs);
+      const lateMs = at - start - this.#trueMs(member, longestMs);
       if (lateMs <= MAX_LATE_MS) continue;
       throw new Error(
-        `Lease ${id} of ${ttlMs} ms still exists ${lateMs} ms after its end, although member ${node} has led in term ${term} without a disturbance since ${stableSince} ms; renewed at ${renewedAt} ms, now ${at} ms`,
+        `Lease ${id} of ${ttlMs} ms still exists ${lateMs} ms after its end, although member ${member} has led in term ${term} without a disturbance since ${stableSince} ms; renewed at ${renewedAt} ms, now ${at} ms`,
       );
     }
   }
@@ -188,17 +188,17 @@ export class LeaseChecks {
     const start = Math.max(renewedAt, leader.since);
     // The clocks of hosts show whole milliseconds, so a lease can end
     // almost 1 ms early.
-    if (decidedAt - start >= this.#trueMs(leader.node, shortestMs - 1)) return;
+    if (decidedAt - start >= this.#trueMs(leader.id, shortestMs - 1)) return;
     throw new Error(
       `Lease ${command.lease} of ${ttlMs} ms ended after ${
         decidedAt - start
-      } ms: renewed at ${renewedAt} ms, ended at ${decidedAt} ms by member ${leader.node}, which has led in term ${term} since ${leader.since} ms`,
+      } ms: renewed at ${renewedAt} ms, ended at ${decidedAt} ms by member ${leader.id}, which has led in term ${term} since ${leader.since} ms`,
     );
   }
 
   /** Converts a time on the clock of a member to virtual time. */
-  #trueMs(node: MemberId, ms: number): number {
-    return ms * 1000 / (this.#ratePermille[node - 1] ?? 1000);
+  #trueMs(id: MemberId, ms: number): number {
+    return ms * 1000 / (this.#ratePermille[id - 1] ?? 1000);
   }
 }
 

@@ -125,12 +125,12 @@ class SimulatedStore {
 
   newMachine(owner: MachineOwner | undefined): KvMachine {
     if (owner === undefined) return new KvMachine();
-    const { node } = owner;
+    const { id } = owner;
     const machine = new ObservedMachine(this.#history, {
       applied: (entries, results) => this.#note(entries, results),
-      decided: (command, term) => this.#decisions.push({ node, term, command }),
+      decided: (command, term) => this.#decisions.push({ id, term, command }),
     });
-    this.#machines.set(node, machine);
+    this.#machines.set(id, machine);
     return machine;
   }
 

@@ -28,7 +28,7 @@ interface WatchClient {
 }
 
 interface Connection {
-  readonly node: MemberId;
+  readonly member: MemberId;
   readonly machine: KvMachine;
   readonly ending: AbortController;
   /** Results of the watch that were not checked yet. */
@@ -83,7 +83,7 @@ export class WatchClients {
       const { connection } = client;
       if (connection !== undefined) this.#receive(client, connection);
       const isBroken = client.connection === undefined ||
-        this.#machines.get(client.connection.node) !==
+        this.#machines.get(client.connection.member) !==
           client.connection.machine;
       if (isBroken || this.#random.chance(MOVE_PERMILLE)) {
         this.#connect(client, this.#random.pick([...this.#machines.keys()]));
@@ -92,15 +92,15 @@ export class WatchClients {
   }
 
   /** Lets all clients read the remaining changes from a member. */
-  async finish(node: MemberId): Promise<void> {
+  async finish(id: MemberId): Promise<void> {
     for (const client of this.#clients) {
-      this.#connect(client, node);
+      this.#connect(client, id);
       // If changes were compacted, the client must connect a second time.
       for (let attempt = 0; attempt < 2; attempt++) {
         await new Promise((resolve) => setImmediate(resolve));
         const { connection } = client;
         if (connection !== undefined) this.#receive(client, connection);
-        if (client.connection === undefined) this.#connect(client, node);
+        if (client.connection === undefined) this.#connect(client, id);
       }
       client.connection?.ending.abort();
       expectEqual(
@@ -111,15 +111,15 @@ export class WatchClients {
     }
   }
 
-  #connect(client: WatchClient, node: MemberId): void {
-    const machine = this.#machines.get(node);
+  #connect(client: WatchClient, id: MemberId): void {
+    const machine = this.#machines.get(id);
     client.connection?.ending.abort();
     client.connection = undefined;
     if (machine === undefined) return;
     if (client.last > 0) this.resumedCount++;
     const ending = new AbortController();
     const arrived: Connection["arrived"] = [];
-    client.connection = { node, machine, ending, arrived };
+    client.connection = { member: id, machine, ending, arrived };
     client.through = client.last;
     const { filter, last: after } = client;
     const { signal } = ending;
