@@ -109,7 +109,9 @@ export type {
   MembershipOptions,
   NewMember,
 } from "./src/host/calls/membership_change.ts";
+export type { MembershipOutcome } from "./src/host/calls/memberships.ts";
 export type { Admission, Newcomer } from "./src/host/calls/admission.ts";
+export type { LeaderWork } from "./src/host/calls/while_leading.ts";
 export {
   type AutopilotEvent,
   type AutopilotOptions,
@@ -125,6 +127,7 @@ export type {
   GroupStatus,
   HostEvent,
   HostStatus,
+  IgnoredReason,
   MemberStatus,
   StopReason,
 } from "./src/contracts/status.ts";
@@ -174,8 +177,11 @@ export type {
   CredentialStatus,
   Envelope,
   PeerState,
+  Relay,
   SnapshotTransfer,
   Transport,
   TransportHandler,
   TransportIdentity,
 } from "./src/contracts/transport.ts";
+export type { BackupManifest } from "./src/codec/backup_format.ts";
+export type { SessionLimitOptions } from "./src/rsm/limits.ts";

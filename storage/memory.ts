@@ -83,11 +83,7 @@ export interface MemoryStorageOptions {
   readonly tailBytes?: number | undefined;
 }
 
-/**
- * Options of {@linkcode MemoryStorage.crash}.
- *
- * @internal
- */
+/** Options of {@linkcode MemoryStorage.crash}. */
 export interface CrashOptions {
   /**
    * Number of unflushed operations that survive the crash, starting with the

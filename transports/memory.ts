@@ -64,11 +64,7 @@ export interface MemoryNetworkOptions {
   readonly random?: (() => number) | undefined;
 }
 
-/**
- * Fault probabilities in `[0, 1]`.
- *
- * @internal
- */
+/** Fault probabilities in `[0, 1]`. */
 export interface MemoryFaults {
   /** Probability that a frame is lost. Default 0. */
   readonly loss?: number | undefined;
@@ -76,11 +72,7 @@ export interface MemoryFaults {
   readonly duplication?: number | undefined;
 }
 
-/**
- * Options of one transport.
- *
- * @internal
- */
+/** Options of one transport. */
 export interface MemoryTransportOptions {
   /** Range of protocol versions to use. Default: all supported versions. */
   readonly protocol?:

@@ -42,11 +42,7 @@ const MAGIC: Uint8Array = new TextEncoder().encode("BALSABAK");
 const HEAD_BYTES = 12;
 const DIGEST_NAME = "sha-256";
 
-/**
- * Describes the content of a backup.
- *
- * @internal
- */
+/** Describes the content of a backup. */
 export interface BackupManifest {
   /** Name of the deployment from which the backup was taken. */
   readonly deployment: string;

@@ -357,11 +357,7 @@ export type HostEvent =
     readonly count: number;
   };
 
-/**
- * Why a message was ignored.
- *
- * @internal
- */
+/** Why a message was ignored. */
 export type IgnoredReason =
   /** No member of the group runs on this host. */
   | "unknownGroup"

@@ -10,8 +10,6 @@ import type { GroupId, MemberId, SnapshotMeta, Term } from "../core/types.ts";
 /**
  * Shows that a third host passes on a message or a snapshot, because the sender
  * cannot reach the receiver.
- *
- * @internal
  */
 export type Relay =
   | {

@@ -66,7 +66,9 @@ export type { CoreStatus, ProgressStatus } from "./status.ts";
 export {
   type AppliedConf,
   type ChangeGuard,
+  type CommandEntry,
   type ConfChange,
+  type ConfChangeEntry,
   type ConfChangeStep,
   type ConfState,
   EMPTY_CONF,
@@ -80,6 +82,8 @@ export {
   type MemberAddress,
   type MemberId,
   type MemberStorageId,
+  type NoopEntry,
+  type OmittedEntry,
   type ProposedChange,
   type Role,
   type SnapshotMeta,

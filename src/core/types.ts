@@ -32,11 +32,7 @@ export interface EntryId {
   readonly index: LogIndex;
 }
 
-/**
- * A command of the application. The core does not interpret it.
- *
- * @internal
- */
+/** A command of the application. The core does not interpret it. */
 export interface CommandEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "command";
@@ -48,19 +44,13 @@ export interface CommandEntry extends EntryId {
  * An empty entry. Every leader appends one at the start of its term (thesis
  * §6.4, §3.6.2). It may append more later, for example after the removal of a
  * member.
- *
- * @internal
  */
 export interface NoopEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "noop";
 }
 
-/**
- * A membership change (thesis §4). It takes effect when it is applied.
- *
- * @internal
- */
+/** A membership change (thesis §4). It takes effect when it is applied. */
 export interface ConfChangeEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "confChange";
@@ -71,8 +61,6 @@ export interface ConfChangeEntry extends EntryId {
 /**
  * A command without its payload, as witnesses store it (thesis §11.7.2). Occurs
  * only in the logs of witnesses and in messages to witnesses. Never applied.
- *
- * @internal
  */
 export interface OmittedEntry extends EntryId {
   /** The kind of entry. */

@@ -51,6 +51,11 @@ import {
   startWithParts,
 } from "./start_member.ts";
 
+export type {
+  ForceAtStart,
+  RestoreAtStart,
+} from "../../storage/tools/recovering_storage.ts";
+
 /**
  * Options of {@linkcode startMember}.
  *

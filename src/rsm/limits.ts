@@ -18,8 +18,6 @@ import {
  *
  * If the group has dropped the data about a command, it refuses the command
  * with `sessionExpired` and never applies it again.
- *
- * @internal
  */
 export interface SessionLimitOptions {
   /**

@@ -18,13 +18,17 @@
 
 // A cluster in memory
 export {
+  type CrashOptions,
   MemoryStorage,
   type MemoryStorageOptions,
 } from "../../storage/memory.ts";
 export {
+  type MemoryFaults,
   MemoryNetwork,
   type MemoryNetworkOptions,
+  type MemoryTransportOptions,
 } from "../../transports/memory.ts";
+export type { RecordedMember } from "../host/engine/flight_recorder.ts";
 
 // Contract suites
 export {
@@ -46,24 +50,50 @@ export type { TestCase } from "./suites/test_case.ts";
 
 // The simulator
 export {
+  type SimFailure,
   type SimResult,
   simulate,
   type SimulateOptions,
 } from "./sim/simulate.ts";
-export type { SimOverrides } from "./sim/options/options.ts";
+export type {
+  ClientOptions,
+  ClockOptions,
+  DiskOptions,
+  FaultOptions,
+  HostOptions,
+  LimitOptions,
+  MemberFlags,
+  NetworkOptions,
+  ProtocolOptions,
+  SessionOptions,
+  SimOptions,
+  SimOverrides,
+  SnapshotOptions,
+} from "./sim/options/options.ts";
 export type {
   HistoryEntry,
   MachineDisk,
+  MachineOwner,
   Operation,
+  Outcome,
   Workload,
 } from "./sim/base/workload.ts";
 export { SimRandom } from "./sim/base/prng.ts";
-export { shrink, type ShrinkOptions } from "./sim/shrink.ts";
+export { shrink, type ShrinkOptions, type Shrunk } from "./sim/shrink.ts";
 export {
   checkLinearizable,
+  type Linearizability,
   type SequentialModel,
   type TimedOperation,
 } from "./sim/checks/linearizability.ts";
-export { recordTrace, replayTrace } from "./sim/trace.ts";
-export { replayRecording } from "./sim/recording.ts";
+export {
+  recordTrace,
+  type Replay,
+  replayTrace,
+  type TraceDifference,
+} from "./sim/trace.ts";
+export { type ReplayedRecording, replayRecording } from "./sim/recording.ts";
 export { MARKS } from "./sim/base/marks.ts";
+export type { CheckName, FailureKind } from "./sim/base/violation.ts";
+export type { Happening } from "./sim/base/virtual_time.ts";
+export type { MemberState, TraceLine } from "./sim/world/world.ts";

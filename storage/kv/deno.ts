@@ -43,7 +43,11 @@ import type {
 import { toOwnBytes } from "./own_bytes.ts";
 import { sleep } from "../../src/util/timers.ts";
 
-/** A part of a Deno KV key that can be used in a prefix. */
+/**
+ * A part of a Deno KV key that can be used in a prefix.
+ *
+ * @internal
+ */
 export type DenoKvKeyPart = string | number | bigint | boolean | Uint8Array;
 
 /**
@@ -98,11 +102,7 @@ export interface DenoKvInstance {
   close(): void;
 }
 
-/**
- * Options of {@linkcode useDenoKv}.
- *
- * @internal
- */
+/** Options of {@linkcode useDenoKv}. */
 export interface DenoKvOptions {
   /**
    * Prefix of every key, so that other applications can use the same instance.

@@ -54,11 +54,7 @@ export interface DurableObjectStorage {
   sync(): Promise<void>;
 }
 
-/**
- * Options of {@linkcode useDurableObjectKv}.
- *
- * @internal
- */
+/** Options of {@linkcode useDurableObjectKv}. */
 export interface DurableObjectKvOptions {
   /**
    * Name of the table for the rows, which is created if it does not exist. Only

@@ -22,11 +22,7 @@ import type {
   RowRange,
 } from "./ordered_kv.ts";
 
-/**
- * Options of {@linkcode MemoryKv}.
- *
- * @internal
- */
+/** Options of {@linkcode MemoryKv}. */
 export interface MemoryKvOptions {
   /**
    * Limits of the engine.

@@ -20,17 +20,22 @@
  * @module
  */
 export { KvStorage, type KvStorageOptions } from "./kv_storage.ts";
-export { MemoryKv } from "./memory.ts";
+export { MemoryKv, type MemoryKvOptions } from "./memory.ts";
 export type {
   KvGuard,
   KvLimits,
   KvRow,
   OrderedKv,
+  RowDelete,
   RowOperation,
   RowRange,
+  RowSet,
 } from "./ordered_kv.ts";
-export { openDenoKv, useDenoKv } from "./deno.ts";
-export { useDurableObjectKv } from "./durable_object.ts";
+export { type DenoKvOptions, openDenoKv, useDenoKv } from "./deno.ts";
+export {
+  type DurableObjectKvOptions,
+  useDurableObjectKv,
+} from "./durable_object.ts";
 export {
   openSqliteKv,
   type SqliteDatabase,

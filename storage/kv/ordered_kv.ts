@@ -25,11 +25,7 @@
  * @module
  */
 
-/**
- * Sets a row, whether or not it exists.
- *
- * @internal
- */
+/** Sets a row, whether or not it exists. */
 export interface RowSet {
   /** The kind of operation. */
   readonly type: "set";
@@ -39,11 +35,7 @@ export interface RowSet {
   readonly value: Uint8Array;
 }
 
-/**
- * Removes a row, whether or not it exists.
- *
- * @internal
- */
+/** Removes a row, whether or not it exists. */
 export interface RowDelete {
   /** The kind of operation. */
   readonly type: "delete";

@@ -33,11 +33,7 @@ import { findRemains, type ScanTarget } from "../wal/scan.ts";
 import { intactRecords } from "./intact_records.ts";
 import type { LogReplay } from "./replay.ts";
 
-/**
- * Damaged or unfinished data in a file.
- *
- * @internal
- */
+/** Damaged or unfinished data in a file. */
 export interface Problem {
   /** Path of the file. */
   readonly file: string;

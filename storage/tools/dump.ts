@@ -46,11 +46,7 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<DumpOptions>,
 );
 
-/**
- * A log entry in a form that JSON can represent.
- *
- * @internal
- */
+/** A log entry in a form that JSON can represent. */
 export interface DumpedEntry {
   /** Index of the entry. */
   readonly index: LogIndex;

@@ -65,11 +65,7 @@ import {
 } from "./replace_directory.ts";
 import { refuseIfBetterSurvivor } from "./survivors.ts";
 
-/**
- * Selects a group and its new member.
- *
- * @internal
- */
+/** Selects a group and its new member. */
 export interface ForcedGroup {
   /** Id of the group. */
   readonly group: GroupId;
@@ -134,11 +130,7 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<ForceOptions>,
 );
 
-/**
- * The plan for one group.
- *
- * @internal
- */
+/** The plan for one group. */
 export interface ForcedGroupPlan {
   /** Id of the group. */
   readonly group: GroupId;
@@ -185,11 +177,7 @@ export interface ForcePlan {
   readonly leftOut: readonly GroupId[];
 }
 
-/**
- * The result of {@linkcode forceNewCluster}.
- *
- * @internal
- */
+/** The result of {@linkcode forceNewCluster}. */
 export interface ForceOutcome extends ForcePlan {
   /** Storage id of the new data directory. */
   readonly storageId: string;

@@ -22,11 +22,7 @@ import { nodeFileSystem } from "../node/file_system.ts";
 import type { WalStorage } from "../wal/mod.ts";
 import { listFiles, openReadOnly } from "./data_directory.ts";
 
-/**
- * The state of one group.
- *
- * @internal
- */
+/** The state of one group. */
 export interface GroupInspection {
   /** Id of the group. */
   readonly group: GroupId;
@@ -60,11 +56,7 @@ export interface SnapshotInspection {
   readonly bytes: number;
 }
 
-/**
- * A file and its size.
- *
- * @internal
- */
+/** A file and its size. */
 export interface FileInspection {
   /** Path of the file. */
   readonly file: string;

@@ -25,17 +25,41 @@
  */
 export { runTool } from "./cli/run.ts";
 export type { ToolIo } from "./cli/io.ts";
-export { dump, type DumpOptions } from "./dump.ts";
+export type { Problem } from "./check_segment.ts";
+export { dump, type DumpedEntry, type DumpOptions } from "./dump.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
 export { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";
 export {
+  type ForcedGroup,
+  type ForcedGroupPlan,
   forceNewCluster,
   type ForceOptions,
+  type ForceOutcome,
   type ForcePlan,
   planForceNewCluster,
 } from "./force_new_cluster.ts";
-export { inspect, type Inspection } from "./inspect.ts";
-export { planRepair, repair, type RepairPlan } from "./repair.ts";
-export { restore, type RestoreOptions, verifyBackup } from "./restore.ts";
-export { type Verification, verify } from "./verify.ts";
+export {
+  type FileInspection,
+  type GroupInspection,
+  inspect,
+  type Inspection,
+  type SnapshotInspection,
+} from "./inspect.ts";
+export {
+  planRepair,
+  repair,
+  type RepairOutcome,
+  type RepairPlan,
+  type SavedGroup,
+} from "./repair.ts";
+export {
+  type CheckedBackup,
+  restore,
+  type RestoreOptions,
+  type RestoreOutcome,
+  verifyBackup,
+} from "./restore.ts";
+export { type DirectoryHealth, type Verification, verify } from "./verify.ts";
 export { ToolError } from "./tool_error.ts";
+export type { DroppedData } from "./salvage.ts";
+export type { BackupContents } from "../../src/codec/backup_set.ts";

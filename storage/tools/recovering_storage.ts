@@ -30,19 +30,11 @@ import {
 } from "./replace_directory.ts";
 import { restore, type RestoreOptions } from "./restore.ts";
 
-/**
- * Selects the backup from which a member starts.
- *
- * @internal
- */
+/** Selects the backup from which a member starts. */
 export interface RestoreAtStart
   extends Pick<RestoreOptions, "file" | "sameDeployment" | "skipRevisions"> {}
 
-/**
- * Selects the data directory from which a new cluster starts.
- *
- * @internal
- */
+/** Selects the data directory from which a new cluster starts. */
 export interface ForceAtStart
   extends Pick<ForceOptions, "others" | "skipRevisions"> {
   /**

@@ -43,11 +43,7 @@ import {
 } from "./salvage.ts";
 import type { Verification } from "./verify.ts";
 
-/**
- * A group that the repair keeps.
- *
- * @internal
- */
+/** A group that the repair keeps. */
 export interface SavedGroup {
   /** Id of the group. */
   readonly group: GroupId;
@@ -93,11 +89,7 @@ export interface RepairPlan {
   readonly unprotectedGroups: readonly GroupId[];
 }
 
-/**
- * The result of {@linkcode repair}.
- *
- * @internal
- */
+/** The result of {@linkcode repair}. */
 export interface RepairOutcome extends RepairPlan {
   /** Path where the damaged directory is kept unchanged. */
   readonly kept: string;

@@ -104,21 +104,13 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<RestoreOptions>,
 );
 
-/**
- * A backup that was read completely and has no errors.
- *
- * @internal
- */
+/** A backup that was read completely and has no errors. */
 export interface CheckedBackup extends BackupContents {
   /** Path of the file. */
   readonly file: string;
 }
 
-/**
- * The result of {@linkcode restore}.
- *
- * @internal
- */
+/** The result of {@linkcode restore}. */
 export interface RestoreOutcome extends CheckedBackup {
   /** Path of the new data directory. */
   readonly directory: string;

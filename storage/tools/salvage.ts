@@ -36,11 +36,7 @@ import { ToolError } from "./tool_error.ts";
 import { LogReplay } from "./replay.ts";
 import { type Verification, verifyOnce } from "./verify.ts";
 
-/**
- * Data that cannot be read.
- *
- * @internal
- */
+/** Data that cannot be read. */
 export interface DroppedData {
   /** Path of the file. */
   readonly file: string;

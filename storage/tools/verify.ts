@@ -60,11 +60,7 @@ import type { LogReplay } from "./replay.ts";
 /** Maximum number of attempts to check a directory that changes meanwhile. */
 const MAX_LOOKS = 5;
 
-/**
- * Tells whether the directory can be opened.
- *
- * @internal
- */
+/** Tells whether the directory can be opened. */
 export type DirectoryHealth =
   | {
     /** The directory can be opened. `problems` names each damaged group. */

@@ -26,8 +26,6 @@ import { SegmentSupply } from "./segment_supply.ts";
 
 /**
  * How a frame becomes durable: by a flush, by the write itself, or not at all.
- *
- * @internal
  */
 export type FlushMode = "fdatasync" | "dsync" | "none";
 

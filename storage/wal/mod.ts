@@ -20,6 +20,7 @@
  */
 export { WalStorage } from "./wal.ts";
 export type { WalStorageOptions } from "./options.ts";
+export type { FlushMode } from "./log_tail.ts";
 export {
   type FileHandle,
   nodeFileSystem,

@@ -72,6 +72,7 @@ export {
 } from "../node/credentials.ts";
 export type { LinkOptions } from "../link/options.ts";
 export type { TlsOptions } from "../node/tls.ts";
+export type { ExposureOptions } from "../node/exposure.ts";
 
 /** Options of an {@linkcode HttpTransport}. All have defaults. */
 export interface HttpTransportOptions

@@ -53,11 +53,7 @@ export class TlsCredentialsError extends RangeError {
   }
 }
 
-/**
- * Options of {@linkcode checkTlsCredentials}.
- *
- * @internal
- */
+/** Options of {@linkcode checkTlsCredentials}. */
 export interface TlsCheckOptions {
   /** The host names and IP addresses at which peers reach the host. */
   readonly hosts: readonly string[];
@@ -78,11 +74,7 @@ export interface TlsProblem {
   readonly message: string;
 }
 
-/**
- * The result of {@linkcode checkTlsCredentials}.
- *
- * @internal
- */
+/** The result of {@linkcode checkTlsCredentials}. */
 export interface TlsCheck {
   /** Empty if peers with the same authorities accept the certificate. */
   readonly problems: readonly TlsProblem[];

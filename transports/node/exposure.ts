@@ -8,11 +8,7 @@ import { isExposed } from "../../src/util/exposure.ts";
 import type { LinkOptions } from "../link/options.ts";
 import type { TlsOptions } from "./tls.ts";
 
-/**
- * The option that allows a transport without authentication.
- *
- * @internal
- */
+/** The option that allows a transport without authentication. */
 export interface ExposureOptions {
   /**
    * Accepts connections from other servers without `secret` and `tls`. Anyone

@@ -46,12 +46,15 @@ import {
 
 export {
   checkTlsCredentials,
+  type TlsCheck,
+  type TlsCheckOptions,
   type TlsCredentials,
   TlsCredentialsError,
   type TlsProblem,
 } from "../node/credentials.ts";
 export type { LinkOptions } from "../link/options.ts";
 export type { TlsOptions } from "../node/tls.ts";
+export type { ExposureOptions } from "../node/exposure.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */
 export interface TcpTransportOptions

@@ -16,21 +16,19 @@ import {
 import {
   KV_LIMITS,
   type KvExpectation,
+  type KvGetAnswer,
   type KvItem,
+  type KvKeyCondition,
+  type KvKeyOperation,
+  type KvListAnswer,
+  type KvPut,
   type KvQuery,
   type KvSingleCommand,
+  type KvSingleResult,
   LOCK_PREFIX,
   withLock,
   type WithLockOptions,
 } from "@balsa/raft/machines/kv";
-import type {
-  KvGetAnswer,
-  KvKeyCondition,
-  KvKeyOperation,
-  KvListAnswer,
-  KvPut,
-  KvSingleResult,
-} from "./machine_types.ts";
 import { Batches, type BatchesOptions } from "./batches.ts";
 import {
   type KvClientOptions,

@@ -24,15 +24,13 @@ import {
   isKvKey,
   KV_LIMITS,
   type KvCommand,
+  type KvGetAnswer,
   type KvItem,
+  type KvListAnswer,
   type KvQuery,
   type KvSingleCommand,
+  type KvSingleResult,
 } from "@balsa/raft/machines/kv";
-import type {
-  KvGetAnswer,
-  KvListAnswer,
-  KvSingleResult,
-} from "./machine_types.ts";
 import { KvError } from "./members.ts";
 
 /**

@@ -40,6 +40,9 @@ export type {
 export type {
   KvExpectation,
   KvItem,
+  KvKeyCondition,
+  KvKeyOperation,
+  KvPut,
+  KvSingleResult,
   WithLockOptions,
 } from "@balsa/raft/machines/kv";
-export type { KvSingleResult } from "./machine_types.ts";

@@ -5,16 +5,14 @@
  */
 import {
   KV_LIMITS,
+  type KvComparison,
   type KvItem,
   type KvOperation,
   type KvOperationResult,
+  type KvRangeAnswer,
+  type KvRangeQuery,
   type KvTxn,
 } from "@balsa/raft/machines/kv";
-import type {
-  KvComparison,
-  KvRangeAnswer,
-  KvRangeQuery,
-} from "../client/machine_types.ts";
 import { refusal } from "./errors.ts";
 import { rangeOf } from "./keys.ts";
 import type { Message, Reply } from "./messages.ts";

@@ -16,8 +16,12 @@ import {
   MAX_BATCH_BYTES,
 } from "../client/format.ts";
 import { KvError } from "../client/mod.ts";
-import type { KvCommand, KvSingleCommand } from "@balsa/raft/machines/kv";
-import type { KvGetAnswer, KvListAnswer } from "../client/machine_types.ts";
+import type {
+  KvCommand,
+  KvGetAnswer,
+  KvListAnswer,
+  KvSingleCommand,
+} from "@balsa/raft/machines/kv";
 import { messageOf } from "../util/exit.ts";
 import { checkWrites, writableKey } from "./keys.ts";
 import { ttlMs } from "./leases.ts";

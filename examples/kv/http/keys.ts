@@ -8,13 +8,13 @@ import {
   isKvKey,
   KV_LIMITS,
   type KvCommand,
+  type KvKeyOperation,
   type KvOperation,
   type KvOperationResult,
   type KvQuery,
   type KvResult,
   LOCK_PREFIX,
 } from "@balsa/raft/machines/kv";
-import type { KvKeyOperation } from "../client/machine_types.ts";
 import * as z from "zod";
 import { GROUP_PREFIX } from "./group_list.ts";
 import { nextTask } from "../util/pause.ts";

@@ -8,11 +8,11 @@ import {
   isKvKey,
   KV_LIMITS,
   type KvCommand,
+  type KvLockHolder,
   type KvMachine,
   type KvResult,
   LOCK_PREFIX,
 } from "@balsa/raft/machines/kv";
-import type { KvLockHolder } from "../client/machine_types.ts";
 import * as z from "zod";
 import { watchClient } from "./hang_up.ts";
 import { ttlMs } from "./leases.ts";

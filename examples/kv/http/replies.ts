@@ -10,8 +10,12 @@ import {
   RaftError,
   type RaftErrorCode,
 } from "@balsa/raft";
-import type { KvAnswer, KvItem, KvResult } from "@balsa/raft/machines/kv";
-import type { KvListAnswer } from "../client/machine_types.ts";
+import type {
+  KvAnswer,
+  KvItem,
+  KvListAnswer,
+  KvResult,
+} from "@balsa/raft/machines/kv";
 import { messageOf } from "../util/exit.ts";
 
 /** An error with the HTTP response that it causes. */

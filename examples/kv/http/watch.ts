@@ -3,8 +3,7 @@
  *
  * @module
  */
-import type { KvMachine } from "@balsa/raft/machines/kv";
-import type { KvWatchFilter } from "../client/machine_types.ts";
+import type { KvMachine, KvWatchFilter } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import { nextTask, pause } from "../util/pause.ts";
 import { NOT_CACHED, Problem, RETRY_AFTER_SECONDS } from "./replies.ts";

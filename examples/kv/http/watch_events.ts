@@ -3,8 +3,12 @@
  *
  * @module
  */
-import type { KvChange, KvMachine, KvRevision } from "@balsa/raft/machines/kv";
-import type { KvWatchFilter } from "../client/machine_types.ts";
+import type {
+  KvChange,
+  KvMachine,
+  KvRevision,
+  KvWatchFilter,
+} from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import { base64 } from "./replies.ts";
 

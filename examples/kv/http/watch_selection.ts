@@ -3,8 +3,8 @@
  *
  * @module
  */
-import type { KvWatchFilter } from "../client/machine_types.ts";
 import { createHash } from "node:crypto";
+import type { KvWatchFilter } from "@balsa/raft/machines/kv";
 
 /** One watch of a stream. Without `key` and `prefix`, it selects all keys. */
 export interface SelectedKeys extends Pick<KvWatchFilter, "key" | "prefix"> {

@@ -45,11 +45,7 @@ import type { Proposals } from "./proposals.ts";
  */
 const ANSWER_MS = 500;
 
-/**
- * A configuration that is in force on this member.
- *
- * @internal
- */
+/** A configuration that is in force on this member. */
 export interface MembershipOutcome {
   /** The configuration in force. */
   readonly conf: ConfState;

@@ -14,8 +14,6 @@ import type { GroupEvent } from "../../contracts/status.ts";
  * @param signal Aborts when the member no longer leads.
  * @param term The term in which the member leads. Each later leader has a
  * higher term.
- *
- * @internal
  */
 export type LeaderWork = (signal: AbortSignal, term: Term) => unknown;
 

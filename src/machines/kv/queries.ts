@@ -13,21 +13,13 @@ export interface KvGet {
   readonly key: string;
 }
 
-/**
- * Reads one key, now or in the past.
- *
- * @internal
- */
+/** Reads one key, now or in the past. */
 export interface KvGetQuery extends KvGet {
   /** Reads the state after this revision. Default: the current state. */
   readonly revision?: number | undefined;
 }
 
-/**
- * Reads the keys with a common prefix, in the order of their UTF-8 bytes.
- *
- * @internal
- */
+/** Reads the keys with a common prefix, in the order of their UTF-8 bytes. */
 export interface KvList {
   /** The type of the query. */
   readonly type: "list";
@@ -53,8 +45,6 @@ export interface KvList {
 /**
  * Reads the keys of a range. Unlike {@linkcode KvList}, it counts all keys, and
  * the size of the answer has no limit.
- *
- * @internal
  */
 export interface KvRangeQuery extends KvRange {
   /** The type of the query. */
@@ -68,11 +58,7 @@ export interface KvRangeQuery extends KvRange {
   readonly limit?: number | undefined;
 }
 
-/**
- * Reads all leases, or one of them.
- *
- * @internal
- */
+/** Reads all leases, or one of them. */
 export interface KvLeaseQuery {
   /** The type of the query. */
   readonly type: "leases";
@@ -80,21 +66,13 @@ export interface KvLeaseQuery {
   readonly lease?: number | undefined;
 }
 
-/**
- * Reads the ids of all leases.
- *
- * @internal
- */
+/** Reads the ids of all leases. */
 export interface KvLeaseIdsQuery {
   /** The type of the query. */
   readonly type: "leaseIds";
 }
 
-/**
- * Reads who holds a lock.
- *
- * @internal
- */
+/** Reads who holds a lock. */
 export interface KvLockQuery {
   /** The type of the query. */
   readonly type: "lock";
@@ -131,11 +109,7 @@ export interface KvItem {
   readonly lease: number;
 }
 
-/**
- * The answer to a {@linkcode KvGetQuery}.
- *
- * @internal
- */
+/** The answer to a {@linkcode KvGetQuery}. */
 export interface KvGetAnswer {
   /** The type of the answer. */
   readonly type: "get";
@@ -143,11 +117,7 @@ export interface KvGetAnswer {
   readonly item: KvItem | null;
 }
 
-/**
- * The answer to a {@linkcode KvList}.
- *
- * @internal
- */
+/** The answer to a {@linkcode KvList}. */
 export interface KvListAnswer {
   /** The type of the answer. */
   readonly type: "list";
@@ -161,11 +131,7 @@ export interface KvListAnswer {
   readonly revision: number;
 }
 
-/**
- * The answer to a {@linkcode KvRangeQuery}.
- *
- * @internal
- */
+/** The answer to a {@linkcode KvRangeQuery}. */
 export interface KvRangeAnswer {
   /** The type of the answer. */
   readonly type: "range";
@@ -179,11 +145,7 @@ export interface KvRangeAnswer {
   readonly revision: number;
 }
 
-/**
- * The answer to a read at a revision that is not available.
- *
- * @internal
- */
+/** The answer to a read at a revision that is not available. */
 export interface KvUnavailable {
   /**
    * `compacted` if the history no longer contains the revision. `future` if the
@@ -206,11 +168,7 @@ export interface KvLeaseItem {
   readonly keys: readonly string[];
 }
 
-/**
- * The answer to a {@linkcode KvLeaseQuery}.
- *
- * @internal
- */
+/** The answer to a {@linkcode KvLeaseQuery}. */
 export interface KvLeaseAnswer {
   /** The type of the answer. */
   readonly type: "leases";
@@ -218,11 +176,7 @@ export interface KvLeaseAnswer {
   readonly leases: readonly KvLeaseItem[];
 }
 
-/**
- * The answer to a {@linkcode KvLeaseIdsQuery}.
- *
- * @internal
- */
+/** The answer to a {@linkcode KvLeaseIdsQuery}. */
 export interface KvLeaseIdsAnswer {
   /** The type of the answer. */
   readonly type: "leaseIds";
@@ -242,11 +196,7 @@ export interface KvLockHolder {
   readonly waiting: number;
 }
 
-/**
- * The answer to a {@linkcode KvLockQuery}.
- *
- * @internal
- */
+/** The answer to a {@linkcode KvLockQuery}. */
 export interface KvLockAnswer {
   /** The type of the answer. */
   readonly type: "lock";
@@ -264,11 +214,7 @@ export type KvAnswer =
   | KvLeaseIdsAnswer
   | KvLockAnswer;
 
-/**
- * Chooses the changes that a watch reports.
- *
- * @internal
- */
+/** Chooses the changes that a watch reports. */
 export interface KvWatchFilter {
   /** Only this key. */
   readonly key?: string | undefined;

@@ -38,11 +38,7 @@ export type KvExpectation =
    */
   | { readonly type: "noneOf"; readonly revisions: readonly number[] };
 
-/**
- * Writes a value.
- *
- * @internal
- */
+/** Writes a value. */
 export interface KvPut {
   /** The type of the command. */
   readonly type: "put";
@@ -60,11 +56,7 @@ export interface KvPut {
   readonly lease?: number | undefined;
 }
 
-/**
- * Removes a key. Succeeds even if the key does not exist.
- *
- * @internal
- */
+/** Removes a key. Succeeds even if the key does not exist. */
 export interface KvDelete {
   /** The type of the command. */
   readonly type: "delete";
@@ -103,8 +95,6 @@ export type KvCondition = KvKeyCondition | KvComparison;
 
 /**
  * A condition on one key. All fields must hold, and at least one is required.
- *
- * @internal
  */
 export interface KvKeyCondition {
   /** The key. */
@@ -121,8 +111,6 @@ export interface KvKeyCondition {
  * Compares a field of all keys in a range with a constant. All comparisons must
  * hold. If the range has no keys, the numeric fields count as 0, and a
  * comparison with the field `value` fails.
- *
- * @internal
  */
 export interface KvComparison extends KvRange {
   /**
@@ -136,11 +124,7 @@ export interface KvComparison extends KvRange {
   readonly than: number | Uint8Array;
 }
 
-/**
- * An operation of a transaction on one key.
- *
- * @internal
- */
+/** An operation of a transaction on one key. */
 export type KvKeyOperation =
   | Omit<KvPut, "expect">
   | Omit<KvDelete, "expect">
@@ -157,8 +141,6 @@ export type KvOperation =
 /**
  * Changes the value of an existing key, its lease, or both. If the key did not
  * exist before the transaction, the result is `noSuchKey`.
- *
- * @internal
  */
 export interface KvUpdate {
   /** The type of the operation. */
@@ -171,11 +153,7 @@ export interface KvUpdate {
   readonly lease?: number | undefined;
 }
 
-/**
- * Removes all keys of a range.
- *
- * @internal
- */
+/** Removes all keys of a range. */
 export interface KvDeleteRange extends KvRange {
   /** The type of the operation. */
   readonly type: "deleteRange";
@@ -188,8 +166,6 @@ export interface KvDeleteRange extends KvRange {
  * its keys are removed in one step. A lease never ends early. It ends at most
  * two seconds late if the group has a leader. A new leader gives each lease its
  * full time again.
- *
- * @internal
  */
 export interface KvGrant {
   /** The type of the command. */
@@ -211,11 +187,7 @@ export interface KvGrant {
   readonly lease?: number | undefined;
 }
 
-/**
- * Gives a lease its full time again.
- *
- * @internal
- */
+/** Gives a lease its full time again. */
 export interface KvRenew {
   /** The type of the command. */
   readonly type: "renew";
@@ -223,11 +195,7 @@ export interface KvRenew {
   readonly lease: number;
 }
 
-/**
- * Ends a lease, removes its keys, and releases its lock.
- *
- * @internal
- */
+/** Ends a lease, removes its keys, and releases its lock. */
 export interface KvRevoke {
   /** The type of the command. */
   readonly type: "revoke";
@@ -254,8 +222,6 @@ export interface KvRevoke {
  * `KV_LIMITS.waitingTtlMs` after each renewal. The lease gets its full
  * duration at the first renewal after the client has got the lock. This rule
  * limits how long a stopped client can block other clients.
- *
- * @internal
  */
 export interface KvLock {
   /** The type of the command. */
@@ -273,11 +239,7 @@ export interface KvLock {
   readonly wait?: boolean | undefined;
 }
 
-/**
- * Removes the history up to a revision. That revision can still be read.
- *
- * @internal
- */
+/** Removes the history up to a revision. That revision can still be read. */
 export interface KvCompact {
   /** The type of the command. */
   readonly type: "compact";
@@ -289,8 +251,6 @@ export interface KvCompact {
  * Sets the number after which the revisions and lease ids of a new store begin,
  * for example to continue those of a deleted store. Has no effect unless the
  * revision of the store is 0, so it is safe to retry.
- *
- * @internal
  */
 export interface KvStartAt {
   /** The type of the command. */
@@ -303,8 +263,6 @@ export interface KvStartAt {
  * Marks the store as full or no longer full. The leader writes this command
  * when the size of the store crosses the limit, see `maxBytes` of `KvOptions`.
  * Do not propose it yourself.
- *
- * @internal
  */
 export interface KvSetFull {
   /** The type of the command. */
@@ -322,8 +280,6 @@ export interface KvSetFull {
  * larger than `KV_LIMITS.maxBatchResultBytes` in total. This command and all
  * later ones have no effect and no result. Propose this command alone, and the
  * later ones in another batch.
- *
- * @internal
  */
 export interface KvBatch {
   /** The type of the command. */
@@ -354,11 +310,7 @@ export type KvResult =
   /** The results of a batch, in the order of its commands. */
   | { readonly type: "batch"; readonly results: readonly KvSingleResult[] };
 
-/**
- * The result of a command that is not a batch.
- *
- * @internal
- */
+/** The result of a command that is not a batch. */
 export type KvSingleResult =
   /**
    * The value was written. `revision` is the new revision of both the store and
@@ -431,11 +383,7 @@ export type KvSingleResult =
   /** The result of a {@linkcode KvSetFull}. */
   | { readonly type: "setFull" };
 
-/**
- * The result of a transaction.
- *
- * @internal
- */
+/** The result of a transaction. */
 export interface KvTxnResult {
   /** The type of the result. */
   readonly type: "txn";

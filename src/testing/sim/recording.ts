@@ -23,11 +23,7 @@ import { describeBoth } from "../../util/describe_data.ts";
 /** Number of items of a list in the description of an input. */
 const MAX_ITEMS = 8;
 
-/**
- * The result of {@linkcode replayRecording}.
- *
- * @internal
- */
+/** The result of {@linkcode replayRecording}. */
 export interface ReplayedRecording {
   /** The recorded member. */
   readonly member: RecordedMember;

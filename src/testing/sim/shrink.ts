@@ -36,11 +36,7 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<ShrinkOptions>,
 );
 
-/**
- * A smaller failing run.
- *
- * @internal
- */
+/** A smaller failing run. */
 export interface Shrunk {
   /** The overrides that reproduce the run. */
   readonly overrides: SimOverrides;

@@ -63,11 +63,7 @@ export interface SimulateOptions<Command, Result, Query, Answer>
   readonly onEvent?: ((line: TraceLine) => void) | undefined;
 }
 
-/**
- * Why a run failed.
- *
- * @internal
- */
+/** Why a run failed. */
 export interface SimFailure {
   /** Whether a safety check, a liveness check or the program itself failed. */
   readonly kind: FailureKind;

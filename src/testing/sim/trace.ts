@@ -27,11 +27,7 @@ export interface TraceDifference {
   readonly replayed: string | undefined;
 }
 
-/**
- * The result of a replay.
- *
- * @internal
- */
+/** The result of a replay. */
 export interface Replay {
   /** The result of the replayed run. */
   readonly result: SimResult;

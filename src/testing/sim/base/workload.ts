@@ -19,11 +19,7 @@ export type Operation<Command, Query> =
   | { readonly type: "command"; readonly command: Command }
   | { readonly type: "query"; readonly query: Query };
 
-/**
- * The outcome of an operation, as its client knows it.
- *
- * @internal
- */
+/** The outcome of an operation, as its client knows it. */
 export type Outcome = "ok" | "notAppended" | "unknown";
 
 /** An operation in the history, as its client saw it. */
@@ -59,11 +55,7 @@ export interface HistoryEntry<Command, Result, Query, Answer> {
  */
 export type MachineDisk = Map<string, unknown>;
 
-/**
- * The member that a state machine belongs to.
- *
- * @internal
- */
+/** The member that a state machine belongs to. */
 export interface MachineOwner {
   /** Number of the group. The first group is 1. */
   readonly group: GroupId;

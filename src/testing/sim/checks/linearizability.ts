@@ -48,8 +48,6 @@ export interface SequentialModel<State, Input, Output> {
 
 /**
  * Result of the search. `undecided` means that the search reached its limit.
- *
- * @internal
  */
 export type Linearizability = "linearizable" | "violated" | "undecided";
 

@@ -7,38 +7,9 @@
 import type { CoreConfig } from "../../../core/config.ts";
 
 /**
- * A kind of fault that the fault injector may cause.
+ * See {@linkcode FaultOptions.kinds}.
  *
- * - `crash`, `crashLeader`, `crashAll`: kills processes and restarts them after
- *   a while.
- * - `bounce`: kills a process and restarts it almost immediately.
- * - `ambush`: waits for the next vote request, vote, append or acknowledgement,
- *   then crashes or isolates the sender.
- * - `duel`: makes several members campaign at the same time.
- * - `pause`, `pauseLeader`: stops a process for a while. Some pauses suspend
- *   the whole server with its clock.
- * - `partition`, `isolateLeader`: cuts links.
- * - `swizzle`: cuts hosts off one by one and reconnects them in another order.
- * - `clog`: holds back the packets on some links.
- * - `lossBurst`: loses many packets for a while.
- * - `slowDisk`: makes a disk slow.
- * - `hangDisk`: no disk operation completes until the disk is healed.
- * - `hangMachine`: `apply` of a state machine does not return for a while.
- * - `failDisk`: the next flush fails, so that the process stops.
- * - `rot`: damages a stored entry or snapshot.
- * - `emptyDisk`, `olderDisk`: replaces a disk by an empty one or by an older
- *   copy.
- * - `unmountDisks`: for a while, all initial members except one run with empty
- *   disks.
- * - `extendMembers`: for a while, two empty hosts run that list themselves and a
- *   member of the group as initial members.
- * - `wrongState`, `wrongStates`: makes the state of one member wrong, or the
- *   states of all members different, as random numbers in a machine do.
- * - `wrongCopy`: makes the leader's state wrong while a follower is away, which
- *   may then receive the leader's snapshot.
- * - `stepClock`: moves a wall clock forward or back.
- * - `stopHost`, `stopGroup`: stops a host or one of its members gracefully and
- *   starts it again.
+ * @internal
  */
 export type FaultKind =
   | (typeof FAULT_KINDS)[number]
@@ -82,14 +53,9 @@ export const LOSS_KINDS = [
 export const STATE_KINDS = ["wrongState", "wrongStates", "wrongCopy"] as const;
 
 /**
- * The links that a partition cuts.
+ * See {@linkcode FaultOptions.shapes}.
  *
- * - `split`: all links between two sets of members.
- * - `oneWay`: the links from one set of members to the other members.
- * - `bridge`: two halves that are only connected through one member.
- * - `chain`: each member only reaches its two neighbours.
- * - `star`: all members only reach one centre.
- * - `random`: any links.
+ * @internal
  */
 export type PartitionShape = (typeof PARTITION_SHAPES)[number];
 
@@ -211,9 +177,49 @@ export interface FaultOptions {
   /**
    * Kinds of faults that may occur, all with the same probability. If the list
    * is empty, no faults occur.
+   *
+   * - `crash`, `crashLeader`, `crashAll`: kills processes and restarts them after
+   *   a while.
+   * - `bounce`: kills a process and restarts it almost immediately.
+   * - `ambush`: waits for the next vote request, vote, append or acknowledgement,
+   *   then crashes or isolates the sender.
+   * - `duel`: makes several members campaign at the same time.
+   * - `pause`, `pauseLeader`: stops a process for a while. Some pauses suspend
+   *   the whole server with its clock.
+   * - `partition`, `isolateLeader`: cuts links.
+   * - `swizzle`: cuts hosts off one by one and reconnects them in another order.
+   * - `clog`: holds back the packets on some links.
+   * - `lossBurst`: loses many packets for a while.
+   * - `slowDisk`: makes a disk slow.
+   * - `hangDisk`: no disk operation completes until the disk is healed.
+   * - `hangMachine`: `apply` of a state machine does not return for a while.
+   * - `failDisk`: the next flush fails, so that the process stops.
+   * - `rot`: damages a stored entry or snapshot.
+   * - `emptyDisk`, `olderDisk`: replaces a disk by an empty one or by an older
+   *   copy.
+   * - `unmountDisks`: for a while, all initial members except one run with empty
+   *   disks.
+   * - `extendMembers`: for a while, two empty hosts run that list themselves and a
+   *   member of the group as initial members.
+   * - `wrongState`, `wrongStates`: makes the state of one member wrong, or the
+   *   states of all members different, as random numbers in a machine do.
+   * - `wrongCopy`: makes the leader's state wrong while a follower is away, which
+   *   may then receive the leader's snapshot.
+   * - `stepClock`: moves a wall clock forward or back.
+   * - `stopHost`, `stopGroup`: stops a host or one of its members gracefully and
+   *   starts it again.
    */
   readonly kinds: readonly FaultKind[];
-  /** Shapes that partitions may have. */
+  /**
+   * Shapes that partitions may have, and the links that they cut.
+   *
+   * - `split`: all links between two sets of members.
+   * - `oneWay`: the links from one set of members to the other members.
+   * - `bridge`: two halves that are only connected through one member.
+   * - `chain`: each member only reaches its two neighbours.
+   * - `star`: all members only reach one centre.
+   * - `random`: any links.
+   */
   readonly shapes: readonly PartitionShape[];
   /** Longest time between two faults. */
   readonly gapMs: number;
@@ -237,10 +243,9 @@ export interface FaultOptions {
 }
 
 /**
- * How the phase without faults begins: with all hosts, with a bare quorum, with
- * a fully connected quorum and random links to the other hosts, or with a
- * leader whose disk hangs. With `hungLeader`, the state machine of the leader
- * hangs later, too.
+ * See {@linkcode SimOptions.tail}.
+ *
+ * @internal
  */
 export type TailShape = (typeof TAIL_SHAPES)[number];
 
@@ -259,11 +264,7 @@ export type MemberFlags = Partial<
   >
 >;
 
-/**
- * Kinds of membership changes. `replace` changes several members by joint
- * consensus. `nonsense` combines random steps. All other kinds change one
- * member.
- */
+/** The membership changes of {@linkcode ProtocolOptions.kinds}, except `narrow`. */
 export const CHANGE_KINDS = [
   "addVoter",
   "addLearner",
@@ -278,38 +279,12 @@ export const CHANGE_KINDS = [
   "nonsense",
 ] as const;
 
-/**
- * A kind of membership change: one of {@linkcode CHANGE_KINDS}, or `narrow`.
- * `narrow` demotes all voters except the leader. If the leader is the only
- * voter, `narrow` promotes all learners instead.
- */
 export type ChangeKind = (typeof CHANGE_KINDS)[number] | "narrow";
 
 /**
- * A protocol event that the simulator may cause: a membership change, or one of
- * these.
+ * See {@linkcode ProtocolOptions.kinds}.
  *
- * - `rivalChanges`: makes every member that believes it is the leader propose
- *   changes.
- * - `hastyChange`: proposes a change right after an election.
- * - `jointCrash`: crashes the leader when it sends a change into a joint
- *   configuration.
- * - `installCrash`: crashes the receiver of a snapshot.
- * - `transfer`, `forgetLeader`, `campaign`: calls the method of this name on
- *   any member, even on learners and removed members.
- * - `snapshot`: takes a snapshot.
- * - `figureEight`: plays the schedule of figure 3.7 of the Raft thesis.
- * - `strandLeader`: cuts a bare quorum off from the leader and makes it elect
- *   another leader quickly.
- * - `strandInJoint`: cuts a leader off from a majority of the old voters right
- *   after a joint configuration was committed. The leader still reaches a
- *   majority of the new voters. The old voters may elect another leader on
- *   their own.
- *
- * The events that change the core directly need the option `byApi: false`. With
- * `byApi: true`, operators replace a member instead of `rivalChanges`,
- * `hastyChange`, `jointCrash`, `figureEight`, `strandLeader` and
- * `strandInJoint`.
+ * @internal
  */
 export type ProtocolFaultKind =
   | ChangeKind
@@ -350,6 +325,34 @@ export interface ProtocolOptions {
   /**
    * Events that may occur, all with the same probability. If the list is empty,
    * no events occur.
+   *
+   * - `addVoter`, `addLearner`, `addStaging`, `addWitness`, `promote`, `demote`,
+   *   `remove`, `removeLeader`, `update`: changes one member.
+   * - `replace`: changes several members by joint consensus.
+   * - `nonsense`: proposes a change with random steps.
+   * - `narrow`: demotes all voters except the leader. If the leader is the only
+   *   voter, it promotes all learners instead.
+   * - `rivalChanges`: makes every member that believes it is the leader propose
+   *   changes.
+   * - `hastyChange`: proposes a change right after an election.
+   * - `jointCrash`: crashes the leader when it sends a change into a joint
+   *   configuration.
+   * - `installCrash`: crashes the receiver of a snapshot.
+   * - `transfer`, `forgetLeader`, `campaign`: calls the method of this name on
+   *   any member, even on learners and removed members.
+   * - `snapshot`: takes a snapshot.
+   * - `figureEight`: plays the schedule of figure 3.7 of the Raft thesis.
+   * - `strandLeader`: cuts a bare quorum off from the leader and makes it elect
+   *   another leader quickly.
+   * - `strandInJoint`: cuts a leader off from a majority of the old voters right
+   *   after a joint configuration was committed. The leader still reaches a
+   *   majority of the new voters. The old voters may elect another leader on
+   *   their own.
+   *
+   * The events that change the core directly need the option `byApi: false`. With
+   * `byApi: true`, operators replace a member instead of `rivalChanges`,
+   * `hastyChange`, `jointCrash`, `figureEight`, `strandLeader` and
+   * `strandInJoint`.
    */
   readonly kinds: readonly ProtocolFaultKind[];
   /** Longest time between two events. */
@@ -418,11 +421,7 @@ export interface LimitOptions {
   readonly snapshotBytes: number;
 }
 
-/**
- * All options of a run.
- *
- * @internal
- */
+/** All options of a run. */
 export interface SimOptions {
   /** The seed. */
   readonly seed: number;
@@ -457,7 +456,12 @@ export interface SimOptions {
   readonly faults: FaultOptions;
   /** Protocol events and reads of each group. */
   readonly protocol: ProtocolOptions;
-  /** How the phase without faults begins. */
+  /**
+   * How the phase without faults begins: with `all` hosts, with a bare `quorum`,
+   * with a fully connected quorum and random links to the other hosts
+   * (`clique`), or with a leader whose disk hangs (`hungLeader`). In the last
+   * case, the state machine of the leader hangs later, too.
+   */
   readonly tail: TailShape;
 }
 

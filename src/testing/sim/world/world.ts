@@ -54,11 +54,7 @@ export type MemberState = readonly [
   number,
 ];
 
-/**
- * One line of the trace: an event and the state of the members after it.
- *
- * @internal
- */
+/** One line of the trace: an event and the state of the members after it. */
 export interface TraceLine {
   /** Virtual time in milliseconds. */
   readonly at: number;
