@@ -59,7 +59,7 @@
  *    part of the command. If `apply` throws, the member stops.
  *    {@linkcode StateMachine} has all rules.
  * 2. **Each member has an id and an address.** Never use an id again, even if
- *    its member was removed. Start all founding members with the same list.
+ *    its member was removed. Start all initial members with the same list.
  * 3. **Each member always uses its own data directory.** The group refuses a
  *    member that has lost its directory. Remove this member, and add a new one.
  * 4. **Look at `outcome` when a proposal fails.** `notAppended` means that the

@@ -42,12 +42,12 @@ const content = z.object({
   bytes: count,
 });
 
-const carrier = z.enum([
+const medium = z.enum([
   ...["socket", "TcpTransport", "HttpTransport"] as const,
   ...["TLS socket", "TcpTransport, TLS", "HttpTransport, TLS"] as const,
 ]);
-const receiving = z.object({ carrier, seconds });
-const sending = z.object({ carrier, port: count });
+const receiving = z.object({ medium, seconds });
+const sending = z.object({ medium, port: count });
 
 const FILE = "journal";
 
@@ -85,14 +85,14 @@ async function main(command: string, options: unknown): Promise<void> {
     }
     case "receiveFrames": {
       const { receiveFrames } = await import("./frames.ts");
-      const { carrier, seconds } = receiving.parse(options);
+      const { medium, seconds } = receiving.parse(options);
       const ready = (port: number) => tell("ready", port);
-      return finish(await receiveFrames(carrier, seconds, ready));
+      return finish(await receiveFrames(medium, seconds, ready));
     }
     case "sendFrames": {
       const { sendFrames } = await import("./frames.ts");
-      const { carrier, port } = sending.parse(options);
-      return await sendFrames(carrier, port);
+      const { medium, port } = sending.parse(options);
+      return await sendFrames(medium, port);
     }
     case "echo": {
       const { startEcho } = await import("./echo.ts");

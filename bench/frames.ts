@@ -18,7 +18,7 @@ import { freePorts } from "../tests/support/ports.ts";
 import { sleep } from "../tests/support/waiting.ts";
 
 /** What sends the frames. Each socket is the baseline of the next two. */
-const CARRIERS = [
+const MEDIA = [
   "socket",
   "TcpTransport",
   "HttpTransport",
@@ -26,7 +26,7 @@ const CARRIERS = [
   "TcpTransport, TLS",
   "HttpTransport, TLS",
 ] as const;
-type Carrier = typeof CARRIERS[number];
+type Medium = typeof MEDIA[number];
 
 const FRAME_BYTES = 1 << 10;
 /** Size of the length field before each frame on a socket. */
@@ -50,17 +50,17 @@ const envelope = {
   },
 };
 
-/** Measures all carriers in turn, `rounds` times. */
+/** Measures all media in turn, `rounds` times. */
 export async function measureFrames(
   { rounds, runtime, seconds }: Context,
 ): Promise<Table> {
-  const rates = CARRIERS.map((): number[] => []);
+  const rates = MEDIA.map((): number[] => []);
   for (let round = 0; round < rounds; round++) {
-    for (const [at, carrier] of CARRIERS.entries()) {
-      const options = { carrier, seconds };
+    for (const [at, medium] of MEDIA.entries()) {
+      const options = { medium, seconds };
       const receiver = startBench(runtime, "receiveFrames", options);
       const port = Number(await receiver.line("ready"));
-      const sender = startBench(runtime, "sendFrames", { carrier, port });
+      const sender = startBench(runtime, "sendFrames", { medium, port });
       rates[at]?.push(Number(await receiver.line("result")));
       await sender.stop();
       await receiver.stop();
@@ -73,7 +73,7 @@ export async function measureFrames(
     rows: results.map((result, at) => {
       const socket = results[at - at % 3] ?? result;
       return [
-        CARRIERS[at] ?? "",
+        MEDIA[at] ?? "",
         result,
         formatRatio(result.median, socket.median),
       ];
@@ -83,11 +83,11 @@ export async function measureFrames(
 
 /** Sends frames as fast as possible, until the process is stopped. */
 export async function sendFrames(
-  carrier: Carrier,
+  medium: Medium,
   port: number,
 ): Promise<never> {
-  const transport = transportFor(carrier);
-  if (transport === undefined) return await sendBytes(carrier, port);
+  const transport = transportFor(medium);
+  if (transport === undefined) return await sendBytes(medium, port);
   await start(transport, () => {});
   for (;;) {
     // Until the transport is connected, it accepts any number of frames.
@@ -99,13 +99,13 @@ export async function sendFrames(
 }
 
 /** Sends each frame with its length, as a program without a library would. */
-async function sendBytes(carrier: Carrier, port: number): Promise<never> {
+async function sendBytes(medium: Medium, port: number): Promise<never> {
   const data = new Uint8Array(FRAME_BYTES).fill(120);
   let room = WINDOW_BYTES;
   const confirm = (bytes: Uint8Array) => {
     room += bytes.length * CONFIRMED_BYTES;
   };
-  const socket = await connect(port, confirm, credentialsOf(carrier));
+  const socket = await connect(port, confirm, credentialsOf(medium));
   for (;;) {
     for (; room > 0; room -= FRAME_BYTES) {
       const frame = new Uint8Array(HEAD_BYTES + data.length);
@@ -139,12 +139,12 @@ function frameReader(receive: (frame: Uint8Array) => void): Receiver {
  * second.
  */
 export async function receiveFrames(
-  carrier: Carrier,
+  medium: Medium,
   seconds: number,
   ready: (port: number) => void,
 ): Promise<number> {
   let count = 0;
-  const transport = transportFor(carrier);
+  const transport = transportFor(medium);
   if (transport === undefined) {
     let unconfirmed = 0;
     const port = await listen((socket) =>
@@ -154,7 +154,7 @@ export async function receiveFrames(
         if (unconfirmed < CONFIRMED_BYTES) return;
         unconfirmed -= CONFIRMED_BYTES;
         socket.write(new Uint8Array(1));
-      }), credentialsOf(carrier));
+      }), credentialsOf(medium));
     ready(port);
   } else ready(await start(transport, () => count++));
   while (count === 0) await sleep(10);
@@ -165,21 +165,21 @@ export async function receiveFrames(
 }
 
 /** Returns `undefined` for a socket. */
-function transportFor(carrier: Carrier): Transport | undefined {
-  switch (carrier) {
+function transportFor(medium: Medium): Transport | undefined {
+  switch (medium) {
     case "TcpTransport":
     case "TcpTransport, TLS":
-      return new TcpTransport({ tls: credentialsOf(carrier) });
+      return new TcpTransport({ tls: credentialsOf(medium) });
     case "HttpTransport":
     case "HttpTransport, TLS":
-      return new HttpTransport({ tls: credentialsOf(carrier) });
+      return new HttpTransport({ tls: credentialsOf(medium) });
     default:
       return undefined;
   }
 }
 
-function credentialsOf(carrier: Carrier): typeof HOSTS.host | undefined {
-  return carrier.includes("TLS") ? HOSTS.host : undefined;
+function credentialsOf(medium: Medium): typeof HOSTS.host | undefined {
+  return medium.includes("TLS") ? HOSTS.host : undefined;
 }
 
 /** Starts a transport on a free port. Returns the port. */

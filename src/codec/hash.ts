@@ -140,7 +140,7 @@ export class HashPair {
 }
 
 /**
- * Computes the `clusterId` of a group from its founding data. The result is a
+ * Computes the `clusterId` of a group from its bootstrap data. The result is a
  * number from 1 to 2^32 - 1. Equal data gives equal numbers.
  */
 export function clusterIdOf(data: unknown): number {

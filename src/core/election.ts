@@ -92,7 +92,7 @@ function campaign(raft: Raft, kind: CampaignKind): void {
  * contact with the leader was slightly later than this member's. Without the
  * second request, this member would have to wait for its next election timeout.
  */
-export function repeatPreVotes(raft: Raft): void {
+export function retryPreVotes(raft: Raft): void {
   const { config, electionElapsed, log, profile, term, tracker } = raft;
   if (!profile.fastFailover) return;
   if (electionElapsed !== config.heartbeatTicks + 1) return;

@@ -55,8 +55,8 @@ export type { ProgressState } from "./progress.ts";
 export { RawNode } from "./raw_node.ts";
 export type { RawNodeOptions } from "./raft.ts";
 export type {
+  ForwardResponse,
   Load,
-  ProposeAnswer,
   ProposeOutcome,
   ReadState,
   Ready,

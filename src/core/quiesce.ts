@@ -88,8 +88,8 @@ export function isSettled(raft: Raft): boolean {
     if (progress.state !== "replicate") return false;
     if (progress.matchIndex < log.lastIndex) return false;
   }
-  const answers = (id: MemberId) => !isSilent(raft, id);
-  return jointVote(conf.voters, conf.votersOutgoing, answers) === "won";
+  const responds = (id: MemberId) => !isSilent(raft, id);
+  return jointVote(conf.voters, conf.votersOutgoing, responds) === "won";
 }
 
 /** Returns true if another member has not responded for an election timeout. */

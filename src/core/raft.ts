@@ -176,7 +176,7 @@ export class Raft {
   /** Entries to read from storage. */
   loads: Load[] = [];
   /** Responses to proposals that this member forwarded. */
-  answers: ProposeResponse[] = [];
+  forwardResponses: ProposeResponse[] = [];
 
   #lastLoadId = 0;
   readonly #random: () => number;

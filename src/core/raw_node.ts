@@ -27,7 +27,7 @@ import {
   ledAt,
   requestRead,
 } from "./reads.ts";
-import type { Load, ProposeAnswer, ProposeOutcome, Ready } from "./ready.ts";
+import type { ForwardResponse, Load, ProposeOutcome, Ready } from "./ready.ts";
 import {
   acknowledgeOwn,
   changeLimit,
@@ -40,7 +40,7 @@ import {
   sendHeld,
 } from "./replication.ts";
 import { type CoreStatus, statusOf } from "./status.ts";
-import { step, submit, takeAnswers } from "./step.ts";
+import { step, submit, takeForwardResponses } from "./step.ts";
 import { tick } from "./tick.ts";
 import { requestTransfer, resumeTransfer } from "./transfer.ts";
 import type {
@@ -528,8 +528,8 @@ export class RawNode {
    * Returns the responses to forwarded proposals that have arrived since the
    * last call.
    */
-  takeAnswers(): ProposeAnswer[] {
-    return takeAnswers(this.#raft);
+  takeForwardResponses(): ForwardResponse[] {
+    return takeForwardResponses(this.#raft);
   }
 
   /**

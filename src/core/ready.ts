@@ -50,7 +50,7 @@ export type ProposeOutcome =
   };
 
 /** The leader's response to a forwarded proposal. */
-export interface ProposeAnswer {
+export interface ForwardResponse {
   /** The request id that was passed to `propose`. */
   readonly requestId: number;
   /** Whether the leader appended the proposal. */

@@ -39,7 +39,7 @@ import {
   recordResponseTime,
   takeRead,
 } from "./reads.ts";
-import type { ProposeAnswer, ProposeOutcome } from "./ready.ts";
+import type { ForwardResponse, ProposeOutcome } from "./ready.ts";
 import {
   acknowledge,
   appendProposal,
@@ -82,7 +82,7 @@ export function step(raft: Raft, message: Message): StepResult {
     case "readIndex":
       return stepRole(raft, message);
     case "proposeResponse":
-      raft.answers.push(message);
+      raft.forwardResponses.push(message);
       return "accepted";
     case "readIndexResponse":
       raft.readStates.push({
@@ -540,12 +540,12 @@ function respondToProposal(
   return dropped === null ? "accepted" : "proposalDropped";
 }
 
-/** See `RawNode.takeAnswers`. */
-export function takeAnswers(raft: Raft): ProposeAnswer[] {
-  const { answers } = raft;
-  if (answers.length === 0) return [];
-  raft.answers = [];
-  return answers.map(({ requestId, dropped, index, entryTerm }) => ({
+/** See `RawNode.takeForwardResponses`. */
+export function takeForwardResponses(raft: Raft): ForwardResponse[] {
+  const { forwardResponses } = raft;
+  if (forwardResponses.length === 0) return [];
+  raft.forwardResponses = [];
+  return forwardResponses.map(({ requestId, dropped, index, entryTerm }) => ({
     requestId,
     outcome: dropped === null
       ? { type: "appended", term: entryTerm, index }

@@ -4,7 +4,7 @@
  * @module
  */
 import { notifyRemoved, tickRemoval } from "./removal.ts";
-import { repeatPreVotes, timeoutCampaign } from "./election.ts";
+import { retryPreVotes, timeoutCampaign } from "./election.ts";
 import { tickFailureDetector } from "./failover.ts";
 import { maybeLeaveJoint, maybePromote } from "./membership.ts";
 import { tickPreferred, tickPriority } from "./priority.ts";
@@ -41,7 +41,7 @@ function tickElection(raft: Raft): void {
   tickPreferred(raft);
   if (raft.pendingTransferTicks > 0) raft.pendingTransferTicks--;
   raft.electionElapsed++;
-  if (raft.role === "preCandidate") repeatPreVotes(raft);
+  if (raft.role === "preCandidate") retryPreVotes(raft);
   if (raft.electionElapsed < raft.electionTimeout) return;
   if (raft.promotable) {
     raft.electionElapsed = 0;

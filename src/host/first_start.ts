@@ -294,14 +294,14 @@ function firstConf(
   { id, members = [], join }: FirstOptions,
   name: GroupName,
 ): ConfState {
-  if (!join) return foundingConf(name, id, members);
+  if (!join) return initialConf(name, id, members);
   if (members.length === 0) return EMPTY_CONF;
   throw new RangeError(
     `Cannot start a group: members lists ${members.length} members, expected none for a member that joins`,
   );
 }
 
-function foundingConf(
+function initialConf(
   name: GroupName,
   member: MemberId,
   members: readonly MemberAddress[],

@@ -414,7 +414,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
       encode: (command) => this.#encode(command),
       hold: (bytes, prepare) => member.proposals.hold(bytes, prepare),
       propose: async (data, options) =>
-        await this.#proposeEntry(data, options, { isRepeatable: true }),
+        await this.#proposeEntry(data, options, { isRetryable: true }),
       catchUp: (wait) => this.#catchUp(wait),
     };
   }
@@ -429,7 +429,7 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   #proposeEntry(
     data: Uint8Array,
     options: ProposeOptions,
-    kind: Pick<ProposalWait, "isRepeatable"> = {},
+    kind: Pick<ProposalWait, "isRetryable"> = {},
   ): Promise<Committed<R>> {
     this.#assertRunning("notAppended");
     const { proposals } = this.#member;

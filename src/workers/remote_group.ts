@@ -314,12 +314,12 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     };
     this.#pendingCount++;
     this.#pendingBytes += bytes;
-    const answered = () => {
+    const responded = () => {
       this.#pendingCount--;
       this.#pendingBytes -= bytes;
     };
     const sent = rpc.call<T>("invoke", [call], { signal, onNotice });
-    sent.then(answered, answered);
+    sent.then(responded, responded);
     try {
       const result = signal === undefined ? sent : unlessAborted(sent, signal);
       return await (notices === undefined ? result : notices.settle(result));

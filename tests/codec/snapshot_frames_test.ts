@@ -9,7 +9,7 @@ import {
 } from "../../src/codec/snapshot_frames.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { joinBytes, toHex } from "../../src/util/bytes.ts";
-import { inPieces } from "../rsm/support.ts";
+import { inChunks } from "../rsm/support.ts";
 
 const contents: readonly (readonly unknown[])[] = [
   ["name", 1],
@@ -23,7 +23,7 @@ function framesOf(list: readonly (readonly unknown[])[]): Uint8Array[] {
 }
 
 async function readFrames(bytes: Uint8Array, size?: number) {
-  const reader = new SnapshotFrameReader(inPieces(bytes, size));
+  const reader = new SnapshotFrameReader(inChunks(bytes, size));
   const found: (readonly unknown[])[] = [];
   for (let count = 0; count < contents.length; count++) {
     found.push(await reader.next());
@@ -99,7 +99,7 @@ describe("SnapshotFrameReader", () => {
   it("returns all bytes after the last frame, in order and without repetition", async () => {
     const bytes = joinBytes([...framesOf(contents), new Uint8Array([7, 8, 9])]);
     for (const size of [1, 5, bytes.length]) {
-      const reader = new SnapshotFrameReader(inPieces(bytes, size));
+      const reader = new SnapshotFrameReader(inChunks(bytes, size));
       for (let count = 0; count < contents.length; count++) {
         await reader.next();
       }
@@ -115,7 +115,7 @@ describe("SnapshotFrameReader", () => {
     let released = false;
     async function* source() {
       try {
-        yield* inPieces(joinBytes(framesOf(contents)));
+        yield* inChunks(joinBytes(framesOf(contents)));
       } finally {
         released = true;
       }

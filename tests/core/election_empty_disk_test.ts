@@ -19,16 +19,16 @@ import {
 } from "../../src/core/mod.ts";
 import { log } from "./cluster.ts";
 
-const FOUNDERS = { ...EMPTY_CONF, voters: [1, 2, 3] };
+const INITIAL_MEMBERS = { ...EMPTY_CONF, voters: [1, 2, 3] };
 
 /** Creates an initial member with an empty disk. */
-function founder(): RawNode {
+function initialMember(): RawNode {
   return new RawNode({
     id: 3,
     random: () => 0.5,
     restored: {
       hardState: INITIAL_HARD_STATE,
-      snapshot: { index: 0, term: 0, conf: FOUNDERS },
+      snapshot: { index: 0, term: 0, conf: INITIAL_MEMBERS },
       firstIndex: 1,
       lastIndex: 0,
       prevTerm: 0,
@@ -68,7 +68,7 @@ function give(node: RawNode, message: Message): Message[] {
  */
 function votesFor(node: RawNode, index: number, term: number): boolean {
   node.forgetLeader();
-  const [answer] = give(node, {
+  const [response] = give(node, {
     type: "requestPreVote",
     from: 2,
     to: 3,
@@ -76,13 +76,13 @@ function votesFor(node: RawNode, index: number, term: number): boolean {
     lastLogIndex: index,
     lastLogTerm: term,
   });
-  assert(answer?.type === "requestPreVoteResponse");
-  return !answer.reject;
+  assert(response?.type === "requestPreVoteResponse");
+  return !response.reject;
 }
 
 describe("an initial member with an empty disk (H80)", () => {
   it("does not vote until it has an entry of the leader's own term", () => {
-    const node = founder();
+    const node = initialMember();
     // Member 1 leads term 2. It knows that two of its five entries are
     // committed.
     const header = { from: 1, to: 3, term: 2 };
@@ -110,13 +110,13 @@ describe("an initial member with an empty disk (H80)", () => {
   });
 
   it("does not vote when it has only a snapshot", () => {
-    const node = founder();
+    const node = initialMember();
     give(node, {
       type: "installSnapshot",
       from: 1,
       to: 3,
       term: 2,
-      snapshot: { index: 3, term: 1, conf: { ...FOUNDERS, version: 0 } },
+      snapshot: { index: 3, term: 1, conf: { ...INITIAL_MEMBERS, version: 0 } },
     });
     assertEquals(node.lastIndex, 3);
     assert(!votesFor(node, 4, 1));
@@ -134,7 +134,7 @@ describe("an initial member with an empty disk (H80)", () => {
   });
 
   it("does not lead in an old configuration in which it was the only voter", () => {
-    const node = founder();
+    const node = initialMember();
     const steps = [1, 2].map((id) => ({ type: "remove", id } as const));
     const changes = [
       { transition: "implicit", steps } as const,

@@ -82,8 +82,8 @@ describe("elections", () => {
     cluster.node(2).campaign();
     cluster.process(2);
     cluster.deliver((m) => m.to === 3);
-    const answers = cluster.network.filter((m) => m.from === 3);
-    assertEquals(answers.map((m) => [m.to, m.type]), [
+    const responses = cluster.network.filter((m) => m.from === 3);
+    assertEquals(responses.map((m) => [m.to, m.type]), [
       [2, "requestVoteResponse"],
     ]);
     // The member still knows its vote after a restart.

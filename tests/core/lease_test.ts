@@ -235,8 +235,8 @@ describe("a lease grant", () => {
     time.pass(9, [2]);
     assertEquals(answers(cluster, requestVote(3, 2, 5)), []);
     time.pass(1, [2]);
-    const [answer] = answers(cluster, requestVote(3, 2, 5));
-    assertEquals(answer?.type, "requestVoteResponse");
+    const [response] = answers(cluster, requestVote(3, 2, 5));
+    assertEquals(response?.type, "requestVoteResponse");
   });
 
   it("prevents a campaign of the member that granted it", () => {

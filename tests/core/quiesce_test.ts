@@ -324,7 +324,7 @@ describe("a quiesced group (H107)", () => {
 
   it("wakes after a ping, but not after a late response to a heartbeat", () => {
     const [cluster, time] = quiescedGroup();
-    const answer: Message = {
+    const response: Message = {
       type: "heartbeatResponse",
       from: 2,
       to: 1,
@@ -334,9 +334,9 @@ describe("a quiesced group (H107)", () => {
       leaseMs: 0,
       priority: 0,
     };
-    cluster.node(1).step(answer);
+    cluster.node(1).step(response);
     assert(cluster.node(1).quiesced, "a late answer woke it");
-    cluster.node(1).step({ ...answer, sentAt: 0 });
+    cluster.node(1).step({ ...response, sentAt: 0 });
     assert(!cluster.node(1).quiesced, "a ping did not wake it");
   });
 

@@ -83,7 +83,7 @@ describe("read index (§6.4)", () => {
     cluster.drop = () => true;
     cluster.node(1).readIndex(2);
     cluster.process(1);
-    for (const answer of old) cluster.node(1).step(answer);
+    for (const response of old) cluster.node(1).step(response);
     cluster.process(1);
     assertEquals(cluster.member(1).readStates.length, 1);
   });

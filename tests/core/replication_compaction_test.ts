@@ -46,7 +46,7 @@ function compactedWhileLoading(): {
 }
 
 describe("a leader that compacts its log while it loads old entries for a follower", () => {
-  const answers = {
+  const responses = {
     "returns the entries": ({ node, disk }: Member, load: Load) =>
       node.entriesLoaded(
         load,
@@ -54,7 +54,7 @@ describe("a leader that compacts its log while it loads old entries for a follow
       ),
     "fails": ({ node }: Member, load: Load) => node.loadFailed(load),
   };
-  for (const [what, answer] of Object.entries(answers)) {
+  for (const [what, answer] of Object.entries(responses)) {
     it(`sends a snapshot if the load ${what}`, () => {
       const { cluster, leader, load } = compactedWhileLoading();
       answer(leader, load);

@@ -108,10 +108,10 @@ describe("replication", () => {
       entries: [],
     });
     cluster.process(2);
-    const answer = cluster.network.at(-1);
-    assertEquals(answer?.type, "appendEntriesResponse");
+    const response = cluster.network.at(-1);
+    assertEquals(response?.type, "appendEntriesResponse");
     assertEquals(
-      answer?.type === "appendEntriesResponse" && answer.index,
+      response?.type === "appendEntriesResponse" && response.index,
       1,
     );
     assertEquals(follower.commitIndex, 1);
@@ -322,10 +322,10 @@ describe("replication", () => {
       to: 1,
     });
     cluster.settle();
-    assertEquals(cluster.node(2).takeAnswers(), [
+    assertEquals(cluster.node(2).takeForwardResponses(), [
       { requestId: 7, outcome: { type: "appended", term: 1, index: 2 } },
     ]);
-    assertEquals(cluster.node(2).takeAnswers(), []);
+    assertEquals(cluster.node(2).takeForwardResponses(), []);
     assertEquals(commands(cluster.member(2).applied), ["a"]);
   });
 

@@ -12,7 +12,7 @@ import { seededRandom } from "../../src/util/random.ts";
 import { Journal } from "./support/machines.ts";
 import {
   addressOf,
-  FOUNDERS,
+  INITIAL_MEMBERS,
   memberAt,
   type TestGroup,
   type TestOptions,
@@ -48,7 +48,7 @@ class Trial {
     world.network.drop = ({ from, to }) => isGone(from) || isGone(to);
   }
 
-  /** Starts the founding voters, the witnesses, and the others as learners. */
+  /** Starts the initial voters, the witnesses, and the others as learners. */
   static async start(
     world: World,
     voters: readonly number[] = VOTERS,
@@ -60,10 +60,10 @@ class Trial {
     const add: NewMember[] = [];
     for (let id = 1; id <= world.places.length; id++) {
       const isVoter = voters.includes(id);
-      const founders = isVoter ? { members } : { members: undefined };
+      const bootstrap = isVoter ? { members } : { members: undefined };
       const member = await world.member(id, new Journal(), {
         ...options,
-        ...founders,
+        ...bootstrap,
         join: !isVoter,
       });
       trial.members.push(member);
@@ -389,7 +389,7 @@ describe("runAutopilot() with standbys", () => {
     withWorld(4, async (world) => {
       const trial = new Trial(world);
       for (const id of VOTERS) {
-        const options = { members: FOUNDERS };
+        const options = { members: INITIAL_MEMBERS };
         trial.members.push(await world.member(id, new Journal(), options));
       }
       const leader = await trial.leader();

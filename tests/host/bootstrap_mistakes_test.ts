@@ -1,5 +1,5 @@
 /**
- * Tests founding members whose `members` option differs from the group's
+ * Tests initial members whose `members` option differs from the group's
  * configuration.
  */
 import { describe, it } from "node:test";
@@ -7,7 +7,7 @@ import { assertEquals } from "@std/assert";
 import { Journal } from "./support/machines.ts";
 import {
   addressOf,
-  FOUNDERS,
+  INITIAL_MEMBERS,
   lines,
   NOTHING_TRAILS,
   type TestGroup,
@@ -20,10 +20,10 @@ const at = (id: number, address = addressOf(id)) => ({ id, address });
 
 /** Bootstraps a group of three members, of which `count` keep running. */
 function start(world: World, count = 3): Promise<TestGroup[]> {
-  return world.group({ members: FOUNDERS, count, ...NOTHING_TRAILS });
+  return world.group({ members: INITIAL_MEMBERS, count, ...NOTHING_TRAILS });
 }
 
-describe("a founding member that starts late", () => {
+describe("an initial member that starts late", () => {
   it("restarts at its new address even if its log lacks the address change", () =>
     withWorld(4, async (world) => {
       world.network.tellsStorageIds = true;
@@ -58,7 +58,7 @@ describe("a founding member that starts late", () => {
     }));
 });
 
-describe("a founding member with a wrong address of another member", () => {
+describe("an initial member with a wrong address of another member", () => {
   it("takes the address from the leader", () =>
     withWorld(3, async (world) => {
       world.network.tellsStorageIds = true;

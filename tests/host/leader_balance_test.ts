@@ -5,7 +5,7 @@ import type { PeerState } from "../../src/contracts/transport.ts";
 import { Journal } from "./support/machines.ts";
 import { ManualClock } from "./support/manual_clock.ts";
 import {
-  FOUNDERS,
+  INITIAL_MEMBERS,
   microtasks,
   type TestGroup,
   withWorld,
@@ -21,7 +21,7 @@ const FOUND = {
 
 /** Tells all other hosts that the connection to `address` has changed. */
 function report(world: World, address: string, state: PeerState): void {
-  for (const other of FOUNDERS) {
+  for (const other of INITIAL_MEMBERS) {
     if (other.address === address) continue;
     world.network.peerState(other.address, address, state);
   }
@@ -45,7 +45,7 @@ async function startAll(
   for (let group = 1; group <= count; group++) {
     const options = {
       group,
-      members: FOUNDERS,
+      members: INITIAL_MEMBERS,
       tuning: { priority: id === 1 ? priority : 0, quiesceTicks },
     };
     members.push(await world.member(id, new Journal(), options));
@@ -62,8 +62,10 @@ async function countsAfterRollingRestart(
   options: Options,
 ): Promise<number[]> {
   let groups: TestGroup[] = [];
-  for (const { id } of FOUNDERS) groups = await startAll(world, id, options);
-  for (const { address, id } of FOUNDERS) {
+  for (const { id } of INITIAL_MEMBERS) {
+    groups = await startAll(world, id, options);
+  }
+  for (const { address, id } of INITIAL_MEMBERS) {
     await world.advance(5_000);
     const place = world.place(id);
     await world.value(place.host.stop());
@@ -75,7 +77,9 @@ async function countsAfterRollingRestart(
     for (let second = 0; second < 60; second++) await world.advance(1_000);
   }
   const leaders = groups.map((group) => group.status().leader);
-  return FOUNDERS.map(({ id }) => leaders.filter((it) => it === id).length);
+  return INITIAL_MEMBERS.map(({ id }) =>
+    leaders.filter((it) => it === id).length
+  );
 }
 
 describe("a rolling restart", () => {

@@ -19,7 +19,7 @@ import {
   type Runner,
   start,
 } from "./runner_support.ts";
-import { commandEntry, inPieces, metaAt } from "./support.ts";
+import { commandEntry, inChunks, metaAt } from "./support.ts";
 import type { Entry } from "../../src/core/types.ts";
 import { assertMentions } from "../support/messages.ts";
 
@@ -153,7 +153,7 @@ describe("MachineRunner.apply()", () => {
     }
     assertCode(
       await assertRejects(
-        () => runner.restore(metaAt(9), inPieces(new Uint8Array(0))),
+        () => runner.restore(metaAt(9), inChunks(new Uint8Array(0))),
         RaftError,
       ),
       "invariantBroken",

@@ -16,7 +16,7 @@ import {
   type Spec,
   start,
 } from "./runner_support.ts";
-import { commandEntry, inPieces, metaAt } from "./support.ts";
+import { commandEntry, inChunks, metaAt } from "./support.ts";
 import { below, seededRandom } from "../support/random.ts";
 
 describe("MachineRunner sessions", () => {
@@ -88,7 +88,7 @@ describe("MachineRunner sessions", () => {
     });
     applyNow(runner, ["a", "a/5"], ["b", "b/0/1"], ["c", "c/0/2"]);
     const copy = start();
-    await copy.restore(metaAt(3), inPieces(await snapshotOf(runner)));
+    await copy.restore(metaAt(3), inChunks(await snapshotOf(runner)));
     for (const each of [runner, copy]) {
       const later: Spec[] = [["a", "a/5"], ["b", "b/0/1"], ["d", "a/6"], [
         "e",
@@ -126,7 +126,7 @@ describe("MachineRunner sessions", () => {
       { line: "5:c", count: 5 },
     ]);
     const copy = start();
-    await copy.restore(metaAt(9), inPieces(await snapshotOf(runner)));
+    await copy.restore(metaAt(9), inChunks(await snapshotOf(runner)));
     assertEquals(copy.sessionChecksum(), runner.sessionChecksum());
   });
 
@@ -137,7 +137,7 @@ describe("MachineRunner sessions", () => {
     const [outcome] = await runner.apply([commandEntry(3, control)]);
     assertEquals(outcome, { type: "result", result: undefined });
     const copy = start();
-    await copy.restore(metaAt(3), inPieces(await snapshotOf(runner)));
+    await copy.restore(metaAt(3), inChunks(await snapshotOf(runner)));
     for (const each of [runner, copy]) {
       const later: Spec[] = [["a", "c/0"], ["e", "c/1"], ["b", "d/0"]];
       assertEquals(brief(applyNow(each, ...later)), [

@@ -29,16 +29,16 @@ import {
   type Spec,
   start,
 } from "./runner_support.ts";
-import { commandEntry, inPieces, metaAt } from "./support.ts";
+import { commandEntry, inChunks, metaAt } from "./support.ts";
 
 describe("MachineRunner snapshots", () => {
-  it("contain the machine's state, the sessions and the applied index, and can be restored from pieces of any size (H70)", async () => {
+  it("contain the machine's state, the sessions and the applied index, and can be restored from chunks of any size (H70)", async () => {
     const original = start();
     applyNow(original, ["a", "c/1"], ["b"], ["d", "e/7"]);
     const bytes = await snapshotOf(original);
     for (const size of [1, 3, 64, bytes.length]) {
       const copy = start();
-      await copy.restore(metaAt(3), inPieces(bytes, size));
+      await copy.restore(metaAt(3), inChunks(bytes, size));
       assertEquals(copy.appliedIndex, 3);
       assertEquals(copy.sessionChecksum(), original.sessionChecksum());
       assertEquals(brief(applyNow(copy, ["a", "c/1"], ["z"], ["d", "e/7"])), [
@@ -56,7 +56,7 @@ describe("MachineRunner snapshots", () => {
     const journal = new Journal({ durable: true });
     applyNow(start(journal), ["a", "c/1"], ["b"]);
     const runner = start(journal);
-    await runner.restore(metaAt(1), inPieces(bytes));
+    await runner.restore(metaAt(1), inChunks(bytes));
     assertEquals(runner.appliedIndex, 1);
     assertEquals(runner.sessionChecksum(), original.sessionChecksum());
     assertEquals(journal.lines, ["1:a", "2:b"]);
@@ -69,7 +69,7 @@ describe("MachineRunner snapshots", () => {
     const bytes = await snapshotOf(original);
     const other = start();
     applyNow(other, ["x", "c/2"], ["y", "old/1"]);
-    await other.restore(metaAt(3), inPieces(bytes));
+    await other.restore(metaAt(3), inChunks(bytes));
     assertEquals(await snapshotOf(other), bytes);
     assertEquals(brief(applyNow(other, ["x", "c/2"], ["y", "old/1"])), [
       { line: "4:x", count: 4 },
@@ -100,7 +100,7 @@ describe("MachineRunner snapshots", () => {
     const original = start(new Journal(), options);
     applyNow(original, ["a", "a/1"], ["b", "b/1"], ["c", "c/1"], ["b", "b/1"]);
     const copy = start(new Journal(), options);
-    await copy.restore(metaAt(4), inPieces(await snapshotOf(original)));
+    await copy.restore(metaAt(4), inChunks(await snapshotOf(original)));
     for (const runner of [original, copy]) {
       assertEquals(
         brief(applyNow(runner, ["d", "d/1"], ["c", "c/1"], ["b", "b/1"])),
@@ -123,7 +123,7 @@ describe("MachineRunner snapshots", () => {
     applyNow(original, ...specs);
     const bytes = await snapshotOf(original);
     const copy = start(new Journal(), options);
-    await copy.restore(metaAt(20_000), inPieces(bytes, 100_000));
+    await copy.restore(metaAt(20_000), inChunks(bytes, 100_000));
     assertEquals(copy.sessionChecksum(), original.sessionChecksum());
     assertEquals(hashBytes(await snapshotOf(copy)), hashBytes(bytes));
   });
@@ -159,7 +159,7 @@ describe("MachineRunner snapshots", () => {
       for (const wrong of [damaged, bytes.subarray(0, at)]) {
         assertCode(
           await assertRejects(
-            () => target.restore(metaAt(2), inPieces(wrong)),
+            () => target.restore(metaAt(2), inChunks(wrong)),
             RaftError,
           ),
           "corrupt",
@@ -179,7 +179,7 @@ describe("MachineRunner snapshots", () => {
       ...[...other.sessionFrames()].slice(-1),
     ]);
     const error = await assertRejects(
-      () => start().restore(metaAt(1), inPieces(bytes)),
+      () => start().restore(metaAt(1), inChunks(bytes)),
       RaftError,
     );
     assertCode(error, "corrupt");
@@ -210,7 +210,7 @@ describe("MachineRunner snapshots", () => {
         results: [],
       });
       const restore = () =>
-        start().restore(metaAt(1), inPieces(joinBytes([...frames])));
+        start().restore(metaAt(1), inChunks(joinBytes([...frames])));
       assertCode(await assertRejects(restore, RaftError), "corrupt");
     }
   });
@@ -221,7 +221,7 @@ describe("MachineRunner snapshots", () => {
     const bytes = await snapshotOf(original);
     const error = assertCode(
       await assertRejects(
-        () => start().restore(metaAt(3), inPieces(bytes)),
+        () => start().restore(metaAt(3), inChunks(bytes)),
         RaftError,
       ),
       "corrupt",
@@ -236,7 +236,7 @@ describe("MachineRunner snapshots", () => {
     applyNow(runner, ["b"]);
     assertCode(
       await assertRejects(
-        () => runner.restore(metaAt(1), inPieces(bytes)),
+        () => runner.restore(metaAt(1), inChunks(bytes)),
         RaftError,
       ),
       "invariantBroken",
@@ -249,7 +249,7 @@ describe("MachineRunner snapshots", () => {
     const original = start(new Journal(), limits);
     applyNow(original, ["a", "a/1"], ["b", "b/1"]);
     const copy = start(new Journal(), { maxClients: 5 });
-    await copy.restore(metaAt(2), inPieces(await snapshotOf(original)));
+    await copy.restore(metaAt(2), inChunks(await snapshotOf(original)));
     for (const runner of [original, copy]) applyNow(runner, ["c", "c/1"]);
     assertEquals(await snapshotOf(copy), await snapshotOf(original));
   });
@@ -261,14 +261,14 @@ describe("MachineRunner snapshots", () => {
     const target = start();
     const error = assertCode(
       await assertRejects(
-        () => target.restore(metaAt(1), inPieces(bytes.subarray(0, -1))),
+        () => target.restore(metaAt(1), inChunks(bytes.subarray(0, -1))),
         RaftError,
       ),
       "machineFailed",
     );
     assertEquals(assertThrows(() => target.query("lines")), error);
     assertEquals(target.appliedIndex, 0);
-    await target.restore(metaAt(1), inPieces(bytes));
+    await target.restore(metaAt(1), inChunks(bytes));
     assertEquals(target.query("lines"), ["1:a"]);
     assertEquals(brief(applyNow(target, ["a", "c/1"])), [
       { line: "1:a", count: 1 },
@@ -320,7 +320,7 @@ describe("MachineRunner snapshots", () => {
     ]);
     assertCode(
       await assertRejects(
-        () => start().restore(metaAt(0), inPieces(frame)),
+        () => start().restore(metaAt(0), inChunks(frame)),
         RaftError,
       ),
       "unsupportedFormat",
@@ -338,7 +338,7 @@ describe("MachineRunner snapshots", () => {
     let closed = false;
     async function* watched() {
       try {
-        yield* inPieces(bytes);
+        yield* inChunks(bytes);
         yield new Uint8Array([1]);
       } finally {
         closed = true;
@@ -422,7 +422,7 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
     const bytes = await snapshotOf(runner);
     assertThrows(() => applyNow(runner, ["b"], ["!throw"]), RaftError);
     assertEquals(disk.lines, ["1:a", "2:b"]);
-    await runner.restore(metaAt(1), inPieces(bytes));
+    await runner.restore(metaAt(1), inChunks(bytes));
     assertEquals(disk.lines, ["1:a"]);
     assertEquals(brief(applyNow(runner, ["b"])), [{ line: "2:b", count: 2 }]);
   });
@@ -435,7 +435,7 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
     const bytes = await snapshotOf(first);
     await first.apply(log.slice(1));
     const restarted = start(disk);
-    await restarted.restore(metaAt(1), inPieces(bytes));
+    await restarted.restore(metaAt(1), inChunks(bytes));
     assertEquals(restarted.appliedIndex, 1);
     assertEquals(disk.lines, ["1:a", "2:b"]);
     assertEquals(brief(await restarted.apply(log.slice(1))), [null]);

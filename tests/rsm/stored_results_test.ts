@@ -21,7 +21,7 @@ import {
   type Spec,
   start,
 } from "./runner_support.ts";
-import { commandEntry, inPieces, metaAt } from "./support.ts";
+import { commandEntry, inChunks, metaAt } from "./support.ts";
 import { below, seededRandom } from "../support/random.ts";
 
 /** Returns a command whose result takes `size` bytes, 26 to 257. */
@@ -117,7 +117,7 @@ describe("The size limit of session results", () => {
     applyNow(runner, sized(200, "b/1"));
     assertEquals([...frames], wanted);
     const copy = start();
-    await copy.restore(metaAt(2), inPieces(before));
+    await copy.restore(metaAt(2), inChunks(before));
     assertEquals(expiredOf(copy, sized(100, "a/1"), sized(100, "a/2")), []);
   });
 
@@ -244,7 +244,7 @@ async function compareWithModel(seed: number): Promise<number> {
       if (below(random, 5) === 0) {
         const bytes = await snapshotOf(runner);
         runner = start();
-        await runner.restore(metaAt(found.length), inPieces(bytes));
+        await runner.restore(metaAt(found.length), inChunks(bytes));
       }
     }
     assertEquals(found, refused, `seed ${seed}, up to ${longest}`);

@@ -29,17 +29,17 @@ export async function readAll(source: SnapshotSource): Promise<Uint8Array> {
 }
 
 /**
- * Yields the bytes in pieces of `size`. Overwrites each piece when the reader
+ * Yields the bytes in chunks of `size`. Overwrites each chunk when the reader
  * requests the next one, so the reader must copy what it keeps (H121).
  */
-export async function* inPieces(
+export async function* inChunks(
   bytes: Uint8Array,
   size: number = bytes.length,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   for (let from = 0; from < bytes.length; from += Math.max(size, 1)) {
-    const piece = bytes.slice(from, from + Math.max(size, 1));
-    yield piece;
-    piece.fill(0xaa);
+    const chunk = bytes.slice(from, from + Math.max(size, 1));
+    yield chunk;
+    chunk.fill(0xaa);
   }
 }
 

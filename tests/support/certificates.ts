@@ -9,7 +9,7 @@ type HostName =
   | "chained"
   | "expired"
   | "elsewhere"
-  | "stranger"
+  | "untrusted"
   | "serverOnly"
   | "forged";
 
@@ -210,7 +210,7 @@ T6elnZ3F8PQxD0EQ2kvZrrsS9xwwRJMTXqH+fNVp+meF5Ji+02DFD0er
     ca: CA,
   },
   /** `OTHER_CA` has signed this one. */
-  stranger: {
+  untrusted: {
     cert: `-----BEGIN CERTIFICATE-----
 MIIBsjCCAVegAwIBAgIUdvrO52EXkR1Am+14ziyZo1r11VEwCgYIKoZIzj0EAwIw
 FjEUMBIGA1UEAwwLQmFsc2EgdGVzdHMwIBcNMjAwMTAxMDAwMDAwWhgPMjEyNjAx

@@ -119,7 +119,7 @@ const hosts = [
   ["chained", "intermediate", PLACES],
   ["expired", "ca", PLACES, EXPIRED],
   ["elsewhere", "ca", "IP:127.0.0.9,DNS:elsewhere.example"],
-  ["stranger", "otherCa", PLACES],
+  ["untrusted", "otherCa", PLACES],
   ["serverOnly", "ca", `${PLACES}\nextendedKeyUsage=serverAuth`],
   ["forged", "version1", PLACES],
 ] as const;
@@ -173,7 +173,7 @@ const notes: Readonly<Record<string, string>> = {
     "An intermediate authority has signed this one. Its subject is empty.",
   expired: "This one expired in 2021.",
   elsewhere: "This one is valid for 127.0.0.9 and elsewhere.example.",
-  stranger: "`OTHER_CA` has signed this one.",
+  untrusted: "`OTHER_CA` has signed this one.",
   serverOnly: "Its extended key usage lacks `clientAuth`.",
   forged: "`OTHER_CA` has signed its intermediate, which has X.509 version 1.",
 };

@@ -23,7 +23,7 @@ import { describeError, jsonPost } from "../http/servers.ts";
 /** Time until the next check whether a member is ready. */
 const POLL_MS = 250;
 /** How long a member may take to say whether it is ready. */
-const ANSWER_MS = 2_000;
+const RESPONSE_MS = 2_000;
 
 const count = z.number().nullable();
 const membersSchema = z.object({
@@ -249,7 +249,7 @@ export async function untilReady(call: Call): Promise<ExitCode> {
       const isLast = performance.now() >= deadline;
       try {
         const path = "/readyz?groups=all";
-        const response = await servers.call(path, {}, ANSWER_MS);
+        const response = await servers.call(path, {}, RESPONSE_MS);
         const isDone = response.ok && saysReady(await response.clone().text());
         if (isDone || isLast) return response;
         reason = describeError(response.status, await response.text());

@@ -37,7 +37,7 @@ const MAX_WAIT_MS = 60_000;
  * This process repeats its request after this time, so that it keeps its place
  * in the queue. It must be shorter than `MAX_WAIT_MS`.
  */
-const REPEAT_MS = 50_000;
+const REQUEST_MS = 50_000;
 /**
  * While this process waits for the lock, it checks at this interval whether the
  * member still works.
@@ -126,7 +126,7 @@ export async function runLocked(
 }
 
 /** A response, or the reason why there is none. */
-interface Answer {
+interface LockResponse {
   /** The status of the response. 0 if no member responded. */
   readonly status: number;
   readonly body: unknown;
@@ -202,22 +202,22 @@ class Lock {
       lastKey = key;
       const restMs = Math.max(leastMs, Math.ceil(until - performance.now()));
       const request = { owner, waitMs: Math.min(restMs, MAX_WAIT_MS) };
-      const answer = await this.#ask(request, key, signal);
-      const { code, message, status } = answer;
+      const response = await this.#ask(request, key, signal);
+      const { code, message, status } = response;
       if (status === 200) return;
       const isServed = status === 409 || code === "sequenceReused";
       if (isServed) this.#servedAt = performance.now();
       const outageMs = performance.now() - this.#servedAt;
-      const isRefused = !isServed && !isTemporary(answer) ||
+      const isRefused = !isServed && !isTemporary(response) ||
         waitMs === Infinity && outageMs >= OUTAGE_MS;
       // If the group has forgotten the shared session, the lock may be free. So
       // ask again with another session, even after `waitMs`.
       const isForgotten = code === "sessionExpired" && key.startsWith(session);
       const isOver = signal.aborted ||
         performance.now() >= until && !isForgotten;
-      if (isOver || isRefused) throw failureOf(answer);
+      if (isOver || isRefused) throw failureOf(response);
       // Report only outages. A request to a healthy member also ends without
-      // a response, after `REPEAT_MS`.
+      // a response, after `REQUEST_MS`.
       if (outageMs >= QUIET_MS && message !== reported) {
         this.#io.err(`${message}. Trying again`);
         reported = message;
@@ -295,8 +295,8 @@ class Lock {
     const signal = AbortSignal.timeout(Math.ceil(Math.min(restMs, RELEASE_MS)));
     const path = `?token=${this.#token}`;
     while (!signal.aborted) {
-      const answer = await this.#send(path, { method: "DELETE", signal });
-      if (!isTemporary(answer)) return;
+      const response = await this.#send(path, { method: "DELETE", signal });
+      if (!isTemporary(response)) return;
       await sleep(RETRY_MS);
     }
   }
@@ -328,7 +328,7 @@ class Lock {
     request: { readonly owner: string; readonly waitMs: number },
     key: string,
     signal: AbortSignal,
-  ): Promise<Answer> {
+  ): Promise<LockResponse> {
     const post = jsonPost({ ...request, ttlMs: this.#ttlMs });
     const lost = new AbortController();
     // If the member's computer fails, the connection stays open. So check the
@@ -342,37 +342,41 @@ class Lock {
       if (failures === 2) lost.abort();
     }, CHECK_MS);
     const leaving = AbortSignal.any([signal, lost.signal]);
-    const answer = await withLimit(REPEAT_MS, leaving, (end) =>
-      this.#send("", {
-        ...post,
-        headers: { ...post.headers, "idempotency-key": key },
-        signal: end,
-      }));
+    const response = await withLimit(
+      REQUEST_MS,
+      leaving,
+      (end) =>
+        this.#send("", {
+          ...post,
+          headers: { ...post.headers, "idempotency-key": key },
+          signal: end,
+        }),
+    );
     clearInterval(check);
-    if (answer.status !== 200) return answer;
-    this.#token = holderSchema.parse(answer.body).token;
+    if (response.status !== 200) return response;
+    this.#token = holderSchema.parse(response.body).token;
     // Part of the lock's duration may be over already, so renew the lock now.
     return await this.#renew();
   }
 
-  async #renew(): Promise<Answer> {
+  async #renew(): Promise<LockResponse> {
     this.#sentAt = performance.now();
     this.#sentAtDate = Date.now();
     const heldUntil = this.#sentAt + this.#ttlMs;
     const heldUntilDate = this.#sentAtDate + this.#ttlMs;
-    const answer = await this.#send("/keepalive", {
+    const response = await this.#send("/keepalive", {
       ...jsonPost({ token: this.#token }),
       signal: AbortSignal.timeout(this.#ttlMs),
     });
     // Responses may arrive out of order.
-    if (answer.status === 200 && heldUntil > this.#heldUntil) {
+    if (response.status === 200 && heldUntil > this.#heldUntil) {
       this.#heldUntil = heldUntil;
       this.#heldUntilDate = heldUntilDate;
     }
-    return answer;
+    return response;
   }
 
-  async #send(path: string, init: CallInit): Promise<Answer> {
+  async #send(path: string, init: CallInit): Promise<LockResponse> {
     try {
       const response = await this.#servers.call(`${this.#path}${path}`, init);
       const { status } = response;
@@ -393,12 +397,12 @@ class Lock {
   }
 }
 
-function isTemporary({ code, status }: Answer): boolean {
+function isTemporary({ code, status }: LockResponse): boolean {
   return TEMPORARY.has(status) && code !== "foreignResponse";
 }
 
 /** Returns the error that ends the command after a response. */
-function failureOf({ body, code, message, status }: Answer): ExitError {
+function failureOf({ body, code, message, status }: LockResponse): ExitError {
   // The advice for other errors is to check for an effect, but a place in the
   // queue ends by itself.
   const text = status === 409 || TEMPORARY.has(status)

@@ -65,7 +65,7 @@ const POLL_MS = 250;
  * How long a member may take to say whether it is ready. If packets are lost, a
  * new connection can take several seconds.
  */
-const ANSWER_MS = 10_000;
+const RESPONSE_MS = 10_000;
 
 const groupsSchema = z.object({
   groups: z.array(z.object({
@@ -281,7 +281,7 @@ function ask(
 ): Promise<Response> {
   const address = member.clientAddress ?? "";
   const origin = SCHEME.test(address) ? address : `http://${address}`;
-  const send = (url: string) => sendRequest(url, ANSWER_MS, options);
+  const send = (url: string) => sendRequest(url, RESPONSE_MS, options);
   return askMember(member, `${origin}${path}`, send);
 }
 

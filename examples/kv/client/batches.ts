@@ -8,9 +8,9 @@ import { addOnAbort, messageOf, removeOnAbort } from "@balsa/raft/internal";
 import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import {
   BATCH_TYPE,
-  type BatchAnswer,
   type BatchRequest,
-  decodeAnswer,
+  type BatchResponse,
+  decodeResponse,
   encodeOperation,
   encodeRequest,
   type KvOutcome,
@@ -387,7 +387,7 @@ export class Batches {
 
   #finish(
     calls: readonly Call[],
-    outcomes: BatchAnswer["outcomes"],
+    outcomes: BatchResponse["outcomes"],
   ): void {
     const rest: Call[] = [];
     for (const [at, call] of calls.entries()) {
@@ -418,7 +418,7 @@ export class Batches {
     url: string,
     body: Uint8Array<ArrayBuffer>,
     attempt: Attempt,
-  ): Promise<BatchAnswer> {
+  ): Promise<BatchResponse> {
     this.#asked = url;
     const stepMs = this.#attemptMs;
     const sentAt = performance.now();
@@ -435,13 +435,13 @@ export class Batches {
     // The member cannot respond during the upload, so do not count the steps of
     // the upload as silence.
     let silentMs = -stepMs * Math.round(uploadMs / stepMs);
-    let hasAnswered = false;
+    let hasResponded = false;
     const timer = setInterval(() => {
       silentMs += stepMs;
       const isNeeded = attempt.isNeeded();
       if (silentMs < attempt.timeoutMs && isNeeded) return;
       // If data has just arrived, the member works. So keep using it.
-      if (!isNeeded && hasAnswered && silentMs < stepMs) unneeded.abort();
+      if (!isNeeded && hasResponded && silentMs < stepMs) unneeded.abort();
       if (++attempt.timeouts % this.#members.count === 0) {
         attempt.timeoutMs *= 2;
         this.#pace.neededMs = attempt.timeoutMs;
@@ -460,7 +460,7 @@ export class Batches {
         },
         async (response) => {
           checkType(response, this.#members.count);
-          hasAnswered = true;
+          hasResponded = true;
           // The upload of a large request says little about other requests.
           if (body.length <= SMALL_BYTES) {
             this.#pace.neededMs = PATIENCE * (performance.now() - sentAt);
@@ -470,7 +470,7 @@ export class Batches {
             // its next step as silence.
             silentMs = -stepMs;
           });
-          return decodeAnswer(bytes);
+          return decodeResponse(bytes);
         },
         unneeded.signal,
       );

@@ -82,7 +82,7 @@ export type KvOutcome =
   | KvRefusal;
 
 /** The response to a request with many operations. */
-export interface BatchAnswer {
+export interface BatchResponse {
   /**
    * An index that the member had applied when it responded. It includes all
    * writes that were acknowledged before the request.
@@ -166,7 +166,7 @@ const outcome = z.discriminatedUnion("type", [
     message: z.string(),
   }),
 ]) satisfies z.ZodType<KvOutcome>;
-const answerSchema = z.tuple([integer], outcome.nullable());
+const responseSchema = z.tuple([integer], outcome.nullable());
 
 /** The parts of a malformed operation that have error codes of their own. */
 const part = z.object({
@@ -281,7 +281,7 @@ function codeOf(input: unknown): string {
 }
 
 /** Encodes a response. */
-export function encodeAnswer({ index, outcomes }: BatchAnswer): Uint8Array {
+export function encodeResponse({ index, outcomes }: BatchResponse): Uint8Array {
   return encodeCbor([index, ...outcomes]);
 }
 
@@ -290,7 +290,7 @@ export function encodeAnswer({ index, outcomes }: BatchAnswer): Uint8Array {
  *
  * @throws {Error} If it is malformed.
  */
-export function decodeAnswer(bytes: Uint8Array): BatchAnswer {
-  const [index, ...outcomes] = answerSchema.parse(decodeCbor(bytes));
+export function decodeResponse(bytes: Uint8Array): BatchResponse {
+  const [index, ...outcomes] = responseSchema.parse(decodeCbor(bytes));
   return { index, outcomes };
 }

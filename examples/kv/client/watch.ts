@@ -54,8 +54,8 @@ const SILENCE_MS = 40_000;
  * Time limits for the headers of a response. A server without a leader waits
  * for 5 s by default before it refuses the watch.
  */
-export const MAX_ANSWER_MS = 7_000;
-const MIN_ANSWER_MS = 500;
+export const MAX_RESPONSE_MS = 7_000;
+const MIN_RESPONSE_MS = 500;
 /**
  * If a member reports this many times in a row that it is not ready, the client
  * uses another member. One report is not enough, because even a healthy member
@@ -105,7 +105,7 @@ export class Connection {
     const { signal } = this.#signal;
     const headers = { "content-type": "application/json" };
     const response = await this.#within(
-      Math.max(MIN_ANSWER_MS, limitMs),
+      Math.max(MIN_RESPONSE_MS, limitMs),
       this.#members.request(
         this.url,
         "/watches",
@@ -130,7 +130,7 @@ export class Connection {
     for (let refusals = 1;; refusals++) {
       try {
         await this.#within(
-          MAX_ANSWER_MS,
+          MAX_RESPONSE_MS,
           this.#members.ask(
             this.url,
             "/readyz",
@@ -160,9 +160,9 @@ export class Connection {
   }
 
   /** Ends the connection if the response takes too long. */
-  async #within<T>(limitMs: number, answer: Promise<T>): Promise<T> {
+  async #within<T>(limitMs: number, response: Promise<T>): Promise<T> {
     const timer = setTimeout(() => this.end(), limitMs);
-    return await answer.finally(() => clearTimeout(timer));
+    return await response.finally(() => clearTimeout(timer));
   }
 }
 

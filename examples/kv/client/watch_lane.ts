@@ -12,7 +12,7 @@ import { KvError, type Members } from "./members.ts";
 import {
   badStream,
   Connection,
-  MAX_ANSWER_MS,
+  MAX_RESPONSE_MS,
   type ServerEvent,
   tooLate,
 } from "./watch.ts";
@@ -184,7 +184,7 @@ export class WatchLane {
       return hasBegun || untried <= 1
         ? limitMs
         : Math.min(limitMs, (deadline - now) / untried);
-    }, MAX_ANSWER_MS);
+    }, MAX_RESPONSE_MS);
   }
 
   /** Ends a watch after a failed request, unless it may try again. */

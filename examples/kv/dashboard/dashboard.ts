@@ -262,12 +262,12 @@ export class Dashboard {
     const own = this.#report(store.group);
     const seen = [own, ...[...this.#reports.values()].map((it) => it.report)];
     this.#misaddressed.clear();
-    const answers = await Promise.all(own.members.map(async ({ id }) => {
+    const responses = await Promise.all(own.members.map(async ({ id }) => {
       const address = clientAddressOf(id, seen);
       if (id === own.id || address === null) return undefined;
       return await this.#ask(store, id, address);
     }));
-    const reports = this.#keep([own, ...answers]);
+    const reports = this.#keep([own, ...responses]);
     const groups = [...this.#stores].map(([group, it]) => ({
       group,
       leader: it.group.status().leader,
@@ -290,9 +290,9 @@ export class Dashboard {
   }
 
   /** Stores new reports. Returns the last ones of all members. */
-  #keep(answers: readonly (Report | undefined)[]): Reports {
+  #keep(responses: readonly (Report | undefined)[]): Reports {
     const arrivedAt = performance.now();
-    for (const report of answers) {
+    for (const report of responses) {
       if (report === undefined) continue;
       const last = this.#reports.get(report.id)?.behindMs ?? 0;
       const now = Date.now() - report.at;
@@ -327,8 +327,8 @@ export class Dashboard {
     const signal = AbortSignal.timeout(REPORT_MS);
     const member = { id, address, target: REPORT_PATH, signal };
     try {
-      const answer = await store.ask(page.call, member);
-      const report: Report = await answer.json();
+      const response = await store.ask(page.call, member);
+      const report: Report = await response.json();
       return report.format === 3 ? report : undefined;
     } catch (error) {
       if (error instanceof WrongSender) this.#misaddressed.add(id);

@@ -182,9 +182,9 @@ function describeMember(
   const unready = report?.unready && !isLeaderless(report.unready.group)
     ? report.unready
     : null;
-  const answers = report !== undefined;
+  const responds = report !== undefined;
   const state = stopped === null
-    ? stateOf(member, judge, { behind, answers, isUnready: unready !== null })
+    ? stateOf(member, judge, { behind, responds, isUnready: unready !== null })
     : "Down";
   const isSilent = state === "Down" || state === "Unreachable";
   return {
@@ -206,8 +206,8 @@ function stateOf(
   { id, lagging, lastContactMs, lostLog, role, state }:
     Report["members"][number],
   judge: Report,
-  { answers, behind, isUnready }: {
-    readonly answers: boolean;
+  { responds, behind, isUnready }: {
+    readonly responds: boolean;
     readonly behind: number | null;
     readonly isUnready: boolean;
   },
@@ -217,7 +217,7 @@ function stateOf(
   const leads = judge.role === "leader";
   const isHeard = id === judge.id ||
     lastContactMs !== null && lastContactMs < SILENT_MS;
-  if (!isHeard && !answers) {
+  if (!isHeard && !responds) {
     if (role === "staging" && lastContactMs === null) return "Not started";
     // Without a leader, this member itself may be cut off.
     if (judge.leader === null) return "Unreachable";

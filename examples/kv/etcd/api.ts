@@ -4,7 +4,7 @@
  * @module
  */
 import { type ClusterOptions, clusterServices, VERSION } from "./cluster.ts";
-import { Refusal, refusal } from "./errors.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import { kvMethods } from "./kv.ts";
 import { leaseMethods } from "./leases.ts";
 import { lockServices } from "./locks.ts";
@@ -66,17 +66,17 @@ export class Api {
     this.#timer = setInterval(() => this.#checkStreams(), CHECK_MS);
   }
 
-  /** @throws {Refusal} Code 12, if there is no such method. */
+  /** @throws {EtcdError} Code 12, if there is no such method. */
   methodOf(path: string): Method {
     const method = this.#methods.get(path);
     if (method !== undefined) return method;
-    throw new Refusal(12, `${path} is not supported`);
+    throw new EtcdError(12, `${path} is not supported`);
   }
 
   /**
    * Checks the token of a call, which is the password.
    *
-   * @throws {Refusal} Code 3 if the token is missing, 16 if the token is wrong,
+   * @throws {EtcdError} Code 3 if the token is missing, 16 if the token is wrong,
    * and 7 if the method needs the administrator's token.
    */
   authorize(method: Method, token: string | undefined): void {
@@ -85,9 +85,9 @@ export class Api {
       ? this.#authenticateAdmin
       : undefined;
     if ((this.#authenticate ?? isAdmin) === undefined) return;
-    if (token === undefined) throw refusal("noUserName");
-    if (this.#authenticate?.(token) === false) throw refusal("invalidToken");
-    if (isAdmin?.(token) === false) throw refusal("permissionDenied");
+    if (token === undefined) throw etcdError("noUserName");
+    if (this.#authenticate?.(token) === false) throw etcdError("invalidToken");
+    if (isAdmin?.(token) === false) throw etcdError("permissionDenied");
   }
 
   /** Returns the versions that the gateway reports. */
@@ -114,9 +114,9 @@ export class Api {
     return ready && own?.role !== "witness";
   }
 
-  /** @throws {Refusal} Code 14, if this member knows no leader. */
+  /** @throws {EtcdError} Code 14, if this member knows no leader. */
   requireLeader(): void {
-    if (this.#store.group.status().leader === null) throw refusal("noLeader");
+    if (this.#store.group.status().leader === null) throw etcdError("noLeader");
   }
 
   /**
@@ -143,19 +143,19 @@ export class Api {
   /** Ends all streams. */
   close(): void {
     clearInterval(this.#timer);
-    for (const end of this.#streams.keys()) end(refusal("stopped"));
+    for (const end of this.#streams.keys()) end(etcdError("stopped"));
   }
 
   #checkStreams(): void {
     for (const [end, { token = "" }] of this.#streams) {
       // Passwords can change.
-      if (this.#authenticate?.(token) === false) end(refusal("invalidToken"));
+      if (this.#authenticate?.(token) === false) end(etcdError("invalidToken"));
     }
     const now = performance.now();
     if (this.#store.group.status().leader !== null) this.#leaderSeenAt = now;
     if (now - this.#leaderSeenAt < NO_LEADER_MS) return;
     for (const [end, { needsLeader }] of this.#streams) {
-      if (needsLeader) end(refusal("noLeader"));
+      if (needsLeader) end(etcdError("noLeader"));
     }
   }
 }

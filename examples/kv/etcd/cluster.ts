@@ -3,10 +3,10 @@
  *
  * @module
  */
-import { Refusal, refusal } from "./errors.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import type { Message, Reply } from "./messages.ts";
 import { type Method, stream, type StreamMethod, unary } from "./service.ts";
-import { snapshotPieces } from "./snapshot.ts";
+import { snapshotChunks } from "./snapshot.ts";
 import type { EtcdStore } from "./store.ts";
 
 /**
@@ -39,7 +39,7 @@ export interface ClusterOptions {
    */
   readonly authenticateAdmin?: ((password: string) => boolean) | undefined;
   /**
-   * Time limit for a client to accept a piece of a snapshot, in milliseconds.
+   * Time limit for a client to accept a chunk of a snapshot, in milliseconds.
    * After this time, the server ends the transfer.
    *
    * @default {30_000}
@@ -120,14 +120,14 @@ function snapshotMethod(store: EtcdStore, stallMs: number): StreamMethod {
     return {
       async receive() {
         if (snapshotCount >= MAX_SNAPSHOTS) {
-          throw new Refusal(8, "too many snapshots are in progress");
+          throw new EtcdError(8, "too many snapshots are in progress");
         }
         snapshotCount++;
         try {
-          for await (const { bytes, ...piece } of snapshotPieces(store)) {
+          for await (const { bytes, ...chunk } of snapshotChunks(store)) {
             if (isOver) return;
             const header = store.header();
-            const sent = client.send({ header, ...piece, blob: bytes });
+            const sent = client.send({ header, ...chunk, blob: bytes });
             await beforeTimeout(sent, stallMs);
           }
         } finally {
@@ -147,7 +147,7 @@ function snapshotMethod(store: EtcdStore, stallMs: number): StreamMethod {
 async function beforeTimeout(work: Promise<void>, ms: number): Promise<void> {
   let timer: ReturnType<typeof setTimeout> | undefined;
   const timeout = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(refusal("timeout")), ms);
+    timer = setTimeout(() => reject(etcdError("timeout")), ms);
   });
   await Promise.race([work, timeout]).finally(() => clearTimeout(timer));
 }
@@ -180,8 +180,8 @@ function tokenFor(
   { name, password }: Message<"AuthenticateRequest">,
   authenticate: ((password: string) => boolean) | undefined,
 ): string {
-  if (authenticate === undefined) throw refusal("noAuthentication");
-  if (name === "") throw refusal("noUserName");
-  if (!authenticate(password)) throw refusal("wrongPassword");
+  if (authenticate === undefined) throw etcdError("noAuthentication");
+  if (name === "") throw etcdError("noUserName");
+  if (!authenticate(password)) throw etcdError("wrongPassword");
   return password;
 }

@@ -10,13 +10,13 @@ import { messageOf } from "@balsa/raft/internal";
 export type StatusCode = 0 | 3 | 5 | 7 | 8 | 9 | 11 | 12 | 14 | 16;
 
 /** A refused request, with a code of gRPC and a text for the client. */
-export class Refusal extends Error {
+export class EtcdError extends Error {
   readonly code: StatusCode;
 
   /** Clients compare the text of known errors, so it must be exactly etcd's. */
   constructor(code: StatusCode, message: string, source = "etcdserver") {
     super(`${source}: ${message}`);
-    this.name = "Refusal";
+    this.name = "EtcdError";
     this.code = code;
   }
 }
@@ -51,33 +51,33 @@ const ERRORS = {
 } as const;
 
 /** Returns one of the known errors. */
-export function refusal(name: keyof typeof ERRORS): Refusal {
+export function etcdError(name: keyof typeof ERRORS): EtcdError {
   const [code, text] = ERRORS[name];
-  return new Refusal(code, text);
+  return new EtcdError(code, text);
 }
 
 /**
  * Converts any error. The result never has the code 2 or 13, because some
  * clients retry a write after these codes.
  */
-export function toRefusal(error: unknown): Refusal {
-  if (error instanceof Refusal) return error;
-  if (!isRaftError(error)) return new Refusal(9, messageOf(error));
+export function toEtcdError(error: unknown): EtcdError {
+  if (error instanceof EtcdError) return error;
+  if (!isRaftError(error)) return new EtcdError(9, messageOf(error));
   switch (error.code) {
     case "tooLarge":
-      return refusal("tooLarge");
+      return etcdError("tooLarge");
     case "overloaded":
-      return refusal("tooManyRequests");
+      return etcdError("tooManyRequests");
     case "noLeader":
     case "notLeader":
-      return refusal("noLeader");
+      return etcdError("noLeader");
     case "leadershipLost":
-      return refusal("leaderChanged");
+      return etcdError("leaderChanged");
     case "timeout":
-      return refusal("timeout");
+      return etcdError("timeout");
     case "invalidCommand":
-      return new Refusal(3, error.message);
+      return new EtcdError(3, error.message);
     default:
-      return refusal("stopped");
+      return etcdError("stopped");
   }
 }

@@ -11,7 +11,7 @@ import {
 } from "node:http";
 import type { Api } from "./api.ts";
 import { type Clients, REQUEST_BYTES } from "./clients.ts";
-import { refusal, type StatusCode, toRefusal } from "./errors.ts";
+import { etcdError, type StatusCode, toEtcdError } from "./errors.ts";
 import { MAX_REQUEST_BYTES } from "./grpc.ts";
 import { ByteBuffer, type HeldData } from "@balsa/raft/internal";
 import { JSON_FORMAT } from "./json.ts";
@@ -89,7 +89,7 @@ export function createGateway(api: Api, clients: Clients): Server {
     // case, Deno 2.9 closes the connection after one response. Tell the client,
     // because its next request could fail otherwise.
     response.shouldKeepAlive = false;
-    answer(api, clients, request, response).catch((error) =>
+    respond(api, clients, request, response).catch((error) =>
       fail(response, error)
     );
   });
@@ -98,7 +98,7 @@ export function createGateway(api: Api, clients: Clients): Server {
   return Object.assign(server, { httpAllowHalfOpen: true });
 }
 
-async function answer(
+async function respond(
   api: Api,
   clients: Clients,
   request: IncomingMessage,
@@ -107,7 +107,7 @@ async function answer(
   const { headers, method, url = "/" } = request;
   const path = url.split("?")[0] ?? "/";
   // Only browsers send this header. A web page must not write to the store.
-  if (headers.origin !== undefined) throw refusal("permissionDenied");
+  if (headers.origin !== undefined) throw etcdError("permissionDenied");
   const isRead = method === "GET" || method === "HEAD";
   if (isRead && path === "/version") {
     return void send(response, 200, api.version());
@@ -147,7 +147,7 @@ async function answer(
     closing.abort();
     held.remove(response);
   });
-  const result = found.answer(JSON_FORMAT, parse(text), closing.signal);
+  const result = found.respond(JSON_FORMAT, parse(text), closing.signal);
   const bytes = send(response, 200, await result);
   if (!isClosed) held.add(response, bytes, () => response.destroy());
 }
@@ -172,7 +172,7 @@ async function bodyOf(
       unfinished.add(request, chunk.length, stop);
       body.add(chunk);
       // Values are in base64, which needs a third more bytes.
-      if (body.length > 2 * MAX_REQUEST_BYTES) throw refusal("tooLarge");
+      if (body.length > 2 * MAX_REQUEST_BYTES) throw etcdError("tooLarge");
     }
   } finally {
     unfinished.remove(request);
@@ -193,7 +193,7 @@ async function* textOf(request: IncomingMessage): AsyncGenerator<string, void> {
 function parse(text: string): unknown {
   if (text.trim() === "") return {};
   if (text.split(/[[{,]/, MAX_VALUES).length === MAX_VALUES) {
-    throw refusal("tooManyOperations");
+    throw etcdError("tooManyOperations");
   }
   try {
     return JSON.parse(text);
@@ -271,7 +271,7 @@ async function openStream(
     for await (const part of textOf(request)) {
       for (const line of part.split(/(?<=\n)/)) {
         text += line;
-        if (text.length > MAX_STREAM_REQUEST) throw refusal("tooLarge");
+        if (text.length > MAX_STREAM_REQUEST) throw etcdError("tooLarge");
         const found = line.trimEnd().endsWith("}") ? parseOrNothing(text) : [];
         if (found.length > 0) text = "";
         if (isOver) return;
@@ -287,7 +287,7 @@ async function openStream(
 }
 
 function fail(response: ServerResponse, error: unknown): void {
-  const { code, message } = toRefusal(error);
+  const { code, message } = toEtcdError(error);
   const body = { error: message, message, code };
   if (!response.headersSent) return void send(response, STATUS[code], body);
   // The first response has already sent the status.

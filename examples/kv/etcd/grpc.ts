@@ -15,7 +15,7 @@ import {
   type Http2Call,
   Http2Connection,
 } from "@balsa/raft/internal";
-import { Refusal, refusal, toRefusal } from "./errors.ts";
+import { EtcdError, etcdError, toEtcdError } from "./errors.ts";
 import { PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
 import type { Receiver, StreamMethod, UnaryMethod } from "./service.ts";
 
@@ -72,7 +72,7 @@ export function serveGrpc(
       const needsLeader = headers.has("hasleader");
       if (needsLeader) api.requireLeader();
       return method.type === "unary"
-        ? answerOnce(call, method, { clients, socket })
+        ? respondOnce(call, method, { clients, socket })
         : openStream(call, method, {
           api,
           clients,
@@ -97,15 +97,15 @@ export function serveGrpc(
 function checkHeaders(headers: Headers): void {
   const method = headers.get(":method");
   if (method !== "POST") {
-    throw new Refusal(12, `the method is ${method}, expected POST`);
+    throw new EtcdError(12, `the method is ${method}, expected POST`);
   }
   const encoding = headers.get("grpc-encoding") ?? "identity";
   if (encoding !== "identity") {
-    throw new Refusal(12, `compression with ${encoding} is not supported`);
+    throw new EtcdError(12, `compression with ${encoding} is not supported`);
   }
 }
 
-function answerOnce(
+function respondOnce(
   call: Http2Call,
   method: UnaryMethod,
   { clients, socket }: Client,
@@ -113,7 +113,7 @@ function answerOnce(
   const { unfinished } = clients;
   const frames = new Frames();
   const stop = () =>
-    fail(call, new Refusal(8, "the request did not arrive completely"));
+    fail(call, new EtcdError(8, "the request did not arrive completely"));
   unfinished.add(call, REQUEST_BYTES, stop);
   let request: Uint8Array | undefined;
   const closing = new AbortController();
@@ -133,12 +133,12 @@ function answerOnce(
     end() {
       unfinished.remove(call);
       if (request === undefined) {
-        return fail(call, new Refusal(3, "the request is incomplete"));
+        return fail(call, new EtcdError(3, "the request is incomplete"));
       }
       finish = clients.begin(socket);
-      method.answer(PROTOBUF, request, closing.signal).then((answer) => {
+      method.respond(PROTOBUF, request, closing.signal).then((response) => {
         call.sendHeaders(HEADERS, false);
-        void call.sendData(answer);
+        void call.sendData(response);
         call.sendHeaders(SUCCESS, true);
       }, (error) => fail(call, error));
     },
@@ -170,7 +170,7 @@ function openStream(
   };
   call.sendHeaders(HEADERS, false);
   const receiver: Receiver<Uint8Array> = method.open(PROTOBUF, {
-    send: (answer) => isOver ? Promise.resolve() : call.sendData(answer),
+    send: (response) => isOver ? Promise.resolve() : call.sendData(response),
     end,
   });
   const forget = api.opened(end, needs, receiver);
@@ -210,7 +210,7 @@ function statusOf(
   error: unknown,
   headers: Readonly<Record<string, string>> = {},
 ): Uint8Array {
-  const { code, message } = toRefusal(error);
+  const { code, message } = toEtcdError(error);
   const text = message.slice(0, MAX_MESSAGE_LENGTH).toWellFormed();
   return encodeHeaders({
     ...headers,
@@ -231,7 +231,7 @@ class Frames {
     return this.#rest.length;
   }
 
-  /** @throws {Refusal} If a message is too long or compressed. */
+  /** @throws {EtcdError} If a message is too long or compressed. */
   split(chunk: Uint8Array): Uint8Array[] {
     let bytes = chunk;
     if (this.#rest.length > 0) {
@@ -245,10 +245,10 @@ class Frames {
     while (bytes.length - at >= PREFIX_BYTES) {
       const view = new DataView(bytes.buffer, bytes.byteOffset + at);
       if (view.getUint8(0) !== 0) {
-        throw new Refusal(12, "compressed messages are not supported");
+        throw new EtcdError(12, "compressed messages are not supported");
       }
       const length = view.getUint32(1);
-      if (length > MAX_REQUEST_BYTES) throw refusal("tooLarge");
+      if (length > MAX_REQUEST_BYTES) throw etcdError("tooLarge");
       const end = at + PREFIX_BYTES + length;
       if (end > bytes.length) {
         this.#needed = end - at;

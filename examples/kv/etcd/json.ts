@@ -39,7 +39,7 @@ export const JSON_FORMAT: Format<unknown> = {
 /**
  * Reads a message from parsed JSON. Ignores unknown fields.
  *
- * @throws {Refusal} Code 3, if a field has the wrong type.
+ * @throws {EtcdError} Code 3, if a field has the wrong type.
  */
 export function fromJson<N extends MessageName>(
   name: N,

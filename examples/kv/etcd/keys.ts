@@ -11,7 +11,7 @@
  * @module
  */
 import { isKvKey, KV_LIMITS, type KvRange } from "@balsa/raft/machines/kv";
-import { Refusal, refusal } from "./errors.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 
 const encoder = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -29,13 +29,13 @@ export function bytesOf(key: string): Uint8Array {
 /**
  * Returns a key as text.
  *
- * @throws {Refusal} Code 3, if the store cannot have this key.
+ * @throws {EtcdError} Code 3, if the store cannot have this key.
  */
 export function textKey(bytes: Uint8Array): string {
-  if (bytes.length === 0) throw refusal("emptyKey");
+  if (bytes.length === 0) throw etcdError("emptyKey");
   const key = textOf(bytes);
   if (key !== null && isKvKey(key)) return key;
-  throw new Refusal(
+  throw new EtcdError(
     3,
     `key is not supported: expected UTF-8 of at most ${KV_LIMITS.maxKeyBytes} bytes`,
   );
@@ -48,7 +48,7 @@ export function textKey(bytes: Uint8Array): string {
  * byte selects all keys from `key` on.
  */
 export function rangeOf(key: Uint8Array, end: Uint8Array): KvRange {
-  if (key.length === 0) throw refusal("emptyKey");
+  if (key.length === 0) throw etcdError("emptyKey");
   const first = firstFrom(key);
   if (end.length === 0) {
     const text = textOf(key);

@@ -13,7 +13,7 @@ import {
   type KvRangeQuery,
   type KvTxn,
 } from "@balsa/raft/machines/kv";
-import { refusal } from "./errors.ts";
+import { etcdError } from "./errors.ts";
 import { rangeOf } from "./keys.ts";
 import type { Message, Reply } from "./messages.ts";
 import { type Format, type Method, Turns, unary } from "./service.ts";
@@ -34,7 +34,7 @@ export function kvMethods(store: EtcdStore): Readonly<Record<string, Method>> {
   return {
     Range: {
       type: "unary",
-      answer: (format, data, closed) =>
+      respond: (format, data, closed) =>
         range(store, format, data, async () => {
           await turns.take(KEYS_PER_TURN);
           closed.throwIfAborted();
@@ -164,8 +164,8 @@ async function compact(
   { revision }: Message<"CompactionRequest">,
 ): Promise<Reply<"CompactionResponse">> {
   await store.catchUp();
-  if (revision > store.machine.revision) throw refusal("future");
-  if (revision <= compactedAt(store)) throw refusal("compacted");
+  if (revision > store.machine.revision) throw etcdError("future");
+  if (revision <= compactedAt(store)) throw etcdError("compacted");
   await store.propose({ type: "compact", revision: revision - 1 });
   return { header: store.header() };
 }
@@ -276,11 +276,11 @@ function putOperation(
   request: Message<"PutRequest">,
 ): Extract<KvOperation, { readonly type: "put" | "update" | "txn" }> {
   const { ignoreLease, ignoreValue, prevKv, value } = request;
-  if (request.key.length === 0) throw refusal("emptyKey");
-  if (ignoreValue && value.length > 0) throw refusal("valueProvided");
-  if (ignoreLease && request.lease !== 0) throw refusal("leaseProvided");
+  if (request.key.length === 0) throw etcdError("emptyKey");
+  if (ignoreValue && value.length > 0) throw etcdError("valueProvided");
+  if (ignoreLease && request.lease !== 0) throw etcdError("leaseProvided");
   const key = store.writableKey(request.key);
-  if (value.length > KV_LIMITS.maxValueBytes) throw refusal("tooLarge");
+  if (value.length > KV_LIMITS.maxValueBytes) throw etcdError("tooLarge");
   const lease = leaseOf(request.lease);
   const write = ignoreValue || ignoreLease
     ? {
@@ -314,7 +314,7 @@ function deleteOperation(
   if (
     range.end === undefined &&
     readOnly.some((prefix) => range.key.startsWith(prefix))
-  ) throw refusal("permissionDenied");
+  ) throw etcdError("permissionDenied");
   return {
     type: "deleteRange",
     ...range,
@@ -357,7 +357,7 @@ function operationOf(store: EtcdStore, request: Request): KvOperation {
     return deleteOperation(store, requestDeleteRange);
   }
   if (requestTxn !== undefined) return txnOperation(store, requestTxn);
-  throw refusal("keyNotFound");
+  throw etcdError("keyNotFound");
 }
 
 const RELATIONS = {

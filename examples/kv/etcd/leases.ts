@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { Refusal, refusal } from "./errors.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import { bytesOf } from "./keys.ts";
 import type { Message, Reply } from "./messages.ts";
 import {
@@ -35,7 +35,7 @@ export function leaseMethods(
       "LeaseRevokeResponse",
       async ({ id }) => {
         // In other requests, 0 means no lease.
-        if (id === 0) throw refusal("leaseNotFound");
+        if (id === 0) throw etcdError("leaseNotFound");
         const lease = leaseOf(id);
         const result = await store.propose({ type: "revoke", lease });
         if (result.type !== "revoke") throw unexpected(result);
@@ -69,16 +69,16 @@ async function grant(
   store: EtcdStore,
   { id, ttl }: Message<"LeaseGrantRequest">,
 ): Promise<Reply<"LeaseGrantResponse">> {
-  if (ttl > MAX_TTL) throw refusal("ttlTooLarge");
+  if (ttl > MAX_TTL) throw etcdError("ttlTooLarge");
   if (id < 0 || !Number.isSafeInteger(id)) {
     const most = Number.MAX_SAFE_INTEGER;
-    throw new Refusal(3, `lease ID is not supported: expected 0 to ${most}`);
+    throw new EtcdError(3, `lease ID is not supported: expected 0 to ${most}`);
   }
   const ttlMs = Math.max(ttl, MIN_TTL) * 1_000;
   const lease = id === 0
     ? await newLease(store, ttlMs)
     : await grantAs(store, id, ttlMs);
-  if (lease === undefined) throw refusal("leaseExists");
+  if (lease === undefined) throw etcdError("leaseExists");
   return { header: store.header(), id: lease, ttl: Math.ceil(ttlMs / 1_000) };
 }
 

@@ -12,7 +12,7 @@
  */
 import type { KvItem, KvOperation } from "@balsa/raft/machines/kv";
 import { noop } from "@balsa/raft/internal";
-import { Refusal, refusal } from "./errors.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import { bytesOf } from "./keys.ts";
 import { newLease } from "./leases.ts";
 import type { Message, Reply } from "./messages.ts";
@@ -68,14 +68,16 @@ export function lockServices(
             leader,
             (key) => ({ type: "update", key, value }),
           );
-          if (!isLeader) throw new Refusal(9, "not leader", "election");
+          if (!isLeader) throw new EtcdError(9, "not leader", "election");
           return { header: store.header() };
         },
       ),
       Leader: unary("LeaderRequest", "LeaderResponse", async ({ name }) => {
         await store.catchUp();
         const [first] = candidates(store, nameOf(store, name));
-        if (first === undefined) throw new Refusal(9, "no leader", "election");
+        if (first === undefined) {
+          throw new EtcdError(9, "no leader", "election");
+        }
         return { header: store.header(), kv: keyValue(first) };
       }),
       Observe: stream(
@@ -125,12 +127,12 @@ interface Place {
   readonly previous: KvItem | undefined;
 }
 
-/** @throws {Refusal} Code 5, if the client's key was removed. */
+/** @throws {EtcdError} Code 5, if the client's key was removed. */
 function placeOf(store: EtcdStore, name: string, key: string): Place {
   const all = candidates(store, name);
   const at = all.findIndex((item) => item.key === key);
   const own = all[at];
-  if (own === undefined) throw refusal("leaseNotFound");
+  if (own === undefined) throw etcdError("leaseNotFound");
   return { own, previous: all[at - 1] };
 }
 
@@ -184,7 +186,7 @@ async function acquire(
     }
   }
   await leave();
-  throw refusal("stopped");
+  throw etcdError("stopped");
 }
 
 /**
@@ -197,7 +199,7 @@ async function asLeader(
   change: (key: string) => KvOperation,
 ): Promise<boolean> {
   if (leader === undefined) {
-    throw new Refusal(3, '"leader" field must be provided');
+    throw new EtcdError(3, '"leader" field must be provided');
   }
   const key = store.writableKey(leader.key);
   const result = await store.propose({
@@ -223,7 +225,10 @@ class Observer implements Receiver<Message<"LeaderRequest">> {
 
   async receive({ name }: Message<"LeaderRequest">): Promise<void> {
     if (this.#hasRequest) {
-      throw new Refusal(3, "election: a stream can observe only one election");
+      throw new EtcdError(
+        3,
+        "election: a stream can observe only one election",
+      );
     }
     this.#hasRequest = true;
     const election = nameOf(this.#store, name);

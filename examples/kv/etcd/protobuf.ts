@@ -13,7 +13,7 @@ import {
   type Reply,
 } from "./messages.ts";
 import { joinBytes } from "@balsa/raft/internal";
-import { Refusal, refusal } from "./errors.ts";
+import { EtcdError, etcdError } from "./errors.ts";
 import type { Format } from "./service.ts";
 
 const encoder = new TextEncoder();
@@ -48,7 +48,7 @@ export const PROTOBUF: Format<Uint8Array> = {
 /**
  * Decodes a message. Skips unknown fields.
  *
- * @throws {Refusal} Code 3, if the bytes are not a valid message.
+ * @throws {EtcdError} Code 3, if the bytes are not a valid message.
  */
 export function decode<N extends MessageName>(
   name: N,
@@ -112,7 +112,7 @@ class Reader {
   #value(field: Field, wire: number, end: number, depth: number): unknown {
     const { fields, isList, type, values } = field;
     if ((isList || fields !== undefined) && ++this.#items > MAX_ITEMS) {
-      throw refusal("tooManyOperations");
+      throw etcdError("tooManyOperations");
     }
     const isNumber = fields === undefined && type !== "bytes" &&
       type !== "string";
@@ -180,8 +180,8 @@ export function valueAt({ jsonName, values = [] }: Field, at: number): string {
 }
 
 /** Returns the error for a request that does not have the right form. */
-export function malformed(what: string): Refusal {
-  return new Refusal(3, `malformed request: ${what}`);
+export function malformed(what: string): EtcdError {
+  return new EtcdError(3, `malformed request: ${what}`);
 }
 
 /**

@@ -7,7 +7,7 @@ import type { Message, MessageName, Reply } from "./messages.ts";
 
 /** Converts messages to the data of a protocol, and back. */
 export interface Format<D> {
-  /** Throws a `Refusal` if the data is not a valid message. */
+  /** Throws an `EtcdError` if the data is not a valid message. */
   decode<N extends MessageName>(name: N, data: D): Message<N>;
   encode<N extends MessageName>(name: N, message: Reply<N>): D;
   /** Joins the parts of a message. Each part has other fields or list items. */
@@ -21,7 +21,7 @@ export interface UnaryMethod {
   readonly isOpen?: boolean | undefined;
   readonly needsAdmin?: undefined;
   /** `closed` aborts when the client no longer waits. */
-  answer<D>(format: Format<D>, request: D, closed: AbortSignal): Promise<D>;
+  respond<D>(format: Format<D>, request: D, closed: AbortSignal): Promise<D>;
 }
 
 /** A method with any number of requests and responses. */
@@ -38,7 +38,7 @@ export interface Client<A> {
   /**
    * Resolves when the client can receive the next response or has disconnected.
    */
-  send(answer: A): Promise<void>;
+  send(response: A): Promise<void>;
   /** Ends the stream, with an error if there is one. */
   end(error?: unknown): void;
 }
@@ -102,7 +102,7 @@ export class Turns {
 /** Creates a method with one request and one response. */
 export function unary<Q extends MessageName, A extends MessageName>(
   request: Q,
-  answer: A,
+  response: A,
   handle: (
     request: Message<Q>,
     closed: AbortSignal,
@@ -110,9 +110,9 @@ export function unary<Q extends MessageName, A extends MessageName>(
 ): UnaryMethod {
   return {
     type: "unary",
-    async answer(format, data, closed) {
+    async respond(format, data, closed) {
       const message = format.decode(request, data);
-      return format.encode(answer, await handle(message, closed));
+      return format.encode(response, await handle(message, closed));
     },
   };
 }
@@ -120,14 +120,14 @@ export function unary<Q extends MessageName, A extends MessageName>(
 /** Creates a method with a stream in each direction. */
 export function stream<Q extends MessageName, A extends MessageName>(
   request: Q,
-  answer: A,
+  response: A,
   open: (client: Client<Reply<A>>) => Receiver<Message<Q>>,
 ): StreamMethod {
   return {
     type: "stream",
     open(format, client) {
       const receiver = open({
-        send: (message) => client.send(format.encode(answer, message)),
+        send: (message) => client.send(format.encode(response, message)),
         end: (error) => client.end(error),
       });
       return {

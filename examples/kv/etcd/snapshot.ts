@@ -37,7 +37,7 @@ const MAX_CHILDREN = Math.floor(
 );
 /** Number of items to process before sockets and timers get a turn. */
 const ITEMS_PER_TURN = 20_000;
-/** Approximate size of the pieces of the file. */
+/** Approximate size of the chunks of the file. */
 const PIECE_BYTES = 256 * 1024;
 
 const encoder = new TextEncoder();
@@ -66,7 +66,7 @@ interface Page {
 }
 
 /** A part of the file. */
-export interface SnapshotPiece {
+export interface SnapshotChunk {
   readonly bytes: Uint8Array;
   /** Number of bytes of the database that follow this part. */
   readonly remainingBytes: number;
@@ -76,9 +76,9 @@ export interface SnapshotPiece {
  * Yields the database and then its SHA-256, as etcd does. The content is that
  * of this member at the time of the call.
  */
-export async function* snapshotPieces(
+export async function* snapshotChunks(
   store: EtcdStore,
-): AsyncGenerator<SnapshotPiece, void> {
+): AsyncGenerator<SnapshotChunk, void> {
   const { machine } = store;
   const { revision } = machine;
   const leases = machine.query({ type: "leases" });

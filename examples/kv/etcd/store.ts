@@ -16,7 +16,7 @@ import {
   type KvSingleCommand,
   LOCK_PREFIX,
 } from "@balsa/raft/machines/kv";
-import { refusal } from "./errors.ts";
+import { etcdError } from "./errors.ts";
 import { bytesOf, textKey } from "./keys.ts";
 import type { Reply } from "./messages.ts";
 
@@ -73,21 +73,21 @@ export class EtcdStore {
   /**
    * Returns the key that a request writes.
    *
-   * @throws {Refusal} Code 3 or 7, if clients cannot write this key.
+   * @throws {EtcdError} Code 3 or 7, if clients cannot write this key.
    */
   writableKey(bytes: Uint8Array): string {
     const key = textKey(bytes);
     if (this.readOnly.some((prefix) => key.startsWith(prefix))) {
-      throw refusal("permissionDenied");
+      throw etcdError("permissionDenied");
     }
     return key;
   }
 
-  /** @throws {Refusal} Code 8, if the store is full. */
+  /** @throws {EtcdError} Code 8, if the store is full. */
   async propose(command: KvSingleCommand): Promise<KvResult> {
     if (this.machine.revision === 0) await this.#begin();
     const result = await this.#batcher.propose(command);
-    if (result.type === "full") throw refusal("noSpace");
+    if (result.type === "full") throw etcdError("noSpace");
     return result;
   }
 
@@ -157,7 +157,7 @@ export function keyValue(
 
 /** Returns the id of a lease in the store, which has only safe integers. */
 export function leaseOf(id: number): number {
-  if (id < 0 || !Number.isSafeInteger(id)) throw refusal("leaseNotFound");
+  if (id < 0 || !Number.isSafeInteger(id)) throw etcdError("leaseNotFound");
   return id;
 }
 
@@ -165,17 +165,17 @@ export function leaseOf(id: number): number {
 export function unexpected({ type }: KvResult | KvAnswer): Error {
   switch (type) {
     case "noSuchLease":
-      return refusal("leaseNotFound");
+      return etcdError("leaseNotFound");
     case "noSuchKey":
-      return refusal("keyNotFound");
+      return etcdError("keyNotFound");
     case "leaseFull":
-      return refusal("leaseFull");
+      return etcdError("leaseFull");
     case "tooLarge":
-      return refusal("tooLarge");
+      return etcdError("tooLarge");
     case "compacted":
-      return refusal("compacted");
+      return etcdError("compacted");
     case "future":
-      return refusal("future");
+      return etcdError("future");
     default:
       return new Error(`Cannot build the response: unexpected result ${type}`);
   }

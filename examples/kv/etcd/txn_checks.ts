@@ -10,7 +10,7 @@ import {
   toSortRange,
 } from "@balsa/raft/internal";
 import { KV_LIMITS, type KvOperation } from "@balsa/raft/machines/kv";
-import { refusal } from "./errors.ts";
+import { etcdError } from "./errors.ts";
 import type { Message } from "./messages.ts";
 
 /** Maximum number of operations, including those of inner transactions. */
@@ -22,10 +22,10 @@ interface Writes {
   readonly deletes: readonly SortRange[];
 }
 
-/** @throws {Refusal} Code 3, if a transaction has too many operations. */
+/** @throws {EtcdError} Code 3, if a transaction has too many operations. */
 export function checkSize(request: Message<"TxnRequest">): void {
   if (countOf(request, KV_LIMITS.maxTxnSteps) > MAX_OPERATIONS) {
-    throw refusal("tooManyOperations");
+    throw etcdError("tooManyOperations");
   }
 }
 
@@ -39,7 +39,7 @@ function countOf(
   most: number,
 ): number {
   const length = Math.max(compare.length, success.length, failure.length);
-  if (length > most) throw refusal("tooManyOperations");
+  if (length > most) throw etcdError("tooManyOperations");
   let count = length;
   for (const { requestTxn } of [...success, ...failure]) {
     if (requestTxn !== undefined) count += countOf(requestTxn, most - length);
@@ -50,7 +50,7 @@ function countOf(
 /**
  * Returns the writes of a branch.
  *
- * @throws {Refusal} Code 3, if one operation writes a key that another one
+ * @throws {EtcdError} Code 3, if one operation writes a key that another one
  * writes or removes.
  */
 export function checkWrites(operations: readonly KvOperation[] = []): Writes {
@@ -66,7 +66,7 @@ export function checkWrites(operations: readonly KvOperation[] = []): Writes {
           contains(range, key)
         )
       )
-    ) throw refusal("duplicateKey");
+    ) throw etcdError("duplicateKey");
     for (const key of writes.puts) puts.add(key);
     deletes.push(...writes.deletes);
   }

@@ -39,7 +39,7 @@ const CHECKS_PER_TURN = 50_000;
 const NO_WATCH = -1;
 const ZERO = new Uint8Array(1);
 
-type Answer = Reply<"WatchResponse">;
+type WatchResponse = Reply<"WatchResponse">;
 type Event = Reply<"Event">;
 
 /** The next changes, up to a size limit. */
@@ -92,7 +92,7 @@ export function watchMethods(
  */
 class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #store: EtcdStore;
-  readonly #client: Client<Answer>;
+  readonly #client: Client<WatchResponse>;
   readonly #turns: Turns;
   readonly #watches = new Map<number, Watch>();
   /** Approximate size of the events of all watches. */
@@ -108,7 +108,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #closing = new AbortController();
   readonly #timer: ReturnType<typeof setInterval>;
 
-  constructor(store: EtcdStore, client: Client<Answer>, turns: Turns) {
+  constructor(store: EtcdStore, client: Client<WatchResponse>, turns: Turns) {
     this.#store = store;
     this.#client = client;
     this.#turns = turns;
@@ -356,14 +356,14 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     this.#pendingBytes -= bytes;
     watch.isSilent = false;
     watch.sent = events.at(-1)?.kv?.modRevision ?? watch.sent;
-    // All pieces have the same number of events. So a piece can exceed the
-    // limit if its events are larger than the average.
-    const pieces = fragment ? Math.ceil(bytes / BATCH_BYTES) : 1;
-    const length = Math.ceil(events.length / pieces);
+    // All fragments have the same number of events. So a fragment can exceed
+    // the limit if its events are larger than the average.
+    const fragmentCount = fragment ? Math.ceil(bytes / BATCH_BYTES) : 1;
+    const length = Math.ceil(events.length / fragmentCount);
     for (let at = 0; at < events.length; at += length) {
       const isLast = at + length >= events.length;
-      const piece = events.slice(at, at + length);
-      await this.#send({ watchId, events: piece, fragment: !isLast }, revision);
+      const part = events.slice(at, at + length);
+      await this.#send({ watchId, events: part, fragment: !isLast }, revision);
     }
   }
 
@@ -392,9 +392,12 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     }
   }
 
-  async #send(answer: Answer, revision: number = this.last): Promise<void> {
+  async #send(
+    response: WatchResponse,
+    revision: number = this.last,
+  ): Promise<void> {
     const header = this.#store.header(revision);
-    await this.#client.send({ header, ...answer });
+    await this.#client.send({ header, ...response });
   }
 }
 

@@ -62,7 +62,7 @@ export interface GroupsOptions {
   /** Starts a member of a group in this process, with the server's settings. */
   readonly start: (
     group: Pick<Listed, "number" | "raftGroup">,
-    founders: { members: readonly MemberAddress[] } | { join: true },
+    bootstrap: { members: readonly MemberAddress[] } | { join: true },
   ) => Promise<RunningGroup>;
   /** Called when a group runs. */
   readonly onStart: (running: RunningGroup, number: number) => void;
@@ -334,14 +334,14 @@ export class Groups {
     const { members, number, raftGroup } = listed;
     const { first: { group }, start } = this.#options;
     // After a restore of the first group, new servers can have the ids of the
-    // founders. These servers do not have the data of this group, so they must
-    // not create the group again.
+    // initial members. These servers do not have the data of this group, so
+    // they must not create the group again.
     const { clusterId } = group.status().conf;
-    const isFounder = members.some(({ id }) => id === group.id) &&
+    const isInitialMember = members.some(({ id }) => id === group.id) &&
       listed.clusterId === clusterId;
     return await this.#attempt(`start group ${number}`, async () => {
-      const founders = isFounder ? { members } : { join: true } as const;
-      const running = await start(listed, founders);
+      const bootstrap = isInitialMember ? { members } : { join: true } as const;
+      const running = await start(listed, bootstrap);
       this.#running.set(raftGroup, { ...running, number });
       this.#options.onStart(running, number);
       void this.#reportFailure(running, number);

@@ -101,8 +101,8 @@ export async function addressOf(
   const known = members.find((one) => one.id === id)?.clientAddress ?? null;
   if (known !== null) return known;
   const response = await listMembers(store, { ...call, target: "/members" });
-  const answer = membersSchema.parse(await responseOf(response).json());
-  return answer.members.find((one) => one.id === id)?.clientAddress ?? null;
+  const body = membersSchema.parse(await responseOf(response).json());
+  return body.members.find((one) => one.id === id)?.clientAddress ?? null;
 }
 
 function membersResponse({ cluster, group }: KvStore): Reply {

@@ -10,7 +10,7 @@ import {
   decodeCommand,
   decodeQuery,
   decodeRequest,
-  encodeAnswer,
+  encodeResponse,
   type KvOutcome,
   type KvRefusal,
   MAX_BATCH_BYTES,
@@ -44,7 +44,7 @@ import { type Call, type KvStore, parametersOf, reserve } from "./store.ts";
  * Once the answers in a response exceed this size, the server skips the
  * remaining queries. The client must send them again.
  */
-const MAX_ANSWER_BYTES = 4 << 20;
+const MAX_RESPONSE_BYTES = 4 << 20;
 /** Approximate size of an item without its key and value. */
 const ITEM_BYTES = 64;
 /** Added to the size of each list, because a list also needs processor time. */
@@ -77,14 +77,14 @@ export async function runBatch(store: KvStore, call: Call): Promise<Reply> {
       operations,
     );
   const index = store.group.status().appliedIndex;
-  const answer = new Uint8Array(encodeAnswer({ index, outcomes }));
-  reserve(call, answer.length, once === null ? undefined : "unknown");
+  const encoded = new Uint8Array(encodeResponse({ index, outcomes }));
+  reserve(call, encoded.length, once === null ? undefined : "unknown");
   const headers = {
     "content-type": BATCH_TYPE,
     "cache-control": NOT_CACHED,
-    "content-length": `${answer.length}`,
+    "content-length": `${encoded.length}`,
   };
-  return { status: 200, headers, body: answer };
+  return { status: 200, headers, body: encoded };
 }
 
 /**
@@ -139,7 +139,7 @@ async function readAll(
   let query = parametersOf(call, ["consistency"]);
   let bytes = 0;
   for (const operation of operations) {
-    if (bytes > MAX_ANSWER_BYTES) {
+    if (bytes > MAX_RESPONSE_BYTES) {
       outcomes.push(null);
       continue;
     }

@@ -49,7 +49,7 @@ const HEALTH_CHECK = /^(\/groups\/\d+)?\/(healthz|readyz)(\?|$)/;
 const LARGE_BYTES = 16 << 10;
 
 /** A response. `ServerResponse` of `node:http` is one. */
-export interface Answer {
+export interface OutgoingResponse {
   readonly req: {
     readonly socket: Socket;
     /** True if the whole request has arrived. */
@@ -67,7 +67,7 @@ export interface Answer {
 interface Connection {
   readonly socket: Socket;
   /** Unfinished responses, the oldest first. */
-  readonly answers: Answer[];
+  readonly responses: OutgoingResponse[];
   /** Time at which the last response ended or the connection was opened. */
   idleSince: number;
   /** True if responses tell the client that the connection will close. */
@@ -124,13 +124,13 @@ export interface ConnectionLimits {
    * Milliseconds after which a connection is closed if its client has not read
    * a whole response. They begin when the server has written the response.
    */
-  readonly answerMs: number;
+  readonly responseMs: number;
   /** Maximum size of all large responses that clients have not read, in bytes. */
   readonly maxUnreadBytes: number;
 }
 
 /** A large response that its client has not read completely. */
-interface UnreadAnswer {
+interface UnreadResponse {
   readonly bytes: number;
   /** Time at which the server began to write it. */
   readonly since: number;
@@ -164,11 +164,11 @@ export class Connections {
    * Responses that the server has written but the client has not read. The map
    * stores the time at which a check first found each response unread.
    */
-  readonly #written = new Map<Answer, number>();
+  readonly #written = new Map<OutgoingResponse, number>();
   /**
    * Large responses that clients have not read completely, the oldest first.
    */
-  readonly #unread = new Map<Answer, UnreadAnswer>();
+  readonly #unread = new Map<OutgoingResponse, UnreadResponse>();
   /** Sum of `bytes` over `#unread`. */
   #unreadBytes = 0;
   #timer: ReturnType<typeof setInterval> | undefined;
@@ -182,9 +182,9 @@ export class Connections {
     this.#maxReserved = reservedOf(limits.maxConnections);
     this.#listener = listener;
     listener.once("listening", () => {
-      const checkMs = Math.min(limits.answerMs, CHECK_MS);
+      const checkMs = Math.min(limits.responseMs, CHECK_MS);
       this.#timer = setInterval(() => {
-        this.#checkAnswers();
+        this.#checkResponses();
         this.#closeIdle(limits.idleMs);
       }, checkMs);
     });
@@ -216,31 +216,32 @@ export class Connections {
    * @returns False if the server is too busy for the request. The connection is
    *   closed then.
    */
-  begin(answer: Answer): boolean {
-    const { socket, url = "" } = answer.req;
+  begin(response: OutgoingResponse): boolean {
+    const { socket, url = "" } = response.req;
     const connection = this.#open.get(socket);
     if (connection === undefined) return true;
     if (this.#reserved.has(socket)) {
-      if (HEALTH_CHECK.test(url)) answer.setHeader("connection", "close");
+      if (HEALTH_CHECK.test(url)) response.setHeader("connection", "close");
       else if (this.#makeRoom()) this.#reserved.delete(socket);
       else {
         this.#evict(socket);
         return false;
       }
     }
-    const { answers } = connection;
-    if (answers.length === 0) {
+    const { responses } = connection;
+    if (responses.length === 0) {
       this.#idle.remove(connection);
       this.#busy.push(connection);
     } else if (
-      answers.length >= MAX_PIPELINED_REQUESTS || this.#running >= MAX_REQUESTS
+      responses.length >= MAX_PIPELINED_REQUESTS ||
+      this.#running >= MAX_REQUESTS
     ) {
       this.#evict(socket);
       return false;
     }
-    answers.push(answer);
+    responses.push(response);
     this.#running += 1;
-    if (connection.isEnding) answer.setHeader("connection", "close");
+    if (connection.isEnding) response.setHeader("connection", "close");
     return true;
   }
 
@@ -250,7 +251,7 @@ export class Connections {
    */
   keep(socket: Socket): void {
     const connection = this.#open.get(socket);
-    if (connection?.answers.length !== 0) return;
+    if (connection?.responses.length !== 0) return;
     this.#idle.remove(connection);
     this.#markIdle(connection);
   }
@@ -260,23 +261,23 @@ export class Connections {
     const since = this.#open.get(socket)?.idleSince;
     const timer = setTimeout(() => {
       const connection = this.#open.get(socket);
-      const isIdle = connection?.answers.length === 0;
+      const isIdle = connection?.responses.length === 0;
       if (isIdle && connection.idleSince === since) this.#close(socket);
     }, ms);
     socket.once("close", () => clearTimeout(timer));
   }
 
   /** Call this when a response has been sent or its connection has closed. */
-  end(answer: Answer): void {
-    const connection = this.#open.get(answer.req.socket);
-    const at = connection?.answers.indexOf(answer) ?? -1;
+  end(response: OutgoingResponse): void {
+    const connection = this.#open.get(response.req.socket);
+    const at = connection?.responses.indexOf(response) ?? -1;
     if (connection === undefined || at < 0) return;
-    const { answers } = connection;
+    const { responses } = connection;
     // `pop` is much faster than `splice`, and most clients do not pipeline.
-    if (at === answers.length - 1) answers.pop();
-    else answers.splice(at, 1);
-    this.#forget(answer);
-    if (answers.length > 0) return;
+    if (at === responses.length - 1) responses.pop();
+    else responses.splice(at, 1);
+    this.#forget(response);
+    if (responses.length > 0) return;
     this.#busy.remove(connection);
     this.#markIdle(connection);
   }
@@ -290,9 +291,9 @@ export class Connections {
    * @returns False if all clients together leave too many bytes unread. The
    *   response must not be sent then.
    */
-  reserve(answer: Answer, bytes: number): boolean {
+  reserve(response: OutgoingResponse, bytes: number): boolean {
     // A client that has disconnected does not get the response.
-    if (bytes < LARGE_BYTES || !this.#isRunning(answer)) return true;
+    if (bytes < LARGE_BYTES || !this.#isRunning(response)) return true;
     const now = performance.now();
     const mostBytes = this.#limits.maxUnreadBytes - bytes;
     for (const [{ req: { socket } }, { since }] of this.#unread) {
@@ -302,9 +303,9 @@ export class Connections {
     if (this.#unreadBytes > mostBytes) return false;
     // To free memory, the loop above may have closed this response's own
     // connection. The response then needs no memory.
-    if (!this.#isRunning(answer)) return true;
-    const earlier = this.#unread.get(answer)?.bytes ?? 0;
-    this.#unread.set(answer, { bytes: earlier + bytes, since: now });
+    if (!this.#isRunning(response)) return true;
+    const earlier = this.#unread.get(response)?.bytes ?? 0;
+    this.#unread.set(response, { bytes: earlier + bytes, since: now });
     this.#unreadBytes += bytes;
     return true;
   }
@@ -316,8 +317,8 @@ export class Connections {
   drain(): void {
     for (const connection of this.#open.values()) {
       connection.isEnding = true;
-      for (const answer of connection.answers) {
-        if (!answer.headersSent) answer.setHeader("connection", "close");
+      for (const response of connection.responses) {
+        if (!response.headersSent) response.setHeader("connection", "close");
       }
     }
   }
@@ -355,12 +356,12 @@ export class Connections {
 
   /** Registers a new connection. Closes another one if there are too many. */
   add(socket: Socket): void {
-    const answers: Answer[] = [];
+    const responses: OutgoingResponse[] = [];
     socket.once("close", () => this.#remove(socket));
     // The client has closed its sending side. If a request is incomplete, close
     // the connection. Otherwise, Deno would wait for data that never arrives.
     socket.once("end", () => {
-      for (const { req } of answers) if (!req.complete) socket.destroy();
+      for (const { req } of responses) if (!req.complete) socket.destroy();
     });
     this.#count += 1;
     if (!this.#makeRoom()) {
@@ -372,7 +373,7 @@ export class Connections {
     }
     const connection: Connection = {
       socket,
-      answers,
+      responses,
       idleSince: 0,
       isEnding: !this.#listener.listening,
       previous: undefined,
@@ -416,36 +417,40 @@ export class Connections {
       if (!this.#reserved.has(socket)) return socket;
     }
     const latest = performance.now() - STALLED_MS;
-    const isStalled = (answer: Answer) =>
-      !answer.req.complete || (this.#written.get(answer) ?? Infinity) <= latest;
-    for (const { answers, socket } of this.#busy) {
-      if (answers.some(isStalled) && !this.#reserved.has(socket)) return socket;
+    const isStalled = (response: OutgoingResponse) =>
+      !response.req.complete ||
+      (this.#written.get(response) ?? Infinity) <= latest;
+    for (const { responses, socket } of this.#busy) {
+      if (responses.some(isStalled) && !this.#reserved.has(socket)) {
+        return socket;
+      }
     }
     return undefined;
   }
 
-  #isRunning(answer: Answer): boolean {
-    return this.#open.get(answer.req.socket)?.answers.includes(answer) === true;
+  #isRunning(response: OutgoingResponse): boolean {
+    return this.#open.get(response.req.socket)?.responses.includes(response) ===
+      true;
   }
 
   /** Stops counting a response. */
-  #forget(answer: Answer): void {
+  #forget(response: OutgoingResponse): void {
     this.#running -= 1;
-    if (this.#written.size > 0) this.#written.delete(answer);
+    if (this.#written.size > 0) this.#written.delete(response);
     if (this.#unread.size === 0) return;
-    this.#unreadBytes -= this.#unread.get(answer)?.bytes ?? 0;
-    this.#unread.delete(answer);
+    this.#unreadBytes -= this.#unread.get(response)?.bytes ?? 0;
+    this.#unread.delete(response);
   }
 
   /** Closes connections whose clients do not read their responses. */
-  #checkAnswers(): void {
+  #checkResponses(): void {
     const now = performance.now();
-    for (const { answers, socket } of this.#busy) {
-      for (const answer of answers) {
-        if (!answer.writableEnded) continue;
-        const since = this.#written.get(answer);
-        if (since === undefined) this.#written.set(answer, now);
-        else if (now - since >= this.#limits.answerMs) socket.destroy();
+    for (const { responses, socket } of this.#busy) {
+      for (const response of responses) {
+        if (!response.writableEnded) continue;
+        const since = this.#written.get(response);
+        if (since === undefined) this.#written.set(response, now);
+        else if (now - since >= this.#limits.responseMs) socket.destroy();
       }
     }
   }
@@ -478,13 +483,13 @@ export class Connections {
   #remove(socket: Socket): void {
     const connection = this.#open.get(socket);
     if (connection === undefined) return;
-    const { answers } = connection;
-    (answers.length === 0 ? this.#idle : this.#busy).remove(connection);
+    const { responses } = connection;
+    (responses.length === 0 ? this.#idle : this.#busy).remove(connection);
     this.#open.delete(socket);
     this.#reserved.delete(socket);
     // Node emits no "close" event for a response that waits for an earlier
     // response.
-    for (const answer of answers) this.#forget(answer);
+    for (const response of responses) this.#forget(response);
   }
 }
 

@@ -7,7 +7,7 @@
 import { Buffer } from "node:buffer";
 import { STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
-import type { Answer, Connections } from "./connections.ts";
+import type { Connections, OutgoingResponse } from "./connections.ts";
 import {
   badRequest,
   type Content,
@@ -150,7 +150,7 @@ export class DirectRequests {
 }
 
 /** A connection, with the state of its current response. */
-class DirectConnection implements Answer {
+class DirectConnection implements OutgoingResponse {
   readonly req: { readonly socket: Socket; readonly complete: true };
   headersSent = false;
   readonly #shared: DirectRequests;
@@ -207,7 +207,7 @@ class DirectConnection implements Answer {
       if (received.length > request.length) {
         this.#putBack(received.subarray(request.length));
       }
-      void this.#answer(request);
+      void this.#respond(request);
       return;
     }
     this.#hold(received);
@@ -216,7 +216,7 @@ class DirectConnection implements Answer {
     this.#wait();
   };
 
-  async #answer(
+  async #respond(
     { body, headers, request, url }: DirectRequest,
   ): Promise<void> {
     const { connections, fetch } = this.#shared.options;

@@ -15,8 +15,11 @@ import type { KvStore } from "./store.ts";
 /** Prefix of the keys that list the groups. */
 export const GROUP_PREFIX = "/groups/";
 /** Prefix of the keys of `group_revisions.ts`. They follow the list. */
-export const FLOOR_PREFIX = "/groups/revisions/";
-/** Prefix of the keys that name deleted Raft groups. They follow the floors. */
+export const LOW_WATER_PREFIX = "/groups/revisions/";
+/**
+ * Prefix of the keys that name deleted Raft groups. They follow the low-water
+ * marks.
+ */
 export const TOMBSTONE_PREFIX = "/groups/tombstones/";
 /** The first group of a server, which lists the others. */
 export const FIRST_GROUP = 1;
@@ -65,7 +68,7 @@ export function listGroups(machine: KvMachine): Listed[] {
     });
     if (answer.type !== "list") return listed;
     listed.push(...answer.items.flatMap(toListed));
-    if (answer.next === null || answer.next >= FLOOR_PREFIX) return listed;
+    if (answer.next === null || answer.next >= LOW_WATER_PREFIX) return listed;
     after = answer.next;
   }
 }
@@ -75,7 +78,7 @@ export function listGroups(machine: KvMachine): Listed[] {
  * which a store can contain if it was restored from another program's backup.
  */
 function toListed({ created, key, revision, value }: KvItem): Listed[] {
-  if (key >= FLOOR_PREFIX) return [];
+  if (key >= LOW_WATER_PREFIX) return [];
   const { data } = entrySchema.safeParse(parseOrNull(`${Buffer.from(value)}`));
   const number = groupSchema.safeParse(Number(key.slice(GROUP_PREFIX.length)));
   if (data === undefined || !number.success) return [];

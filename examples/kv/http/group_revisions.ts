@@ -3,16 +3,16 @@
  * deleted and created again. Clients may still have the ETags, fencing tokens
  * and lease ids of the deleted group.
  *
- * For each number, the first group stores a low-water mark (the floor), at
- * which the next group with this number starts. A floor rises with the revision
- * of the first group. So a restore, which skips revisions of the first group,
- * also lifts all floors above the groups that were lost.
+ * For each number, the first group stores a low-water mark, at
+ * which the next group with this number starts. The mark rises with the
+ * revision of the first group. So a restore, which skips revisions of the first
+ * group, also lifts all marks above the groups that were lost.
  *
  * @module
  */
 import { isRaftError } from "@balsa/raft";
 import { Buffer } from "node:buffer";
-import { FLOOR_PREFIX } from "./group_list.ts";
+import { LOW_WATER_PREFIX } from "./group_list.ts";
 import { Problem, unexpected } from "./replies.ts";
 import type { KvStore } from "./store.ts";
 
@@ -33,7 +33,10 @@ export function hasStarted({ machine }: KvStore): boolean {
   return machine.revision > 0;
 }
 
-/** Moves the revision of a new group to its floor. Any member can do this. */
+/**
+ * Moves the revision of a new group to its low-water mark. Any member can do
+ * this.
+ */
 export function startRevisions(
   first: KvStore,
   store: KvStore,
@@ -43,9 +46,9 @@ export function startRevisions(
     // This member may only be behind.
     await catchUp(store, store.timeoutMs);
     if (hasStarted(store)) return;
-    // Raise the floor now too, because a deletion that was prepared for an
-    // earlier group with this number can hit this group.
-    const revision = await raiseFloor(first, number, { margin: MARGIN });
+    // Raise the low-water mark now too, because a deletion that was prepared
+    // for an earlier group with this number can hit this group.
+    const revision = await raiseLowWaterMark(first, number, { margin: MARGIN });
     await store.propose({ type: "startAt", revision });
   };
   const started = starting.get(store) ??
@@ -55,7 +58,8 @@ export function startRevisions(
 }
 
 /**
- * Raises the floor above the revisions of a group. Call it before a deletion.
+ * Raises the low-water mark above the revisions of a group. Call it before a
+ * deletion.
  *
  * @param listed The Raft group that has this number.
  */
@@ -72,7 +76,7 @@ export async function retireRevisions(
       throw error;
     });
   const { lastLeaseId = 0, revision = 0 } = store?.machine ?? {};
-  await raiseFloor(first, number, {
+  await raiseLowWaterMark(first, number, {
     used: Math.max(revision, lastLeaseId),
     margin: isKnown ? MARGIN : BLIND_MARGIN,
   });
@@ -80,34 +84,35 @@ export async function retireRevisions(
 
 async function catchUp({ group }: KvStore, timeoutMs: number): Promise<void> {
   const wait = { timeoutMs: Math.ceil(timeoutMs) };
-  await group.read({ type: "get", key: FLOOR_PREFIX }, wait);
+  await group.read({ type: "get", key: LOW_WATER_PREFIX }, wait);
 }
 
 /**
- * Raises a floor to `margin` above itself and `used`, with compare-and-swap.
+ * Raises a low-water mark to `margin` above itself and `used`, with
+ * compare-and-swap.
  *
- * @returns The previous floor.
+ * @returns The previous mark.
  */
-async function raiseFloor(
+async function raiseLowWaterMark(
   first: KvStore,
   number: number,
   { margin, used = 0 }: { readonly margin: number; readonly used?: number },
 ): Promise<number> {
   const { group, machine, timeoutMs } = first;
-  const key = `${FLOOR_PREFIX}${number}`;
+  const key = `${LOW_WATER_PREFIX}${number}`;
   const deadline = performance.now() + timeoutMs;
   do {
     const answer = await group.read({ type: "get", key }, { timeoutMs });
     if (answer.type !== "get") throw unexpected(answer.type);
     const { revision = 0, value = [] } = answer.item ?? {};
-    const floor = Number(`${Buffer.from(value)}`) + machine.revision - revision;
+    const mark = Number(`${Buffer.from(value)}`) + machine.revision - revision;
     const result = await first.propose({
       type: "put",
       key,
-      value: Buffer.from(`${Math.max(floor, used) + margin}`),
+      value: Buffer.from(`${Math.max(mark, used) + margin}`),
       expect: { type: "oneOf", revisions: [revision] },
     });
-    if (result.type === "put") return floor;
+    if (result.type === "put") return mark;
   } while (performance.now() < deadline);
   throw new Problem(
     503,

@@ -32,7 +32,7 @@ import { type Call, keyOfCall, type KvStore, parametersOf } from "./store.ts";
 /** Time between two requests to a member. */
 const POLL_MS = 50;
 /** How long a host may take to respond. */
-const ANSWER_MS = 2_000;
+const RESPONSE_MS = 2_000;
 
 const statusSchema = z.object({
   group: z.int().optional(),
@@ -117,8 +117,8 @@ export async function createGroup(
   group: number,
 ): Promise<Reply> {
   refuseTags(call.request, call.env);
-  // The founders must be the newest members. Otherwise, the group may never get
-  // a leader.
+  // The initial members must be the newest members. Otherwise, the group may
+  // never get a leader.
   await requireQuorum(store, `create group ${group}`);
   // A witness does not know the list of groups, so only group 1 can use its
   // vote.
@@ -193,7 +193,7 @@ export function noSuchGroup(group: string): Problem {
 }
 
 /** What a host says about a group. */
-interface HostAnswer {
+interface HostResponse {
   readonly status: number;
   /** Internal number of the group. An earlier group had another one. */
   readonly raftGroup: number | undefined;
@@ -219,33 +219,33 @@ async function untilRunning(
 ): Promise<number> {
   const deadline = performance.now() + store.timeoutMs;
   /** The last response of each member, or `undefined` if it was silent. */
-  const last = new Map<number, HostAnswer | undefined>();
+  const last = new Map<number, HostResponse | undefined>();
   const end = new AbortController();
   let cause = "";
   const onWrongSender = (reason: string) => cause = `: ${reason}`;
   // Ask each member on its own, because a host without power delays its
-  // response until the end of `ANSWER_MS`.
+  // response until the end of `RESPONSE_MS`.
   const poll = async (id: number) => {
     while (!end.signal.aborted) {
-      const answer = await ask(store, call, { group, id, onWrongSender });
+      const response = await ask(store, call, { group, id, onWrongSender });
       // The member may still delete an earlier group with the same number.
-      const isNew = answer?.raftGroup === raftGroupOf(created);
+      const isNew = response?.raftGroup === raftGroupOf(created);
       last.set(
         id,
-        answer && { ...answer, leader: isNew ? answer.leader : null },
+        response && { ...response, leader: isNew ? response.leader : null },
       );
-      if (isNew && answer?.leader !== null) return;
+      if (isNew && response?.leader !== null) return;
       await pause(POLL_MS, end.signal);
     }
   };
   for (const id of members) void poll(id);
   for (;;) {
     const isLate = performance.now() >= deadline;
-    const answers = [...last.values()].filter((one) => one !== undefined);
-    const leaders = answers.flatMap(({ leader }) => leader ?? []);
+    const responses = [...last.values()].filter((one) => one !== undefined);
+    const leaders = responses.flatMap(({ leader }) => leader ?? []);
     const [leader] = leaders;
     const isComplete = isLate ||
-      last.size === members.length && leaders.length === answers.length;
+      last.size === members.length && leaders.length === responses.length;
     const isDone = isComplete && leaders.length > members.length / 2;
     const isDeleted = createdAt(store.machine, group) !== created;
     if (isLate || isDone || isDeleted) end.abort();
@@ -282,8 +282,8 @@ async function untilDeleted(
   const deadline = performance.now() + store.timeoutMs;
   for (const { id } of store.group.status().members) {
     for (;;) {
-      const answer = await ask(store, call, { group, id });
-      if (answer === undefined || answer.status === 404) break;
+      const response = await ask(store, call, { group, id });
+      if (response === undefined || response.status === 404) break;
       // The response can come from a new group with the same number.
       if (createdAt(store.machine, group) !== undefined) return;
       if (performance.now() >= deadline) {
@@ -318,12 +318,12 @@ async function ask(
     readonly id: number;
     readonly onWrongSender?: (reason: string) => void;
   },
-): Promise<HostAnswer | undefined> {
+): Promise<HostResponse | undefined> {
   try {
     const address = await addressOf(store, call, id);
     if (address === null) return undefined;
     const target = `/groups/${group}/status`;
-    const signal = AbortSignal.timeout(ANSWER_MS);
+    const signal = AbortSignal.timeout(RESPONSE_MS);
     const response = await store.ask(call, { id, address, target, signal });
     const body = statusSchema.parse(await response.json());
     const { group: raftGroup, leader = null } = body;

@@ -79,7 +79,7 @@ export interface HttpOptions {
    * How long a client may take to read a response after the server has written
    * it, in milliseconds. @default {30_000}
    */
-  readonly answerMs?: number | undefined;
+  readonly responseMs?: number | undefined;
   /**
    * Maximum size of all large responses that clients have not read, in bytes.
    * @default {134_217_728}
@@ -123,7 +123,7 @@ export function listen(
     maxWaiting = 511,
     idleMs = 75_000,
     headMs = 10_000,
-    answerMs = 30_000,
+    responseMs = 30_000,
     maxUnreadBytes = 128 << 20,
     tls,
   } = options;
@@ -135,11 +135,11 @@ export function listen(
   const connections = new Connections(listener, {
     maxConnections,
     idleMs,
-    answerMs,
+    responseMs,
     maxUnreadBytes,
   });
-  const answer = createAnswerer(fetch, connections);
-  const server = createHttpServer(answer, connections, { idleMs, headMs });
+  const respond = createResponder(fetch, connections);
+  const server = createHttpServer(respond, connections, { idleMs, headMs });
   const direct = new DirectRequests({
     connections,
     idleMs,
@@ -183,11 +183,11 @@ export function listen(
 }
 
 /** Returns a function that handles requests of `node:http`. */
-function createAnswerer(
+function createResponder(
   fetch: FetchHandler,
   connections: Connections,
 ): ReturnType<typeof getRequestListener> {
-  const answer = getRequestListener(
+  const respond = getRequestListener(
     async (request, { incoming, outgoing }) => {
       const response = responseOf(
         await fetch(request, {
@@ -210,7 +210,7 @@ function createAnswerer(
   return (incoming, outgoing) => {
     const { headers } = incoming;
     if (headers.host !== undefined) headers.host = shortestHost(headers.host);
-    return answer(incoming, outgoing);
+    return respond(incoming, outgoing);
   };
 }
 
@@ -230,7 +230,7 @@ function shortestHost(host: string): string {
  * "connection" events.
  */
 function createHttpServer(
-  answer: ReturnType<typeof getRequestListener>,
+  respond: ReturnType<typeof getRequestListener>,
   connections: Connections,
   { headMs, idleMs }: { readonly headMs: number; readonly idleMs: number },
 ): Server {
@@ -242,8 +242,8 @@ function createHttpServer(
     // A client may pipeline requests. Each request runs after the response to
     // the previous one (RFC 9112, section 9.3.2).
     if (outgoing.socket === null) {
-      outgoing.once("socket", () => answer(incoming, outgoing));
-    } else answer(incoming, outgoing);
+      outgoing.once("socket", () => respond(incoming, outgoing));
+    } else respond(incoming, outgoing);
   };
   const server = createServer({
     keepAliveTimeout: idleMs,

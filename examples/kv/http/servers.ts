@@ -36,7 +36,7 @@ export interface ServersOptions {
 const DEFAULT_ENDPOINT = "127.0.0.1:8001";
 
 /** Timeout of a request. It is longer than the default timeouts of a server. */
-const ANSWER_MS = 90_000;
+const RESPONSE_MS = 90_000;
 
 /** How long a member has to say whether it is ready. */
 const PROBE_MS = 1_000;
@@ -142,7 +142,7 @@ export class Servers {
   async call(
     path: string,
     init: CallInit = {},
-    timeoutMs: number = ANSWER_MS,
+    timeoutMs: number = RESPONSE_MS,
   ): Promise<Response> {
     const url = await this.urlOf(path);
     try {

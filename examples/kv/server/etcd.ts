@@ -20,12 +20,12 @@ import { askMember, clusterOf } from "../http/receiver.ts";
 export const ETCD_PATH = "/etcd";
 
 /** How long another member may take to respond. */
-const ANSWER_MS = 1_000;
+const RESPONSE_MS = 1_000;
 /** Time until a member is asked again. */
 const KEEP_MS = 10_000;
-const MAX_ANSWER_BYTES = 10_000;
+const MAX_RESPONSE_BYTES = 10_000;
 
-const answerSchema = z.object({ url: z.string().nullable() });
+const responseSchema = z.object({ url: z.string().nullable() });
 
 /** Dependencies of {@linkcode startEtcd}. */
 export interface EtcdParts extends RunningGroup {
@@ -103,7 +103,7 @@ class MemberUrls {
     urls: string[];
     askedAt: number;
     /** Resolves when the member has responded or the time limit has passed. */
-    answered?: Promise<void>;
+    responded?: Promise<void>;
   }>();
 
   constructor(
@@ -124,11 +124,11 @@ class MemberUrls {
       known.askedAt = now;
       this.#known.set(member, known);
       // If the member does not respond, its last URL is still the best answer.
-      known.answered = this.#ask(member).then((urls) => {
+      known.responded = this.#ask(member).then((urls) => {
         known.urls = urls;
       }, () => {});
     }
-    if (known.urls.length === 0) await known.answered;
+    if (known.urls.length === 0) await known.responded;
     return known.urls;
   }
 
@@ -149,11 +149,11 @@ class MemberUrls {
           headers: token === undefined
             ? {}
             : { authorization: `Bearer ${token}` },
-          signal: AbortSignal.timeout(ANSWER_MS),
+          signal: AbortSignal.timeout(RESPONSE_MS),
         }),
     );
-    const { data } = answerSchema.safeParse(
-      parseOrNull((await response.text()).slice(0, MAX_ANSWER_BYTES)),
+    const { data } = responseSchema.safeParse(
+      parseOrNull((await response.text()).slice(0, MAX_RESPONSE_BYTES)),
     );
     return data === undefined || data.url === null ? [] : [data.url];
   }

@@ -201,18 +201,20 @@ export async function joinCluster(
   let reported = "";
   for (;;) {
     const request = ask(servers, { address, deployment, storageId });
-    const answer = await Promise.race([request, asked.then(stopped)]);
-    if (typeof answer !== "string") return answer;
+    const response = await Promise.race([request, asked.then(stopped)]);
+    if (typeof response !== "string") return response;
     if (performance.now() >= deadline) {
       throw new ExitError(
         EXIT.failed,
-        `Cannot join the cluster within ${JOIN_MS / 60_000} minutes: ${answer}`,
+        `Cannot join the cluster within ${
+          JOIN_MS / 60_000
+        } minutes: ${response}`,
       );
     }
-    if (answer !== reported) {
-      io.log.warn(`cannot join yet, trying again: ${answer}`);
+    if (response !== reported) {
+      io.log.warn(`cannot join yet, trying again: ${response}`);
     }
-    reported = answer;
+    reported = response;
     await Promise.race([pause(RETRY_MS), asked]);
   }
 }

@@ -246,8 +246,8 @@ export async function serve(
   const groups = new Groups({
     host,
     first: { group, machine },
-    start: (listed, founders) =>
-      startKvGroup(config, host, listed, founders).catch((error) => {
+    start: (listed, bootstrap) =>
+      startKvGroup(config, host, listed, bootstrap).catch((error) => {
         // Another attempt cannot help.
         if (isRaftError(error, "diverged")) fail(error);
         throw error;
@@ -413,7 +413,7 @@ async function startKvGroup(
   config: MemberConfig,
   host: RaftHost,
   { number, raftGroup }: Pick<Listed, "number" | "raftGroup">,
-  founders: { members: readonly MemberAddress[] } | { join: true },
+  bootstrap: { members: readonly MemberAddress[] } | { join: true },
 ): Promise<RunningGroup> {
   const machine = new KvMachine({
     history: config.history,
@@ -421,12 +421,12 @@ async function startKvGroup(
     maxBytes: config.maxStoreBytes,
     shareValues: true,
   });
-  // The addresses in `founders` are as old as the group.
+  // The addresses in `bootstrap` are as old as the group.
   const hasMoved = config.moved && host.groups().includes(raftGroup);
   const group = await host.startGroup({
     group: raftGroup,
     id: config.id,
-    ...(hasMoved ? { members: config.members } : founders),
+    ...(hasMoved ? { members: config.members } : bootstrap),
     machine,
     limits: { timeoutMs: config.timeoutMs },
     // Clients may create thousands of groups, so let the idle ones sleep.
@@ -463,7 +463,7 @@ async function startMember(
   const config = await identify(given, started, io);
   io.log.fields = { member: config.id };
   logHostEvents(host, config.id, io.log);
-  const founders = config.join || config.joinAt !== null
+  const bootstrap = config.join || config.joinAt !== null
     ? { join: true } as const
     : { members: config.members };
   try {
@@ -481,7 +481,7 @@ async function startMember(
       config,
       host,
       { number: FIRST_GROUP, raftGroup: FIRST_GROUP },
-      founders,
+      bootstrap,
     );
     const { log } = io;
     const roles = new Throttle((...line) => log.info(...line));

@@ -5,7 +5,7 @@
  */
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { DropReason } from "../../core/message.ts";
-import type { ProposeAnswer } from "../../core/ready.ts";
+import type { ForwardResponse } from "../../core/ready.ts";
 import type {
   ConfChange,
   ConfChangeEntry,
@@ -43,7 +43,7 @@ import type { Proposals } from "./proposals.ts";
  * sent again. The leader accepts only one of these attempts, because all of
  * them require the same version of the configuration.
  */
-const ANSWER_MS = 500;
+const RESPONSE_MS = 500;
 
 /** A configuration that is in force on this member. */
 export interface MembershipOutcome {
@@ -220,7 +220,7 @@ export class Memberships {
   }
 
   /** Handles the leader's response to a forwarded proposal. */
-  answered({ outcome, requestId }: ProposeAnswer): void {
+  responded({ outcome, requestId }: ForwardResponse): void {
     const running = this.#running;
     if (running?.proposed?.requestId !== requestId) return;
     // The network may deliver the response twice. Ignore the second copy.
@@ -271,7 +271,7 @@ export class Memberships {
     if (proposed === null) return this.#continue(this.#running);
     // A leader accepted the entry in the current term, so do not send it again.
     if (proposed.term === this.#context.core.term) return;
-    proposed.retryAt ??= now + ANSWER_MS;
+    proposed.retryAt ??= now + RESPONSE_MS;
     if (now >= proposed.retryAt) this.#send(this.#running, proposed);
   }
 
@@ -423,7 +423,7 @@ export class Memberships {
   #concluded(
     running: Running,
     proposed: Proposed,
-    outcome: ProposeAnswer["outcome"],
+    outcome: ForwardResponse["outcome"],
   ): void {
     if (outcome.type === "appended") {
       proposed.term = outcome.term;

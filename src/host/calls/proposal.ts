@@ -28,7 +28,7 @@ export interface ProposalWait extends ForwardableWait {
    * several copies. The command is then sent again if its result does not
    * arrive. Default: false.
    */
-  readonly isRepeatable?: boolean;
+  readonly isRetryable?: boolean;
 }
 
 /**
@@ -93,7 +93,7 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
     this.data = data;
     this.bytes = data.length;
     this.forward = wait.forward;
-    this.resendMs = wait.isRepeatable === true ? RESEND_MS : Infinity;
+    this.resendMs = wait.isRetryable === true ? RESEND_MS : Infinity;
   }
 
   /** True if the command is certainly in no log. */

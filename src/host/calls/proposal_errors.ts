@@ -82,7 +82,7 @@ export function overwritten(entry: EntryId): RaftError {
  * Returns the error for a forwarded proposal if neither the leader's response nor
  * the log has shown what became of it.
  */
-export function unanswered(): RaftError {
+export function noResponse(): RaftError {
   return new RaftError(
     "leadershipLost",
     "Cannot determine the outcome of the proposal: its leader did not respond before it stopped, lost the connection or sent a snapshot",

@@ -10,7 +10,7 @@ import {
   withRequestHeader,
 } from "../../codec/request_header.ts";
 import type { DropReason } from "../../core/message.ts";
-import type { ProposeAnswer } from "../../core/ready.ts";
+import type { ForwardResponse } from "../../core/ready.ts";
 import type {
   Entry,
   EntryId,
@@ -28,10 +28,10 @@ import {
   dropError,
   expired,
   isTransient,
+  noResponse,
   notLeader,
   overwritten,
   resultGone,
-  unanswered,
   withOutcome,
 } from "./proposal_errors.ts";
 import {
@@ -241,7 +241,7 @@ export class Proposals<R> {
   }
 
   /** Handles the leader's response to a forwarded proposal. */
-  answered({ outcome, requestId }: ProposeAnswer): void {
+  responded({ outcome, requestId }: ForwardResponse): void {
     if (outcome.type === "appended") return this.#found(requestId, outcome);
     const proposals = this.#forwarded.takeRefused(requestId);
     if (proposals.length > 0) {
@@ -289,7 +289,7 @@ export class Proposals<R> {
     for (const proposal of overdue) {
       if (proposal.stage !== "forwarded") continue;
       proposal.resendMs *= 2;
-      this.#lost(proposal, unanswered());
+      this.#lost(proposal, noResponse());
     }
     const hasExpired = this.#calls.expire(
       now,

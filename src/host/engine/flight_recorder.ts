@@ -68,7 +68,7 @@ export const INPUTS = [
   "reportUnsent",
   "step",
   "suspectLeader",
-  "takeAnswers",
+  "takeForwardResponses",
   "tick",
   "transferLeadership",
   "wake",
@@ -383,8 +383,8 @@ export class RecordedCore extends RawNode {
     return this.#record("suspectLeader", given, super.suspectLeader);
   }
 
-  override takeAnswers(): Out<"takeAnswers"> {
-    return this.#record("takeAnswers", [], super.takeAnswers);
+  override takeForwardResponses(): Out<"takeForwardResponses"> {
+    return this.#record("takeForwardResponses", [], super.takeForwardResponses);
   }
 
   override tick(...given: In<"tick">): Out<"tick"> {
@@ -416,8 +416,8 @@ export class RecordedCore extends RawNode {
   }
 
   #add(name: Input, parameters: readonly unknown[], result: unknown): void {
-    // Do not record a call of `takeAnswers` that returned no responses. Such
-    // calls are frequent and change nothing.
+    // Do not record a call of `takeForwardResponses` that returned no
+    // responses. Such calls are frequent and change nothing.
     if (Array.isArray(result) && result.length === 0) return;
     if (this.#segment > 0) {
       const input = [

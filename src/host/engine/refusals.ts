@@ -16,7 +16,7 @@ const MAX_SERVERS = 4_096;
 const MAX_PEERS = 8;
 
 /** A connection of another host that this host has refused. */
-export interface Refusal {
+export interface RefusedConnection {
   /** Address from which the other host connected. */
   readonly remote: string;
   readonly code: string;
@@ -27,7 +27,7 @@ export interface Refusal {
 
 /** Decides which refusals a host reports. */
 export class Refusals {
-  #latest: (Refusal & { readonly at: number }) | null = null;
+  #latest: (RefusedConnection & { readonly at: number }) | null = null;
   /**
    * For each server and code, the time of the latest report about each peer.
    * The server with the oldest report comes first.
@@ -38,7 +38,7 @@ export class Refusals {
    * Adds a refusal. Returns true if the host should report it now. Ignores the
    * port of `remote`, because it differs for every attempt.
    */
-  add(refusal: Refusal, now: number): boolean {
+  add(refusal: RefusedConnection, now: number): boolean {
     this.#latest = { ...refusal, at: now };
     const { address = "", code, remote } = refusal;
     const server = `${remote.replace(/:\d+$/, "")} ${code}`;
@@ -56,7 +56,7 @@ export class Refusals {
   }
 
   /** Returns the latest refusal, or `null` if there was none for a minute. */
-  latest(now: number): Refusal | null {
+  latest(now: number): RefusedConnection | null {
     const latest = this.#latest;
     return latest !== null && now - latest.at < PAUSE_MS ? latest : null;
   }

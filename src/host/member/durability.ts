@@ -58,7 +58,7 @@ export class Durability implements WriteOwner {
     if (written) {
       this.#context.engine.pipeline.add(this, ready.number, {
         group: this.#context.group,
-        create: this.#founded(ready),
+        create: this.#bootstrapWrite(ready),
         hardState: this.#unwritten,
         snapshot: ready.snapshot,
         entries: ready.entries,
@@ -73,9 +73,9 @@ export class Durability implements WriteOwner {
 
   /**
    * Returns the data that creates the group in the storage, if this member has
-   * just received the founding configuration.
+   * just received the bootstrap configuration.
    */
-  #founded({ bootstrapConf: conf }: Ready): GroupWrite["create"] {
+  #bootstrapWrite({ bootstrapConf: conf }: Ready): GroupWrite["create"] {
     if (conf === undefined) return undefined;
     const snapshot = { index: 0, term: 0, conf };
     return { id: this.#context.core.id, snapshot };

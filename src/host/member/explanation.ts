@@ -11,7 +11,7 @@ import type {
 } from "../../contracts/status.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { Connections } from "../engine/connections.ts";
-import type { Refusal } from "../engine/refusals.ts";
+import type { RefusedConnection } from "../engine/refusals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { SnapshotProgress } from "./announcer.ts";
 import { type Conflict, describeConflict } from "./conflicts.ts";
@@ -42,7 +42,7 @@ export interface Observations {
   readonly isAlive: (id: MemberId) => boolean;
   readonly peers: Pick<Peers, "addressOf" | "isBootstrapping">;
   /** The latest connection that this host has refused, or `null` for none. */
-  readonly refusal: Refusal | null;
+  readonly refusal: RefusedConnection | null;
   readonly snapshots: Pick<Snapshots, "isReceiving">;
   readonly snapshotProgress: SnapshotProgress | null;
 }
@@ -273,10 +273,10 @@ function describeConnections(
     }
     if (follows) return [];
     // Without a leader, only voters get messages that they must respond to.
-    const mustAnswer = leader === self ||
+    const mustRespond = leader === self ||
       conf.voters.includes(id) && !isMachineStalled;
     const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;
-    if (!mustAnswer || !isSilent || !connections.isConnected(address)) {
+    if (!mustRespond || !isSilent || !connections.isConnected(address)) {
       return [];
     }
     return [

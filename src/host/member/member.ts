@@ -17,7 +17,7 @@ import type {
 } from "../../contracts/transport.ts";
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import type { ProposeAnswer, Ready } from "../../core/ready.ts";
+import type { ForwardResponse, Ready } from "../../core/ready.ts";
 import type {
   Entry,
   GroupId,
@@ -286,7 +286,9 @@ export class Member<C, R, Q, A> implements Participant {
     this.context.runWork();
     if (this.isStopped) return;
     this.#noticeChanges();
-    for (const answer of core.takeAnswers()) this.#answered(answer);
+    for (const response of core.takeForwardResponses()) {
+      this.#responded(response);
+    }
     proposals.report();
     if (proposals.canFlush) proposals.flush();
     if (reads.canFlush) reads.flush(now);
@@ -323,7 +325,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.core.reportUnsent(message);
     if (message.type === "propose" && message.from === this.id) {
       const outcome = { type: "dropped", reason: "noLeader" } as const;
-      this.#answered({ requestId: message.requestId, outcome });
+      this.#responded({ requestId: message.requestId, outcome });
     }
   }
 
@@ -359,9 +361,9 @@ export class Member<C, R, Q, A> implements Participant {
   // Steps of a turn.
 
   /** Handles the leader's response to a proposal that this member forwarded. */
-  #answered(answer: ProposeAnswer): void {
-    this.proposals.answered(answer);
-    this.memberships.answered(answer);
+  #responded(response: ForwardResponse): void {
+    this.proposals.responded(response);
+    this.memberships.responded(response);
   }
 
   #carryOut(ready: Ready): void {

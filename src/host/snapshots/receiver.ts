@@ -267,12 +267,12 @@ export class SnapshotReceiver {
   /** Runs `work` in a turn. If it throws, the member stops. */
   #inTurn<T>(incoming: Incoming, work: () => T): Promise<T> {
     const { signal } = incoming.controller;
-    const answer = new Promise<T>((resolve) => {
+    const response = new Promise<T>((resolve) => {
       this.#context.inTurn(() => {
         if (!signal.aborted) resolve(work());
       });
     });
-    return unlessAborted(answer, signal);
+    return unlessAborted(response, signal);
   }
 }
 

@@ -160,8 +160,7 @@ class HeldLock {
       signal?.throwIfAborted();
       const lease = await this.#enqueue();
       this.#lease = lease;
-      const renew = () =>
-        repeatIfLeaderFails(() => lease.renew(signal), signal);
+      const renew = () => retryIfLeaderFails(() => lease.renew(signal), signal);
       while (await renew()) {
         failures = 0;
         signal?.throwIfAborted();
@@ -219,7 +218,7 @@ class HeldLock {
       // at most `ttlMs`.
       const command = { type: "lock", name, owner, ttlMs, wait: true } as const;
       const propose = () => this.#group.propose(command);
-      repeatIfLeaderFails(propose, signal).then(async ({ result }) => {
+      retryIfLeaderFails(propose, signal).then(async ({ result }) => {
         if (result.type !== "lock") throw refusalOf(result, `take ${what}`);
         const { lease: id } = result;
         const lease = new KeptLease(this.#group, { id, ttlMs, what });
@@ -326,7 +325,7 @@ export class KeptLease {
       isDue = false;
       const renew = () => this.renew(signal);
       const isSlow = count === MAX_LATE_RENEWALS;
-      if (!isSlow && await repeatIfLeaderFails(renew, signal)) continue;
+      if (!isSlow && await retryIfLeaderFails(renew, signal)) continue;
       this.#lose(isSlow ? SLOW : ENDED);
       return this.#lost.signal;
     }
@@ -347,7 +346,7 @@ export class KeptLease {
   async revoke(): Promise<void> {
     this.#isRevoked = true;
     clearTimeout(this.#timer);
-    await repeatIfLeaderFails(() =>
+    await retryIfLeaderFails(() =>
       this.#group.propose({ type: "revoke", lease: this.id })
     );
   }
@@ -418,7 +417,7 @@ export class KeptLease {
  * command may then be applied twice. Gives up {@linkcode REPEAT_MS} after the
  * first failure.
  */
-async function repeatIfLeaderFails<T>(
+async function retryIfLeaderFails<T>(
   propose: () => Promise<T>,
   signal?: AbortSignal,
 ): Promise<T> {

@@ -465,16 +465,16 @@ async function* stream(
   }
 }
 
-/** Cuts bytes into pieces of 0 to `longest` bytes, in a fixed pattern. */
+/** Cuts bytes into chunks of 0 to `longest` bytes, in a fixed pattern. */
 function cut(whole: Uint8Array, longest: number): Uint8Array[] {
-  const pieces: Uint8Array[] = [];
+  const chunks: Uint8Array[] = [];
   let from = 0;
   for (let at = 0; from < whole.length; at++) {
-    const piece = whole.subarray(from, from + (at * 5 + 1) % (longest + 1));
-    pieces.push(piece);
-    from += piece.length;
+    const chunk = whole.subarray(from, from + (at * 5 + 1) % (longest + 1));
+    chunks.push(chunk);
+    from += chunk.length;
   }
-  return pieces;
+  return chunks;
 }
 
 function assertSame(

@@ -118,14 +118,14 @@ describe("a membership change", () => {
     const outcome = cluster.node(3).proposeConfChange(add, { expect: 0 }, 7);
     assertEquals(outcome, { type: "forwarded", to: 1 });
     cluster.settle();
-    assertEquals(cluster.node(3).takeAnswers(), [{
+    assertEquals(cluster.node(3).takeForwardResponses(), [{
       requestId: 7,
       outcome: { type: "appended", term: 1, index: 2 },
     }]);
     assertEquals(cluster.node(3).conf.learners, [4]);
     cluster.node(3).proposeConfChange(add, { expect: 0 }, 8);
     cluster.settle();
-    assertEquals(cluster.node(3).takeAnswers(), [{
+    assertEquals(cluster.node(3).takeForwardResponses(), [{
       requestId: 8,
       outcome: { type: "dropped", reason: "conflict" },
     }]);

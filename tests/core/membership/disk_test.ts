@@ -125,10 +125,10 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
         lastLogTerm: 50,
       });
       cluster.process(3);
-      const answer = cluster.network.findLast(({ type }) =>
+      const response = cluster.network.findLast(({ type }) =>
         type === "requestPreVoteResponse"
       );
-      return answer?.type === "requestPreVoteResponse" && !answer.reject;
+      return response?.type === "requestPreVoteResponse" && !response.reject;
     };
     cluster.drop = () => false;
     const append = (first: number, last: number): void => {
@@ -518,8 +518,8 @@ describe("a snapshot", () => {
       ...conf,
       storageIds: [{ id: 1, storageId: "aa" }],
     };
-    const answer = install(node, { index: 9, term: 2, conf: registered });
-    assert(answer?.type === "appendEntriesResponse" && answer.index === 9);
+    const response = install(node, { index: 9, term: 2, conf: registered });
+    assert(response?.type === "appendEntriesResponse" && response.index === 9);
     assertEquals(node.conf, registered);
   });
 
@@ -537,9 +537,9 @@ describe("a snapshot", () => {
   it("changes nothing if it is not newer than the commit index (H63)", () => {
     const node = follower();
     for (const index of [2, 3]) {
-      const answer = install(node, { index, term: 1, conf });
-      assert(answer?.type === "appendEntriesResponse");
-      assertEquals([answer.reject, answer.index], [false, 3]);
+      const response = install(node, { index, term: 1, conf });
+      assert(response?.type === "appendEntriesResponse");
+      assertEquals([response.reject, response.index], [false, 3]);
       assertEquals([node.lastIndex, node.conf.version], [4, 0]);
     }
     // This snapshot is newer, but the log already contains the last entry of

@@ -49,8 +49,8 @@ function leader(): RawNode {
   });
   node.campaign();
   flush(node, node.ready());
-  const answer = { from: 2, to: 1, term: 2 } as const;
-  node.step({ ...answer, type: "requestVoteResponse", reject: false });
+  const response = { from: 2, to: 1, term: 2 } as const;
+  node.step({ ...response, type: "requestVoteResponse", reject: false });
   flush(node, node.ready());
   acknowledge(node, 2);
   flush(node, node.ready());

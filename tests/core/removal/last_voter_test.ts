@@ -23,7 +23,7 @@ import { bytes } from "../cluster.ts";
 import { PROFILE } from "../../../src/core/profile.ts";
 import { resolveConfig } from "../../../src/core/config.ts";
 
-const FOUNDERS: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3] };
+const INITIAL_MEMBERS: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3] };
 
 const LOG: readonly Entry[] = [
   { type: "noop", term: 1, index: 1 },
@@ -59,7 +59,7 @@ function restarted(
     config: resolveConfig({ [PROFILE]: { tellCommit } }),
     restored: {
       hardState: { term: 1, vote: 1, commit },
-      snapshot: { index: 0, term: 0, conf: FOUNDERS },
+      snapshot: { index: 0, term: 0, conf: INITIAL_MEMBERS },
       firstIndex: 1,
       lastIndex: length,
       prevTerm: 0,

@@ -319,8 +319,8 @@ describe("a removed member (§4.2.3)", () => {
       transfer: true,
     });
     cluster.process(3);
-    const [answer] = cluster.network.filter(isFor(2));
-    assert(answer?.type === "requestVoteResponse" && !answer.reject);
+    const [response] = cluster.network.filter(isFor(2));
+    assert(response?.type === "requestVoteResponse" && !response.reject);
   });
 
   it("cannot become leader, and its vote does not count (H12)", () => {
@@ -346,14 +346,14 @@ describe("a removed member (§4.2.3)", () => {
     cluster.node(3).propose([bytes("late")], 4);
     cluster.process(3);
     cluster.deliver(isFor(1));
-    const answers = cluster.network.filter(isFor(3)).map(({ type }) => type);
-    assertEquals(answers.toSorted(), [
+    const responses = cluster.network.filter(isFor(3)).map(({ type }) => type);
+    assertEquals(responses.toSorted(), [
       "proposeResponse",
       "removed",
       "removed",
     ]);
     cluster.settle();
-    assertEquals(cluster.node(3).takeAnswers(), [{
+    assertEquals(cluster.node(3).takeForwardResponses(), [{
       requestId: 4,
       outcome: { type: "dropped", reason: "notMember" },
     }]);

@@ -270,8 +270,10 @@ export class ProcessCluster {
   /** Waits until all running members report that they have caught up. */
   async caughtUp(): Promise<void> {
     await this.#until("catch up", async () => {
-      const answers = await Promise.all(this.live.map((id) => this.#ready(id)));
-      return answers.every(Boolean) ? true : undefined;
+      const responses = await Promise.all(
+        this.live.map((id) => this.#ready(id)),
+      );
+      return responses.every(Boolean) ? true : undefined;
     });
   }
 

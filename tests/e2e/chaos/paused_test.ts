@@ -9,7 +9,7 @@ const WRITES = 40;
 const WAITING = 10;
 
 /** A member's response to a stale read. */
-interface Answer {
+interface TestResponse {
   readonly value: string;
   /** The reported age of the state; `null` if the member does not know it. */
   readonly ageMs: number | null;
@@ -25,7 +25,7 @@ async function put(url: string, body: string): Promise<void> {
   }
 }
 
-async function readStale(url: string): Promise<Answer> {
+async function readStale(url: string): Promise<TestResponse> {
   const response = await fetch(`${url}?consistency=stale`);
   const age = response.headers.get("balsa-age-ms");
   const value = await response.text();
@@ -54,18 +54,18 @@ async function checkAges(
   const waiting = Array.from({ length: WAITING }, () => readStale(url));
   let askedAt = performance.now();
   cluster.resume(paused);
-  let answers = await Promise.all(waiting);
+  let responses = await Promise.all(waiting);
   for (;;) {
-    const outdated = answers.filter(({ value }) => value === old);
+    const outdated = responses.filter(({ value }) => value === old);
     for (const { ageMs } of outdated) {
       const trueMs = askedAt - overwrittenAt;
       const message =
         `the reported age is ${ageMs} ms, expected at least ${trueMs} ms`;
       assert(ageMs === null || ageMs >= trueMs, message);
     }
-    if (outdated.length < answers.length) return;
+    if (outdated.length < responses.length) return;
     askedAt = performance.now();
-    answers = [await readStale(url)];
+    responses = [await readStale(url)];
   }
 }
 

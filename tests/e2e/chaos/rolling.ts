@@ -58,7 +58,7 @@ export interface RollingReport {
   /** Duration of each successful request in milliseconds. */
   readonly times: readonly number[];
   /** Requests that a client sent twice because a connection closed. */
-  readonly repeatedCount: number;
+  readonly retriedCount: number;
 }
 
 /**
@@ -67,7 +67,7 @@ export interface RollingReport {
  * it between two requests.
  */
 class Client {
-  repeatedCount = 0;
+  retriedCount = 0;
   readonly #ports: readonly number[];
   #turn: number;
   #connection: Connection | undefined;
@@ -93,7 +93,7 @@ class Client {
         if (!(error instanceof NotSeen) || attempt > 3 * this.#ports.length) {
           throw error;
         }
-        if (!error.message.includes("ECONNREFUSED")) this.repeatedCount += 1;
+        if (!error.message.includes("ECONNREFUSED")) this.retriedCount += 1;
       }
     }
   }
@@ -141,9 +141,9 @@ export async function runRolling(
     const timed = async (method: string, body?: string) => {
       const start = performance.now();
       try {
-        const answer = await client.send(method, path, body);
+        const response = await client.send(method, path, body);
         times.push(performance.now() - start);
-        return answer;
+        return response;
       } catch (error) {
         const ms = Math.round(performance.now() - start);
         failures.push(`${method} ${path} ${phase}, after ${ms} ms: ${error}`);
@@ -202,9 +202,9 @@ export async function runRolling(
     for (const client of clients) client.end();
     await cluster.remove();
   }
-  const repeatedCount = clients.reduce(
-    (sum, one) => sum + one.repeatedCount,
+  const retriedCount = clients.reduce(
+    (sum, one) => sum + one.retriedCount,
     0,
   );
-  return { failures, times, repeatedCount };
+  return { failures, times, retriedCount };
 }

@@ -37,7 +37,7 @@ async function main(): Promise<number> {
     console.error(USAGE);
     return values.help ? 0 : 2;
   }
-  const { failures, repeatedCount, times } = await runRolling({
+  const { failures, retriedCount, times } = await runRolling({
     program: buildProgram(runtime),
     before: from === undefined ? undefined : buildRelease(runtime, from),
     transport,
@@ -49,7 +49,7 @@ async function main(): Promise<number> {
   for (const failure of failures.slice(0, 50)) console.error(failure);
   const upgrade = from === undefined ? "" : ` from ${from}`;
   console.log(
-    `${runtime}${upgrade}, ${transport}: ${failures.length} failed and ${repeatedCount} repeated; ${
+    `${runtime}${upgrade}, ${transport}: ${failures.length} failed and ${retriedCount} retried; ${
       describeTimes(times)
     }`,
   );

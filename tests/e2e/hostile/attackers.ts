@@ -53,7 +53,7 @@ export interface Sent {
 }
 
 /** A connection that carries frames to a member. */
-type Line = Pick<RawSocket, "closed" | "read" | "write">;
+type Connection = Pick<RawSocket, "closed" | "read" | "write">;
 
 /** Number of frames on a connection that the member can decode. */
 const READABLE_FRAMES = 100;
@@ -106,17 +106,19 @@ export async function attack(target: Target, draw: Draw): Promise<Sent> {
   if (target.transport === "http" && draw(8) === 0) {
     return await (draw(2) === 0 ? sendRequest : breakSession)(target, draw);
   }
-  const line = await openLine(target);
-  const frames = await hostileFrames(line, target, draw).catch(() => null);
+  const connection = await openConnection(target);
+  const frames = await hostileFrames(connection, target, draw).catch(() =>
+    null
+  );
   if (frames === null) {
     // A busy member has closed the connection at its time limit.
-    await line.closed();
+    await connection.closed();
     return { total: 0, damaged: 0 };
   }
   const { bytes, ...sent } = frames;
-  await writeInPieces(line, draw, bytes);
-  line.write(FILLER);
-  await line.closed();
+  await writeInChunks(connection, draw, bytes);
+  connection.write(FILLER);
+  await connection.closed();
   return sent;
 }
 
@@ -138,9 +140,9 @@ export async function sendSlowly(target: Target): Promise<void> {
 
 /** Completes half of a handshake, and waits until the member disconnects. */
 export async function stopHalfway(target: Target): Promise<void> {
-  const line = await openLine(target);
-  await proveSecret(line, target.secret);
-  await line.closed();
+  const connection = await openConnection(target);
+  await proveSecret(connection, target.secret);
+  await connection.closed();
 }
 
 /**
@@ -148,14 +150,18 @@ export async function stopHalfway(target: Target): Promise<void> {
  * over its task. Only a peer that knows the secret can do this.
  */
 export async function startElection(target: Target): Promise<void> {
-  const line = await openLine(target);
-  const dialler = await proveSecret(line, target.secret);
+  const connection = await openConnection(target);
+  const dialler = await proveSecret(connection, target.secret);
   const { address, deployment, member: from } = target;
   const timeoutNow = { type: "timeoutNow", from: 2, to: 1, term: 1 } as const;
-  line.write(dialler.record(helloOf({ target: address, from, deployment })));
-  line.write(dialler.record(encodeFrame([{ group: 1, message: timeoutNow }])));
-  line.write(FILLER);
-  await line.closed();
+  connection.write(
+    dialler.record(helloOf({ target: address, from, deployment })),
+  );
+  connection.write(
+    dialler.record(encodeFrame([{ group: 1, message: timeoutNow }])),
+  );
+  connection.write(FILLER);
+  await connection.closed();
 }
 
 /** Connects, sends nothing, and waits until the member disconnects. */
@@ -175,14 +181,14 @@ export async function leaveQuickly({ address }: Target): Promise<void> {
 
 /** Returns the next frames of a connection. At least the last one is refused. */
 async function hostileFrames(
-  line: Line,
+  connection: Connection,
   target: Target,
   draw: Draw,
 ): Promise<Sent & { readonly bytes: Uint8Array }> {
   const kind = draw(4);
   if (kind === 0) return firstFrame(target, draw);
-  const dialler = await proveSecret(line, target.secret);
-  const hello = helloOfStranger(target, draw);
+  const dialler = await proveSecret(connection, target.secret);
+  const hello = helloOfUnknownPeer(target, draw);
   if (kind === 1) {
     const bytes = draw(2) === 0
       ? damage(draw, dialler.record(hello))
@@ -225,14 +231,14 @@ function firstFrame(
       return intact(strangeFrame(draw));
     case 3:
     case 4:
-      return damaged(helloOfStranger(target, draw));
+      return damaged(helloOfUnknownPeer(target, draw));
     default:
       return damaged(new SecretDialler(secret).proof);
   }
 }
 
 /** Returns the valid hello of a host that is not a member. */
-function helloOfStranger(
+function helloOfUnknownPeer(
   { address, deployment }: Target,
   draw: Draw,
 ): Uint8Array {
@@ -301,29 +307,32 @@ function pick<T>(draw: Draw, all: readonly T[]): T {
 }
 
 /** Writes bytes in pieces that are cut at random places. */
-async function writeInPieces(
-  line: Line,
+async function writeInChunks(
+  connection: Connection,
   draw: Draw,
   bytes: Uint8Array,
 ): Promise<void> {
   for (let at = 0; at < bytes.length;) {
     const end = at + 1 + draw(bytes.length);
-    line.write(bytes.subarray(at, end));
+    connection.write(bytes.subarray(at, end));
     at = end;
     await sleep(0);
   }
 }
 
-async function proveSecret(line: Line, secret: string): Promise<SecretDialler> {
+async function proveSecret(
+  connection: Connection,
+  secret: string,
+): Promise<SecretDialler> {
   const dialler = new SecretDialler(secret);
-  line.write(dialler.proof);
-  dialler.finish(await line.read(ANSWER_BYTES));
+  connection.write(dialler.proof);
+  dialler.finish(await connection.read(ANSWER_BYTES));
   return dialler;
 }
 
-function openLine(
+function openConnection(
   { address, tls, transport }: Target,
-): Line | Promise<Line> {
+): Connection | Promise<Connection> {
   if (transport === "tcp") return RawSocket.open(address, tls?.credentials);
   const { session, stream, closed } = openStream(address, tls?.credentials);
   let received = Buffer.alloc(0);
@@ -398,7 +407,7 @@ async function breakSession(
     const header = [0, 0, body.length, draw(12), draw(256), 0, 0, 0, draw(4)];
     return Buffer.from([...header, ...body]);
   });
-  await writeInPieces(socket, draw, Buffer.concat(frames));
+  await writeInChunks(socket, draw, Buffer.concat(frames));
   await Promise.race([socket.closed(), sleep(20)]);
   await socket.destroy();
   return { total: frames.length, damaged: frames.length };
@@ -411,7 +420,7 @@ async function breakTls(
   draw: Draw,
 ): Promise<Sent> {
   const socket = await RawSocket.open(address);
-  await writeInPieces(socket, draw, damage(draw, clientHello));
+  await writeInChunks(socket, draw, damage(draw, clientHello));
   socket.write(FILLER);
   await socket.closed();
   return { total: 1, damaged: 1 };

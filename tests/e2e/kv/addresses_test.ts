@@ -212,8 +212,8 @@ describe("a member with --etcd-advertise", () => {
     // group has a leader.
     await client(http, "put", "a", "1");
     const url = `http://127.0.0.1:${etcd}/v3/cluster/member/list`;
-    const answer = await fetch(url, { method: "POST", body: "{}" });
-    const { members } = await answer.json();
+    const response = await fetch(url, { method: "POST", body: "{}" });
+    const { members } = await response.json();
     assertEquals(members[0].clientURLs, [`http://${address}`]);
   });
 });

@@ -8,7 +8,7 @@ import { connect, type Socket } from "node:net";
 import { sleep } from "../../support/waiting.ts";
 
 /** The parts of a response that the tests check. */
-export interface BalancedAnswer {
+export interface BalancedResponse {
   readonly status: number;
   readonly body: string;
 }
@@ -41,7 +41,7 @@ export class Balancer {
     method: string,
     path: string,
     body = "",
-  ): Promise<BalancedAnswer> {
+  ): Promise<BalancedResponse> {
     const request =
       `${method} ${path} HTTP/1.1\r\nHost: kv\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
     for (;;) {
@@ -53,11 +53,11 @@ export class Balancer {
       }
       const connection = this.#idle.get(port)?.pop() ?? new Connection(port);
       try {
-        const answer = await connection.send(request);
+        const response = await connection.send(request);
         if (connection.isOpen) {
           this.#idle.set(port, [...this.#idle.get(port) ?? [], connection]);
         }
-        return answer;
+        return response;
       } catch (error) {
         if (!(error instanceof NotSeen)) throw error;
       }
@@ -77,7 +77,7 @@ export class Balancer {
       await Promise.all(this.#ports.map(async (port) => {
         const connection = new Connection(port);
         const status = await connection.send(request)
-          .then((answer) => answer.status, () => 0);
+          .then((response) => response.status, () => 0);
         connection.end();
         if (status === 200) this.#ready.add(port);
         else this.#ready.delete(port);
@@ -116,12 +116,12 @@ export class Connection {
    *
    * @throws {NotSeen} If the request may be retried.
    */
-  async send(request: string): Promise<BalancedAnswer> {
+  async send(request: string): Promise<BalancedResponse> {
     this.#text = "";
     this.#socket.write(request);
     for (;;) {
-      const answer = this.#wholeAnswer();
-      if (answer !== undefined) return answer;
+      const response = this.#wholeResponse();
+      if (response !== undefined) return response;
       if (!this.isOpen) throw this.#failure();
       await new Promise<void>((resolve) => this.#changed = resolve);
     }
@@ -133,7 +133,7 @@ export class Connection {
     this.#socket.destroy();
   }
 
-  #wholeAnswer(): BalancedAnswer | undefined {
+  #wholeResponse(): BalancedResponse | undefined {
     const end = this.#text.indexOf("\r\n\r\n");
     if (end < 0) return undefined;
     const head = this.#text.slice(0, end);

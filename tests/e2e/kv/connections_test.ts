@@ -151,9 +151,9 @@ describe("the HTTP server", () => {
       const fourth = new Client(port);
       await fourth.ask();
       await second.closed;
-      const answer = first.answer();
+      const response = first.answer();
       first.send("lf");
-      await answer;
+      await response;
       for (const client of [first, third, fourth]) client.end();
     });
   });
@@ -170,9 +170,9 @@ describe("the HTTP server", () => {
       await running;
       const fresh = new Client(address.port).send(GET);
       await stalled.closed;
-      const answers = [busy.answer(), fresh.answer()];
+      const responses = [busy.answer(), fresh.answer()];
       finish();
-      await Promise.all(answers);
+      await Promise.all(responses);
       busy.end();
       fresh.end();
     }, async () => {
@@ -283,7 +283,7 @@ describe("the HTTP server", () => {
   const large = () => Promise.resolve(new Response(new Uint8Array(32 << 20)));
 
   it("closes a connection whose client does not read the response in time", async () => {
-    await withServer({ answerMs: 50 }, async ({ address, connections }) => {
+    await withServer({ responseMs: 50 }, async ({ address, connections }) => {
       const client = new Client(address.port).stall();
       await client.connected;
       while (connections.open === 0) await nextTurn();

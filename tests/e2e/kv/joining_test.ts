@@ -90,12 +90,12 @@ describe("serve --join-at", () => {
 
     // An earlier process of machine 2 was killed after its request. It has left
     // a member that does not exist, which must not vote.
-    const answer = await fetch(`http://${http[0]}/join`, {
+    const response = await fetch(`http://${http[0]}/join`, {
       method: "POST",
       headers: HEADERS,
       body: JSON.stringify({ address: raft[2] }),
     });
-    assertEquals([answer.status, (await answer.json()).id], [200, 3]);
+    assertEquals([response.status, (await response.json()).id], [200, 3]);
     await untilMembers(1, "1 voter,2 voter,3 staging");
 
     const third = joinAt(1, 2);
@@ -161,8 +161,8 @@ describe("serve --join-at", () => {
 
   it("can join with the right --deployment after the cluster refused the wrong one", async () => {
     const right = ["--deployment", "kv-2"];
-    const founding = ["--id", "1", "--members", `1=${raft[0]}`];
-    await start(0, ...founding, ...right).line(/^ready/);
+    const bootstrap = ["--id", "1", "--members", `1=${raft[0]}`];
+    await start(0, ...bootstrap, ...right).line(/^ready/);
     const args = ["--join-at", `${http[0]}`, "--raft", `${raft[1]}`];
     const { code, err } = await start(1, ...args).end();
     assertEquals(code, 1);

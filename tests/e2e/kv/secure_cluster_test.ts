@@ -152,9 +152,9 @@ describe("a cluster with TLS, tokens and a secret", () => {
       for (const at of http.keys()) {
         const path = "/kv/a?forward=no";
         const options = { at, method: "PUT", body: "2" };
-        const answer = await ask(path, CLIENT, options);
-        places.add(locationOf(answer));
-        await answer.text();
+        const response = await ask(path, CLIENT, options);
+        places.add(locationOf(response));
+        await response.text();
       }
       places.delete(null);
     }
@@ -172,14 +172,14 @@ describe("a cluster with TLS, tokens and a secret", () => {
         ...[["/members", CLIENT], ["/members", ADMIN], ["/readyz", ""]],
       ]
     ) {
-      let answer = await ask(path ?? "", token);
+      let response = await ask(path ?? "", token);
       // During an election, the member is not ready.
-      while (answer.status === 503) {
-        await answer.arrayBuffer();
-        answer = await ask(path ?? "", token);
+      while (response.status === 503) {
+        await response.arrayBuffer();
+        response = await ask(path ?? "", token);
       }
-      statuses.push(answer.status);
-      await answer.arrayBuffer();
+      statuses.push(response.status);
+      await response.arrayBuffer();
     }
     assertEquals(statuses, [401, 401, 200, 403, 200, 200]);
     await assertRejects(() => fetch(`http://127.0.0.1:${http[0]}/readyz`));
@@ -188,14 +188,14 @@ describe("a cluster with TLS, tokens and a secret", () => {
   it("sends a snapshot through the etcd API only to operators", async () => {
     const [, url] = await first.line(/^ready .* etcd=(\S+)/);
     const save = async (token: string) => {
-      const answer = await fetchWithCa(`${url}/v3/maintenance/snapshot`, {
+      const response = await fetchWithCa(`${url}/v3/maintenance/snapshot`, {
         ca: CA,
         method: "POST",
         headers: { authorization: token },
         body: "{}",
       });
-      await answer.arrayBuffer();
-      return answer.status;
+      await response.arrayBuffer();
+      return response.status;
     };
     assertEquals([await save(CLIENT), await save(ADMIN)], [403, 200]);
   });
@@ -239,8 +239,8 @@ describe("a cluster with TLS, tokens and a secret", () => {
 
   it("keeps its certificate for other members if a foreign authority has signed the new one", async () => {
     write("tls-ca", CA);
-    write("tls-cert", HOSTS.stranger.cert);
-    write("tls-key", HOSTS.stranger.key);
+    write("tls-cert", HOSTS.untrusted.cert);
+    write("tls-key", HOSTS.untrusted.key);
     await first.errorLine(
       /keeps its old TLS credentials.*no trusted authority/,
     );

@@ -105,9 +105,9 @@ describe("a stopping member", () => {
       await exchange(at, healthz);
       const ended = server.signal("SIGTERM");
       await server.errorLine(/is stopping: SIGTERM/);
-      const answer = await client.send("half").answer;
-      assertMatch(answer, /^HTTP\/1\.1 200 /);
-      assertMatch(answer, /^connection: close\r$/im);
+      const response = await client.send("half").answer;
+      assertMatch(response, /^HTTP\/1\.1 200 /);
+      assertMatch(response, /^connection: close\r$/im);
       await client.closed;
       assertEquals((await ended).code, 0);
     });

@@ -7,7 +7,7 @@ import type { MemberStatus } from "../../../src/contracts/status.ts";
 import { Journal } from "../support/machines.ts";
 import {
   addressOf,
-  FOUNDERS,
+  INITIAL_MEMBERS,
   memberAt,
   type TestGroup,
   watch,
@@ -32,7 +32,9 @@ async function admit(
 describe("admit()", () => {
   it("gives an address the same id through every member, and never reuses the id of a removed member", () =>
     withWorld(5, async (world) => {
-      const { follower, leader } = await world.ledGroup({ members: FOUNDERS });
+      const { follower, leader } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       assertEquals(await admit(world, follower, 4), 4);
       assertEquals(await admit(world, leader, 4), 4);
       await world.value(leader.changeMembership({ remove: [4] }));
@@ -50,13 +52,15 @@ describe("admit()", () => {
 
   it("returns all members, and the new member votes after it has caught up", () =>
     withWorld(4, async (world) => {
-      const { follower, leader } = await world.ledGroup({ members: FOUNDERS });
+      const { follower, leader } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       await write(world, leader, ["a"]);
       const address = addressOf(4);
       const { id, members, version } = await world.value(
         follower.admit({ address }),
       );
-      assertEquals(members, [...FOUNDERS, memberAt(4)]);
+      assertEquals(members, [...INITIAL_MEMBERS, memberAt(4)]);
       assertEquals(version, follower.status().conf.version);
       assertEquals(leader.status().conf.voters, [1, 2, 3]);
       const joined = await world.member(id, new Journal(), JOINING);
@@ -73,17 +77,17 @@ describe("admit()", () => {
 
   it("admits the machine that the caller named at the time of the call", () =>
     withWorld(3, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const newcomer = { address: addressOf(4) };
       const admitting = leader.admit(newcomer);
       newcomer.address = addressOf(5);
       const { members } = await world.value(admitting);
-      assertEquals(members, [...FOUNDERS, memberAt(4)]);
+      assertEquals(members, [...INITIAL_MEMBERS, memberAt(4)]);
     }));
 
   it("waits while another membership change is in progress", () =>
     withWorld(5, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const changing = watch(leader.changeMembership({ add: [memberAt(4)] }));
       await world.settle();
       const newcomer = { address: addressOf(5) };
@@ -102,7 +106,9 @@ describe("admit()", () => {
 
   it("rejects on a follower that must not ask the leader, even if the machine was added before", () =>
     withWorld(4, async (world) => {
-      const { follower, leader } = await world.ledGroup({ members: FOUNDERS });
+      const { follower, leader } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       await admit(world, leader, 4);
       const newcomer = { address: addressOf(4) };
       const admitting = follower.admit(newcomer, { forward: false });
@@ -112,7 +118,7 @@ describe("admit()", () => {
 
   it("rejects if its signal aborts or the address is empty", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       watch(leader.changeMembership({ add: [memberAt(4)] }));
       await world.settle();
       const controller = new AbortController();
@@ -137,7 +143,7 @@ describe("the id of a machine that asks to join", () => {
     return {
       conf: { ...EMPTY_CONF, removed: [5], storageIds },
       members: [
-        ...FOUNDERS.map((one) => ({ ...one, role: "voter" } as const)),
+        ...INITIAL_MEMBERS.map((one) => ({ ...one, role: "voter" } as const)),
         { id: 4, address, role },
       ],
     };

@@ -6,7 +6,10 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { withRequestHeader } from "../../../src/codec/request_header.ts";
-import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
+import type {
+  ForwardResponse,
+  ProposeOutcome,
+} from "../../../src/core/ready.ts";
 import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Committed } from "../../../src/host/options.ts";
@@ -46,7 +49,7 @@ class FakeLeader implements Partial<RawNode> {
     return { type: "appended", term: this.term, index };
   }
 
-  takeAnswers(): ProposeAnswer[] {
+  takeForwardResponses(): ForwardResponse[] {
     return [];
   }
 

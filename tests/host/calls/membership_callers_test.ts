@@ -14,7 +14,7 @@ import { isolate, tell } from "../support/outcomes.ts";
 
 const JOINING = { join: true, members: [] } as const;
 
-interface Founded {
+interface Bootstrapped {
   readonly leader: TestGroup;
   /** A follower that requests changes. */
   readonly caller: TestGroup;
@@ -22,9 +22,12 @@ interface Founded {
   readonly others: readonly TestGroup[];
 }
 
-async function found(world: World, count: number): Promise<Founded> {
-  const founders = Array.from({ length: count }, (_, at) => memberAt(at + 1));
-  const { leader, members } = await world.ledGroup({ members: founders });
+async function bootstrap(world: World, count: number): Promise<Bootstrapped> {
+  const initialMembers = Array.from(
+    { length: count },
+    (_, at) => memberAt(at + 1),
+  );
+  const { leader, members } = await world.ledGroup({ members: initialMembers });
   const [caller, ...others] = members.filter((one) => one !== leader);
   assert(caller !== undefined);
   return { leader, caller, others };
@@ -47,7 +50,7 @@ function isLearner(member: TestGroup, id: number): boolean {
 describe("membership changes that two members request", () => {
   it("end in a conflict if one adds a member with a wrong address and the other one corrects the address", () =>
     withWorld(4, async (world) => {
-      const { caller, leader } = await found(world, 3);
+      const { caller, leader } = await bootstrap(world, 3);
       await world.member(4, new Journal(), JOINING);
       const wrong = { add: [{ id: 4, address: "nowhere:1" }] };
       const fate = watch(caller.changeMembership(wrong, { timeoutMs: 60_000 }));
@@ -60,7 +63,7 @@ describe("membership changes that two members request", () => {
 
   it("end in a conflict if one expects a configuration that the other one has replaced (H90)", () =>
     withWorld(5, async (world) => {
-      const { caller, leader, others } = await found(world, 4);
+      const { caller, leader, others } = await bootstrap(world, 4);
       const [one, two] = others;
       assert(one !== undefined && two !== undefined);
       const expect = caller.status().conf.version;
@@ -75,7 +78,7 @@ describe("membership changes that two members request", () => {
 
   it("both succeed if they make the same change", () =>
     withWorld(4, async (world) => {
-      const { caller, leader, others } = await found(world, 3);
+      const { caller, leader, others } = await bootstrap(world, 3);
       const fates = [leader, caller, ...others].map((member) =>
         watch(member.changeMembership({ add: [memberAt(4)] }))
       );
@@ -89,7 +92,7 @@ describe("membership changes that two members request", () => {
 
   it("end in a conflict if one adds a voter and the other one removes it", () =>
     withWorld(4, async (world) => {
-      const { caller, leader } = await found(world, 3);
+      const { caller, leader } = await bootstrap(world, 3);
       const add = { add: [memberAt(4)] };
       const fate = watch(caller.changeMembership(add, { timeoutMs: 60_000 }));
       await world.until("4 is a learner", () => isLearner(caller, 4));
@@ -99,7 +102,7 @@ describe("membership changes that two members request", () => {
 
   it("both succeed if one adds a staging member and the other one promotes it", () =>
     withWorld(4, async (world) => {
-      const { caller, leader } = await found(world, 3);
+      const { caller, leader } = await bootstrap(world, 3);
       const add = [{ ...memberAt(4), role: "staging" as const }];
       await world.value(leader.changeMembership({ add }));
       const fate = watch(caller.changeMembership({ promote: [4] }));
@@ -113,7 +116,7 @@ describe("membership changes that two members request", () => {
 describe("a membership change whose signal aborts", () => {
   it("rejects with the reason of the signal, even if that is a RaftError", () =>
     withWorld(3, async (world) => {
-      const { caller, leader } = await found(world, 3);
+      const { caller, leader } = await bootstrap(world, 3);
       const reason = new RaftError("leadershipLost", "no longer needed");
       const controller = new AbortController();
       const { signal } = controller;
@@ -132,20 +135,20 @@ describe("a follower that adds a member of another group", () => {
   it("gets an error, and the member keeps its data", () =>
     withWorld(4, async (world) => {
       const own = { members: [memberAt(4)] };
-      const founder = await world.member(4, new Journal(), own);
-      await world.leader([founder]);
-      await world.value(founder.propose("own"));
-      const { caller } = await found(world, 3);
+      const initial = await world.member(4, new Journal(), own);
+      await world.leader([initial]);
+      await world.value(initial.propose("own"));
+      const { caller } = await bootstrap(world, 3);
       const fate = watch(caller.changeMembership({ add: [memberAt(4)] }));
       assertEquals(await end(world, fate), ["invalidChange", "unknown"]);
-      assertEquals(await world.value(founder.read(null)), ["own"]);
+      assertEquals(await world.value(initial.read(null)), ["own"]);
     }));
 });
 
 describe("a replaced leader that does not know its successor yet", () => {
   it("does not mistake an equal change by its successor for its own change", () =>
     withWorld(5, async (world) => {
-      const { caller, leader: old, others } = await found(world, 5);
+      const { caller, leader: old, others } = await bootstrap(world, 5);
       const members = [caller, ...others];
       isolate(world, old);
       const at = addressOf(old.id);
@@ -197,7 +200,7 @@ describe("a call that removes members", () => {
 
   it("waits until the last member can work without the removed leader (H78)", () =>
     withWorld(2, async (world) => {
-      const { caller: last, leader } = await found(world, 2);
+      const { caller: last, leader } = await bootstrap(world, 2);
       hideCommit(world, leader);
       const change = { remove: [leader.id] };
       const fate = watch(leader.changeMembership(change));
@@ -216,7 +219,7 @@ describe("a call that removes members", () => {
 
   it("fails if no other member learns of the removal in time, and can be retried (H78)", () =>
     withWorld(4, async (world) => {
-      const { caller, leader } = await found(world, 4);
+      const { caller, leader } = await bootstrap(world, 4);
       hideCommit(world, leader);
       const change = { remove: [caller.id] };
       const first = leader.changeMembership(change, { timeoutMs: 300 });

@@ -16,7 +16,7 @@ import { Memberships } from "../../../src/host/calls/memberships.ts";
 import { Journal } from "../support/machines.ts";
 import {
   addressOf,
-  FOUNDERS,
+  INITIAL_MEMBERS,
   memberAt,
   type TestGroup,
   watch,
@@ -24,7 +24,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { loseAnswersToChange, tell } from "../support/outcomes.ts";
+import { loseResponsesToChange, tell } from "../support/outcomes.ts";
 import type { RawNode } from "../../../src/core/raw_node.ts";
 import { memberContext } from "../support/member_context.ts";
 
@@ -47,7 +47,9 @@ async function learner(
 describe("a change without a new learner", () => {
   it("is refused immediately by a follower if `forward` is false, and the error names the leader", () =>
     withWorld(4, async (world) => {
-      const { leader, follower } = await world.ledGroup({ members: FOUNDERS });
+      const { leader, follower } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       await learner(world, leader);
       await world.until(
         "the follower knows the learner",
@@ -73,7 +75,9 @@ describe("a change without a new learner", () => {
 describe("adding an existing voter", () => {
   it("is refused, and the voter does not become a learner, not even temporarily", () =>
     withWorld(3, async (world) => {
-      const { leader, members } = await world.ledGroup({ members: FOUNDERS });
+      const { leader, members } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       const { version } = leader.status().conf;
       for (const { id } of members) {
         const error = await world.error(
@@ -87,7 +91,9 @@ describe("adding an existing voter", () => {
 
   it("as a learner is refused, because this would demote it", () =>
     withWorld(3, async (world) => {
-      const { leader, members } = await world.ledGroup({ members: FOUNDERS });
+      const { leader, members } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       for (const { id } of members) {
         const add = [{ ...memberAt(id), role: "learner" }] as const;
         const error = await world.error(leader.changeMembership({ add }));
@@ -100,7 +106,7 @@ describe("adding an existing voter", () => {
 describe("promoting an existing voter", () => {
   it("is refused by every member, and the error says that it is a voter", () =>
     withWorld(3, async (world) => {
-      const { members } = await world.ledGroup({ members: FOUNDERS });
+      const { members } = await world.ledGroup({ members: INITIAL_MEMBERS });
       for (const member of members) {
         const error = await world.error(
           member.changeMembership({ promote: [3] }),
@@ -116,8 +122,10 @@ describe("a leader that is replaced while it adds a learner", () => {
    * Starts a change, and waits until another member has replaced the leader.
    */
   async function replaceLeader(world: World, forward: boolean) {
-    const { leader, members } = await world.ledGroup({ members: FOUNDERS });
-    loseAnswersToChange(world, leader);
+    const { leader, members } = await world.ledGroup({
+      members: INITIAL_MEMBERS,
+    });
+    loseResponsesToChange(world, leader);
     const fate = watch(
       leader.changeMembership(
         { add: [memberAt(4)] },
@@ -155,7 +163,9 @@ describe("a leader that is replaced while it adds a learner", () => {
 describe("a call that fails without a quorum", () => {
   it("names the lost members, but no former members", () =>
     withWorld(4, async (world) => {
-      const { leader, members } = await world.ledGroup({ members: FOUNDERS });
+      const { leader, members } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       const [former, other] = members.filter((member) => member !== leader);
       assert(former !== undefined && other !== undefined);
       await world.value(leader.changeMembership({ remove: [former.id] }));
@@ -183,7 +193,7 @@ describe("a call that fails without a quorum", () => {
 describe("a change that the caller modifies after the call", () => {
   it("takes effect as it was at the time of the call", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const voters = [1, 2, 3];
       const [first, second] = voters.filter((id) => id !== leader.id);
       assert(first !== undefined && second !== undefined);
@@ -201,7 +211,7 @@ describe("a change that the caller modifies after the call", () => {
 describe("a change on a stopped member", () => {
   it("is rejected with outcome notAppended", () =>
     withWorld(3, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       await world.value(leader.stop());
       const changes = [
         () => leader.changeMembership({ remove: [1] }),
@@ -218,9 +228,11 @@ describe("a member that created its own group by mistake", () => {
   it("cannot be added to another group whose log matches by chance (H87)", () =>
     withWorld(4, async (world) => {
       const alone = { members: [memberAt(4)] };
-      const founder = await world.member(4, new Journal(), alone);
-      await write(world, await world.leader([founder]), ["own 1", "own 2"]);
-      const { leader, members } = await world.ledGroup({ members: FOUNDERS });
+      const initial = await world.member(4, new Journal(), alone);
+      await write(world, await world.leader([initial]), ["own 1", "own 2"]);
+      const { leader, members } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       // Both logs have entries of term 1 at the same indexes, so they seem to
       // match. The group then continues in a later term. Without a check of the
       // cluster id (H87), the group's leader would overwrite the data of member
@@ -234,9 +246,9 @@ describe("a member that created its own group by mistake", () => {
       assertEquals(tell(error), ["invalidChange", "unknown"]);
       assertStringIncludes(String(error), "member 4 at");
       // The single member continues with its own data.
-      await write(world, founder, ["own 3"]);
+      await write(world, initial, ["own 3"]);
       const own = ["own 1", "own 2", "own 3"];
-      assertEquals(await world.value(founder.read(null)), own);
+      assertEquals(await world.value(initial.read(null)), own);
       // With an empty disk, member 4 can join the group.
       const joined = await world.replaceDisk(4, JOINING);
       await world.until("the member has joined", () => joined.status().ready);

@@ -14,12 +14,12 @@ import { assertEquals } from "@std/assert";
 import { Journal } from "../support/machines.ts";
 import { addressOf, withWorld } from "../support/world.ts";
 
-const FOUNDER = { members: [{ id: 1, address: addressOf(1) }] };
+const SINGLE_MEMBER = { members: [{ id: 1, address: addressOf(1) }] };
 
 describe("a single voter in a joint configuration", () => {
   it("answers reads, because it is a quorum of both halves (H97)", () =>
     withWorld(2, async (world) => {
-      const member = await world.member(1, new Journal(), FOUNDER);
+      const member = await world.member(1, new Journal(), SINGLE_MEMBER);
       await world.leader([member]);
       await world.value(member.propose("a"));
       const learner = {

@@ -7,7 +7,7 @@ import { Journal } from "../support/machines.ts";
 import {
   addressOf,
   collectEvents,
-  FOUNDERS,
+  INITIAL_MEMBERS,
   lines,
   memberAt,
   type TestGroup,
@@ -53,7 +53,10 @@ async function holds(
 describe("changeMembership()", () => {
   it("notices that a new voter has started, even if the group quiesces meanwhile (H107)", () =>
     withWorld(4, async (world) => {
-      const options = { members: FOUNDERS, tuning: { quiesceTicks: 20 } };
+      const options = {
+        members: INITIAL_MEMBERS,
+        tuning: { quiesceTicks: 20 },
+      };
       const { leader } = await world.ledGroup(options);
       const changing = watch(
         leader.changeMembership({ add: [memberAt(4)] }, { timeoutMs: 600_000 }),
@@ -69,7 +72,7 @@ describe("changeMembership()", () => {
 
   it("adds a new voter while writes continue (thesis §4.2.1)", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const written = lines("a", 30);
       await write(world, leader, written);
       const joined = await world.member(4, new Journal(), JOINING);
@@ -95,7 +98,7 @@ describe("changeMembership()", () => {
 
   it("lets a new member vote only after it has caught up, and can be retried after a timeout (H81)", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const change = { add: [memberAt(4)] };
       const timeoutMs = 3_000;
       assertEquals(
@@ -115,7 +118,7 @@ describe("changeMembership()", () => {
       : "during the call with a wrong address";
     it(`accepts the correct address of a new member ${when}`, () =>
       withWorld(4, async (world) => {
-        const { leader } = await world.ledGroup({ members: FOUNDERS });
+        const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
         await world.member(4, new Journal(), JOINING);
         const wrong = { add: [{ id: 4, address: "nowhere:1" }] };
         const timeoutMs = isOver ? 1_000 : 9_000;
@@ -142,7 +145,7 @@ describe("changeMembership()", () => {
 
   it("stops waiting for a new member that another change removes", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const adding = watch(leader.changeMembership({ add: [memberAt(4)] }));
       await world.until("the member is a learner", () => isLearner(leader, 4));
       await world.value(leader.changeMembership({ remove: [4] }));
@@ -152,7 +155,9 @@ describe("changeMembership()", () => {
 
   it("replaces all members in one change, and the old ones stop (thesis §4.3)", () =>
     withWorld(6, async (world) => {
-      const { leader, members } = await world.ledGroup({ members: FOUNDERS });
+      const { leader, members } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       const written = lines("a", 10);
       await write(world, leader, written);
       const fresh: TestGroup[] = [];
@@ -187,7 +192,7 @@ describe("changeMembership()", () => {
 
   it("promotes, demotes and removes members in one change", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       await world.member(4, new Journal(), JOINING);
       const learner = { ...memberAt(4), role: "learner" } as const;
       const first = await world.value(
@@ -211,7 +216,7 @@ describe("changeMembership()", () => {
 
   it("lets the leader promote a staging member later (thesis §4.2.1)", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const staging = { ...memberAt(4), role: "staging" } as const;
       const { conf } = await world.value(
         leader.changeMembership({ add: [staging] }),
@@ -295,7 +300,7 @@ describe("changeMembership()", () => {
   it("changes the address of a member (H88)", () =>
     withWorld(4, async (world) => {
       const { leader, follower: mover } = await world.ledGroup({
-        members: FOUNDERS,
+        members: INITIAL_MEMBERS,
       });
       const id = mover.id;
       await world.value(
@@ -316,7 +321,9 @@ describe("changeMembership()", () => {
 describe("changeMembership() on a follower", () => {
   it("adds a voter through the leader, after the voter has caught up (H81)", () =>
     withWorld(4, async (world) => {
-      const { follower: member } = await world.ledGroup({ members: FOUNDERS });
+      const { follower: member } = await world.ledGroup({
+        members: INITIAL_MEMBERS,
+      });
       await write(world, member, lines("a", 30));
       const changing = watch(member.changeMembership({ add: [memberAt(4)] }));
       await world.until("4 is a learner", () => isLearner(member, 4));
@@ -447,7 +454,7 @@ describe("changeMembership() refuses", () => {
 
   it("a second change during the first one (H83)", () =>
     withWorld(4, async (world) => {
-      const { leader } = await world.ledGroup({ members: FOUNDERS });
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const first = watch(leader.changeMembership({ add: [memberAt(4)] }));
       assertEquals(
         await refusal(world, leader, { remove: [4] }),

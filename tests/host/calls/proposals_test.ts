@@ -4,7 +4,10 @@ import {
   withoutRequestHeader,
   withRequestHeader,
 } from "../../../src/codec/request_header.ts";
-import type { ProposeAnswer, ProposeOutcome } from "../../../src/core/ready.ts";
+import type {
+  ForwardResponse,
+  ProposeOutcome,
+} from "../../../src/core/ready.ts";
 import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Committed } from "../../../src/host/options.ts";
@@ -31,7 +34,7 @@ class FakeCore implements Partial<RawNode> {
   lastRequestId = 0;
   /** Sizes of the commands in the last call. */
   lastSizes: readonly number[] = [];
-  answers: ProposeAnswer[] = [];
+  answers: ForwardResponse[] = [];
 
   propose(commands: readonly Uint8Array[], requestId = 0): ProposeOutcome {
     this.calls.push(commands.length);
@@ -40,7 +43,7 @@ class FakeCore implements Partial<RawNode> {
     return this.next;
   }
 
-  takeAnswers(): ProposeAnswer[] {
+  takeForwardResponses(): ForwardResponse[] {
     return this.answers.splice(0);
   }
 
@@ -206,10 +209,12 @@ describe("a forwarded request", () => {
   function answer(
     core: FakeCore,
     proposals: Proposals<string>,
-    outcome: ProposeAnswer["outcome"],
+    outcome: ForwardResponse["outcome"],
   ): void {
     core.answers.push({ requestId: core.lastRequestId, outcome });
-    for (const answer of core.takeAnswers()) proposals.answered(answer);
+    for (const response of core.takeForwardResponses()) {
+      proposals.responded(response);
+    }
   }
 
   const RESOLVED = [
@@ -436,7 +441,7 @@ describe("a forwarded request", () => {
     const last = core.lastRequestId;
     for (const requestId of [last - 1, last]) {
       const outcome = { type: "dropped", reason: "noLeader" } as const;
-      proposals.answered({ requestId, outcome });
+      proposals.responded({ requestId, outcome });
     }
     proposals.unblock();
     proposals.flush();
@@ -526,7 +531,9 @@ describe("Proposals.stop()", () => {
       requestId: core.lastRequestId,
       outcome: { type: "appended", term: 1, index: 1 },
     });
-    for (const answer of core.takeAnswers()) proposals.answered(answer);
+    for (const response of core.takeForwardResponses()) {
+      proposals.responded(response);
+    }
     proposals.applied([entry(1, 1)], [result("late")]);
     await microtasks();
     assertEquals(rejection(fate()), ["stopped", "unknown"]);
@@ -543,7 +550,7 @@ describe("a repeatable proposal", () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(1);
-    const options = { deadline: 60_000, isRepeatable: true };
+    const options = { deadline: 60_000, isRetryable: true };
     const fate = add(proposals, BYTES, options);
     proposals.flush();
     proposals.expire(0);
@@ -578,7 +585,7 @@ describe("a repeatable proposal", () => {
       const [requestId, index] of [[first, 4], [core.lastRequestId, 7]] as const
     ) {
       const outcome = { type: "appended", term: 1, index } as const;
-      proposals.answered({ requestId, outcome });
+      proposals.responded({ requestId, outcome });
     }
     proposals.applied([entry(1, 4)], [result("a")]);
     await microtasks();

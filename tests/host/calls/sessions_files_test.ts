@@ -111,7 +111,7 @@ describe("sessions of a member with a log in files", () => {
     ]));
 
   it("return the first result of a retried command after a restart, if the machine has its own disk", () => {
-    const repeat = async (member: Member) => {
+    const retry = async (member: Member) => {
       const { result } = await member.session("till").propose(7, {
         sequence: 3,
       });
@@ -121,10 +121,10 @@ describe("sessions of a member with a log in files", () => {
     return inLives((directory) => new FileSum(join(directory, "sum")), [
       async (member) => {
         await member.propose(100);
-        await repeat(member);
+        await retry(member);
       },
-      repeat,
-      repeat,
+      retry,
+      retry,
     ]);
   });
 });

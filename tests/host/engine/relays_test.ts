@@ -372,7 +372,7 @@ describe("Connections", () => {
     const sender = { address: "b:1", storageId: null };
     const { transfer } = sampleSnapshot();
     for (const type of ["to", "back"] as const) {
-      const relay = { type, address: "stranger:1" };
+      const relay = { type, address: "unknown:1" };
       await assertRejects(
         () =>
           connections.relay.snapshotSenderOf(sender, { ...transfer, relay }),
@@ -430,7 +430,7 @@ describe("Relaying", () => {
         sentAt: 1,
       } as const;
       const relay = { type: "from", address: near, storageId: null } as const;
-      world.network.inject("stranger:1", far, [{ group: 1, relay, message }]);
+      world.network.inject("unknown:1", far, [{ group: 1, relay, message }]);
       await world.settle();
       assertEquals(follower.status().term, term);
       const ignored = world.place(follower.id).events.filter(({ type }) =>
@@ -438,7 +438,7 @@ describe("Relaying", () => {
       );
       assertEquals(ignored, [{
         type: "ignored",
-        address: "stranger:1",
+        address: "unknown:1",
         group: 1,
         from: leader.id,
         reason: "unknownSender",

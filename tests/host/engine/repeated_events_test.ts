@@ -109,7 +109,7 @@ describe("a host", () => {
       await world.settle();
       assertEquals(reasons(), ["a:1", "b:1"]);
       for (let port = 1; port <= 5_000; port++) {
-        refuse("10.0.0.2:1", `stranger:${port}`);
+        refuse("10.0.0.2:1", `unknown:${port}`);
       }
       refuse("10.0.0.3:1", "c:1");
       await world.settle();

@@ -93,16 +93,16 @@ describe("the data directory of a member", () => {
     withWorld(3, async (world) => {
       world.network.tellsStorageIds = true;
       const alone = { members: [memberAt(1)] };
-      const founder = await world.member(1, new Journal(), alone);
-      await world.leader([founder]);
+      const initial = await world.member(1, new Journal(), alone);
+      await world.leader([initial]);
       const join = { join: true, members: [] };
       const joined: TestGroup[] = [];
       for (const id of [2, 3]) {
         joined.push(await world.member(id, new Journal(), join));
         const add = [memberAt(id)];
-        await world.value(founder.changeMembership({ add }));
+        await world.value(initial.changeMembership({ add }));
       }
-      await write(world, founder, ["a"]);
+      await write(world, initial, ["a"]);
       // Start the member with the options with which it created the group.
       const wiped = await world.replaceDisk(1, alone);
       await world.until(

@@ -201,7 +201,7 @@ describe("RaftGroup.events()", () => {
       tell(unreachable);
       tell(unreachable);
       tell({ type: "connected", clientAddress: "web:80", storageId: null });
-      world.network.peerState(addressOf(1), "stranger:1", unreachable);
+      world.network.peerState(addressOf(1), "unknown:1", unreachable);
       await world.settle();
       assertEquals(collected.events.slice(before), [
         { type: "peer", id: 2, state: "unreachable", reason: "refused" },

@@ -5,7 +5,7 @@ import type { PeerState } from "../../../src/contracts/transport.ts";
 import { Journal } from "../support/machines.ts";
 import {
   addressOf,
-  FOUNDERS,
+  INITIAL_MEMBERS,
   NOTHING_TRAILS,
   type TestGroup,
   withWorld,
@@ -59,8 +59,8 @@ class Upgrade {
       this.#connect(other.address, address, features);
       this.#connect(address, other.address, this.#known[at]);
     }
-    const role = id <= FOUNDERS.length
-      ? { members: FOUNDERS }
+    const role = id <= INITIAL_MEMBERS.length
+      ? { members: INITIAL_MEMBERS }
       : { members: undefined, join: true };
     const options = { ...NOTHING_TRAILS, ...role };
     this.members[id - 1] = await world.member(id, machine, options);

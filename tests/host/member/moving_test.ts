@@ -33,7 +33,7 @@ function placesOf(
  * Starts a group and writes data. Waits until the configuration contains the
  * data directory ids of all members.
  */
-async function founded(
+async function bootstrap(
   world: World,
   ids: readonly number[] = [1, 2, 3],
 ): Promise<TestGroup[]> {
@@ -86,7 +86,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
 
   it("continues with its data if every member is started with `moved` (H88)", () =>
     withWorld(3, async (world) => {
-      await founded(world);
+      await bootstrap(world);
       for (const id of [1, 2, 3]) await world.crash(id);
       const members: TestGroup[] = [];
       for (const id of [1, 2, 3]) {
@@ -115,7 +115,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
 
   it("accepts a member that was first started without `moved` by mistake", () =>
     withWorld(3, async (world) => {
-      await founded(world);
+      await bootstrap(world);
       for (const id of [1, 2, 3]) await world.crash(id);
       const options = { host: MOVED, group: { members: moved } };
       const one = await startAt(world, 1, newAddress(1), options);
@@ -133,7 +133,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
 
   it("reaches a member that moves again, although other members still start with its previous address", () =>
     withWorld(3, async (world) => {
-      await founded(world);
+      await bootstrap(world);
       for (const id of [1, 2, 3]) await world.crash(id);
       const options = { host: MOVED, group: { members: moved } };
       const members: TestGroup[] = [];
@@ -160,7 +160,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
 
   it("continues if one of its two members has kept its address", () =>
     withWorld(2, async (world) => {
-      await founded(world, [1, 2]);
+      await bootstrap(world, [1, 2]);
       for (const id of [1, 2]) await world.crash(id);
       const places = [addressOf(1), newAddress(2)];
       const given = placesOf([1, 2], (id) => places[id - 1] ?? "");
@@ -175,7 +175,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
 
   it("can swap the addresses of its members", () =>
     withWorld(3, async (world) => {
-      await founded(world);
+      await bootstrap(world);
       for (const id of [1, 2, 3]) await world.crash(id);
       const next = (id: number) => addressOf(id % 3 + 1);
       const swapped = placesOf([1, 2, 3], next);
@@ -246,14 +246,14 @@ describe("a move that mixes up the data directories of two clusters", () => {
         const options = { host: MOVED, group: { id: at + 1, members } };
         groups.push(await startAt(world, host, newAddress(host), options));
       }
-      const [stranger, ...rest] = groups;
+      const [unknownPeer, ...rest] = groups;
       const leader = await world.leader(rest);
       await write(world, leader, ["third"]);
       await world.advance(5_000);
       assertEquals(await world.value(leader.read(null)), ["second", "third"]);
-      assertEquals(stranger?.status().leader, null);
+      assertEquals(unknownPeer?.status().leader, null);
       const stale = { consistency: "stale" } as const;
-      assertEquals(await stranger?.read(null, stale), ["first"]);
+      assertEquals(await unknownPeer?.read(null, stale), ["first"]);
     }));
 });
 
@@ -284,7 +284,7 @@ describe("a member that has moved", () => {
 
   it("can lead a member that was down and knows only the old address", () =>
     withWorld(3, async (world) => {
-      const members = await founded(world);
+      const members = await bootstrap(world);
       await world.crash(3);
       await move(world, members.slice(0, 2));
       const late = await startAt(world, 3, addressOf(3));
@@ -296,7 +296,7 @@ describe("a member that has moved", () => {
 
   it("gets the vote of a member that knows only the old address", () =>
     withWorld(3, async (world) => {
-      const members = await founded(world);
+      const members = await bootstrap(world);
       await world.crash(3);
       await move(world, members.slice(0, 2));
       await world.crash(1);
@@ -312,7 +312,7 @@ describe("a member that has moved", () => {
 
   it("gets the vote of a member that has not applied the new address yet", () =>
     withWorld(3, async (world) => {
-      const members = await founded(world);
+      const members = await bootstrap(world);
       const leader = await world.leader(members);
       if (leader.id !== 1) await world.value(leader.transferLeadership(1));
       const [one, two] = members;
@@ -344,7 +344,7 @@ describe("a member that has moved", () => {
 
   it("learns of a newer term from a member that knows only the old address (H04)", () =>
     withWorld(3, async (world) => {
-      const members = await founded(world);
+      const members = await bootstrap(world);
       await world.crash(3);
       const one = await move(world, members.slice(0, 2));
       const { term } = one.status();
@@ -391,7 +391,7 @@ describe("a member that has moved", () => {
 
   it("can lead a new member that at first knows only the old address", () =>
     withWorld(4, async (world) => {
-      const one = await move(world, await founded(world));
+      const one = await move(world, await bootstrap(world));
       const group = { join: true, members: [] };
       const joined = await world.member(4, new Journal(), group);
       const add = placesOf([4], addressOf);
@@ -402,7 +402,7 @@ describe("a member that has moved", () => {
 
   it("keeps its new address in the configuration while it still leads from its old address", () =>
     withWorld(3, async (world) => {
-      const members = await founded(world);
+      const members = await bootstrap(world);
       const leader = await world.leader(members);
       const { id } = leader;
       const update = placesOf([id], newAddress);
@@ -418,7 +418,7 @@ describe("a member that has moved", () => {
 
   it("is reached at its new address, even if it was the leader at its old address", () =>
     withWorld(3, async (world) => {
-      const members = await founded(world);
+      const members = await bootstrap(world);
       const one = await world.leader(members);
       const { id } = one;
       const update = placesOf([id], newAddress);
@@ -449,7 +449,7 @@ describe("a member that has moved", () => {
 
   it("is not confused with a copy of its directory at the old address (H58)", () =>
     withWorld(3, async (world) => {
-      const members = await founded(world);
+      const members = await bootstrap(world);
       const one = await move(world, members);
       const { lastIndex, term } = one.status();
       const place = world.place(2);
@@ -527,7 +527,7 @@ describe("a new member at the address of a removed one", () => {
 
   it("never connects to itself, not even after a restart", () =>
     withWorld(3, async (world) => {
-      const nine = await replaceFirst(world, await founded(world));
+      const nine = await replaceFirst(world, await bootstrap(world));
       await world.value(nine.stop());
       const again = await world.member(1, new Journal(), { id: 9 });
       await world.value(again.ready);
@@ -537,7 +537,7 @@ describe("a new member at the address of a removed one", () => {
 
   it("can lead a member that was down during the replacement", () =>
     withWorld(4, async (world) => {
-      const members = await founded(world, [1, 2, 3, 4]);
+      const members = await bootstrap(world, [1, 2, 3, 4]);
       await world.crash(4);
       await replaceFirst(world, members.slice(0, 3));
       const late = await startAt(world, 4, addressOf(4));
@@ -547,7 +547,7 @@ describe("a new member at the address of a removed one", () => {
 
   it("can add another member, even though that member first receives the configuration with the removed member", () =>
     withWorld(4, async (world) => {
-      const nine = await replaceFirst(world, await founded(world));
+      const nine = await replaceFirst(world, await bootstrap(world));
       const joined = await world.member(4, new Journal(), joining);
       const add = placesOf([4], addressOf);
       await world.value(nine.changeMembership({ add }));

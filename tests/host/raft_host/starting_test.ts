@@ -214,7 +214,7 @@ describe("RaftHost.startGroup()", () => {
       ["`join` and `members`", { join: true, members: PLACES }],
     ] satisfies [string, TestOptions][]
   ) {
-    it(`restarts a founding member with ${what}`, () =>
+    it(`restarts an initial member with ${what}`, () =>
       withWorld(2, async (world) => {
         const { leader: first } = await world.ledGroup({ members: PLACES });
         await restartsWith(world, 1, options);
@@ -224,12 +224,12 @@ describe("RaftHost.startGroup()", () => {
     it(`restarts a member that has joined, with ${what}`, () =>
       withWorld(2, async (world) => {
         const members = [memberAt(1)];
-        const founder = await world.member(1, new Journal(), { members });
-        await world.leader([founder]);
+        const initial = await world.member(1, new Journal(), { members });
+        await world.leader([initial]);
         const join = { join: true, members: undefined };
         const joined = await world.member(2, new Journal(), join);
         const add = [memberAt(2)];
-        await world.value(founder.changeMembership({ add }));
+        await world.value(initial.changeMembership({ add }));
         await world.value(joined.ready);
         await restartsWith(world, 2, options);
       }));

@@ -3,7 +3,7 @@ import { assert, assertEquals } from "@std/assert";
 import { caughtUp, transfers } from "../support/behind.ts";
 import { Journal, SlowJournal } from "../support/machines.ts";
 import {
-  FOUNDERS,
+  INITIAL_MEMBERS,
   lines,
   memberAt,
   NOTHING_TRAILS,
@@ -13,7 +13,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { isolate, loseAnswersToChange, tell } from "../support/outcomes.ts";
+import { isolate, loseResponsesToChange, tell } from "../support/outcomes.ts";
 
 const FOURTH = memberAt(4);
 const JOINING = { join: true, members: [], ...NOTHING_TRAILS } as const;
@@ -21,7 +21,7 @@ const JOINING = { join: true, members: [], ...NOTHING_TRAILS } as const;
 /**
  * Starts three members. Returns the leader and the third member as a follower.
  */
-async function founders(
+async function bootstrap(
   world: World,
   third: Journal = new Journal(),
 ): Promise<{
@@ -30,7 +30,7 @@ async function founders(
 }> {
   const { leader: first, members } = await world.ledGroup({
     ...NOTHING_TRAILS,
-    members: FOUNDERS,
+    members: INITIAL_MEMBERS,
     machines: [new Journal(), new Journal(), third],
   });
   if (first.id === 3) await world.value(first.transferLeadership(1));
@@ -43,7 +43,7 @@ async function founders(
 describe("a snapshot of a group whose membership changes", () => {
   it("can be installed by a member that joined after the snapshot was taken", () =>
     withWorld(4, async (world) => {
-      const { leader } = await founders(world);
+      const { leader } = await bootstrap(world);
       await write(world, leader, lines("a", 20));
       const index = await world.value(leader.snapshot());
       const machine = new Journal();
@@ -58,7 +58,7 @@ describe("a snapshot of a group whose membership changes", () => {
 
   it("contains both halves of a joint configuration, also after a restart (H69)", () =>
     withWorld(4, async (world) => {
-      const { leader, follower } = await founders(world);
+      const { leader, follower } = await bootstrap(world);
       await world.member(4, new Journal(), JOINING);
       isolate(world, follower);
       const change = { add: [FOURTH], demote: [follower.id] };
@@ -74,7 +74,7 @@ describe("a snapshot of a group whose membership changes", () => {
       await world.crash(follower.id);
       const again = await world.restart(follower.id, new Journal(), {
         ...NOTHING_TRAILS,
-        members: FOUNDERS,
+        members: INITIAL_MEMBERS,
       });
       assertEquals(again.status().conf, conf);
       await world.value(leader.leaveJoint());
@@ -86,7 +86,7 @@ describe("a snapshot of a group whose membership changes", () => {
   it("replaces the configuration even if an older change was being applied (H69)", () =>
     withWorld(4, async (world) => {
       const slow = new SlowJournal();
-      const { leader, follower } = await founders(world, slow);
+      const { leader, follower } = await bootstrap(world, slow);
       await world.member(4, new Journal(), JOINING);
       isolate(world, follower);
       const learner = { ...FOURTH, role: "learner" } as const;
@@ -125,9 +125,9 @@ describe("a snapshot of a group whose membership changes", () => {
   ) {
     it(title, () =>
       withWorld(4, async (world) => {
-        const options = { ...NOTHING_TRAILS, members: FOUNDERS };
+        const options = { ...NOTHING_TRAILS, members: INITIAL_MEMBERS };
         const { leader: old, members } = await world.ledGroup(options);
-        loseAnswersToChange(world, old);
+        loseResponsesToChange(world, old);
         const add = [{ ...FOURTH, role: "learner" }] as const;
         const change = watch(
           old.changeMembership({ add }, { timeoutMs: 60_000 }),
@@ -159,7 +159,7 @@ describe("a snapshot of a group whose membership changes", () => {
 
   it("is no longer sent to a removed member, and the leader keeps no log entries for that member (H66)", () =>
     withWorld(3, async (world) => {
-      const { leader, follower } = await founders(world);
+      const { leader, follower } = await bootstrap(world);
       isolate(world, follower);
       await write(world, leader, lines("a", 20));
       await world.value(leader.snapshot());

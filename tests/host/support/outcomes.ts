@@ -32,7 +32,7 @@ export function isolate(world: World, member: TestGroup): void {
  * Drops all messages to a leader as soon as it sends a membership change. So the
  * followers have the change, but the leader cannot commit it.
  */
-export function loseAnswersToChange(world: World, leader: TestGroup): void {
+export function loseResponsesToChange(world: World, leader: TestGroup): void {
   const { address } = world.place(leader.id);
   let isCut = false;
   world.network.drop = ({ envelopes, from, to }) => {

@@ -333,8 +333,12 @@ export function memberAt(id: number): { id: number; address: string } {
   return { id, address: addressOf(id) };
 }
 
-/** The founding members of a group in a world with more than three hosts. */
-export const FOUNDERS: readonly { id: number; address: string }[] = [1, 2, 3]
+/** The initial members of a group in a world with more than three hosts. */
+export const INITIAL_MEMBERS: readonly { id: number; address: string }[] = [
+  1,
+  2,
+  3,
+]
   .map(memberAt);
 
 /** Runs a test in a world, and stops the world afterwards. */

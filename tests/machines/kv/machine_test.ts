@@ -20,7 +20,7 @@ import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
 import { machineCases } from "../../../src/testing/mod.ts";
 import {
   commandEntry,
-  inPieces,
+  inChunks,
   metaAt,
   readAll,
   utf8,
@@ -572,7 +572,7 @@ describe("KvMachine under a MachineRunner", () => {
       const second = new MachineRunner(new KvMachine());
       await second.restore(
         metaAt(at),
-        inPieces(await readAll(first.snapshot()), 1_000),
+        inChunks(await readAll(first.snapshot()), 1_000),
       );
       await second.apply(log.slice(at));
       assertEquals(await readAll(second.snapshot()), wanted);

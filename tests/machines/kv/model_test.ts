@@ -14,7 +14,7 @@ import {
   type KvOperationResult,
   type KvResult,
 } from "../../../src/machines/kv/mod.ts";
-import { inPieces, readAll, utf8 } from "../../rsm/support.ts";
+import { inChunks, readAll, utf8 } from "../../rsm/support.ts";
 import { below, seededRandom } from "../../support/random.ts";
 import { scaled } from "../../support/effort.ts";
 
@@ -414,7 +414,7 @@ describe("KvMachine and a simple model", () => {
           // Continue with a restored copy.
           const bytes = await readAll(machine.snapshot());
           machine = new KvMachine({ history });
-          await machine.restore(inPieces(bytes, 1_000));
+          await machine.restore(inChunks(bytes, 1_000));
           compareState(machine, model, draw);
           assertEquals(machine.checksum(), twin.checksum());
           assertEquals(await readAll(twin.snapshot()), bytes);

@@ -16,7 +16,7 @@ import { Leases } from "../../../src/machines/kv/leases.ts";
 import { Store } from "../../../src/machines/kv/store.ts";
 import { SnapshotFrameWriter } from "../../../src/codec/snapshot_frames.ts";
 import { joinBytes, toHex } from "../../../src/util/bytes.ts";
-import { inPieces, readAll, utf8 } from "../../rsm/support.ts";
+import { inChunks, readAll, utf8 } from "../../rsm/support.ts";
 
 function put(key: string, value: Uint8Array): KvCommand {
   return { type: "put", key, value };
@@ -42,7 +42,7 @@ function filled(): KvMachine {
 
 async function restored(bytes: Uint8Array, size?: number): Promise<KvMachine> {
   const machine = new KvMachine();
-  await machine.restore(inPieces(bytes, size));
+  await machine.restore(inChunks(bytes, size));
   return machine;
 }
 
@@ -58,7 +58,7 @@ async function assertRefused(
   const machine = filled();
   const before = await readAll(machine.snapshot());
   const error = await assertRejects(
-    () => machine.restore(inPieces(bytes)),
+    () => machine.restore(inChunks(bytes)),
     RaftError,
   );
   assertEquals(error.code, code);

@@ -27,7 +27,7 @@ import {
   tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
 import { breathe } from "../wal/steps.ts";
-import { fingerprint, founders, type Site, withSite } from "./support.ts";
+import { fingerprint, initialMembers, type Site, withSite } from "./support.ts";
 
 /** The exit code and output of a command. */
 interface Ran {
@@ -261,7 +261,7 @@ describe("Progress bar", () => {
 describe("balsa dump", () => {
   it("prints commands as JSON, and their bytes as text if they are text", () =>
     withSite(async (site) => {
-      const options = { id: 1, members: founders(1) };
+      const options = { id: 1, members: initialMembers(1) };
       const member = await site.start("member", "orders", options);
       const text = new TextEncoder().encode("grün\n");
       await member.group.propose({ type: "put", key: "a", value: text });

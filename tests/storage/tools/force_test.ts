@@ -17,7 +17,7 @@ import {
   contents,
   fill,
   fingerprint,
-  founders,
+  initialMembers,
   type Running,
   type Site,
   withSite,
@@ -34,7 +34,7 @@ async function stoppedTrio(
   site: Site,
   more?: (last: Running) => Promise<void>,
 ): Promise<void> {
-  const members = founders(3);
+  const members = initialMembers(3);
   const trio: Running[] = [];
   for (const { id } of members) {
     trio.push(await site.start(`${id}`, OLD, { id, members }));
@@ -61,7 +61,11 @@ async function writeLog(
 ): Promise<void> {
   const storage = new WalStorage({ directory });
   await storage.open({ deployment: OLD });
-  const conf = { ...EMPTY_CONF, voters: [1, 2, 3], addresses: founders(3) };
+  const conf = {
+    ...EMPTY_CONF,
+    voters: [1, 2, 3],
+    addresses: initialMembers(3),
+  };
   const snapshot = { index: 0, term: 0, conf };
   const entries: Entry[] = [
     { type: "noop", term: 1, index: 1 },
@@ -209,8 +213,8 @@ describe("force-new-cluster", () => {
       // The two old members are a quorum of their cluster. They know the
       // survivor's address.
       const old = [
-        await site.start("1", OLD, { id: 1, members: founders(3) }),
-        await site.start("2", OLD, { id: 2, members: founders(3) }),
+        await site.start("1", OLD, { id: 1, members: initialMembers(3) }),
+        await site.start("2", OLD, { id: 2, members: initialMembers(3) }),
       ] as const;
       for (const { group } of old) {
         assertEquals((await contents(group)).size, 10);
@@ -249,7 +253,7 @@ describe("force-new-cluster", () => {
       await stoppedTrio(site);
       await forceNewCluster(options(site));
       const error = await assertRejects(() =>
-        site.start("1", NEW, { id: 1, members: founders(3) })
+        site.start("1", NEW, { id: 1, members: initialMembers(3) })
       );
       assert(isRaftError(error, "identityMismatch"), String(error));
       assertMatch(error.message, /belongs to deployment "orders", expected/);
@@ -274,7 +278,7 @@ describe("force-new-cluster", () => {
       const { kept } = await forceNewCluster(options(site));
       const name = kept.slice(site.directory.length + 1);
       const error = await assertRejects(() =>
-        site.start(name, NEW, { id: 3, members: founders(3) })
+        site.start(name, NEW, { id: 3, members: initialMembers(3) })
       );
       assert(isRaftError(error, "identityMismatch"), String(error));
     }));
@@ -313,7 +317,7 @@ describe("force-new-cluster", () => {
     withSite(async (site) => {
       await stoppedTrio(site);
       site.copy("3", "behind");
-      const members = founders(3);
+      const members = initialMembers(3);
       const ahead = [
         await site.start("1", OLD, { id: 1, members }),
         await site.start("2", OLD, { id: 2, members }),
@@ -361,7 +365,7 @@ describe("force-new-cluster", () => {
   it("rejects a directory in use", () =>
     withSite(async (site) => {
       await stoppedTrio(site);
-      const members = founders(3);
+      const members = initialMembers(3);
       await site.start("3", OLD, { id: 3, members });
       const error = await assertRejects(() => forceNewCluster(options(site)));
       assert(error instanceof ToolError);

@@ -44,7 +44,7 @@ import {
   contents,
   fill,
   fingerprint,
-  founders,
+  initialMembers,
   withSite,
 } from "./support.ts";
 
@@ -346,14 +346,14 @@ describe("repair", () => {
       );
       // Without its data, the member must not start again (H80).
       const start = () =>
-        site.start("log", "orders", { id: 1, members: founders(2) });
+        site.start("log", "orders", { id: 1, members: initialMembers(2) });
       const error = await assertRejects(start, RaftError);
       assertEquals(error.code, "removedMember");
     }));
 
   it("makes a single-member cluster skip the revisions that lost entries may have used", () =>
     withSite(async (site) => {
-      const options = { id: 1, members: founders(1) };
+      const options = { id: 1, members: initialMembers(1) };
       const only = await site.start("member", "orders", options);
       await fill(only.group, "key", 10);
       await site.stop(only);
@@ -376,7 +376,7 @@ describe("repair", () => {
     withSite(async (site) => {
       const first = await site.start("1", "orders", {
         id: 1,
-        members: founders(1),
+        members: initialMembers(1),
       });
       await fill(first.group, "key", 10);
       const [segment = ""] = segments(site.path("1"));
@@ -413,7 +413,7 @@ describe("repair", () => {
     withSite(async (site) => {
       const voter = await site.start("1", "orders", {
         id: 1,
-        members: founders(1),
+        members: initialMembers(1),
       });
       const learner = await site.start("2", "orders", { id: 2, join: true });
       const added = { id: 2, address: addressOf(2), role: "learner" } as const;
@@ -471,7 +471,7 @@ describe("repair", () => {
       const directory = site.path("member");
       const only = await site.start("member", "orders", {
         id: 1,
-        members: founders(1),
+        members: initialMembers(1),
         snapshots: { trailing: 0 },
       });
       await fill(only.group, "key", 5);

@@ -245,7 +245,8 @@ describe("Replacing a directory", () => {
       const { existsSync } = fs;
       const errors: unknown[] = [];
       const placeAgain = async () => {
-        // The other process has not seen the draft of this one yet.
+        // The other process has not seen the temporary directory of this one
+        // yet.
         Object.assign(fs, {
           existsSync: (path: string) =>
             !path.includes(".part-") && existsSync(path),
@@ -273,7 +274,7 @@ describe("Replacing a directory", () => {
       assertEquals(besides(site), []);
     }));
 
-  it('uses a name with ".part" for the draft', () =>
+  it('uses a name with ".part" for the temporary directory', () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
       const names: string[] = [];

@@ -16,7 +16,7 @@ import {
   addressOf,
   contents,
   fill,
-  founders,
+  initialMembers,
   type KvGroup,
   type Site,
   withSite,
@@ -37,7 +37,7 @@ async function backUp(group: KvGroup, file: string): Promise<void> {
 async function makeBackup(site: Site): Promise<string> {
   const only = await site.start("old", "orders", {
     id: 1,
-    members: founders(1),
+    members: initialMembers(1),
   });
   await fill(only.group, "old", 10);
   const session = only.group.session("client");
@@ -120,7 +120,7 @@ describe("restore", () => {
     withSite(async (site) => {
       const { group: old } = await site.start("old", "orders", {
         id: 1,
-        members: founders(1),
+        members: initialMembers(1),
       });
       await fill(old, "old", 10);
       await backUp(old, site.path("backup"));
@@ -279,7 +279,7 @@ describe("restore", () => {
 describe("force-new-cluster", () => {
   it("keeps a snapshot and the entries after it", () =>
     withSite(async (site) => {
-      const members = founders(3);
+      const members = initialMembers(3);
       const trio = [];
       for (const { id } of members) {
         trio.push(

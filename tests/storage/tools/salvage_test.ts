@@ -26,7 +26,13 @@ import {
   makeLog,
   openLog,
 } from "./logs.ts";
-import { contents, fill, founders, type Site, withSite } from "./support.ts";
+import {
+  contents,
+  fill,
+  initialMembers,
+  type Site,
+  withSite,
+} from "./support.ts";
 import { until } from "../../support/waiting.ts";
 
 /** Returns the paths of all files with this ending, sorted by name. */
@@ -68,7 +74,7 @@ async function assertRefused(
   name: string,
   group: number,
 ): Promise<void> {
-  const options = { group, id: 1, members: founders(2) };
+  const options = { group, id: 1, members: initialMembers(2) };
   const start = () => site.start(name, "orders", options);
   const error = await assertRejects(start, RaftError);
   assertEquals(error.code, "removedMember");
@@ -231,7 +237,7 @@ describe("repair of a log with intact entries after the damage", () => {
 describe("repair of a single member with two groups", () => {
   it("loses nothing if a snapshot covers the damaged entry", () =>
     withSite(async (site) => {
-      const options = { id: 1, members: founders(1) };
+      const options = { id: 1, members: initialMembers(1) };
       const start = async () => {
         const running = await site.start("member", "orders", options);
         const machine = new KvMachine();

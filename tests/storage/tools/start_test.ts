@@ -30,7 +30,7 @@ import {
   contents,
   fill,
   fingerprint,
-  founders,
+  initialMembers,
   type KvGroup,
   type Site,
   withSite,
@@ -77,7 +77,7 @@ async function run(
 async function makeBackup(site: Site): Promise<Options> {
   const old = await site.start("old", "orders", {
     id: 1,
-    members: founders(1),
+    members: initialMembers(1),
   });
   await fill(old.group, "old", 3);
   const { chunks } = await old.group.backup();
@@ -93,7 +93,7 @@ async function makeBackup(site: Site): Promise<Options> {
  * of member 1 is "data". Returns the option that turns it into a new cluster.
  */
 async function makeSurvivor(site: Site): Promise<Options> {
-  const members = founders(2);
+  const members = initialMembers(2);
   const one = await site.start("data", "orders", { id: 1, members });
   const two = await site.start("lost", "orders", { id: 2, members });
   await fill(one.group, "old", 3);
@@ -295,7 +295,7 @@ describe("startMember() with forceNewCluster", () => {
       const before = fingerprint(site.path("data"));
       const same = { ...options, deployment: "orders" };
       await assertRejects(() => start(site, same), ToolError, "a new name");
-      const used = { ...options, id: 2, members: founders(2) };
+      const used = { ...options, id: 2, members: initialMembers(2) };
       await assertRejects(() => start(site, used), RangeError, "is not new");
       assertEquals(fingerprint(site.path("data")), before);
       assertEquals(dataNames(site), ["data"]);

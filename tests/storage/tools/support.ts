@@ -41,7 +41,7 @@ export function addressOf(id: number): string {
 }
 
 /** Returns the members 1 to `count`. */
-export function founders(count: number): MemberAddress[] {
+export function initialMembers(count: number): MemberAddress[] {
   return Array.from(
     { length: count },
     (_, i) => ({ id: i + 1, address: addressOf(i + 1) }),

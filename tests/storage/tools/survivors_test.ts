@@ -30,7 +30,7 @@ import {
   contents,
   fill,
   fingerprint,
-  founders,
+  initialMembers,
   type Site,
   withSite,
 } from "./support.ts";
@@ -40,7 +40,7 @@ const NEW = "orders-2";
 const FIVE: ConfState = {
   ...EMPTY_CONF,
   voters: [1, 2, 3, 4, 5],
-  addresses: founders(5),
+  addresses: initialMembers(5),
 };
 
 /** The log of a member of group 1. */
@@ -146,7 +146,7 @@ describe("force-new-cluster", () => {
         ...EMPTY_CONF,
         voters: [1, 2, 3],
         witnesses: [3],
-        addresses: founders(3),
+        addresses: initialMembers(3),
       };
       await write(site, "2", { id: 2, entries: noops(4), conf });
       await write(site, "3", { id: 3, entries: noops(4), conf });

@@ -14,7 +14,7 @@ import { SECRET } from "../link/secret_peer.ts";
 for (const Transport of [TcpTransport, HttpTransport]) {
   describe(`${Transport.name} with mutual TLS and a shared secret`, () => {
     async function host(
-      name: "host" | "stranger",
+      name: "host" | "untrusted",
       secret: string = SECRET,
     ): Promise<Host> {
       const tls = { ...HOSTS[name], ca: name === "host" ? CA : CA + OTHER_CA };
@@ -30,15 +30,15 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const good = await host("host");
       await good.connect(target);
       const unknownPeers = [
-        [await host("stranger"), "wrongCertificate"],
+        [await host("untrusted"), "wrongCertificate"],
         [await host("host", SECRET.toUpperCase()), "wrongSecret"],
       ] as const;
-      for (const [stranger, expected] of unknownPeers) {
+      for (const [untrusted, expected] of unknownPeers) {
         const count = target.refusals.length;
-        stranger.transport.send(target.address, []);
+        untrusted.transport.send(target.address, []);
         await eventually("a refusal", () => target.refusals.length > count);
         assertEquals(target.refusals[count]?.code, expected);
-        await stranger.transport.close();
+        await untrusted.transport.close();
       }
       const addresses = target.received.map(({ address }) => address);
       assertEquals(new Set(addresses), new Set([good.address]));

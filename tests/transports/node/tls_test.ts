@@ -40,7 +40,7 @@ import { shakeHands } from "../handshake.ts";
 type Options = Omit<TcpTransportOptions, "sockets">;
 
 /** A host that trusts its own authority, which the others do not know. */
-const UNTRUSTED = { ...HOSTS.stranger, ca: CA + OTHER_CA };
+const UNTRUSTED = { ...HOSTS.untrusted, ca: CA + OTHER_CA };
 
 /** Creates hosts that use one of the transports. */
 class Network {
@@ -175,7 +175,7 @@ async function resumeSession(
 
 /** Credentials that peers refuse, and a part of the reason. */
 const REFUSED: readonly (readonly [TlsCredentials, string])[] = [
-  [HOSTS.stranger, "no trusted authority has signed"],
+  [HOSTS.untrusted, "no trusted authority has signed"],
   [HOSTS.forged, "no trusted authority has signed"],
   [{ ...HOSTS.host, ca: OTHER_CA }, "no trusted authority has signed"],
   [
@@ -253,16 +253,16 @@ for (const Transport of [TcpTransport, HttpTransport]) {
 
     it("refuses a resumed TLS session without a trusted certificate, although some runtimes do not check it again", () =>
       network.withTarget({}, async (target) => {
-        await resumeSession(target.address, { ...HOSTS.stranger, ca: CA });
+        await resumeSession(target.address, { ...HOSTS.untrusted, ca: CA });
         await eventually("two refusals", () => target.refusals.length === 2);
         const codes = target.refusals.map(({ code }) => code);
         assertEquals(codes, ["wrongCertificate", "wrongCertificate"]);
       }));
 
     it("does not connect to a host without a trusted certificate for the dialled address", async () => {
-      const { expired, elsewhere, forged, stranger } = HOSTS;
+      const { expired, elsewhere, forged, untrusted } = HOSTS;
       const cases: readonly [tls: TlsCredentials, words: string[]][] = [
-        [stranger, ["is not trusted"]],
+        [untrusted, ["is not trusted"]],
         [forged, ["is not trusted"]],
         [expired, ["until Jan  1 00:00:00 2021"]],
         [elsewhere, ["127.0.0.9", "expected 127.0.0.1"]],
@@ -440,7 +440,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const steps = [
         { ...HOSTS.host, ca: CA + OTHER_CA },
         UNTRUSTED,
-        { ...HOSTS.stranger, ca: OTHER_CA },
+        { ...HOSTS.untrusted, ca: OTHER_CA },
       ];
       for (const tls of steps) {
         for (const [at, host] of hosts.entries()) {

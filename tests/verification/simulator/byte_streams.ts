@@ -138,7 +138,7 @@ export class ByteStream extends EventEmitter implements DuplexLike {
    */
   destroy(): void {
     if (!this.#world.streams.delete(this)) return;
-    if (this.owner.process.isOver) this.#in?.turnAway();
+    if (this.owner.process.isOver) this.#in?.reject();
     // If some bytes were not read, the other end receives a reset.
     if ((this.#in?.bytes ?? 0) > 0) this.#out?.reset();
     else this.#out?.end();
@@ -150,7 +150,7 @@ export class ByteStream extends EventEmitter implements DuplexLike {
    */
   silence(): void {
     this.#world.streams.delete(this);
-    this.#in?.turnAway();
+    this.#in?.reject();
     this.#out?.silence();
   }
 
@@ -301,7 +301,7 @@ export class Pipe {
    * Called after the receiving process was killed and the stream was closed.
    * Refuses the bytes that were waiting for the process, if any.
    */
-  turnAway(): void {
+  reject(): void {
     if (!this.#isAtDoor) return;
     this.#isBusy = this.#isAtDoor = false;
     this.plan(0);

@@ -141,7 +141,7 @@ describe("SessionChecks", () => {
     const session = checks();
     session.applied(view, command(1, "a/1"), applied({ sum: 1 }));
     const repeat = (result: unknown) =>
-      session.applied(view, command(2, "a/1"), { type: "repeated", result });
+      session.applied(view, command(2, "a/1"), { type: "retried", result });
     repeat({ sum: 1 });
     assertFails(() => repeat({ sum: 2 }), "differs from the result at index 1");
     assertFails(
@@ -227,7 +227,7 @@ describe("SessionChecks", () => {
     session.applied(view, command(1), applied(1));
     session.applied(view, command(2), applied(1));
     assertFails(
-      () => session.applied(view, command(2), { type: "repeated", result: 1 }),
+      () => session.applied(view, command(2), { type: "retried", result: 1 }),
       "treated a command without a sequence number",
     );
   });
@@ -244,7 +244,7 @@ describe("SessionChecks", () => {
     const session = checks();
     assertFails(() => session.acknowledged(1, 1, 7), "never took effect");
     session.applied(view, command(1, "a/1"), applied(7));
-    session.applied(view, command(2, "a/1"), { type: "repeated", result: 7 });
+    session.applied(view, command(2, "a/1"), { type: "retried", result: 7 });
     assertEquals(session.acknowledged(1, 1, 7), 1);
     assertEquals(session.acknowledged(1, 2, 7), 1);
     assertFails(() => session.acknowledged(1, 2, 8), "another result");

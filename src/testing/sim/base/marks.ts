@@ -250,7 +250,7 @@ const OTHER_MARKS = [
   "strandedInJoint",
   "replacedInJointAsked",
   "replacedInRoundAsked",
-  "foundingLearned",
+  "bootstrapLearned",
   "diskEmptied",
   "volumesUnmounted",
   "membersExtended",

@@ -30,7 +30,7 @@ export type EntryEffect =
   /** The machine applied the command. */
   | { readonly type: "applied"; readonly result: unknown }
   /** The session table already had the result. */
-  | { readonly type: "repeated"; readonly result: unknown }
+  | { readonly type: "retried"; readonly result: unknown }
   /** The session table refused the command. */
   | { readonly type: "refused"; readonly error: Error }
   /**

@@ -56,7 +56,7 @@ export class MessageChecks {
         if (!message.reject) this.#marks.hit("preVoteGranted");
         return;
       case "appendEntriesResponse":
-        return this.#checkAnswer(member, message);
+        return this.#checkResponse(member, message);
       case "appendEntries":
         return this.#checkAppend(member, message);
       case "heartbeat":
@@ -123,7 +123,7 @@ export class MessageChecks {
     this.#oracle.votes(term, member.id, to);
   }
 
-  #checkAnswer(member: MemberView, message: AppendEntriesResponse): void {
+  #checkResponse(member: MemberView, message: AppendEntriesResponse): void {
     const { term, index, reject } = message;
     const { hardState, durable } = member.disk;
     if (hardState.term < term) {
@@ -266,11 +266,11 @@ export class MessageChecks {
     if (message.term > 0 && message.term < core.term) {
       this.#marks.hit("oldTermMessage");
     } else if (message.type === "appendEntriesResponse") {
-      this.#noteAnswer(message);
+      this.#noteResponse(message);
     } else this.#noteRequest(message, packet.copy, core);
   }
 
-  #noteAnswer({ term, from, index, reject }: AppendEntriesResponse): void {
+  #noteResponse({ term, from, index, reject }: AppendEntriesResponse): void {
     const key = term * MAX_ID + from;
     const newest = this.#acknowledged.get(key) ?? 0;
     if (reject) {

@@ -95,7 +95,7 @@ export class SessionChecks {
     if (effect.type === "held") this.#marks.hit("sessionReplayed");
     if (this.#controlIndexes.has(index)) return;
     if (expected === undefined) {
-      const isPlain = effect.type !== "repeated" && effect.type !== "refused";
+      const isPlain = effect.type !== "retried" && effect.type !== "refused";
       if (isPlain) return;
       fail(
         "exactlyOnce",
@@ -106,7 +106,7 @@ export class SessionChecks {
     const name = `command ${nameOf(ref)} at index ${index}`;
     if (effect.type === "applied") {
       this.#takesEffect(id, ref, { index, result: effect.result });
-    } else if (effect.type === "repeated") {
+    } else if (effect.type === "retried") {
       this.#checkAnswer(view, ref, effect.result, name);
     } else if (effect.type === "refused") {
       this.#checkRefusal(id, effect.error, verdict, name);
@@ -257,7 +257,7 @@ export class SessionChecks {
         return effect.type === "applied" ||
           effect.type === "held" && this.isDurable;
       case "retry":
-        if (effect.type === "repeated") return true;
+        if (effect.type === "retried") return true;
         if (effect.type !== "refused") return false;
         if (!this.isDurable && !this.#isTooLarge(verdict.first)) return false;
         this.#marks.hit("sessionResultNotKept");

@@ -105,8 +105,8 @@ export class DiskNemesis {
  *   quorum;
  * - after the loss, this member cannot wrongly vote for another member or
  *   acknowledge its entries (see {@linkcode hasRivals});
- * - the group had several founders: with an empty disk, a single founder would
- *   create a new group and lead it alone.
+ * - the group had several initial members: with an empty disk, a single initial
+ *   member would create a new group and lead it alone.
  */
 function mayForgetAll(group: SimGroup, id: MemberId): boolean {
   const member = group.memberOf(id);

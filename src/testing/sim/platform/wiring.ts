@@ -302,7 +302,7 @@ export class Wiring implements HostNetwork {
     let isWhole = false;
     async function* carried(offset?: number): AsyncGenerator<Uint8Array> {
       if (offset !== undefined && offset > 0) marks.hit("snapshotResumed");
-      for await (const piece of inPieces(transfer.chunks(offset))) {
+      for await (const piece of inChunks(transfer.chunks(offset))) {
         await pause();
         if (isBroken() || network.breaks()) {
           marks.hit("snapshotLost");
@@ -367,7 +367,7 @@ export function addressOf(host: MemberId, port = 1): string {
   return `member-${host}:${port}`;
 }
 
-async function* inPieces(
+async function* inChunks(
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   for await (const chunk of chunks) {

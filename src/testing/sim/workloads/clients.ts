@@ -25,7 +25,7 @@ interface Request extends HistoryEntry<unknown, unknown, unknown, unknown> {
   /**
    * Highest index seen by any operation that returned before this one began.
    */
-  readonly floorIndex: LogIndex;
+  readonly minIndex: LogIndex;
   isOver: boolean;
   /** Whether the member got the effect of the command from a snapshot. */
   isCovered: boolean;
@@ -225,7 +225,7 @@ export class SimClients {
       operation,
       consistency: this.#drawConsistency(operation),
       invokedAt,
-      floorIndex: this.seenIndex,
+      minIndex: this.seenIndex,
       isOver: false,
       isCovered: false,
       outcome: "unknown",
@@ -356,7 +356,7 @@ export class SimClients {
     const sequence = this.#number(client);
     const { name } = client;
     const key = `${sequence} ${this.#group.writes.digestOf(command)}`;
-    const isRepeated = sequence !== undefined && client.numbered.has(key);
+    const isRetry = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
     const afterIndex = client.isAnchoring ? this.seenIndex : undefined;
     const numbered = sequence === undefined ? {} : { sequence, afterIndex };
@@ -380,7 +380,7 @@ export class SimClients {
         const index = this.#took(target, reply.value);
         // The client sent an equal command with this sequence number before.
         // The result may belong to the earlier command.
-        if (isRepeated) return this.#end(client, request, "unknown");
+        if (isRetry) return this.#end(client, request, "unknown");
         this.#end(client, request, "ok", { ...reply.value, index });
         if (sequence === undefined || !this.#random.chance(forgetPermille)) {
           return;
@@ -500,10 +500,10 @@ export class SimClients {
     client.seen.push(result);
     if (client.seen.length > MEMORY_COUNT) client.seen.shift();
     if (request.consistency === "stale") return;
-    if (index < request.floorIndex) {
+    if (index < request.minIndex) {
       fail(
         "linearizability",
-        `Member ${request.member} answered as of index ${index}, but an earlier operation had already seen index ${request.floorIndex}`,
+        `Member ${request.member} answered as of index ${index}, but an earlier operation had already seen index ${request.minIndex}`,
       );
     }
     this.seenIndex = Math.max(this.seenIndex, index);

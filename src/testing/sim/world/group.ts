@@ -122,7 +122,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.time = world.time;
     const { electionTicks = 10 } = options.core;
     const { members } = this;
-    this.conf = foundingConf(options.members);
+    this.conf = initialConf(options.members);
     this.oracle = new Oracle({
       members,
       conf: this.conf,
@@ -441,11 +441,11 @@ export class SimGroup implements GroupContext, MemberProgram {
     const flags = own[(member.life >> 1) % Math.max(1, own.length)];
     const { leaseReads, snapshots } = options.protocol;
     // When a host has moved, operators start its members with the current
-    // addresses of all founders.
-    const founders = this.world.hostOf(member.id).isElsewhere
+    // addresses of all initial members.
+    const initialMembers = this.world.hostOf(member.id).isElsewhere
       ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
       : this.conf.addresses;
-    const isFounder = this.conf.voters.includes(member.id);
+    const isInitialMember = this.conf.voters.includes(member.id);
     const machine = workload.machine(member.machineDisk, {
       group: this.group,
       id: member.id,
@@ -464,7 +464,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     return {
       group: this.group,
       id: member.id,
-      ...(isFounder ? { members: founders } : { join: true }),
+      ...(isInitialMember ? { members: initialMembers } : { join: true }),
       machine: member.machine,
       limits: {
         timeoutMs: options.clients.timeoutMs,
@@ -501,7 +501,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 }
 
-function foundingConf(count: number): ConfState {
+function initialConf(count: number): ConfState {
   const voters = Array.from({ length: count }, (_, at) => at + 1);
   const addresses = voters.map((id) => ({ id, address: addressOf(id) }));
   return { ...EMPTY_CONF, voters, addresses };

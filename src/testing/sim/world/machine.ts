@@ -464,7 +464,7 @@ export class WatchedMachine
     switch (outcome.type) {
       case "result":
         return {
-          type: this.#ran.has(entry.index) ? "applied" : "repeated",
+          type: this.#ran.has(entry.index) ? "applied" : "retried",
           result: outcome.result,
         };
       case "refused":

@@ -288,7 +288,7 @@ export class SimMember implements CheckedMember {
     const ready = this.#hooked(core, taken);
     const { checks, oracle } = this.#team;
     const { marks } = this.#team.world;
-    if (ready.bootstrapConf !== undefined) marks.hit("foundingLearned");
+    if (ready.bootstrapConf !== undefined) marks.hit("bootstrapLearned");
     for (const { purpose } of ready.loads) {
       marks.hit(purpose === "apply" ? "loadForApply" : "loadForFollower");
     }

@@ -191,7 +191,7 @@ describe("the requests of the client commands", () => {
     assertEquals(headers["if-match"], '"7"');
   });
 
-  const answers: readonly (readonly [string, unknown, string])[] = [
+  const responses: readonly (readonly [string, unknown, string])[] = [
     ["put a x", { revision: 7 }, "written at revision 7"],
     ["delete a", { revision: 7, deleted: false }, "the key did not exist"],
     [
@@ -214,7 +214,7 @@ describe("the requests of the client commands", () => {
       "the conditions did not hold: ran else, at revision 7\n1. deleted\n2. a is hi",
     ],
   ];
-  for (const [words, body, text] of answers) {
+  for (const [words, body, text] of responses) {
     it(`${words.split(" ")[0]} describes the response for people`, async () => {
       const file = join(directory, "package.json");
       writeFileSync(file, "{}");

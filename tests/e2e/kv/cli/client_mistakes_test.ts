@@ -15,8 +15,8 @@ describe("the client commands", () => {
   let servers: Server[] = [];
 
   /** Starts a server and returns its address. */
-  async function listen(answer: RequestListener): Promise<string> {
-    const server = createServer(answer);
+  async function listen(response: RequestListener): Promise<string> {
+    const server = createServer(response);
     servers.push(server);
     await new Promise<void>((resolve) => {
       server.listen(0, "127.0.0.1", () => resolve());

@@ -111,16 +111,16 @@ it("force-new-cluster names the command that deletes a group without data, and t
     );
     assertMatch(out, /^group \d+ is dropped: .*kv groups delete N/m, err);
     await start(4, "new").line(/^ready/);
-    const untilAnswer = async (pattern: RegExp) => {
+    const untilResponse = async (pattern: RegExp) => {
       for (;;) {
         const response = await fetch(`${url}/readyz?groups=all`);
         if (pattern.test(await response.text())) return;
         await sleep(20);
       }
     };
-    await untilAnswer(/Cannot serve group 7: it is not ready/);
+    await untilResponse(/Cannot serve group 7: it is not ready/);
     const endpoint = ["--endpoint", url.slice("http://".length)];
     const deleted = await run("groups", "delete", "7", ...endpoint);
     assertEquals(deleted.code, 0, deleted.err);
-    await untilAnswer(/"ready":true/);
+    await untilResponse(/"ready":true/);
   }));

@@ -7,7 +7,7 @@ import {
   decodeCommand,
   decodeQuery,
   decodeRequest,
-  encodeAnswer,
+  encodeResponse,
   type KvOutcome,
 } from "../../../../examples/kv/client/format.ts";
 import {
@@ -37,7 +37,7 @@ function connect(answer: Answer): KvClient {
         signal,
       );
       return new Response(
-        new Uint8Array(encodeAnswer({ index: 1, outcomes })),
+        new Uint8Array(encodeResponse({ index: 1, outcomes })),
         { headers: { "content-type": BATCH_TYPE } },
       );
     },
@@ -70,7 +70,7 @@ function answerOf(
       ? { type, revision: 1, deleted: [] }
       : { type: "lease", lease: 1, ttlMs: 60_000 };
   });
-  return new Response(new Uint8Array(encodeAnswer({ index: 1, outcomes })));
+  return new Response(new Uint8Array(encodeResponse({ index: 1, outcomes })));
 }
 
 /**

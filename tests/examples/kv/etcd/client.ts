@@ -96,7 +96,7 @@ export interface OpenStream<Q extends MessageName, A extends MessageName> {
   /**
    * Waits until the responses pass a test. Rejects if the stream ends before.
    */
-  until(test: (answers: readonly Message<A>[]) => boolean): Promise<void>;
+  until(test: (responses: readonly Message<A>[]) => boolean): Promise<void>;
   /** Resolves with the error of the stream, if it has one. */
   readonly ended: Promise<CallError | undefined>;
   close(): void;
@@ -127,11 +127,11 @@ export class TestClient {
     stream.endRequests();
     const error = await stream.ended;
     if (error !== undefined) throw error;
-    const [answer] = stream.answers;
-    if (answer === undefined) {
+    const [response] = stream.answers;
+    if (response === undefined) {
       throw new Error(`${rpc.path} has no answer: ${JSON.stringify(request)}`);
     }
-    return answer;
+    return response;
   }
 
   stream<Q extends MessageName, A extends MessageName>(

@@ -49,8 +49,11 @@ describe("the JSON gateway", () => {
       }]);
       const compare = [{ key, target: "MOD", modRevision: 9 }];
       const failure = [{ requestRange: { key, keysOnly: true } }];
-      const [, answer] = await post(member, "/v3/kv/txn", { compare, failure });
-      assertEquals(Object.keys(answer), ["header", "responses"]);
+      const [, response] = await post(member, "/v3/kv/txn", {
+        compare,
+        failure,
+      });
+      assertEquals(Object.keys(response), ["header", "responses"]);
       for (const body of ["{", "[]", { key: "?" }]) {
         const [status, { code }] = await post(member, "/v3/kv/range", body);
         assertEquals([status, code], [400, 3]);

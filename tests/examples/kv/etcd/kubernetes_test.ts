@@ -152,8 +152,8 @@ describe("The calls of the Kubernetes API server", () => {
       // A progress notification shows that no events up to its revision are
       // missing. The API server then answers lists from its cache.
       events.send({ progressRequest: {} });
-      await events.until((answers) => {
-        const last = answers.at(-1);
+      await events.until((responses) => {
+        const last = responses.at(-1);
         return last?.events.length === 0 && !last.created &&
           last.header?.revision === deleted;
       });
@@ -177,8 +177,8 @@ describe("The calls of the Kubernetes API server", () => {
       assertEquals(error.code, 11);
       const late = client.stream(watch, HEADERS);
       late.send({ createRequest: { ...PODS, startRevision: first } });
-      await late.until((answers) =>
-        answers.some(({ canceled, compactRevision }) =>
+      await late.until((responses) =>
+        responses.some(({ canceled, compactRevision }) =>
           canceled && compactRevision === startRevision + 1
         )
       );

@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
-import { Refusal, refusal } from "../../../../examples/kv/etcd/errors.ts";
+import { EtcdError, etcdError } from "../../../../examples/kv/etcd/errors.ts";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { lockServices } from "../../../../examples/kv/etcd/locks.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
@@ -36,7 +36,7 @@ async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
   const acquire = async (lease: number) => {
     await group.propose({ type: "grant", ttlMs: 60_000, lease });
     const request = { name: btoa("a"), lease: `${lease}` };
-    return method.answer(JSON_FORMAT, request, signal);
+    return method.respond(JSON_FORMAT, request, signal);
   };
   await acquire(1);
   const second = acquire(2);
@@ -100,7 +100,7 @@ describe("locks of EtcdServer", () => {
       await client.call(lock, { name });
       const observer = client.stream(observe);
       observer.send({ name });
-      await observer.until((answers) => answers.length === 1);
+      await observer.until((responses) => responses.length === 1);
       const waiting = Array.from({ length: 20 }, () => client.stream(lock));
       for (const call of waiting) {
         call.send({ name });
@@ -111,9 +111,9 @@ describe("locks of EtcdServer", () => {
       let read = 0;
       const query = machine.query.bind(machine);
       machine.query = (one) => {
-        const answer = query(one);
-        if (answer.type === "range") read += answer.items.length;
-        return answer;
+        const response = query(one);
+        if (response.type === "range") read += response.items.length;
+        return response;
       };
       await client.call(put, { key: bytes("b") });
       assertEquals(read, 0);
@@ -129,7 +129,7 @@ describe("locks of EtcdServer", () => {
       assert(method?.type === "unary");
       await group.propose({ type: "grant", ttlMs: 60_000, lease: 7 });
       const acquire = (name: string, { signal }: AbortController) =>
-        method.answer(JSON_FORMAT, { name: btoa(name), lease: "7" }, signal);
+        method.respond(JSON_FORMAT, { name: btoa(name), lease: "7" }, signal);
       await acquire("held", new AbortController());
       for (const name of ["held", "new"]) {
         const closing = new AbortController();
@@ -153,8 +153,8 @@ describe("locks of EtcdServer", () => {
         }
       }
       const second = await nextHolder(new LateStore({ group, machine }));
-      const error = await assertRejects(second, Refusal);
-      assertEquals(error.message, refusal("leaseNotFound").message);
+      const error = await assertRejects(second, EtcdError);
+      assertEquals(error.message, etcdError("leaseNotFound").message);
     }),
   );
 

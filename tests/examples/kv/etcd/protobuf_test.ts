@@ -1,6 +1,6 @@
 import { assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
-import { Refusal } from "../../../../examples/kv/etcd/errors.ts";
+import { EtcdError } from "../../../../examples/kv/etcd/errors.ts";
 import { decode } from "../../../../examples/kv/etcd/protobuf.ts";
 
 describe("decode() of the etcd messages", () => {
@@ -11,7 +11,7 @@ describe("decode() of the etcd messages", () => {
     );
     assertThrows(
       () => decode("RequestOp", bytes),
-      Refusal,
+      EtcdError,
       "too many operations in txn request",
     );
   });

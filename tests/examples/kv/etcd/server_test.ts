@@ -31,8 +31,8 @@ const bytes = (text: string) => encoder.encode(text);
 const ALL = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
 
 /** Returns the events of a watch as text, such as `3 a=x`. */
-function eventsOf(answers: readonly Message<"WatchResponse">[]): string[] {
-  return answers.flatMap(({ events }) =>
+function eventsOf(responses: readonly Message<"WatchResponse">[]): string[] {
+  return responses.flatMap(({ events }) =>
     events.map(({ kv, type }) =>
       `${kv?.modRevision} ${decoder.decode(kv?.key)}${
         type === "PUT" ? `=${decoder.decode(kv?.value)}` : " deleted"
@@ -65,7 +65,7 @@ describe("EtcdServer", () => {
       assertEquals(machine.revision, 2);
       const stream = client.stream(watch);
       stream.send({ createRequest: { ...ALL, startRevision: 1 } });
-      await stream.until((answers) => eventsOf(answers).length > 0);
+      await stream.until((responses) => eventsOf(responses).length > 0);
       assertEquals(eventsOf(stream.answers), ["2 a="]);
       stream.close();
     }),
@@ -201,7 +201,7 @@ describe("EtcdServer", () => {
       const stream = client.stream(watch);
       stream.send({ createRequest: { key, startRevision: 3 } });
       stream.send({ createRequest: { key, startRevision: 2 } });
-      await stream.until((answers) => answers.at(-1)?.canceled === true);
+      await stream.until((responses) => responses.at(-1)?.canceled === true);
       assertEquals(eventsOf(stream.answers), ["3 a=2", "4 a=3"]);
       assertEquals(stream.answers.at(-1)?.compactRevision, 3);
       stream.close();
@@ -219,7 +219,7 @@ describe("EtcdServer", () => {
       const stream = first.client.stream(watch);
       stream.send({ createRequest: { key: bytes("k"), startRevision: 2 } });
       for (let at = 1; at < 10; at++) await write(at);
-      await stream.until((answers) => eventsOf(answers).length >= 5);
+      await stream.until((responses) => eventsOf(responses).length >= 5);
       await first.server.close();
       const status = await stream.ended;
       assertEquals(status?.code, 14);
@@ -228,8 +228,8 @@ describe("EtcdServer", () => {
       const next = second.client.stream(watch);
       next.send({ createRequest: { key: bytes("k"), startRevision } });
       for (let at = 10; at < 20; at++) await write(at);
-      await next.until((answers) =>
-        seen.length + eventsOf(answers).length === 20
+      await next.until((responses) =>
+        seen.length + eventsOf(responses).length === 20
       );
       assertEquals(
         [...seen, ...eventsOf(next.answers)],
@@ -248,8 +248,8 @@ describe("EtcdServer", () => {
         stream.send({ progressRequest: {} });
       });
       await Promise.all(writes);
-      await stream.until((answers) =>
-        answers.filter(({ watchId }) => watchId === -1).length === 50
+      await stream.until((responses) =>
+        responses.filter(({ watchId }) => watchId === -1).length === 50
       );
       let sent = stream.answers[0]?.header?.revision ?? 0;
       for (const { events, header, watchId } of stream.answers) {
@@ -266,7 +266,7 @@ describe("EtcdServer", () => {
       const lazy = new TestClient(server.port);
       const stream = lazy.stream(watch);
       stream.send({ createRequest: ALL });
-      await stream.until((answers) => answers.length === 1);
+      await stream.until((responses) => responses.length === 1);
       stream.pause();
       // The history has 100 changes. The client loses the others.
       const value = new Uint8Array(20_000);
@@ -274,7 +274,7 @@ describe("EtcdServer", () => {
         await client.call(put, { key: bytes("k"), value });
       }
       stream.resume();
-      await stream.until((answers) => answers.at(-1)?.canceled === true);
+      await stream.until((responses) => responses.at(-1)?.canceled === true);
       assert((stream.answers.at(-1)?.compactRevision ?? 0) > 100);
       lazy.close();
     }, { history: 100 }),
@@ -288,10 +288,10 @@ describe("EtcdServer", () => {
         assertEquals([id, ttl], [5, 2]);
         const stream = client.stream(watch);
         stream.send({ createRequest: ALL });
-        await stream.until((answers) => answers.length === 1);
+        await stream.until((responses) => responses.length === 1);
         await client.call(put, { key: bytes("a"), lease: id });
         assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 2);
-        await stream.until((answers) => eventsOf(answers).length === 2);
+        await stream.until((responses) => eventsOf(responses).length === 2);
         assertEquals(eventsOf(stream.answers), ["2 a=", "3 a deleted"]);
         assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 0);
         stream.close();
@@ -339,7 +339,7 @@ describe("EtcdServer", () => {
       const stream = client.stream(watch);
       stream.send({ createRequest: { key, startRevision: revision } });
       await client.call(put, { key, value: bytes("x") });
-      await stream.until((answers) => eventsOf(answers).length > 0);
+      await stream.until((responses) => eventsOf(responses).length > 0);
       assertEquals(eventsOf(stream.answers), [`${revision + 1} a=x`]);
       stream.close();
     }),
@@ -351,7 +351,7 @@ describe("EtcdServer", () => {
       const key = bytes("a");
       const stream = client.stream(watch);
       stream.send({ createRequest: { key } });
-      await stream.until((answers) => answers.length === 1);
+      await stream.until((responses) => responses.length === 1);
       const silent = connect(server.port, "127.0.0.1");
       silent.on("error", () => {});
       silent.write("PR");
@@ -360,7 +360,7 @@ describe("EtcdServer", () => {
       const other = new TestClient(server.port);
       await other.call(put, { key });
       await closed;
-      await stream.until((answers) => eventsOf(answers).length === 1);
+      await stream.until((responses) => eventsOf(responses).length === 1);
       stream.close();
       other.close();
     }, { maxConnections: 2 }),
@@ -371,7 +371,7 @@ describe("EtcdServer", () => {
     onOneMember(async ({ client, group, server }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
-      await stream.until((answers) => answers.length === 1);
+      await stream.until((responses) => responses.length === 1);
       await group.stop();
       assertEquals((await stream.ended)?.code, 14);
       await assertRejects(() =>
@@ -408,7 +408,7 @@ describe("EtcdServer", () => {
 
       const stream = client.stream(watch, { token: "secret" });
       stream.send({ createRequest: { key } });
-      await stream.until((answers) => answers.length === 1);
+      await stream.until((responses) => responses.length === 1);
       passwords.delete("secret");
       assertEquals((await stream.ended)?.code, 16);
     }, { authenticate: (password) => passwords.has(password) }),
@@ -460,14 +460,14 @@ describe("HTTP/2 connections of EtcdServer", () => {
 
   async function talk(
     { server }: EtcdMember,
-    ...pieces: readonly (string | number[])[]
+    ...chunks: readonly (string | number[])[]
   ): Promise<Uint8Array> {
     const socket: Socket = connect(server.port, "127.0.0.1");
     const received: number[] = [];
     socket.on("data", (chunk: Uint8Array) => received.push(...chunk));
     socket.on("error", () => {});
-    for (const piece of pieces) {
-      socket.write(typeof piece === "string" ? piece : new Uint8Array(piece));
+    for (const chunk of chunks) {
+      socket.write(typeof chunk === "string" ? chunk : new Uint8Array(chunk));
     }
     await new Promise((resolve) => socket.once("close", resolve));
     return new Uint8Array(received);
@@ -485,8 +485,8 @@ describe("HTTP/2 connections of EtcdServer", () => {
         [3, frame(8, 0, 0, [0x7f, 255, 255, 255])], // a window above 2^31
       ];
       for (const [code, bytes] of wrong) {
-        const answer = await talk(member, PREFACE, SETTINGS, bytes);
-        const end = answer.subarray(-17);
+        const response = await talk(member, PREFACE, SETTINGS, bytes);
+        const end = response.subarray(-17);
         assertEquals([end[3], end.at(-1)], [7, code], `${bytes}`);
       }
       // The server still works.
@@ -549,12 +549,12 @@ describe("HTTP/2 connections of EtcdServer", () => {
     "refuse a call with another method than POST",
     onOneMember(async (member) => {
       const headers = encodeHeaders({ ":method": "GET", ":path": put.path });
-      const answer = await talk(member, PREFACE, [
+      const response = await talk(member, PREFACE, [
         ...SETTINGS,
         ...frame(1, 5, 1, [...headers]),
         ...frame(5, 4, 1, []), // a push, which ends the connection
       ]);
-      const text = decodeURI(decoder.decode(answer).replaceAll("\ufffd", ""));
+      const text = decodeURI(decoder.decode(response).replaceAll("\ufffd", ""));
       assert(text.includes("the method is GET, expected POST"), text);
     }),
   );
@@ -565,17 +565,17 @@ describe("HTTP/2 connections of EtcdServer", () => {
       const value = crypto.getRandomValues(new Uint8Array(60_000));
       const keys = Array.from({ length: 20 }, (_, at) => bytes(`k${at}`));
       await Promise.all(keys.map((key) => client.call(put, { key, value })));
-      const answers = await Promise.all([
+      const responses = await Promise.all([
         client.call(range, ALL),
         client.call(range, ALL),
         ...keys.map((key) => client.call(range, { key })),
       ]);
       const request: Reply<"RangeRequest"> = { ...ALL, countOnly: true };
       assertEquals((await client.call(range, request)).count, 20);
-      for (const { kvs } of answers) {
+      for (const { kvs } of responses) {
         for (const kv of kvs) assertEquals(kv.value, value);
       }
-      assertEquals(answers.map(({ kvs }) => kvs.length).slice(0, 3), [
+      assertEquals(responses.map(({ kvs }) => kvs.length).slice(0, 3), [
         20,
         20,
         1,

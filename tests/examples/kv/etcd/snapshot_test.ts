@@ -2,10 +2,10 @@ import { createHash } from "node:crypto";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { clusterServices } from "../../../../examples/kv/etcd/cluster.ts";
-import { Refusal } from "../../../../examples/kv/etcd/errors.ts";
+import { EtcdError } from "../../../../examples/kv/etcd/errors.ts";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { decode } from "../../../../examples/kv/etcd/protobuf.ts";
-import { snapshotPieces } from "../../../../examples/kv/etcd/snapshot.ts";
+import { snapshotChunks } from "../../../../examples/kv/etcd/snapshot.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
 
@@ -69,7 +69,7 @@ describe("A snapshot for etcdctl", () => {
         method.open(JSON_FORMAT, { send, end() {} }).receive({});
       const stalled = [1, 2].map(() => request(() => new Promise(() => {})));
       for (const call of stalled) {
-        await assertRejects(() => call, Refusal, "timed out");
+        await assertRejects(() => call, EtcdError, "timed out");
       }
       let count = 0;
       await request(() => Promise.resolve(void count++));
@@ -99,9 +99,9 @@ describe("A snapshot for etcdctl", () => {
       const parts: Uint8Array[] = [];
       const left: number[] = [];
       const store = new EtcdStore({ group, machine });
-      for await (const piece of snapshotPieces(store)) {
-        parts.push(piece.bytes);
-        left.push(piece.remainingBytes);
+      for await (const chunk of snapshotChunks(store)) {
+        parts.push(chunk.bytes);
+        left.push(chunk.remainingBytes);
       }
       const hash = parts.pop();
       const file = new Uint8Array(

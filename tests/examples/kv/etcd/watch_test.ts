@@ -27,9 +27,9 @@ describe("watches of EtcdServer", () => {
       stream.send({ createRequest: { key: quiet } });
       stream.send({ createRequest: { key: busy } });
       stream.send({ createRequest: { key: quiet, startRevision: 100 } });
-      await stream.until((answers) => answers.length === 3);
+      await stream.until((responses) => responses.length === 3);
       await group.propose(put("busy"));
-      await stream.until((answers) => answers.length === 4);
+      await stream.until((responses) => responses.length === 4);
       void server.close();
       assertEquals((await stream.ended)?.code, 14);
       const [event, ...rest] = stream.answers.slice(3);
@@ -57,7 +57,7 @@ describe("watches of EtcdServer", () => {
       closed.endRequests();
       assertEquals(await closed.ended, undefined);
       await group.propose(put("a"));
-      await open.until((answers) => answers.at(-1)?.events.length === 1);
+      await open.until((responses) => responses.at(-1)?.events.length === 1);
       open.close();
     }),
   );
@@ -67,13 +67,13 @@ describe("watches of EtcdServer", () => {
     onOneMember(async ({ client, group }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
-      await stream.until((answers) => answers.length === 1);
+      await stream.until((responses) => responses.length === 1);
       const compact = { type: "compact", revision: 2 } as const;
       const commands = [put("a"), put("b"), compact, put("c")];
       await group.propose({ type: "batch", commands });
-      await stream.until((answers) =>
-        answers.at(-1)?.canceled === true ||
-        answers.at(-1)?.header?.revision === 4
+      await stream.until((responses) =>
+        responses.at(-1)?.canceled === true ||
+        responses.at(-1)?.header?.revision === 4
       );
       const events = stream.answers.flatMap(({ events }) => events);
       assertEquals(events.map(({ kv }) => kv?.modRevision), [2, 3, 4]);
@@ -91,9 +91,9 @@ describe("watches of EtcdServer", () => {
       for (const startRevision of [2, 3]) {
         stream.send({ createRequest: { ...ALL, startRevision } });
       }
-      await stream.until((answers) => answers.length >= 2);
+      await stream.until((responses) => responses.length >= 2);
       await group.propose(put("b"));
-      await stream.until((answers) => answers.at(-1)?.events.length === 1);
+      await stream.until((responses) => responses.at(-1)?.events.length === 1);
       const ended = stream.answers.filter(({ canceled }) => canceled);
       assertEquals(
         ended.map(({ compactRevision, watchId }) => [watchId, compactRevision]),
@@ -111,12 +111,12 @@ describe("watches of EtcdServer", () => {
       await group.propose({ type: "txn", then });
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
-      await stream.until((answers) => answers.length === 1);
+      await stream.until((responses) => responses.length === 1);
       const commands = [put("a"), removal, put("b"), put("c")];
       await group.propose({ type: "batch", commands });
-      await stream.until((answers) =>
-        answers.at(-1)?.canceled === true ||
-        answers.at(-1)?.header?.revision === 5
+      await stream.until((responses) =>
+        responses.at(-1)?.canceled === true ||
+        responses.at(-1)?.header?.revision === 5
       );
       const events = stream.answers.flatMap(({ events }) => events);
       assertEquals(
@@ -132,12 +132,14 @@ describe("watches of EtcdServer", () => {
     onOneMember(async ({ client, group }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
-      await stream.until((answers) => answers.length === 1);
+      await stream.until((responses) => responses.length === 1);
       // The machine of the other member has not applied the first change yet.
       const machine = new KvMachine();
       await new EtcdStore({ group, machine }).catchUp();
       await group.propose(put("a"));
-      await stream.until((answers) => answers.at(-1)?.header?.revision === 3);
+      await stream.until((responses) =>
+        responses.at(-1)?.header?.revision === 3
+      );
       const events = stream.answers.flatMap(({ events }) => events);
       assertEquals(events.map(({ kv }) => kv?.modRevision), [3]);
       stream.close();
@@ -152,11 +154,11 @@ describe("watches of EtcdServer", () => {
       const method = watchMethods(new EtcdStore({ group, machine })).Watch;
       assert(method?.type === "stream");
       /** The names of the fields of each response. */
-      const answers: string[][] = [];
+      const responses: string[][] = [];
       mock.timers.enable({ apis: ["setInterval"] });
       const receiver = method.open(JSON_FORMAT, {
-        send(answer) {
-          answers.push(Object.keys(answer ?? {}));
+        send(response) {
+          responses.push(Object.keys(response ?? {}));
           return Promise.resolve();
         },
         end: (error) => assertEquals(error, undefined),
@@ -165,7 +167,7 @@ describe("watches of EtcdServer", () => {
         // The interval of the notifications for watches with `progress_notify`.
         mock.timers.tick(600_000);
         await receiver.receive({ progress_request: {} });
-        return answers.splice(0);
+        return responses.splice(0);
       };
       const key = btoa("b");
       await receiver.receive({
@@ -190,8 +192,8 @@ describe("watches of EtcdServer", () => {
       const timer = setInterval(() => tick += 1, 0);
       let reported = -1;
       const receiver = method.open(JSON_FORMAT, {
-        send(answer) {
-          if (JSON.stringify(answer).includes("events")) reported = tick;
+        send(response) {
+          if (JSON.stringify(response).includes("events")) reported = tick;
           return Promise.resolve();
         },
         end: (error) => assertEquals(error, undefined),
@@ -230,10 +232,10 @@ describe("watches of EtcdServer", () => {
         );
         const method = watchMethods(new EtcdStore({ group, machine })).Watch;
         assert(method?.type === "stream");
-        const answers: string[] = [];
+        const responses: string[] = [];
         const receiver = method.open(JSON_FORMAT, {
-          send(answer) {
-            answers.push(JSON.stringify(answer));
+          send(response) {
+            responses.push(JSON.stringify(response));
             return Promise.resolve();
           },
           end: (error) => assertEquals(error, undefined),
@@ -254,9 +256,11 @@ describe("watches of EtcdServer", () => {
         );
         await create("a");
         receiver.close();
-        const events = answers.filter((answer) => answer.includes("DELETE"));
+        const events = responses.filter((response) =>
+          response.includes("DELETE")
+        );
         assertEquals(events.length, isFirst ? 0 : 1);
-        assertMatch(answers.at(-1) ?? "", /"compact_revision":"50001"/);
+        assertMatch(responses.at(-1) ?? "", /"compact_revision":"50001"/);
       }));
   }
 });

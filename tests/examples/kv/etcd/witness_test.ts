@@ -19,14 +19,14 @@ const memberList: Rpc<"MemberListRequest", "MemberListResponse"> = {
  * On Node 20, `fetch` would wait forever if the server closes the connection
  * before the request is written.
  */
-async function answerOf(port: number): Promise<string> {
+async function responseOf(port: number): Promise<string> {
   const socket = connect(port, "127.0.0.1");
-  let answer = "";
-  socket.on("data", (chunk) => answer += chunk);
+  let response = "";
+  socket.on("data", (chunk) => response += chunk);
   socket.on("error", () => {});
   socket.write("GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
   await new Promise((resolve) => socket.once("close", resolve));
-  return answer;
+  return response;
 }
 
 describe("EtcdServer on a witness", () => {
@@ -49,7 +49,7 @@ describe("EtcdServer on a witness", () => {
       // A new witness cannot prove that it has caught up.
       await first.changeMembership({ add: [witness] }, { force: true });
       await group.ready;
-      assertEquals(await answerOf(server.port), "");
+      assertEquals(await responseOf(server.port), "");
       const { members } = await client.call(memberList, {});
       const urls = members.map(({ clientUrls }) => clientUrls);
       assertEquals(urls, [["http://client:1"], []]);

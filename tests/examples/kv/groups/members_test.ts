@@ -18,7 +18,7 @@ const MEMBERS = [1, 2, 3].map((id) => ({ id, address: `host-${id}:1` }));
 const PATIENCE_MS = 20_000;
 /** What the servers have logged. */
 const LOG: string[] = [];
-type Founders = Parameters<GroupsOptions["start"]>[1];
+type Bootstrap = Parameters<GroupsOptions["start"]>[1];
 
 /** A process of the KV server without its HTTP interface. */
 class Server {
@@ -40,7 +40,7 @@ class Server {
   constructor(
     host: RaftHost,
     first: RunningGroup,
-    start: (group: number, founders: Founders) => Promise<RunningGroup>,
+    start: (group: number, bootstrap: Bootstrap) => Promise<RunningGroup>,
   ) {
     this.#host = host;
     this.first = first;
@@ -55,9 +55,9 @@ class Server {
     this.#groups = new Groups({
       host,
       first,
-      start: async ({ raftGroup }, founders) => {
+      start: async ({ raftGroup }, bootstrap) => {
         await this.mayStart;
-        return await start(raftGroup, founders);
+        return await start(raftGroup, bootstrap);
       },
       onStart: (running, number) => {
         this.onStart(running, number);
@@ -74,7 +74,7 @@ class Server {
   static async start(
     id: number,
     network: MemoryNetwork,
-    founders: Founders,
+    bootstrap: Bootstrap,
     address = `host-${id}:1`,
     storage = new MemoryStorage(),
   ): Promise<Server> {
@@ -85,12 +85,12 @@ class Server {
       transport: network.transport(),
       tuning: { tickMs: 10 },
     });
-    const start = async (group: number, founders: Founders) => {
+    const start = async (group: number, bootstrap: Bootstrap) => {
       const machine = new KvMachine();
-      const options = { group, id, machine, ...founders };
+      const options = { group, id, machine, ...bootstrap };
       return { group: await host.startGroup(options), machine };
     };
-    return new Server(host, await start(1, founders), start);
+    return new Server(host, await start(1, bootstrap), start);
   }
 
   storedGroups(): readonly number[] {

@@ -227,7 +227,7 @@ describe("readCredentials()", () => {
   for (
     const [name, reason] of [
       ["expired", "is valid only from"],
-      ["stranger", "no trusted authority"],
+      ["untrusted", "no trusted authority"],
       ["elsewhere", "expected 127.0.0.1"],
     ] as const
   ) {

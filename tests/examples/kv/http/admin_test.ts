@@ -10,7 +10,7 @@ import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/testing";
 import { BackupReader } from "../../../../src/codec/backup_format.ts";
-import { type Answer, assertError, Trio } from "../support/trio.ts";
+import { assertError, type TestResponse, Trio } from "../support/trio.ts";
 
 let trio: Trio;
 
@@ -36,14 +36,14 @@ describe("GET /backup", () => {
       await trio.call(path, { method: "PUT", body: "v".repeat(10_000) });
     }
     for (const member of [1, 2, 3]) {
-      const answer = await trio.call("/backup", { member });
-      assertEquals(answer.status, 200);
-      const reader = await BackupReader.open(whole(answer.bytes));
+      const response = await trio.call("/backup", { member });
+      assertEquals(response.status, 200);
+      const reader = await BackupReader.open(whole(response.bytes));
       for await (const _ of reader.chunks());
       assert(reader.digest !== null && reader.bytes > 200_000);
       const { index, deployment } = reader.manifest;
       assertEquals(deployment, "trio");
-      assertEquals(answer.headers.get("balsa-applied"), `${index}`);
+      assertEquals(response.headers.get("balsa-applied"), `${index}`);
     }
   });
 
@@ -120,17 +120,17 @@ describe("POST /leader", () => {
       trio.call("/leader", { method: "POST", headers, member: before });
     assertError(await lead({ "if-match": '"3"' }), 412, "preconditionFailed");
     assertEquals(trio.leader, before);
-    let answer = await lead();
+    let response = await lead();
     // If this process pauses, a transfer can time out. So retry the transfer
     // until it succeeds.
-    while (answer.status === 503) {
+    while (response.status === 503) {
       // This read waits until the group has a leader.
       await trio.call("/kv/any");
       before = trio.leader;
-      answer = await lead();
+      response = await lead();
     }
-    assertEquals(answer.status, 200, answer.text);
-    assertNotEquals(Object(answer.json).leader, before);
+    assertEquals(response.status, 200, response.text);
+    assertNotEquals(Object(response.json).leader, before);
   });
 });
 
@@ -142,10 +142,10 @@ describe("POST /members", () => {
    * Sends a change to the leader. Retries it if another member has become
    * leader.
    */
-  async function change(body: string): Promise<Answer> {
+  async function change(body: string): Promise<TestResponse> {
     for (;;) {
-      const answer = await post(body, trio.leader);
-      if (answer.status !== 307) return answer;
+      const response = await post(body, trio.leader);
+      if (response.status !== 307) return response;
     }
   }
 
@@ -214,13 +214,13 @@ describe("POST /members", () => {
 
   it("refuses a change if its If-Match or If-None-Match condition does not hold", async () => {
     for (const name of ["If-Match", "If-None-Match"]) {
-      const answer = await trio.call("/members", {
+      const response = await trio.call("/members", {
         method: "POST",
         body: '{"remove":[1]}',
         headers: { [name]: name === "If-Match" ? '"4"' : "*" },
         member: trio.leader,
       });
-      assertError(answer, 412, "preconditionFailed");
+      assertError(response, 412, "preconditionFailed");
     }
   });
 
@@ -230,9 +230,9 @@ describe("POST /members", () => {
       '{"add":[{"id":4,"address":"a:1","drop":1}]}',
     ];
     for (const body of bodies) {
-      const answer = await change(body);
-      assertError(answer, 400, "badRequest");
-      assertStringIncludes(answer.text, `unknown field \\"drop\\"`);
+      const response = await change(body);
+      assertError(response, 400, "badRequest");
+      assertStringIncludes(response.text, `unknown field \\"drop\\"`);
     }
   });
 

@@ -4,7 +4,7 @@ import { setImmediate } from "node:timers";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import {
   type BatchRequest,
-  decodeAnswer,
+  decodeResponse,
   encodeOperation,
   encodeRequest,
   type KvOutcome,
@@ -14,10 +14,10 @@ import {
   type KvSingleCommand,
 } from "../../../../src/machines/kv/mod.ts";
 import {
-  type Answer,
   assertError,
   type Call,
   clientAddress,
+  type TestResponse,
   Trio,
 } from "../support/trio.ts";
 
@@ -27,17 +27,17 @@ before(async () => {
 });
 after(() => trio.stop());
 
-function post(body: Call["body"], path = "/batch"): Promise<Answer> {
+function post(body: Call["body"], path = "/batch"): Promise<TestResponse> {
   return trio.call(path, { method: "POST", body });
 }
 
 async function outcomesOf(
   batch: BatchRequest,
 ): Promise<readonly (KvOutcome | null)[]> {
-  const answer = await post(new Uint8Array(encodeRequest(batch)));
-  assertEquals(answer.status, 200, answer.text);
-  assertEquals(answer.headers.get("content-type"), "application/cbor");
-  return decodeAnswer(answer.bytes).outcomes;
+  const response = await post(new Uint8Array(encodeRequest(batch)));
+  assertEquals(response.status, 200, response.text);
+  assertEquals(response.headers.get("content-type"), "application/cbor");
+  return decodeResponse(response.bytes).outcomes;
 }
 
 /** Returns the codes of the errors, and the types of the other outcomes. */
@@ -104,9 +104,9 @@ describe("POST /batch", () => {
     assertEquals(await run("repeater", commands), ["put"]);
     assertEquals(await run("repeater", commands), ["put"]);
     const query = encodeOperation({ type: "get", key: "once" });
-    const [answer] = await outcomesOf({ once: null, operations: [query] });
-    assert(answer?.type === "get");
-    assertEquals(answer.item?.version, 1);
+    const [response] = await outcomesOf({ once: null, operations: [query] });
+    assert(response?.type === "get");
+    assertEquals(response.item?.version, 1);
     const others: KvSingleCommand[] = [{ type: "delete", key: "once" }];
     const body = encodeRequest({
       once: { client: "repeater", sequence: 1 },

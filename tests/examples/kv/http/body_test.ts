@@ -93,11 +93,11 @@ describe("a PUT request with an incomplete body", () => {
   for (const [what, length, sent] of stalled) {
     it(`gets 408 with notAppended, and the connection closes: ${what}`, async () => {
       const client = put(server, length).send(sent);
-      const answer = await client.answer;
-      assertStringIncludes(answer, "HTTP/1.1 408 ");
-      assertStringIncludes(answer, `"code":"bodyTimeout"`);
-      assertStringIncludes(answer, `"outcome":"notAppended"`);
-      assertMatch(answer, /^connection: close\r$/im);
+      const response = await client.answer;
+      assertStringIncludes(response, "HTTP/1.1 408 ");
+      assertStringIncludes(response, `"code":"bodyTimeout"`);
+      assertStringIncludes(response, `"outcome":"notAppended"`);
+      assertMatch(response, /^connection: close\r$/im);
       await client.closed;
       await client.end();
       // Send the headers and the body together. Otherwise, the body could

@@ -6,12 +6,17 @@ import {
 } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import {
-  decodeAnswer,
+  decodeResponse,
   encodeOperation,
   encodeRequest,
 } from "../../../../examples/kv/client/format.ts";
 import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
-import { type Answer, assertError, type Call, Trio } from "../support/trio.ts";
+import {
+  assertError,
+  type Call,
+  type TestResponse,
+  Trio,
+} from "../support/trio.ts";
 
 describe("A full store", () => {
   let trio: Trio;
@@ -20,7 +25,7 @@ describe("A full store", () => {
   });
   after(() => trio.stop());
 
-  const put = (key: string, options?: Partial<Call>): Promise<Answer> =>
+  const put = (key: string, options?: Partial<Call>): Promise<TestResponse> =>
     trio.call(`/kv/${key}`, {
       method: "PUT",
       body: "x".repeat(500),
@@ -30,10 +35,10 @@ describe("A full store", () => {
   /** Writes new keys until the store refuses one. Returns their number. */
   async function fill(): Promise<number> {
     for (let count = 0;; count++) {
-      const answer = await put(`key-${count}`, { member: count % 3 + 1 });
-      if (answer.status === 200) continue;
-      assertError(answer, 507, "storeFull");
-      assertStringIncludes(answer.text, '"outcome":"notAppended"');
+      const response = await put(`key-${count}`, { member: count % 3 + 1 });
+      if (response.status === 200) continue;
+      assertError(response, 507, "storeFull");
+      assertStringIncludes(response.text, '"outcome":"notAppended"');
       return count;
     }
   }
@@ -71,7 +76,7 @@ describe("A full store", () => {
     });
     const body = new Uint8Array(batch);
     const { bytes } = await trio.call("/batch", { method: "POST", body });
-    const [refused, deleted] = decodeAnswer(bytes).outcomes;
+    const [refused, deleted] = decodeResponse(bytes).outcomes;
     assertEquals(refused?.type === "refused" && refused.code, "storeFull");
     assertEquals(deleted?.type, "delete");
 
@@ -86,8 +91,8 @@ describe("A full store", () => {
     assertEquals([error.code, error.retryable], ["storeFull", false]);
 
     for (const key of ["key-0", "key-1"]) {
-      const answer = await trio.call(`/kv/${key}`, { method: "DELETE" });
-      assertEquals(answer.status, 200);
+      const response = await trio.call(`/kv/${key}`, { method: "DELETE" });
+      assertEquals(response.status, 200);
     }
     const { machine } = trio.members[0] ?? {};
     while (machine?.isFull === true) {

@@ -66,7 +66,7 @@ describe("groups that clients create", () => {
       const app = new KvApp({ timeoutMs });
       app.attach(first, machine);
       app.attach(seventh, machine, 7);
-      const answer = await app.fetch(
+      const response = await app.fetch(
         new Request("http://127.0.0.1/groups", {
           method: "POST",
           body: '{"group":7}',
@@ -74,7 +74,7 @@ describe("groups that clients create", () => {
         }),
       );
       app.close();
-      return await answer.text();
+      return await response.text();
     };
     assertStringIncludes(await create(PATIENCE_MS), '"leader":');
     assert(requests >= 4, "the server did not wait for member 3");
@@ -127,9 +127,9 @@ describe("groups that clients create", () => {
       method: "POST",
       body: '{"group":7}',
     });
-    const answer = await (await app.fetch(request)).text();
-    assertStringIncludes(answer, "Cannot create group 7: ");
-    assertStringIncludes(answer, '"outcome":"notAppended"');
+    const response = await (await app.fetch(request)).text();
+    assertStringIncludes(response, "Cannot create group 7: ");
+    assertStringIncludes(response, '"outcome":"notAppended"');
     const { text } = await trio.call("/groups");
     assertEquals(text.includes('"group":7'), false, text);
     release();

@@ -58,9 +58,9 @@ describe("a request body", () => {
   for (const [header, status] of refused) {
     it(`is refused if the request has the header ${header}, and does not replace the stored value`, async () => {
       await send(["PUT /kv/whole HTTP/1.1"], "abcdef");
-      const answer = await send(["PUT /kv/whole HTTP/1.1", header], "def");
-      assertStringIncludes(answer, `HTTP/1.1 ${status} `);
-      assertStringIncludes(answer, `"outcome":"notAppended"`);
+      const response = await send(["PUT /kv/whole HTTP/1.1", header], "def");
+      assertStringIncludes(response, `HTTP/1.1 ${status} `);
+      assertStringIncludes(response, `"outcome":"notAppended"`);
       const read = await send(["GET /kv/whole HTTP/1.1"]);
       assertMatch(read, /\r\n\r\nabcdef$/);
     });
@@ -74,8 +74,8 @@ describe("a request body", () => {
   ];
   for (const header of taken) {
     it(`is accepted with ${header}`, async () => {
-      const answer = await send(["PUT /kv/taken HTTP/1.1", header], "abc");
-      assertStringIncludes(answer, "HTTP/1.1 200 ");
+      const response = await send(["PUT /kv/taken HTTP/1.1", header], "abc");
+      assertStringIncludes(response, "HTTP/1.1 200 ");
     });
   }
 });
@@ -90,8 +90,8 @@ describe("Host", () => {
     it(`can be ${host}`, async () => {
       for (const [path, status] of [["/kv/none", 404], ["/healthz", 200]]) {
         const request = `GET ${path} HTTP/1.1\r\nHost: ${host}\r\n\r\n`;
-        const answer = await exchange(server, request);
-        assertStringIncludes(answer, `HTTP/1.1 ${status} `);
+        const response = await exchange(server, request);
+        assertStringIncludes(response, `HTTP/1.1 ${status} `);
       }
     });
   }
@@ -117,9 +117,9 @@ describe("Cache-Control", () => {
   ];
   for (const [request, status] of noStore) {
     it(`forbids caches to store the ${status} response to ${request}`, async () => {
-      const answer = await send([`${request} HTTP/1.1`]);
-      assertStringIncludes(answer, `HTTP/1.1 ${status} `);
-      assertMatch(answer, /^cache-control: no-store\r$/im);
+      const response = await send([`${request} HTTP/1.1`]);
+      assertStringIncludes(response, `HTTP/1.1 ${status} `);
+      assertMatch(response, /^cache-control: no-store\r$/im);
     });
   }
 
@@ -153,9 +153,9 @@ const costly = [
 describe("a web page", () => {
   it("cannot load a value as a script", async () => {
     await send(["PUT /kv/script HTTP/1.1"], "password=1234");
-    const answer = await send(["GET /kv/script HTTP/1.1"]);
-    assertMatch(answer, /^content-type: application\/octet-stream\r$/im);
-    assertMatch(answer, /^x-content-type-options: nosniff\r$/im);
+    const response = await send(["GET /kv/script HTTP/1.1"]);
+    assertMatch(response, /^content-type: application\/octet-stream\r$/im);
+    assertMatch(response, /^x-content-type-options: nosniff\r$/im);
   });
 
   const changes: readonly string[] = [
@@ -199,9 +199,9 @@ describe("a web page", () => {
   for (const [where, headers] of foreign) {
     it(`${where} cannot change data on any route`, async () => {
       for (const request of changes) {
-        const answer = await send([`${request} HTTP/1.1`, ...headers], "{}");
-        assertStringIncludes(answer, "HTTP/1.1 403 ", request);
-        assertStringIncludes(answer, `"code":"foreignPage"`);
+        const response = await send([`${request} HTTP/1.1`, ...headers], "{}");
+        assertStringIncludes(response, "HTTP/1.1 403 ", request);
+        assertStringIncludes(response, `"code":"foreignPage"`);
       }
       const backup = await send(["GET /backup HTTP/1.1", ...headers]);
       assertStringIncludes(backup, "HTTP/1.1 403 ");
@@ -222,16 +222,16 @@ describe("a web page", () => {
   ];
   for (const headers of own) {
     it(`of this server can change data: ${headers.join(", ")}`, async () => {
-      const answer = await send(["PUT /kv/page HTTP/1.1", ...headers], "x");
-      assertStringIncludes(answer, "HTTP/1.1 200 ");
+      const response = await send(["PUT /kv/page HTTP/1.1", ...headers], "x");
+      assertStringIncludes(response, "HTTP/1.1 200 ");
     });
   }
 
   it("is restricted to known host names, but other programs may use any host name", async () => {
     for (const host of ["kv1:8001", "evil.example"]) {
       const line = `Host: ${host}`;
-      const answer = await send(["PUT /kv/program HTTP/1.1", line], "x");
-      assertStringIncludes(answer, "HTTP/1.1 200 ");
+      const response = await send(["PUT /kv/program HTTP/1.1", line], "x");
+      assertStringIncludes(response, "HTTP/1.1 200 ");
     }
   });
 
@@ -245,8 +245,8 @@ describe("a web page", () => {
       for (
         const host of ["127.0.0.1:8001", "[::1]", "localhost", "kv.example"]
       ) {
-        const answer = await send([`HEAD ${path} HTTP/1.1`, `Host: ${host}`]);
-        assertStringIncludes(answer, "HTTP/1.1 200 ", host);
+        const response = await send([`HEAD ${path} HTTP/1.1`, `Host: ${host}`]);
+        assertStringIncludes(response, "HTTP/1.1 200 ", host);
       }
     });
   }
@@ -259,17 +259,17 @@ describe("a web page", () => {
       ...asked,
     ]);
     const read = await send(["GET /kv?prefix=a HTTP/1.1", ...asked]);
-    for (const answer of [preflight, read]) {
-      assertNotMatch(answer, /^access-control-/im);
+    for (const response of [preflight, read]) {
+      assertNotMatch(response, /^access-control-/im);
     }
   });
 });
 
 describe("a program that sends costly reads", () => {
   it("gets an error that names the flag if its Host header contains an unknown name", async () => {
-    const answer = await send(["GET /explain HTTP/1.1", "Host: kv:8001"]);
-    assertStringIncludes(answer, `"code":"foreignPage"`);
-    assertStringIncludes(answer, "--host-names");
+    const response = await send(["GET /explain HTTP/1.1", "Host: kv:8001"]);
+    assertStringIncludes(response, `"code":"foreignPage"`);
+    assertStringIncludes(response, "--host-names");
   });
 
   it("may use any host name if the server has tokens", async () => {
@@ -279,13 +279,13 @@ describe("a program that sends costly reads", () => {
     const guarded = new KvApp({ timeoutMs: 20_000, tokens: { client } });
     guarded.attach(first.group, first.machine);
     for (const path of costly) {
-      const answer = await guarded.fetch(
+      const response = await guarded.fetch(
         new Request(`http://kv:8001${path}`, {
           method: "HEAD",
           headers: { host: "kv:8001", authorization: "Bearer secret" },
         }),
       );
-      assertEquals(answer.status, 200, path);
+      assertEquals(response.status, 200, path);
     }
     guarded.close();
   });
@@ -306,12 +306,12 @@ describe("serve --host-names", () => {
       for (
         const [name, status] of [["kv2.example", 200], ["evil.example", 403]]
       ) {
-        const answer = await exchange(
+        const response = await exchange(
           { address },
           `PUT /kv/a HTTP/1.1\r\nHost: ${name}\r\nOrigin: https://${name}\r\n`,
           "Content-Length: 1\r\n\r\nx",
         );
-        assertStringIncludes(answer, `HTTP/1.1 ${status} `);
+        assertStringIncludes(response, `HTTP/1.1 ${status} `);
       }
     } finally {
       await member.signal("SIGKILL");
@@ -329,9 +329,9 @@ describe("OPTIONS", () => {
   ];
   for (const [path, allow] of routes) {
     it(`returns the allowed methods of ${path}`, async () => {
-      const answer = await send([`OPTIONS ${path} HTTP/1.1`]);
-      assertStringIncludes(answer, "HTTP/1.1 204 ");
-      const found = /^allow: (.*)\r$/im.exec(answer)?.[1];
+      const response = await send([`OPTIONS ${path} HTTP/1.1`]);
+      assertStringIncludes(response, "HTTP/1.1 204 ");
+      const found = /^allow: (.*)\r$/im.exec(response)?.[1];
       assertEquals(found, allow);
     });
   }

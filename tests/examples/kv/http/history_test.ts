@@ -5,11 +5,11 @@ import { startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import {
-  type Answer,
   assertError,
   clientAddress,
   locationOf,
   revisionOf,
+  type TestResponse,
   Trio,
 } from "../support/trio.ts";
 
@@ -21,12 +21,12 @@ after(() => trio.stop());
 
 /** Removes a key and returns the revision of the store. */
 async function remove(key: string): Promise<number> {
-  const answer = await trio.call(`/kv/${key}`, { method: "DELETE" });
-  return revisionOf(answer.json);
+  const response = await trio.call(`/kv/${key}`, { method: "DELETE" });
+  return revisionOf(response.json);
 }
 
 /** Returns the value of `oldest` in an error. */
-function oldestOf({ json }: Answer): unknown {
+function oldestOf({ json }: TestResponse): unknown {
   assert(typeof json === "object" && json !== null && "error" in json);
   const { error } = json;
   assert(typeof error === "object" && error !== null && "oldest" in error);
@@ -88,11 +88,11 @@ describe("GET /kv/{key}?revision=", () => {
   it("shows all writes of a transaction or none", async () => {
     await trio.put("/kv/pair/a", "1");
     const steps = [{ put: "pair/b", value: "MQ==" }, { delete: "pair/a" }];
-    const answer = await trio.call("/txn", {
+    const response = await trio.call("/txn", {
       method: "POST",
       body: JSON.stringify({ then: steps }),
     });
-    const revision = revisionOf(answer.json);
+    const revision = revisionOf(response.json);
     const keysAt = async (revision: number) => {
       const path = `/kv?prefix=pair/&revision=${revision}`;
       const { json } = await trio.call(path);
@@ -117,16 +117,16 @@ describe("GET /kv/{key}?revision=", () => {
   for (const value of malformed) {
     it(`refuses ?revision=${value}`, async () => {
       for (const path of ["/kv/past", "/kv"]) {
-        const answer = await trio.call(`${path}?revision=${value}`);
-        assertError(answer, 400, "badRequest");
+        const response = await trio.call(`${path}?revision=${value}`);
+        assertError(response, 400, "badRequest");
       }
     });
   }
 
   it("refuses ?revision for PUT and DELETE", async () => {
     for (const method of ["PUT", "DELETE"]) {
-      const answer = await trio.call("/kv/past?revision=1", { method });
-      assertError(answer, 400, "badRequest");
+      const response = await trio.call("/kv/past?revision=1", { method });
+      assertError(response, 400, "badRequest");
     }
   });
 });
@@ -180,10 +180,10 @@ describe("a read above the store's revision", () => {
       queries.push(`${queries[0]}&consistency=stale`);
       for (const query of queries) {
         for (const path of ["/kv/future", "/kv"]) {
-          const answer = await trio.call(`${path}?${query}`, {
+          const response = await trio.call(`${path}?${query}`, {
             member: 1 + at,
           });
-          assertError(answer, 400, "futureRevision");
+          assertError(response, 400, "futureRevision");
         }
       }
     }
@@ -224,9 +224,9 @@ describe("a read before the history", () => {
     for (const member of [1, 2, 3]) {
       for (const path of ["/kv/history", "/kv/never", "/kv"]) {
         const before = `${path}?revision=${oldest - 1}`;
-        const answer = await trio.call(before, { member });
-        assertError(answer, 410, "compacted");
-        assertEquals(oldestOf(answer), oldest);
+        const response = await trio.call(before, { member });
+        assertError(response, 410, "compacted");
+        assertEquals(oldestOf(response), oldest);
       }
       const path = `/kv/history?revision=${oldest}`;
       assertEquals((await trio.call(path, { member })).text, "2");
@@ -265,12 +265,12 @@ describe("a read before the history", () => {
       await first.group.propose({ type: "put", key: "a", value });
     }
     const readAll = async ({ read }: { read: typeof first.read }) => {
-      const answers = [];
-      for (let at = 0; at <= 30; at++) answers.push(await read(at));
-      return answers;
+      const responses = [];
+      for (let at = 0; at <= 30; at++) responses.push(await read(at));
+      return responses;
     };
     const before = await readAll(first);
-    const readable = before.filter((answer) => answer !== 410);
+    const readable = before.filter((response) => response !== 410);
     assert(readable.length > history && readable.length <= 2 * history + 1);
     const expected = readable.map((_, at) => `${31 - readable.length + at}`);
     assertEquals(readable, expected);
@@ -298,9 +298,9 @@ describe("reads of the past without a quorum", () => {
     assertEquals((await small.call(`${stale}1`, { member })).text, "kept");
     // The member cannot find out whether revision 2 exists.
     for (const path of ["/kv/a?revision=1", `${stale}2`]) {
-      const answer = await small.call(path, { member });
-      assertEquals(answer.status, 503);
-      assertEquals(answer.headers.get("retry-after"), "1");
+      const response = await small.call(path, { member });
+      assertEquals(response.status, 503);
+      assertEquals(response.headers.get("retry-after"), "1");
     }
     await small.stop([member]);
   });

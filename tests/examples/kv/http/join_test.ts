@@ -4,7 +4,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/testing";
-import { type Answer, assertError, Trio } from "../support/trio.ts";
+import { assertError, type TestResponse, Trio } from "../support/trio.ts";
 
 let trio: Trio;
 
@@ -14,7 +14,7 @@ before(async () => {
 
 after(() => trio.stop());
 
-function post(path: string, body: unknown): Promise<Answer> {
+function post(path: string, body: unknown): Promise<TestResponse> {
   return trio.call(path, {
     method: "POST",
     body: JSON.stringify(body),

@@ -53,8 +53,8 @@ describe("the HTTP API for keys", () => {
         const text = encodeURIComponent(key);
         const paths = [`/kv/${key}`, `/kv/${text}`, `/cluster/1?key=${text}`];
         for (const path of paths) {
-          const answer = await trio.call(path, { method: "PUT", body: "" });
-          assertError(answer, 403, code);
+          const response = await trio.call(path, { method: "PUT", body: "" });
+          assertError(response, 403, code);
         }
       }
     });
@@ -105,10 +105,10 @@ describe("the HTTP API for keys", () => {
 
     it("respond to HEAD like GET without the body", async () => {
       const revision = await trio.put("/kv/head", "body");
-      const answer = await trio.call("/kv/head", { method: "HEAD" });
-      assertEquals(answer.status, 200);
-      assertEquals(answer.headers.get("etag"), `"${revision}"`);
-      assertEquals(answer.bytes.length, 0);
+      const response = await trio.call("/kv/head", { method: "HEAD" });
+      assertEquals(response.status, 200);
+      assertEquals(response.headers.get("etag"), `"${revision}"`);
+      assertEquals(response.bytes.length, 0);
       const none = await trio.call("/kv/no-head", { method: "HEAD" });
       assertEquals(none.status, 404);
     });
@@ -138,11 +138,11 @@ describe("the HTTP API for keys", () => {
         [`"${revision + 1}"`, 200],
       ];
       for (const [tag, status] of cases) {
-        const answer = await trio.call("/kv/cached", {
+        const response = await trio.call("/kv/cached", {
           headers: { "If-None-Match": tag },
         });
-        assertEquals(answer.status, status, tag);
-        assertEquals(answer.headers.get("etag"), `"${revision}"`);
+        assertEquals(response.status, status, tag);
+        assertEquals(response.headers.get("etag"), `"${revision}"`);
       }
     });
   });
@@ -158,8 +158,8 @@ describe("the HTTP API for keys", () => {
     ];
     for (const [tag, status] of cases) {
       const headers = { "If-Match": tag };
-      const answer = await trio.call("/kv/read-match", { headers });
-      assertEquals(answer.status, status, tag);
+      const response = await trio.call("/kv/read-match", { headers });
+      assertEquals(response.status, status, tag);
     }
   });
 
@@ -292,12 +292,12 @@ describe("the HTTP API for keys", () => {
     ];
     for (const headers of malformed) {
       it(`are refused if malformed: ${JSON.stringify(headers)}`, async () => {
-        const answer = await trio.call("/kv/malformed", {
+        const response = await trio.call("/kv/malformed", {
           method: "PUT",
           body: "x",
           headers,
         });
-        assertError(answer, 400, "badRequest");
+        assertError(response, 400, "badRequest");
         assertEquals((await trio.call("/kv/malformed")).status, 404);
       });
     }
@@ -362,11 +362,11 @@ describe("the HTTP API for keys", () => {
 
   describe("request bodies", () => {
     it("are refused if they are longer than 1 MiB", async () => {
-      const answer = await trio.call("/kv/too-large", {
+      const response = await trio.call("/kv/too-large", {
         method: "PUT",
         body: new Uint8Array((1 << 20) + 1),
       });
-      assertError(answer, 413, "tooLarge");
+      assertError(response, 413, "tooLarge");
       assertEquals((await trio.call("/kv/too-large")).status, 404);
     });
   });

@@ -8,10 +8,10 @@ import {
 } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { after, before, describe, it, mock } from "node:test";
-import { type Answer, assertError, Trio } from "../support/trio.ts";
+import { assertError, type TestResponse, Trio } from "../support/trio.ts";
 
 /** Returns a number in a JSON response. */
-function numberIn({ json, text }: Answer, field: string): number {
+function numberIn({ json, text }: TestResponse, field: string): number {
   const value: unknown = Object(json)[field];
   assert(typeof value === "number", text);
   return value;
@@ -36,9 +36,9 @@ describe("The lease routes", () => {
     trio.call(path, { method: "PUT", body: "value", member });
 
   async function grant(ttlMs: number, member = 1): Promise<number> {
-    const answer = await post("/leases", { ttlMs }, member);
-    assertEquals(answer.status, 201, answer.text);
-    return numberIn(answer, "lease");
+    const response = await post("/leases", { ttlMs }, member);
+    assertEquals(response.status, 201, response.text);
+    return numberIn(response, "lease");
   }
 
   it("grant, show, renew and end a lease through any member", async () => {
@@ -153,9 +153,9 @@ describe("The lease routes", () => {
     for (const [path, allow] of Object.entries(allowed)) {
       for (const method of ["GET", "POST", "PUT", "DELETE", "PATCH"]) {
         if (allow.includes(method)) continue;
-        const answer = await trio.call(path, { method });
-        assertError(answer, 405, "wrongMethod");
-        assertEquals(answer.headers.get("allow"), allow);
+        const response = await trio.call(path, { method });
+        assertError(response, 405, "wrongMethod");
+        assertEquals(response.headers.get("allow"), allow);
       }
     }
   });
@@ -201,9 +201,9 @@ describe("The lease routes", () => {
     const { machine } = trio.members[member - 1] ?? {};
     assert(machine !== undefined);
     let lease = 0;
-    let written: Answer;
+    let written: TestResponse;
     let renewedAt: number;
-    let renewed: Answer;
+    let renewed: TestResponse;
     do {
       lease = await grant(1_000);
       await put(`/kv/a?lease=${lease}`);
@@ -260,9 +260,9 @@ describe("The lease routes", () => {
     });
     try {
       const key = { "idempotency-key": "lessee/3" };
-      const answer = await post("/leases", { ttlMs: 10_000 }, 1, key);
-      assertError(answer, 503, "overloaded");
-      assertStringIncludes(answer.text, '"outcome":"unknown"');
+      const response = await post("/leases", { ttlMs: 10_000 }, 1, key);
+      assertError(response, 503, "overloaded");
+      assertStringIncludes(response.text, '"outcome":"unknown"');
     } finally {
       renewal.mock.restore();
     }

@@ -51,8 +51,8 @@ async function echo(request: Request, env?: RequestEnv): Promise<Reply> {
  * Returns a response without the headers that concern only the connection. The
  * order of the headers does not matter.
  */
-function contentOf(answer: string): readonly string[] {
-  const [head = "", ...body] = answer.split("\r\n\r\n");
+function contentOf(response: string): readonly string[] {
+  const [head = "", ...body] = response.split("\r\n\r\n");
   const fields = head.split("\r\n")
     .filter((line) => !/^(date|connection|keep-alive):/i.test(line))
     .map((line) => line.replace(/^[^:]+:/, (name) => name.toLowerCase()));
@@ -91,9 +91,9 @@ for (const isTls of [false, true]) {
     ];
     for (const [target, key] of targets) {
       it(`passes the request target ${target} to the handler unchanged`, async () => {
-        const answer = await raw(`GET ${target} HTTP/1.1\r\n${head}\r\n`);
+        const response = await raw(`GET ${target} HTTP/1.1\r\n${head}\r\n`);
         assertStringIncludes(
-          answer,
+          response,
           `{"key":${JSON.stringify(key)},"bytes":0}`,
         );
       });
@@ -154,17 +154,17 @@ for (const isTls of [false, true]) {
 
     it("reads the path only from the request line, not from the Host header", async () => {
       for (const host of ["x/kv/b?", "x/kv/b#", "x\\kv\\b?", "/kv/b?"]) {
-        const answer = await raw(
+        const response = await raw(
           `GET /kv/a HTTP/1.1\r\nHost: ${host}\r\nConnection: close\r\n\r\n`,
         );
-        assert(!answer.includes(`"key":"b"`), `${host}: ${answer}`);
+        assert(!response.includes(`"key":"b"`), `${host}: ${response}`);
       }
     });
 
     it("responds to HEAD with the given content length and without a body", async () => {
-      const answer = await raw(`HEAD /kv/a HTTP/1.1\r\n${head}\r\n`);
-      assertMatch(answer, /^content-length: 5\r$/im);
-      assertMatch(answer, /\r\n\r\n$/);
+      const response = await raw(`HEAD /kv/a HTTP/1.1\r\n${head}\r\n`);
+      assertMatch(response, /^content-length: 5\r$/im);
+      assertMatch(response, /\r\n\r\n$/);
     });
 
     it("reads a body in several parts, with and without a content length", async () => {
@@ -185,22 +185,22 @@ for (const isTls of [false, true]) {
     });
 
     it("responds with 413 to a Content-Length above the limit before the body is sent", async () => {
-      const answer = await raw(
+      const response = await raw(
         `PUT /kv/a HTTP/1.1\r\n${head}Content-Length: ${LIMIT + 1}\r\n\r\n`,
       );
-      assertStringIncludes(answer, "HTTP/1.1 413 ");
-      assertStringIncludes(answer, `"code":"tooLarge"`);
+      assertStringIncludes(response, "HTTP/1.1 413 ");
+      assertStringIncludes(response, `"code":"tooLarge"`);
     });
 
     it("responds with 413 to a chunked body as soon as it exceeds the limit", async () => {
       const chunk = new Uint8Array(LIMIT);
-      const answer = await raw(
+      const response = await raw(
         `PUT /kv/a HTTP/1.1\r\n${head}Transfer-Encoding: chunked\r\n\r\n`,
         `${LIMIT.toString(16)}\r\n`,
         chunk,
         `\r\n1\r\nx\r\n`,
       );
-      assertStringIncludes(answer, "HTTP/1.1 413 ");
+      assertStringIncludes(response, "HTTP/1.1 413 ");
     });
 
     it("delivers a refusal to a client that reads only after it has sent its whole body", async () => {
@@ -215,9 +215,9 @@ for (const isTls of [false, true]) {
       for (const request of requests) {
         const client = new RawClient(server);
         await client.sendAll(request, bytes);
-        const answer = await client.answer;
-        assertMatch(answer, /^HTTP\/1.1 4(00|13) /);
-        assertMatch(answer, /^connection: close\r$/im);
+        const response = await client.answer;
+        assertMatch(response, /^HTTP\/1.1 4(00|13) /);
+        assertMatch(response, /^connection: close\r$/im);
         await client.closed;
       }
     });
@@ -238,31 +238,31 @@ for (const isTls of [false, true]) {
     });
 
     it("responds with 417 to an unknown expectation", async () => {
-      const answer = await raw(
+      const response = await raw(
         `PUT /kv/a HTTP/1.1\r\n${head}Expect: a-miracle\r\n`,
         "Content-Length: 3\r\n\r\nabc",
       );
-      assertMatch(answer, /^HTTP\/1.1 417 /);
-      assertStringIncludes(answer, `"code":"unsupportedBody"`);
+      assertMatch(response, /^HTTP\/1.1 417 /);
+      assertStringIncludes(response, `"code":"unsupportedBody"`);
     });
 
     it("ignores upgrade offers, with and without a body", async () => {
       const offer = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\n" +
         "HTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\n";
-      const answers = [
+      const responses = [
         await raw(`GET /kv/a HTTP/1.1\r\nHost: x\r\n${offer}\r\n`),
         await raw(
           `PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n${offer}\r\nabc`,
         ),
       ];
-      assertMatch(answers[0] ?? "", /^HTTP\/1.1 200 [^]*"bytes":0}$/);
-      assertMatch(answers[1] ?? "", /^HTTP\/1.1 200 [^]*"bytes":3}$/);
+      assertMatch(responses[0] ?? "", /^HTTP\/1.1 200 [^]*"bytes":0}$/);
+      assertMatch(responses[1] ?? "", /^HTTP\/1.1 200 [^]*"bytes":3}$/);
     });
 
     it("serves HTTP/1.0 requests without a Host header", async () => {
-      const answer = await raw("GET /kv/old HTTP/1.0\r\n\r\n");
-      assertMatch(answer, /^HTTP\/1.[01] 200 /);
-      assertStringIncludes(answer, `{"key":"old","bytes":0}`);
+      const response = await raw("GET /kv/old HTTP/1.0\r\n\r\n");
+      assertMatch(response, /^HTTP\/1.[01] 200 /);
+      assertStringIncludes(response, `{"key":"old","bytes":0}`);
     });
 
     it("responds to clients that have closed their sending side", async () => {
@@ -277,8 +277,8 @@ for (const isTls of [false, true]) {
       const client = new RawClient(server)
         .send(`PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc`)
         .finish();
-      const answer = await client.answer;
-      assert(!answer.includes("408"), answer);
+      const response = await client.answer;
+      assert(!response.includes("408"), response);
       await client.closed;
     });
 
@@ -292,8 +292,8 @@ for (const isTls of [false, true]) {
         });
         socket.on("close", () => resolve());
       });
-      const answer = await raw(`GET /kv/after HTTP/1.1\r\n${head}\r\n`);
-      assertStringIncludes(answer, `{"key":"after","bytes":0}`);
+      const response = await raw(`GET /kv/after HTTP/1.1\r\n${head}\r\n`);
+      assertStringIncludes(response, `{"key":"after","bytes":0}`);
     });
 
     it("refuses an address that is in use, with exit code 4", async () => {
@@ -375,11 +375,11 @@ describe("HttpServer.close()", () => {
       return new Response("late");
     });
     const url = `http://127.0.0.1:${server.address.port}/`;
-    const answer = fetch(url);
+    const response = fetch(url);
     await running;
     const closed = server.close(20_000);
     release();
-    assertEquals(await (await answer).text(), "late");
+    assertEquals(await (await response).text(), "late");
     await closed;
     await assertRejects(() => fetch(url));
   });
@@ -394,13 +394,13 @@ describe("HttpServer.close()", () => {
       await released;
       return new Response("too late");
     });
-    const answer = fetch(`http://127.0.0.1:${server.address.port}/`)
+    const response = fetch(`http://127.0.0.1:${server.address.port}/`)
       .then((response) => response.text(), () => "cut off");
     await running;
     // The request runs until `release()` is called. So `close` can resolve only
     // because its grace period ends.
     await server.close(10);
     release();
-    await answer;
+    await response;
   });
 });

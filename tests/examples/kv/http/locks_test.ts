@@ -7,10 +7,10 @@ import {
 } from "@std/assert";
 import { after, before, describe, it, mock } from "node:test";
 import {
-  type Answer,
   assertError,
   type Call,
   clientAddress,
+  type TestResponse,
   Trio,
   type TrioMember,
 } from "../support/trio.ts";
@@ -32,7 +32,7 @@ interface LockCall {
 }
 
 /** Returns a number in a JSON response. */
-function numberIn({ json, text }: Answer, field: string): number {
+function numberIn({ json, text }: TestResponse, field: string): number {
   const value: unknown = Object(json)[field];
   assert(typeof value === "number", text);
   return value;
@@ -50,7 +50,7 @@ class Locks {
     name: string,
     { owner, ttlMs = 10_000, waitMs }: LockBody,
     { key, member = 1, signal }: LockCall = {},
-  ): Promise<Answer> {
+  ): Promise<TestResponse> {
     const app = this.trio.members[member - 1]?.app;
     assert(app !== undefined);
     const response = await app.fetch(
@@ -72,7 +72,11 @@ class Locks {
     return tokenIn(await this.lock(...args));
   }
 
-  async release(name: string, token: number, call: Call = {}): Promise<Answer> {
+  async release(
+    name: string,
+    token: number,
+    call: Call = {},
+  ): Promise<TestResponse> {
     const path = `/locks/${name}?token=${token}`;
     return await this.trio.call(path, { ...call, method: "DELETE" });
   }
@@ -113,9 +117,9 @@ function proposed({ group }: TrioMember, type: string): Promise<void> {
 }
 
 /** Returns the token in the response to a client that got a lock. */
-function tokenIn(answer: Answer): number {
-  assertEquals(answer.status, 200, answer.text);
-  return numberIn(answer, "token");
+function tokenIn(response: TestResponse): number {
+  assertEquals(response.status, 200, response.text);
+  return numberIn(response, "token");
 }
 
 describe("The lock routes", () => {
@@ -244,18 +248,18 @@ describe("The lock routes", () => {
       { owner: "a", ttlMs: 10_000, colour: "red" },
     ];
     for (const body of bodies) {
-      const answer = await trio.call("/locks/bad", {
+      const response = await trio.call("/locks/bad", {
         method: "POST",
         body: JSON.stringify(body),
       });
-      assertError(answer, 400, "badRequest");
-      if ("colour" in body) assertMatch(answer.text, /colour/);
+      assertError(response, 400, "badRequest");
+      if ("colour" in body) assertMatch(response.text, /colour/);
     }
     for (const query of ["", "?token=", "?token=x", "?token=0", "?colour=1"]) {
-      const answer = await trio.call(`/locks/bad${query}`, {
+      const response = await trio.call(`/locks/bad${query}`, {
         method: "DELETE",
       });
-      assertError(answer, 400, "badRequest");
+      assertError(response, 400, "badRequest");
     }
     const allowed = {
       "/locks/bad": "GET, HEAD, POST, DELETE",
@@ -265,9 +269,9 @@ describe("The lock routes", () => {
     for (const [path, allow] of Object.entries(allowed)) {
       for (const method of ["GET", "POST", "PUT", "DELETE"]) {
         if (allow.includes(method)) continue;
-        const answer = await trio.call(path, { method });
-        assertError(answer, 405, "wrongMethod");
-        assertEquals(answer.headers.get("allow"), allow);
+        const response = await trio.call(path, { method });
+        assertError(response, 405, "wrongMethod");
+        assertEquals(response.headers.get("allow"), allow);
       }
     }
   });
@@ -276,11 +280,11 @@ describe("The lock routes", () => {
     const token = await locks.take("mine", { owner: "a" });
     for (const key of ["/locks/mine", "%2Flocks%2Fmine", "/locks/other"]) {
       for (const method of ["PUT", "DELETE"]) {
-        const answer = await trio.call(`/kv/${key}`, {
+        const response = await trio.call(`/kv/${key}`, {
           method,
           body: method === "PUT" ? "b" : undefined,
         });
-        assertEquals(answer.status, 403, answer.text);
+        assertEquals(response.status, 403, response.text);
       }
     }
     for (
@@ -290,8 +294,8 @@ describe("The lock routes", () => {
       }]
     ) {
       const body = JSON.stringify({ then: [write] });
-      const answer = await trio.call("/txn", { method: "POST", body });
-      assertEquals(answer.status, 403, answer.text);
+      const response = await trio.call("/txn", { method: "POST", body });
+      assertEquals(response.status, 403, response.text);
     }
     assertEquals(await locks.ownerOf("mine"), "a");
     await locks.release("mine", token);
@@ -300,18 +304,18 @@ describe("The lock routes", () => {
   it("give a lock to the waiting clients in the order of their requests", async () => {
     let token = await locks.take("queue", { owner: "first" });
     const waitMs = 30_000;
-    const answers: Promise<Answer>[] = [];
+    const responses: Promise<TestResponse>[] = [];
     for (const [position, member] of [2, 3, 1, 2].entries()) {
       const owner = `${position}`;
-      answers.push(locks.lock("queue", { owner, waitMs }, { member }));
+      responses.push(locks.lock("queue", { owner, waitMs }, { member }));
       await locks.waiting("queue", position + 1);
     }
     const [machine] = trio.members.map((member) => member.machine);
     assert(machine !== undefined);
     const { revision } = machine;
-    for (const [position, answer] of answers.entries()) {
+    for (const [position, response] of responses.entries()) {
       await locks.release("queue", token, { member: 3 });
-      const taken = await answer;
+      const taken = await response;
       assertEquals(taken.status, 200, taken.text);
       assertEquals(Object(taken.json).owner, `${position}`);
       assertGreater(numberIn(taken, "token"), token);
@@ -357,11 +361,11 @@ describe("The lock routes", () => {
     const hangUp = new AbortController();
     const { signal } = hangUp;
     const body = { owner: "b", waitMs: 30_000 };
-    const answer = locks.lock("gone", body, { member: 2, signal });
+    const response = locks.lock("gone", body, { member: 2, signal });
     await locks.waiting("gone", 1);
     hangUp.abort();
     await locks.waiting("gone", 0);
-    await answer;
+    await response;
     await locks.release("gone", token);
     assertError(await trio.call("/locks/gone"), 404, "noSuchLock");
   });
@@ -393,10 +397,10 @@ describe("A lock request with an Idempotency-Key", () => {
     const key = "b/1";
     const body = { owner: "b", waitMs: 10_000 };
     const token = await locks.take("lost", { owner: "a" });
-    const answer = locks.lock("lost", body, { key });
+    const response = locks.lock("lost", body, { key });
     await locks.waiting("lost", 1);
     await locks.release("lost", token);
-    await locks.release("lost", tokenIn(await answer));
+    await locks.release("lost", tokenIn(await response));
     const late = await locks.lock("lost", body, { key, member: 2 });
     assertError(late, 409, "lockLost");
     // The first request took the lock.
@@ -498,9 +502,9 @@ describe("A lock request with an Idempotency-Key", () => {
     assertEquals((await locks.release("old", token, call)).status, 200);
     for (let count = 0; count < 5; count++) await trio.put("/kv/a", "1");
     const outcomeOf = async (call?: Call) => {
-      const answer = await locks.release("old", token, call);
-      assertError(answer, 409, "lockLost");
-      return Object(answer.json).error.outcome;
+      const response = await locks.release("old", token, call);
+      assertError(response, 409, "lockLost");
+      return Object(response.json).error.outcome;
     };
     assertEquals(await outcomeOf(call), "unknown");
     assertEquals(await outcomeOf(), "notAppended");
@@ -513,7 +517,7 @@ describe("A client that waits for a lock", () => {
     const trio = await Trio.start({ timeoutMs: 5_000 });
     const locks = new Locks(trio);
     const token = await locks.take("l", { owner: "a" });
-    const answer = locks.lock("l", { owner: "b", waitMs: 30_000 });
+    const response = locks.lock("l", { owner: "b", waitMs: 30_000 });
     await locks.waiting("l", 1);
     const [machine] = trio.members.map((member) => member.machine);
     assert(machine !== undefined);
@@ -528,7 +532,7 @@ describe("A client that waits for a lock", () => {
     // The client also reads when it renews its lease.
     assertLess(reads, writes / 2);
     await locks.release("l", token);
-    assertEquals((await answer).status, 200);
+    assertEquals((await response).status, 200);
     await trio.stop();
   });
 
@@ -537,7 +541,7 @@ describe("A client that waits for a lock", () => {
     const locks = new Locks(trio);
     const token = await locks.take("l", { owner: "a" });
     const body = { owner: "b", waitMs: 30_000 };
-    const answer = locks.lock("l", body);
+    const response = locks.lock("l", body);
     await locks.waiting("l", 1);
     const refused = await locks.lock("l", body);
     assertError(refused, 503, "overloaded");
@@ -548,7 +552,7 @@ describe("A client that waits for a lock", () => {
     assertError(await trio.call("/watch"), 503, "overloaded");
     assertError(await locks.lock("l", { owner: "c" }), 409, "locked");
     await locks.release("l", token);
-    await locks.release("l", tokenIn(await answer));
+    await locks.release("l", tokenIn(await response));
     await locks.release("l", await locks.take("l", body));
     await trio.stop();
   });
@@ -561,18 +565,22 @@ describe("A client that waits for a lock", () => {
     const waitMs = 30_000;
     const key = "b/1";
     const b = { owner: "b", waitMs };
-    const answers = [locks.lock("l", b, { key, member: stopped })];
+    const responses = [locks.lock("l", b, { key, member: stopped })];
     await locks.waiting("l", 1, member);
     // This client does not retry its request.
-    answers.push(locks.lock("l", { owner: "c", waitMs }, { member: stopped }));
+    responses.push(
+      locks.lock("l", { owner: "c", waitMs }, { member: stopped }),
+    );
     await locks.waiting("l", 2, member);
     const last = locks.lock("l", { owner: "d", waitMs }, { member });
     await locks.waiting("l", 3, member);
     await trio.stop([stopped]);
-    const [first] = answers;
+    const [first] = responses;
     // The client keeps its place in the queue, so it may still get the lock.
     assertMatch((await first)?.text ?? "", /"outcome":"unknown"/);
-    for (const answer of answers) assertEquals((await answer).status, 503);
+    for (const response of responses) {
+      assertEquals((await response).status, 503);
+    }
     const again = locks.lock("l", b, { key, member });
     await locks.release("l", token, { member });
     await locks.release("l", tokenIn(await again), { member });
@@ -588,10 +596,10 @@ describe("A client that waits for a lock", () => {
     // On a busy host, a request can take longer than the short timeout.
     while ((await locks.lock("l", { owner: "a" }, taking)).status !== 200);
     const body = { owner: "b", waitMs: 3_000 };
-    const answer = locks.lock("l", body, { member });
+    const response = locks.lock("l", body, { member });
     await locks.waiting("l", 1, member);
     await trio.stop([1, 2, 3].filter((id) => id !== member));
-    const { status, headers, text } = await answer;
+    const { status, headers, text } = await response;
     assertEquals(status, 503);
     assertEquals(headers.get("retry-after"), "1");
     assertMatch(text, /"outcome":"unknown"/);

@@ -67,8 +67,8 @@ describe("the HTTP API of a member", () => {
     });
 
     it("returns an empty list for an unused prefix", async () => {
-      const answer = await trio.call("/kv?prefix=nobody");
-      assertEquals(answer.json, { items: [], next: null });
+      const response = await trio.call("/kv?prefix=nobody");
+      assertEquals(response.json, { items: [], next: null });
     });
 
     const bad: readonly string[] = [
@@ -128,10 +128,13 @@ describe("the HTTP API of a member", () => {
         ];
         for (const [path, status, call] of paths) {
           const target = `${path}?consistency=stale`;
-          const answer = await trio.call(target, { ...call, member });
-          assertEquals(answer.status, status);
-          assertMatch(answer.headers.get("balsa-applied") ?? "", /^[1-9]\d*$/);
-          assertMatch(answer.headers.get("balsa-age-ms") ?? "", /^\d+$/);
+          const response = await trio.call(target, { ...call, member });
+          assertEquals(response.status, status);
+          assertMatch(
+            response.headers.get("balsa-applied") ?? "",
+            /^[1-9]\d*$/,
+          );
+          assertMatch(response.headers.get("balsa-age-ms") ?? "", /^\d+$/);
         }
       }
     });
@@ -140,15 +143,15 @@ describe("the HTTP API of a member", () => {
       for (const member of [1, 2, 3]) {
         await trio.put("/kv/lease", `${member}`);
         const path = "/kv/lease?consistency=lease";
-        const answer = await trio.call(path, { member });
-        assertEquals(answer.text, `${member}`);
+        const response = await trio.call(path, { member });
+        assertEquals(response.text, `${member}`);
       }
     });
 
     for (const value of ["strong", "", "STALE"]) {
       it(`is refused if it is ${JSON.stringify(value)}`, async () => {
-        const answer = await trio.call(`/kv/a?consistency=${value}`);
-        assertError(answer, 400, "badRequest");
+        const response = await trio.call(`/kv/a?consistency=${value}`);
+        assertError(response, 400, "badRequest");
       });
     }
   });
@@ -164,10 +167,10 @@ describe("the HTTP API of a member", () => {
     for (const [path, call] of calls) {
       it(`redirects ${call.method ?? "GET"} ${path} to the leader`, async () => {
         const { leader, follower } = trio;
-        const answer = await trio.call(path, { ...call, member: follower });
-        assertError(answer, 307, "notLeader");
+        const response = await trio.call(path, { ...call, member: follower });
+        assertError(response, 307, "notLeader");
         assertEquals(
-          locationOf(answer),
+          locationOf(response),
           `http://${clientAddress(leader)}${path}`,
         );
       });
@@ -182,8 +185,8 @@ describe("the HTTP API of a member", () => {
 
     it("has no effect on stale reads", async () => {
       const path = "/kv?consistency=stale&forward=no";
-      const answer = await trio.call(path, { member: trio.follower });
-      assertEquals(answer.status, 200);
+      const response = await trio.call(path, { member: trio.follower });
+      assertEquals(response.status, 200);
     });
   });
 
@@ -218,12 +221,12 @@ describe("the HTTP API of a member", () => {
         ["/kv/other", { method: "PUT", body: "1" }],
       ];
       for (const [at, [path, call]] of others.entries()) {
-        const answer = await trio.call(path, {
+        const response = await trio.call(path, {
           ...call,
           headers,
           member: 1 + at,
         });
-        assertError(answer, 422, "sequenceReused");
+        assertError(response, 422, "sequenceReused");
       }
       assertEquals((await trio.call("/kv/reused")).text, "1");
       assertEquals((await trio.call("/kv/other")).status, 404);
@@ -265,12 +268,12 @@ describe("the HTTP API of a member", () => {
     for (const key of malformed) {
       it(`is refused if malformed: ${key.slice(0, 30)}`, async () => {
         for (const method of ["PUT", "DELETE"]) {
-          const answer = await trio.call("/kv/bad-id", {
+          const response = await trio.call("/kv/bad-id", {
             method,
             body: method === "PUT" ? "x" : undefined,
             headers: { "Idempotency-Key": key },
           });
-          assertError(answer, 400, "badRequest");
+          assertError(response, 400, "badRequest");
         }
         assertEquals((await trio.call("/kv/bad-id")).status, 404);
       });
@@ -290,9 +293,9 @@ describe("the HTTP API of a member", () => {
     ];
     for (const [method, path, allow] of wrong) {
       it(`respond with 405 with Allow to ${method} ${path}`, async () => {
-        const answer = await trio.call(path, { method });
-        assertError(answer, 405, "wrongMethod");
-        assertEquals(answer.headers.get("allow"), allow);
+        const response = await trio.call(path, { method });
+        assertError(response, 405, "wrongMethod");
+        assertEquals(response.headers.get("allow"), allow);
       });
     }
 
@@ -309,8 +312,8 @@ describe("the HTTP API of a member", () => {
       it(`respond with 404 to ${path}`, async () => {
         for (const method of ["GET", "PUT"]) {
           const body = method === "PUT" ? "x" : undefined;
-          const answer = await trio.call(path, { method, body });
-          assertError(answer, 404, "unknownRoute");
+          const response = await trio.call(path, { method, body });
+          assertError(response, 404, "unknownRoute");
         }
       });
     }
@@ -319,11 +322,11 @@ describe("the HTTP API of a member", () => {
       for (const path of ["/status?x=1", "/kv/a?prefix=a", "/readyz?a"]) {
         assertError(await trio.call(path), 400, "badRequest");
       }
-      const answer = await trio.call("/kv/a?consistency=stale", {
+      const response = await trio.call("/kv/a?consistency=stale", {
         method: "PUT",
         body: "x",
       });
-      assertError(answer, 400, "badRequest");
+      assertError(response, 400, "badRequest");
     });
   });
 
@@ -393,9 +396,9 @@ describe("the HTTP API of a member", () => {
       const value = new TextEncoder().encode('{"members":[]}');
       await group?.propose({ type: "put", key, value });
       assertEquals((await trio.call("/readyz")).status, 200);
-      const answer = await trio.call("/readyz?groups=all");
-      assertError(answer, 503, "notReady");
-      assertStringIncludes(answer.text, "Cannot serve group 7");
+      const response = await trio.call("/readyz?groups=all");
+      assertError(response, 503, "notReady");
+      assertStringIncludes(response.text, "Cannot serve group 7");
       await group?.propose({ type: "delete", key });
       assertEquals((await trio.call("/readyz?groups=all")).status, 200);
     });

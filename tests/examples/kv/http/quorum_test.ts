@@ -29,14 +29,14 @@ describe("without a quorum", () => {
     assertEquals(read.status, 503);
     assertEquals(read.headers.get("retry-after"), "1");
     for (const method of ["PUT", "DELETE"]) {
-      const answer = await trio.call("/kv/a", {
+      const response = await trio.call("/kv/a", {
         method,
         body: method === "PUT" ? "x" : undefined,
         member: survivor,
       });
-      assertEquals(answer.status, 503);
-      assertEquals(answer.headers.get("retry-after"), "1");
-      assertMatch(answer.text, /"outcome":"(notAppended|unknown)"/);
+      assertEquals(response.status, 503);
+      assertEquals(response.headers.get("retry-after"), "1");
+      assertMatch(response.text, /"outcome":"(notAppended|unknown)"/);
     }
   });
 
@@ -49,22 +49,22 @@ describe("without a quorum", () => {
     for (const [method, path, outcome] of writes) {
       const body = method === "DELETE" ? undefined : '{"token":1}';
       const member = running();
-      const answer = await trio.call(path, { method, body, member });
-      assertEquals(answer.status, 503);
-      assertStringIncludes(answer.text, `"outcome":"${outcome}"`);
+      const response = await trio.call(path, { method, body, member });
+      assertEquals(response.status, 503);
+      assertStringIncludes(response.text, `"outcome":"${outcome}"`);
     }
   });
 
   it("a membership change fails after the same timeout as other requests", async () => {
-    const answer = await trio.call("/members", {
+    const response = await trio.call("/members", {
       method: "POST",
       body: '{"remove":[9]}',
       member: running(),
     });
-    assertEquals(answer.status, 503);
-    assertEquals(answer.headers.get("retry-after"), "1");
+    assertEquals(response.status, 503);
+    assertEquals(response.headers.get("retry-after"), "1");
     assertMatch(
-      answer.text,
+      response.text,
       /"Cannot change the members: .*"outcome":"notAppended"/,
     );
   });

@@ -17,13 +17,13 @@ describe("POST /snapshot", () => {
     for (const { group, id } of trio.members) {
       // A follower applies the write a moment after the leader.
       assertEquals((await trio.call("/kv/a", { member: id })).text, body);
-      const answer = await trio.call("/snapshot", {
+      const response = await trio.call("/snapshot", {
         method: "POST",
         member: id,
       });
       const { snapshotBytes: bytes, snapshotIndex: index } = group.status();
-      assertEquals(answer.status, 200);
-      assertEquals(answer.json, { index, bytes });
+      assertEquals(response.status, 200);
+      assertEquals(response.json, { index, bytes });
       assert(index > 0 && bytes > body.length);
     }
   });
@@ -55,9 +55,9 @@ describe("POST /snapshot", () => {
     const app = new KvApp({ timeoutMs: 1_000 });
     app.attach(slow, machine);
     const url = "http://127.0.0.1/snapshot";
-    const answer = await app.fetch(new Request(url, { method: "POST" }));
-    assertEquals(answer.status, 503);
-    assertMatch(await answer.text(), /longer than 60 s.*continues/);
+    const response = await app.fetch(new Request(url, { method: "POST" }));
+    assertEquals(response.status, 503);
+    assertMatch(await response.text(), /longer than 60 s.*continues/);
     assertEquals(waits, [60_000]);
     app.close();
   });

@@ -1,12 +1,12 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import {
-  type Answer,
   assertError,
   type Call,
   clientAddress,
   locationOf,
   revisionOf,
+  type TestResponse,
   Trio,
 } from "../support/trio.ts";
 
@@ -21,14 +21,14 @@ before(async () => {
 });
 after(() => trio.stop());
 
-function post(body: Call["body"], call: Call = {}): Promise<Answer> {
+function post(body: Call["body"], call: Call = {}): Promise<TestResponse> {
   return trio.call("/txn", { method: "POST", body, ...call });
 }
 
 function txn(
   lists: { readonly [list in "if" | "then" | "else"]?: readonly Step[] },
   call?: Call,
-): Promise<Answer> {
+): Promise<TestResponse> {
   return post(JSON.stringify(lists), call);
 }
 
@@ -89,7 +89,7 @@ describe("POST /txn", () => {
   it("returns the result of each kind of operation", async () => {
     const old = await trio.put("/kv/seen", "old");
     await trio.put("/kv/removed", "x");
-    const answer = await txn({
+    const response = await txn({
       then: [
         { get: "seen" },
         { put: "seen", value: btoa("new") },
@@ -99,7 +99,7 @@ describe("POST /txn", () => {
       ],
     });
     const revision = old + 2;
-    assertEquals(answer.json, {
+    assertEquals(response.json, {
       succeeded: true,
       revision,
       results: [
@@ -247,10 +247,10 @@ describe("a malformed transaction", () => {
   ];
   for (const [body, part] of bodies) {
     it(`is refused: ${body.slice(0, 60)}`, async () => {
-      const answer = await post(body);
-      assertError(answer, 400, "badRequest");
-      assertStringIncludes(answer.text, part);
-      assertStringIncludes(answer.text, `"outcome":"notAppended"`);
+      const response = await post(body);
+      assertError(response, 400, "badRequest");
+      assertStringIncludes(response.text, part);
+      assertStringIncludes(response.text, `"outcome":"notAppended"`);
     });
   }
 
@@ -273,9 +273,9 @@ describe("a malformed transaction", () => {
   ];
   for (const [body, name] of unknown) {
     it(`causes an error that names the unknown field: ${body}`, async () => {
-      const answer = await post(body);
-      assertError(answer, 400, "badRequest");
-      assertStringIncludes(answer.text, `\\"${name}\\"`);
+      const response = await post(body);
+      assertError(response, 400, "badRequest");
+      assertStringIncludes(response.text, `\\"${name}\\"`);
     });
   }
 
@@ -295,14 +295,14 @@ describe("a malformed transaction", () => {
     const condition = { key: "many", exists: false };
     const operation = { get: "many" };
     for (const count of [128, 129]) {
-      const answers = [
+      const responses = [
         await txn({ if: repeat(condition, count) }),
         await txn({ then: repeat(operation, count) }),
         await txn({ else: repeat(operation, count) }),
       ];
-      for (const answer of answers) {
-        if (count === 128) assertEquals(answer.status, 200);
-        else assertError(answer, 400, "badRequest");
+      for (const response of responses) {
+        if (count === 128) assertEquals(response.status, 200);
+        else assertError(response, 400, "badRequest");
       }
     }
     const writes = Array.from({ length: 128 }, (_, i) => ({ delete: `${i}` }));
@@ -462,10 +462,10 @@ describe("Idempotency-Key of a transaction", () => {
 describe("the route /txn", () => {
   it("responds with 405 with Allow to all methods but POST", async () => {
     for (const method of ["GET", "HEAD", "PUT", "DELETE", "PATCH"]) {
-      const answer = await trio.call("/txn", { method });
-      if (method === "HEAD") assertEquals(answer.status, 405);
-      else assertError(answer, 405, "wrongMethod");
-      assertEquals(answer.headers.get("allow"), "POST");
+      const response = await trio.call("/txn", { method });
+      if (method === "HEAD") assertEquals(response.status, 405);
+      else assertError(response, 405, "wrongMethod");
+      assertEquals(response.headers.get("allow"), "POST");
     }
     const options = await trio.call("/txn", { method: "OPTIONS" });
     assertEquals(options.status, 204);
@@ -480,8 +480,8 @@ describe("the route /txn", () => {
       ["multipart/form-data; boundary=x", 415],
     ];
     for (const [type, status] of types) {
-      const answer = await post("{}", { headers: { "Content-Type": type } });
-      assertEquals(answer.status, status, type);
+      const response = await post("{}", { headers: { "Content-Type": type } });
+      assertEquals(response.status, status, type);
     }
   });
 
@@ -491,8 +491,8 @@ describe("the route /txn", () => {
     assertError(query, 400, "badRequest");
     for (const name of ["If-Match", "If-None-Match"]) {
       const headers = { [name]: name === "If-Match" ? '"4"' : "*" };
-      const answer = await post("{}", { headers });
-      assertError(answer, 412, "preconditionFailed");
+      const response = await post("{}", { headers });
+      assertError(response, 412, "preconditionFailed");
     }
   });
 
@@ -506,8 +506,8 @@ describe("the route /txn", () => {
       locationOf(redirect),
       `http://${clientAddress(leader)}${path}`,
     );
-    const answer = await trio.call(path, { ...call, member: leader });
-    assertEquals(answer.status, 200);
+    const response = await trio.call(path, { ...call, member: leader });
+    assertEquals(response.status, 200);
   });
 
   it("responds with 503 with Retry-After if there is no quorum", async () => {
@@ -515,10 +515,10 @@ describe("the route /txn", () => {
     const [survivor = 0, ...others] = [1, 2, 3];
     await small.stop(others);
     const call = { method: "POST", body: "{}", member: survivor };
-    const answer = await small.call("/txn", call);
-    assertEquals(answer.status, 503);
-    assertEquals(answer.headers.get("retry-after"), "1");
-    assertStringIncludes(answer.text, `"outcome":`);
+    const response = await small.call("/txn", call);
+    assertEquals(response.status, 503);
+    assertEquals(response.headers.get("retry-after"), "1");
+    assertStringIncludes(response.text, `"outcome":`);
     await small.stop([survivor]);
   });
 });

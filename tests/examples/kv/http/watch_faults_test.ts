@@ -45,9 +45,9 @@ async function write(
   const headers = { "idempotency-key": `${crypto.randomUUID()}/1` };
   for (;;) {
     const call = { method: "PUT", body, headers, member };
-    const answer = await trio.call(`/kv/${key}`, call);
-    if (answer.status === 200) return revisionOf(answer.json);
-    assertEquals(answer.status, 503, answer.text);
+    const response = await trio.call(`/kv/${key}`, call);
+    if (response.status === 200) return revisionOf(response.json);
+    assertEquals(response.status, 503, response.text);
   }
 }
 
@@ -226,8 +226,8 @@ describe("a watch on a member that receives a snapshot", () => {
       const lagging = { type: "lagging", data: { revision: 1 } };
       assertEquals(await reader.next(), lagging);
       assertEquals(await reader.next(), undefined);
-      const answer = await trio.call("/watch?from=1", { member });
-      assertError(answer, 410, "compacted");
+      const response = await trio.call("/watch?from=1", { member });
+      assertError(response, 410, "compacted");
     });
   });
 });

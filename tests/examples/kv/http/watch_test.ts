@@ -18,9 +18,9 @@ import { until } from "../../../support/waiting.ts";
 
 /** Sends a write and returns the revision after it. */
 async function send(trio: Trio, path: string, call: Call): Promise<number> {
-  const answer = await trio.call(path, call);
-  assert(answer.status < 300, answer.text);
-  return revisionOf(answer.json);
+  const response = await trio.call(path, call);
+  assert(response.status < 300, response.text);
+  return revisionOf(response.json);
 }
 
 function transact(trio: Trio, ...then: readonly unknown[]): Promise<number> {
@@ -241,9 +241,9 @@ describe("GET /watch", () => {
     assertEquals([head.status, head.text], [200, ""]);
     assertEquals(head.headers.get("content-type"), "text/event-stream");
     for (const method of ["POST", "PUT", "DELETE", "PATCH"]) {
-      const answer = await trio.call("/watch", { method });
-      assertError(answer, 405, "wrongMethod");
-      assertEquals(answer.headers.get("allow"), "GET, HEAD");
+      const response = await trio.call("/watch", { method });
+      assertError(response, 405, "wrongMethod");
+      assertEquals(response.headers.get("allow"), "GET, HEAD");
     }
     const options = await trio.call("/watch", { method: "OPTIONS" });
     assertEquals([options.status, options.headers.get("allow")], [

@@ -128,10 +128,10 @@ export class GroupServers {
     });
     const start: GroupsOptions["start"] = async (
       { raftGroup: group },
-      founders,
+      bootstrap,
     ) => {
       const machine = group === 1 ? newFirst() : new KvMachine();
-      const options = { group, id, machine, ...founders };
+      const options = { group, id, machine, ...bootstrap };
       return { group: await host.startGroup(options), machine };
     };
     const first = await start({ number: 1, raftGroup: 1 }, {

@@ -98,17 +98,17 @@ export async function exchange(
   ...parts: readonly (string | Uint8Array)[]
 ): Promise<string> {
   const client = new RawClient(server).send(...parts);
-  const answer = await client.answer;
+  const response = await client.answer;
   await client.end();
-  return answer;
+  return response;
 }
 
 /** Returns true if the response is complete. */
 function isWhole(text: string): boolean {
-  const answer = text.replace(/^(HTTP\/1\.1 1\d\d [^\r]*\r\n\r\n)+/, "");
-  const end = answer.indexOf("\r\n\r\n");
+  const response = text.replace(/^(HTTP\/1\.1 1\d\d [^\r]*\r\n\r\n)+/, "");
+  const end = response.indexOf("\r\n\r\n");
   if (end < 0) return false;
-  if (/^HTTP\/1\.1 (204|304) /.test(answer)) return true;
-  const length = /^content-length: (\d+)\r$/im.exec(answer)?.[1];
-  return length !== undefined && answer.length >= end + 4 + Number(length);
+  if (/^HTTP\/1\.1 (204|304) /.test(response)) return true;
+  const length = /^content-length: (\d+)\r$/im.exec(response)?.[1];
+  return length !== undefined && response.length >= end + 4 + Number(length);
 }

@@ -41,7 +41,7 @@ export interface Call {
 }
 
 /** A response with its whole body. */
-export interface Answer {
+export interface TestResponse {
   readonly status: number;
   readonly headers: Headers;
   readonly bytes: Uint8Array;
@@ -60,7 +60,7 @@ export function clientAddress(id: number): string {
 
 /** Returns the target of a redirect without the name of its receiver. */
 export function locationOf(
-  { headers }: Pick<Answer, "headers">,
+  { headers }: Pick<TestResponse, "headers">,
 ): string | null {
   return headers.get("location")?.replace(/&receiver=[^&]*$/, "") ?? null;
 }
@@ -124,7 +124,7 @@ export class Trio {
   }
 
   /** Passes a request directly to the app of a member. */
-  async call(path: string, options: Call = {}): Promise<Answer> {
+  async call(path: string, options: Call = {}): Promise<TestResponse> {
     const { method = "GET", body, headers = {}, member = 1 } = options;
     const app = this.members[member - 1]?.app;
     if (app === undefined) throw new Error(`Cannot find member ${member}`);
@@ -148,9 +148,9 @@ export class Trio {
 
   /** Writes the key at `path` and returns its revision. */
   async put(path: string, body: string, call: Call = {}): Promise<number> {
-    const answer = await this.call(path, { ...call, method: "PUT", body });
-    assertEquals(answer.status, 200, answer.text);
-    return revisionOf(answer.json);
+    const response = await this.call(path, { ...call, method: "PUT", body });
+    assertEquals(response.status, 200, response.text);
+    return revisionOf(response.json);
   }
 
   /** Separates a member from the others until the network heals. */
@@ -187,19 +187,19 @@ function parseJson(text: string): unknown {
 
 /** Asserts that a response is an error in the standard format. */
 export function assertError(
-  answer: { status: number; json: unknown; headers: Headers },
+  response: { status: number; json: unknown; headers: Headers },
   status: number,
   code: string,
 ): void {
-  const { json } = answer;
-  assertEquals(answer.status, status, JSON.stringify(json));
+  const { json } = response;
+  assertEquals(response.status, status, JSON.stringify(json));
   assert(typeof json === "object" && json !== null && "error" in json);
   const { error } = json;
   assert(typeof error === "object" && error !== null && "code" in error);
   assertEquals(error.code, code);
   assert("message" in error && typeof error.message === "string");
   assertMatch(error.message, /^[A-Z]/);
-  assertEquals(answer.headers.get("content-type"), "application/json");
+  assertEquals(response.headers.get("content-type"), "application/json");
 }
 
 /** Returns the revision in the response to a successful write. */

@@ -46,7 +46,7 @@ interface Promises {
 /**
  * Writes a temporary file of the snapshot at index 11, up to the offset `end`.
  */
-async function writeDraft(store: SnapshotStore, end: number) {
+async function writeTemporary(store: SnapshotStore, end: number) {
   const data = dataOf(11, BYTES);
   const writer = await store.writer(1, richMeta(11), { token: TOKEN });
   await writer.write(data.subarray(writer.offset, end));
@@ -67,13 +67,13 @@ async function run(disk: FakeFileSystem, promises: Promises): Promise<void> {
   promises.committed = [8];
   promises.begun = [5];
   store.prune(1);
-  await (await writeDraft(store, 600)).suspend();
+  await (await writeTemporary(store, 600)).suspend();
   promises.suspended = 600;
-  await (await writeDraft(store, 900)).suspend();
+  await (await writeTemporary(store, 900)).suspend();
   promises.suspended = 900;
   await store.removeGroup(2);
   promises.isGroup2Gone = true;
-  const last = await writeDraft(store, BYTES);
+  const last = await writeTemporary(store, BYTES);
   promises.begun = [5, 11];
   promises.suspended = 0;
   await last.commit();
@@ -112,8 +112,8 @@ async function check(disk: FakeFileSystem, promises: Promises): Promise<void> {
   await writer.commit();
   const data = await contentsOf(store, wholeAt(store, 1, 11));
   assertEquals(data, dataOf(11, BYTES));
-  const isDraft = (path: string) => /\/1\/.*\.part$/.test(path);
-  assertEquals(disk.paths().filter(isDraft), []);
+  const isTemporary = (path: string) => /\/1\/.*\.part$/.test(path);
+  assertEquals(disk.paths().filter(isTemporary), []);
   assertEquals(disk.openCount, 0);
 }
 

@@ -180,8 +180,8 @@ describe("SnapshotStore with a snapshot file in the wrong place", () => {
 
   it("rejects a snapshot of another data directory (H58, H61)", async () => {
     const disk = new FakeFileSystem();
-    const stranger = storeOn(disk, { storageId: "f".repeat(32) });
-    await storeSnapshot(stranger, 1, richMeta(7), [DATA]);
+    const otherStore = storeOn(disk, { storageId: "f".repeat(32) });
+    await storeSnapshot(otherStore, 1, richMeta(7), [DATA]);
     const problem = await assertDamaged(disk.get(PATH));
     assert(problem.message.includes("f".repeat(32)), problem.message);
   });

@@ -136,8 +136,8 @@ describe("SnapshotStore on a failing disk", () => {
     for (const fault of ["open", "write", "rename"]) {
       const { disk, store } = await started();
       disk.onOperation = ({ type, path }) => {
-        const isDraft = path.endsWith(".part");
-        if (type === fault && isDraft) throw new SystemError("EIO", path);
+        const isTemporary = path.endsWith(".part");
+        if (type === fault && isTemporary) throw new SystemError("EIO", path);
       };
       await assertFails(store);
       disk.onOperation = () => {};

@@ -41,7 +41,7 @@ async function suspend(
 }
 
 /** Returns the path of the only temporary file. */
-function draftOf(disk: FakeFileSystem): string {
+function temporaryFileOf(disk: FakeFileSystem): string {
   const [path, ...more] = disk.paths().filter((it) => it.endsWith(".part"));
   assert(
     path !== undefined && more.length === 0,
@@ -151,7 +151,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
       await writer.write(part);
       await writer.suspend();
     }
-    const path = draftOf(whole);
+    const path = temporaryFileOf(whole);
     const bytes = whole.get(path);
     const start = bytes.length - 4 * 308;
     for (let at = 0; at < bytes.length; at += 7) {

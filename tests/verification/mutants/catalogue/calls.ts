@@ -63,7 +63,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     tests: PROPOSAL_TESTS,
     patches: [{
       file: PROPOSALS,
-      find: `this.#lost(proposal, unanswered());`,
+      find: `this.#lost(proposal, noResponse());`,
       replace: `proposal.stage = "queued";
       this.#queue.push(proposal);`,
     }],

@@ -11,14 +11,14 @@ const RAFT = "src/core/raft.ts";
 const REPLICATION = "src/core/replication.ts";
 
 /**
- * Bugs in the rules for founders with an empty disk. Such a founder may have
- * lost an earlier disk.
+ * Bugs in the rules for initial members with an empty disk. Such an initial
+ * member may have lost an earlier disk.
  */
 const EMPTIED: readonly Mutant[] = [
   {
     id: "majority-bootstraps",
     hazard: "H80",
-    what: "a majority of empty founders elects a first leader",
+    what: "a majority of empty initial members elects a first leader",
     patches: [{
       file: ELECTION,
       find: `? tracker.unanimousResult()`,
@@ -28,7 +28,8 @@ const EMPTIED: readonly Mutant[] = [
   {
     id: "wiped-member-elects",
     hazard: "H80",
-    what: "a founder with an empty disk votes for a candidate that has entries",
+    what:
+      "an initial member with an empty disk votes for a candidate that has entries",
     tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: ELECTION,
@@ -40,7 +41,8 @@ const EMPTIED: readonly Mutant[] = [
   {
     id: "wiped-member-campaigns",
     hazard: "H80",
-    what: "a founder that may have lost its disk campaigns with a partial log",
+    what:
+      "an initial member that may have lost its disk campaigns with a partial log",
     tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: RAFT,
@@ -51,7 +53,8 @@ const EMPTIED: readonly Mutant[] = [
   {
     id: "wiped-member-refilled-by-any-entry",
     hazard: "H80",
-    what: "a founder with an empty disk counts as recovered after one entry",
+    what:
+      "an initial member with an empty disk counts as recovered after one entry",
     tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: REPLICATION,

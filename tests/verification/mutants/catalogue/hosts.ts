@@ -429,9 +429,10 @@ const START_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "founders-disagree",
+    id: "initial-members-disagree",
     hazard: "H87",
-    what: "founders with differently ordered member lists create two groups",
+    what:
+      "initial members with differently ordered member lists create two groups",
     tests: [
       "tests/host/bootstrap_mistakes_test.ts",
       "tests/host/raft_host/starting_test.ts",
