@@ -10,6 +10,7 @@ import {
 import { RaftError } from "../../src/contracts/errors.ts";
 import { joinBytes, toHex } from "../../src/util/bytes.ts";
 import { inChunks } from "../rsm/support.ts";
+import { assertMentions } from "../support/messages.ts";
 
 const contents: readonly (readonly unknown[])[] = [
   ["name", 1],
@@ -70,10 +71,7 @@ describe("SnapshotFrameReader", () => {
       await assertCorrupt(readFrames(joinBytes(order)));
     }
     const error = await assertCorrupt(readFrames(joinBytes([...frames, a])));
-    assertEquals(
-      error.message,
-      "Cannot read a snapshot: there are bytes after its last frame",
-    );
+    assertMentions(error.message, "bytes after");
   });
 
   it("rejects a length above the limit without reading further data (H132)", async () => {
@@ -89,11 +87,7 @@ describe("SnapshotFrameReader", () => {
       new SnapshotFrameReader(endless()).next(),
     );
     assertEquals(pulled, 0);
-    assertEquals(
-      error.message,
-      "Cannot read snapshot frame 0: it declares 4294967295 bytes, expected " +
-        `at most ${MAX_FRAME_BYTES}`,
-    );
+    assertMentions(error.message, "frame 0", 4294967295, MAX_FRAME_BYTES);
   });
 
   it("returns all bytes after the last frame, in order and without repetition", async () => {

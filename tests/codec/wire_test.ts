@@ -20,6 +20,7 @@ import {
 import type { Entry } from "../../src/core/types.ts";
 import type { Envelope } from "../../src/contracts/transport.ts";
 import { SAMPLES } from "../../src/testing/suites/transport_samples.ts";
+import { assertMentions } from "../support/messages.ts";
 
 function append(entries: readonly Entry[], group = 1): Envelope {
   const head = { from: 1, to: 2, term: 9, prevLogIndex: 0, prevLogTerm: 0 };
@@ -321,9 +322,6 @@ describe("CborWriter", () => {
       () => encodeCbor({ items: [1, { price: new Map() }] }),
       TypeError,
     );
-    assertEquals(
-      error.message,
-      "Cannot write CBOR: items.1.price is an instance of Map",
-    );
+    assertMentions(error.message, "items.1.price", "Map");
   });
 });

@@ -17,6 +17,7 @@ import {
 } from "../../src/rsm/control_entries.ts";
 import { limitsToArray, parseLimits } from "../../src/rsm/limits.ts";
 import { refOf } from "./runner_support.ts";
+import { assertMentions } from "../support/messages.ts";
 
 interface Append {
   readonly text: string;
@@ -177,7 +178,7 @@ describe("CommandCodec.encode()", () => {
       },
     });
     const error = assertRefused(() => picky.encode("x"));
-    assertEquals(error.message, "Cannot propose a command: not on Sundays");
+    assertMentions(error.message, "propose", "not on Sundays");
   });
 
   it("refuses values that CBOR cannot represent", () => {

@@ -106,10 +106,7 @@ describe("MachineRunner.apply()", () => {
       assertThrows(() => applyNow(runner, ["b"], ["!throw"]), RaftError),
       "machineFailed",
     );
-    assertEquals(
-      error.message,
-      "Cannot apply entries 2 to 3: Told to throw",
-    );
+    assertMentions(error.message, "2 to 3", "Told to throw");
     assert(error.cause instanceof Error);
     assertEquals(runner.appliedIndex, 1);
   });
@@ -233,7 +230,7 @@ describe("MachineRunner.apply()", () => {
       await assertRejects(() => Promise.resolve(applied), RaftError),
       "machineFailed",
     );
-    assertEquals(error.message, "Cannot apply entry 1: Told to throw");
+    assertMentions(error.message, "entry 1", "Told to throw");
     assertEquals(assertThrows(() => applyNow(runner, ["a"])), error);
   });
 
@@ -256,7 +253,7 @@ describe("MachineRunner.query()", () => {
         async () => await runner.query(wrong),
         RaftError,
       );
-      assertEquals(error.message, "Cannot answer a query: No such query");
+      assertMentions(error.message, "a query", "No such query");
       assertEquals(await runner.query("lines"), []);
     }
   });

@@ -11,7 +11,6 @@
  */
 import { assertEquals } from "@std/assert";
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
-import { rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
@@ -102,7 +101,6 @@ async function compare(seed: number, count: number): Promise<boolean> {
     other.close();
     etcd.kill("SIGKILL");
     await new Promise((resolve) => etcd.once("close", resolve));
-    rmSync(directory, { recursive: true });
   }
   if (isEqual) console.log("All answers are equal");
   return isEqual;
@@ -186,7 +184,6 @@ async function moveToEtcd(endpoint: string): Promise<boolean> {
   } finally {
     etcd.kill("SIGKILL");
     await new Promise((resolve) => etcd.once("close", resolve));
-    rmSync(directory, { recursive: true });
   }
 }
 

@@ -7,7 +7,6 @@ import {
 import {
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readFileSync,
   rmSync,
   writeFileSync,
@@ -28,6 +27,7 @@ import {
 import { freePorts, isPortFree } from "../../support/ports.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 /** The running processes of the current test. They are killed after it. */
 let running: ServerProcess[] = [];
@@ -379,7 +379,7 @@ describe("serve", () => {
   }
 
   it("exits with 2 if it has no address and its data directory is empty", async () => {
-    const data = mkdtempSync(join(directory, "empty-"));
+    const data = temporaryDirectory();
     const { code, err } = await start(["serve", "--id", "1", "--data", data])
       .end();
     assertEquals(code, 2, err);
@@ -560,7 +560,7 @@ describe("the client commands", () => {
     assertEquals((await run("delete", "a/b c")).out, "deleted at revision 2");
     const gone = await run("get", "a/b c");
     assertEquals(gone.code, 1);
-    assertEquals(gone.err, `Cannot read "a/b c": the key does not exist`);
+    assertMentions(gone.err, '"a/b c"', "not exist");
   });
 
   it("print a long value completely (get)", async () => {

@@ -3,6 +3,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { bundle, compile, run } from "../../../tools/programs.ts";
 import { freeAddress } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** Classes that a bundle contains only with the write-ahead log or with TCP. */
 const DEFAULT_PARTS = /\b(?:class|var) (?:WalStorage|TcpTransport)\b/;
@@ -18,11 +19,10 @@ async function withBundle(
   options: (folder: string) => string,
   use: (folder: string, file: string) => Promise<void>,
 ): Promise<void> {
-  const folder = await Deno.makeTempDir({ prefix: "balsa-bundle-" });
-  try {
-    await Deno.writeTextFile(
-      `${folder}/main.ts`,
-      `import { ${start} } from ${pathOf(entry)};
+  const folder = temporaryDirectory();
+  await Deno.writeTextFile(
+    `${folder}/main.ts`,
+    `import { ${start} } from ${pathOf(entry)};
       import { defineMachine } from ${pathOf("mod.ts")};
       import { MemoryStorage } from ${pathOf("storage/memory.ts")};
       import { MemoryNetwork } from ${pathOf("transports/memory.ts")};
@@ -39,12 +39,9 @@ async function withBundle(
       });
       console.log((await group.propose("applied")).result);
       await group.stop();`,
-    );
-    bundle("-o", `${folder}/main.mjs`, `${folder}/main.ts`);
-    await use(folder, `${folder}/main.mjs`);
-  } finally {
-    await Deno.remove(folder, { recursive: true });
-  }
+  );
+  bundle("-o", `${folder}/main.mjs`, `${folder}/main.ts`);
+  await use(folder, `${folder}/main.mjs`);
 }
 
 describe("A bundle", () => {

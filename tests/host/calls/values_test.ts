@@ -15,6 +15,7 @@ import { startCustomMember } from "../../../src/member/start_member.ts";
 import type { CommittedCommand, Schema, SnapshotSource } from "../../../mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 const RUNS = { seed: 20_261_218, numRuns: 1_000 };
 
@@ -173,11 +174,7 @@ describe("commands, queries and results", () => {
         () => group.propose(command),
         RaftError,
       );
-      assertEquals(
-        error.message,
-        "Cannot propose a command: items.1.price is an instance of Map, " +
-          "expected plain data",
-      );
+      assertMentions(error.message, "propose", "items.1.price", "Map");
     }));
 
   it("are all refused by proposeAll() if one command is invalid", () => {

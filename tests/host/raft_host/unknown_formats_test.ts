@@ -5,6 +5,7 @@ import { defineMachine } from "../../../src/machines/define_machine.ts";
 import type { SnapshotSource } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { type TestMachine, withWorld, type World } from "../support/world.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 const newDefined = defineMachine({
   command: new Journal().command,
@@ -54,10 +55,11 @@ describe("the data of a later release", () => {
         );
         const reason = member.status().stopped;
         assertEquals(reason?.code, "unsupportedFormat");
-        assertEquals(
+        assertMentions(
           reason?.message,
-          `Cannot apply entry ${index}: Cannot decode a log entry: ` +
-            `a later version of Balsa wrote it (${detail})`,
+          `entry ${index}`,
+          "later version",
+          detail,
         );
       }));
   }

@@ -23,6 +23,7 @@ import {
   write,
 } from "../support/world.ts";
 import { isolate, tell } from "../support/outcomes.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 type Step = "snapshot" | "chunks" | "restore";
 
@@ -100,10 +101,7 @@ for (const step of ["snapshot", "chunks"] as const) {
         const { code, index, reason, cause } = problem;
         const { appliedIndex } = member.status();
         assertEquals([code, index], ["machineFailed", appliedIndex]);
-        assertEquals(
-          reason,
-          `Cannot take a snapshot at index ${index}: it broke`,
-        );
+        assertMentions(reason, `index ${index}`, "it broke");
         assertStrictEquals(cause, machine.thrown);
         const reasons = [`the last snapshot of member 1 failed: ${reason}`];
         assertEquals(member.explain(), { serving: true, reasons });

@@ -80,7 +80,7 @@ async function startMember(
     id,
     members: world.places.map(({ address }, at) => ({ id: at + 1, address })),
     machine,
-    ...options,
+    limits: options,
   });
   await world.settle();
   return new Store(world, { id, group: await starting, machine });

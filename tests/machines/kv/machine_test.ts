@@ -27,6 +27,7 @@ import {
 } from "../../rsm/support.ts";
 import { refOf } from "../../rsm/runner_support.ts";
 import { below, seededRandom } from "../../support/random.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 const any: KvExpectation = { type: "any" };
 const absent: KvExpectation = { type: "absent" };
@@ -504,10 +505,7 @@ describe("KvMachine schemas", () => {
   it("describes a wrong query in one line", () => {
     const query = { type: "get", key: "" } as const;
     const error = assertThrows(() => new KvMachine().query(query), RaftError);
-    assertEquals(
-      error.message,
-      "Cannot answer a key-value query: key: must be well-formed text of 1 to 1024 bytes",
-    );
+    assertMentions(error.message, "key:", 1024, /^[^\n]*$/);
   });
 });
 

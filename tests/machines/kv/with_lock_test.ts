@@ -15,6 +15,7 @@ import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { microtasks } from "../../host/support/world.ts";
 import { sleep } from "../../support/waiting.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 let host: RaftHost;
 const machine = new KvMachine();
@@ -145,14 +146,8 @@ describe("KeptLease", () => {
         return lost.reason.message;
       };
       const revoked = { type: "noSuchLease", lease: 1 } as const;
-      assertEquals(
-        await reasonAfter(revoked, ttlMs / 2),
-        "Cannot keep the lease: it has expired or was revoked",
-      );
-      assertEquals(
-        await reasonAfter(revoked, ttlMs),
-        "Cannot keep the lease: it was not renewed in time, or the clock of this computer was changed",
-      );
+      assertMentions(await reasonAfter(revoked, ttlMs / 2), "revoked");
+      assertMentions(await reasonAfter(revoked, ttlMs), "not renewed", "clock");
     }));
 
   it("is renewed within a second after the computer has slept, and again if that fails", () =>

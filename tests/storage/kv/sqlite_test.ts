@@ -102,7 +102,6 @@ if (await hasSqlite()) {
         const verdict = await judge(storage(), wanted);
         verdicts.set(verdict, (verdicts.get(verdict) ?? 0) + 1);
       }
-      rmSync(folder, { recursive: true });
       const { complete = 0, corrupt = 0, storageFailed = 0, ...others } = Object
         .fromEntries(verdicts);
       assertEquals(others, {});

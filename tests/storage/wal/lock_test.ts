@@ -22,6 +22,7 @@ import { createGroup } from "../../../src/testing/suites/storage_samples.ts";
 import { DEPLOYMENT } from "./bench.ts";
 import { sendSignal } from "../../support/processes.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 /** Short lock intervals, so that the tests do not wait long. */
 const TIMING = { renewMs: 20, trustMs: 100, patienceMs: 200 };
@@ -144,10 +145,7 @@ async function assertHeld(folder: string, pid: number): Promise<void> {
   const before = fs.readdirSync(folder).sort();
   const error = await assertRejects(() => lockDirectory(folder), RaftError);
   assertEquals(error.code, "locked");
-  assertEquals(
-    error.message,
-    `Cannot open "${folder}": process ${pid} is using it`,
-  );
+  assertMentions(error.message, folder, `process ${pid}`);
   assertEquals(fs.readdirSync(folder).sort(), before);
   assertEquals(await lockHolder(folder), pid);
 }

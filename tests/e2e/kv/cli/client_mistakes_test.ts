@@ -1,6 +1,6 @@
 /** Tests the client commands with wrong settings and unusual servers. */
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
-import { mkdtempSync, readdirSync, writeFileSync } from "node:fs";
+import { readdirSync, writeFileSync } from "node:fs";
 import { createServer, type RequestListener, type Server } from "node:http";
 import { join } from "node:path";
 import { afterEach, before, describe, it } from "node:test";
@@ -111,7 +111,7 @@ describe("the client commands", () => {
         if (url === "/explain") response.end("{}");
         else response.write("B");
       });
-      const folder = mkdtempSync(join(directory, "backup-"));
+      const folder = temporaryDirectory();
       const backup = new ServerProcess([
         ...["backup", join(folder, "kv.backup")],
         ...["--endpoint", endpoint],

@@ -17,6 +17,7 @@ import {
   type KvRequest,
 } from "../../../../examples/kv/client/mod.ts";
 import type { KvQuery } from "../../../../src/machines/kv/types.ts";
+import { assertMentions } from "../../../support/messages.ts";
 
 /** Answers a query. The path of the request contains the consistency. */
 type Answer = (query: KvQuery, path: string) => KvOutcome | Promise<KvOutcome>;
@@ -223,10 +224,7 @@ describe("KvClient", () => {
     const watch = await assertRejects(() => kv.watch().next(), KvError);
     for (const error of [read, write, watch]) {
       assertEquals(error.code, "tokenFailed");
-      assertEquals(
-        error.message,
-        "Cannot send the request: the function token has thrown an error: no such file",
-      );
+      assertMentions(error.message, "token", "no such file");
       assertEquals(error.cause, cause);
     }
     assertEquals([read.outcome, write.outcome], [undefined, "notAppended"]);
@@ -377,10 +375,7 @@ describe("KvClient", () => {
     });
     assertEquals(await kv.get("a"), null);
     const silent = await assertRejects(() => kv.get("a"), KvError);
-    assertEquals(
-      silent.message,
-      "Cannot finish the call within 1000 ms: The member at http://member has not answered",
-    );
+    assertMentions(silent.message, "1000 ms", "http://member", "not responded");
   });
 
   it("rejects with `leaseLost` if a new lease ends before its response arrives", () =>

@@ -1,11 +1,5 @@
 /** Tests the recordings of members: the route, the command and the files. */
-import {
-  existsSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
@@ -189,7 +183,7 @@ describe("keepRecording()", () => {
     }));
 
   it("writes nothing if the member is stopped", async () => {
-    const empty = mkdtempSync(join(directory, "stopped-"));
+    const empty = temporaryDirectory();
     const kept: Promise<void>[] = [];
     await withTrio((trio) => {
       for (const { group } of trio.members) {
