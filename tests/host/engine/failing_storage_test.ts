@@ -114,6 +114,24 @@ describe("a failing storage", () => {
       assertEquals(proposal().type, "resolved");
     }));
 
+  it("acknowledges nothing of a write that hangs right after a completed one (H45)", () =>
+    withGroup(3, async ({ world, leader }) => {
+      const disks = world.places.map(({ disk }) => disk);
+      for (const disk of disks) disk.hold = true;
+      const proposals = [];
+      for (const command of ["a", "b"]) {
+        proposals.push(watch(leader.propose(command)));
+        await world.settle();
+      }
+      for (const disk of disks) {
+        disk.release();
+        disk.hold = true;
+      }
+      await world.settle();
+      assertEquals(proposals.map((now) => now().type), ["resolved", "pending"]);
+      for (const disk of disks) disk.release();
+    }));
+
   it("makes the leader lose its leadership if a write hangs, even though heartbeats are still sent (H20)", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const { disk } = world.place(leader.id);
