@@ -37,9 +37,13 @@ async function prepare(
   await runner.apply(entries);
   await storage.open({ deployment: "tests" });
   const snapshot = { index: 0, term: 0, conf: confOf(HOME) };
-  await storage.write([
-    { group: 1, create: { id: 1, snapshot }, entries, conf: storedConf },
-  ]);
+  await storage.write([{
+    group: 1,
+    create: { id: 1, snapshot },
+    hardState: { term: 1, vote: 1, commit: 0 },
+    entries,
+    conf: storedConf,
+  }]);
   const writer = await storage.snapshotWriter(1, { index: 10, term: 1, conf });
   for await (const chunk of runner.snapshot().chunks()) {
     await writer.write(chunk);

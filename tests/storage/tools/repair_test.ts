@@ -358,8 +358,7 @@ describe("repair", () => {
       await fill(only.group, "key", 10);
       await site.stop(only);
       const [segment = ""] = segments(site.path("member"));
-      const end = readFileSync(segment).findLastIndex((byte) => byte !== 0);
-      flip(segment, Math.floor(end / 2));
+      flip(segment, readFileSync(segment).indexOf("value of key5"));
       const { groups: [saved] } = await repair(site.path("member"));
       assert(saved !== undefined && saved.lastIndex > 0);
       const { group } = await site.start("member", "orders", options);
@@ -380,7 +379,6 @@ describe("repair", () => {
       });
       await fill(first.group, "key", 10);
       const [segment = ""] = segments(site.path("1"));
-      const written = readFileSync(segment).findLastIndex((byte) => byte !== 0);
       const rest = await Promise.all(
         [2, 3].map((id) => site.start(`${id}`, "orders", { id, join: true })),
       );
@@ -388,7 +386,7 @@ describe("repair", () => {
       await first.group.changeMembership({ add });
       await fill(first.group, "more", 10);
       await site.stop(first, ...rest);
-      flip(segment, Math.floor(written / 2));
+      flip(segment, readFileSync(segment).indexOf("value of key5"));
       const { groups: [saved] } = await repair(site.path("1"));
       assertEquals(saved?.others, [2, 3]);
       assertEquals(saved?.needsNewCluster, true);
@@ -421,8 +419,7 @@ describe("repair", () => {
       await fill(voter.group, "key", 20);
       await site.stop(voter, learner);
       const [segment = ""] = segments(site.path("1"));
-      const end = readFileSync(segment).findLastIndex((byte) => byte !== 0);
-      flip(segment, end - 2_000);
+      flip(segment, readFileSync(segment).indexOf("value of key10"));
       const { groups: [saved] } = await repair(site.path("1"));
       assertEquals([saved?.others, saved?.needsNewCluster], [[2], true]);
       const start = () => site.start("1", "orders", { id: 1 });

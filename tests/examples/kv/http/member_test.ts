@@ -393,7 +393,7 @@ describe("the HTTP API of a member", () => {
     it("report that a member is not ready for all groups until it runs all of them", async () => {
       const { group } = trio.members[0] ?? {};
       const key = "/groups/7";
-      const value = new TextEncoder().encode('{"members":[]}');
+      const value = new TextEncoder().encode('{"members":[],"clusterId":1}');
       await group?.propose({ type: "put", key, value });
       assertEquals((await trio.call("/readyz")).status, 200);
       const response = await trio.call("/readyz?groups=all");
