@@ -67,8 +67,8 @@ export type {
 export interface ServerMemberOptions<C, R, Q, A>
   extends Omit<MemberOptions<C, R, Q, A>, "storage" | "transport"> {
   /**
-   * The directory for the write-ahead log and the snapshots. Required unless
-   * `storage` is set. Each member needs its own directory.
+   * The directory for the write-ahead log and the snapshots. Set either this
+   * option or `storage`. Each member needs its own directory.
    */
   readonly directory?: string | undefined;
   /**
@@ -169,7 +169,13 @@ export async function startMember<C, R, Q = void, A = unknown>(
 /** Returns the given storage, or else a write-ahead log. */
 async function storageOf(settings: Settings): Promise<Storage> {
   const { directory, group, id, members = [], recovery, storage } = settings;
-  if (storage !== undefined) return storage;
+  if (storage !== undefined) {
+    if (directory === undefined) return storage;
+    // The caller expects data on disk, but the storage may be one in memory.
+    throw new RangeError(
+      `${ACTION}: \`directory\` cannot be combined with \`storage\`. Leave out \`storage\` to keep the data in the directory`,
+    );
+  }
   if (directory === undefined) {
     throw new TypeError(
       `${ACTION}: the option \`directory\` is missing, expected the path of the member's data directory`,

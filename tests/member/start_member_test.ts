@@ -87,6 +87,7 @@ describe("startMember()", () => {
     [{ limits: { timeoutMs: 10n } }, "limits.timeoutMs is 10 (a bigint)"],
     [{ machine: Journal }, "class", "`new`"],
     [{ storage: undefined }, "`directory` is missing"],
+    [{ directory: "data" }, "`directory`", "`storage`"],
   ];
   for (const [options, ...facts] of mistakes) {
     it(`refuses a mistake and names ${facts.join(", ")}`, async () => {
