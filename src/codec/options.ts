@@ -129,7 +129,7 @@ export function parseOptions<Schema extends z.ZodType>(
   const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
   if (unknown !== undefined) {
     throw new TypeError(
-      `${action}: ${describeUnknown(schema, unknown, foreign)}`,
+      `${action}: ${describeUnknown(schema, unknown, issues, foreign)}`,
     );
   }
   const [issue] = issues;
@@ -186,6 +186,10 @@ function describeInput(issue: z.core.$ZodIssue, verb: string): string {
     if (typeof input === "string") return `has ${input.length} characters`;
     if (Array.isArray(input)) return `has ${input.length} items`;
   }
+  if (code === "invalid_type" && issue.expected === "object") {
+    // Not the text, because `tcp: secret` is an easy mistake.
+    if (typeof input === "string") return `${verb}a string`;
+  }
   const isPlain = typeof input === "string" && !isTypeError(issue);
   return verb + (isPlain ? describeValue(input) : describeFound(input));
 }
@@ -194,6 +198,7 @@ function describeInput(issue: z.core.$ZodIssue, verb: string): string {
 function describeUnknown(
   schema: z.core.$ZodType,
   { path, keys: [name = ""] }: z.core.$ZodIssueUnrecognizedKeys,
+  issues: readonly z.core.$ZodIssue[],
   foreign: ForeignOptions | undefined,
 ): string {
   const found = `there is no option "${z.core.toDotPath([...path, name])}"`;
@@ -214,9 +219,17 @@ function describeUnknown(
     closest(all, nameOf) ??
     // `snapshotEntries` for `snapshots.entries`
     closest(all, (option) => option.join(""));
-  return meant === undefined
+  if (meant !== undefined) {
+    return `${found}, did you mean "${meant.join(".")}"?`;
+  }
+  // The name may be another word for a required option, as `node` is for `id`.
+  const missing = issues.find((issue) =>
+    issue.input === undefined && issue.path.length === path.length + 1 &&
+    path.every((key, at) => key === issue.path[at])
+  );
+  return missing === undefined
     ? `${found}, expected one of ${siblings.map(nameOf).join(", ")}`
-    : `${found}, did you mean "${meant.join(".")}"?`;
+    : `${found}, and "${z.core.toDotPath(missing.path)}" is missing`;
 }
 
 /** Returns the paths of all options in a schema, including nested ones. */

@@ -100,6 +100,11 @@ export function hostAddress(
       `Cannot start a member: \`members\` has no address for member ${first.id}, and the storage contains no address yet. \`members\` lists: ${ids}`,
     );
   }
+  if (!moved && first !== undefined && !first.join) {
+    throw new RangeError(
+      "Cannot start a member: the option `members` is missing, and the storage has no data yet. List the addresses of all members, or set `join` and `address` to join a running group",
+    );
+  }
   throw new RangeError(
     moved
       ? "Cannot start a host with the option `recovery.moved`: the option `address` is missing, expected the new address of this host"
@@ -297,7 +302,7 @@ function firstConf(
   if (!join) return initialConf(name, id, members);
   if (members.length === 0) return EMPTY_CONF;
   throw new RangeError(
-    `Cannot start a group: members lists ${members.length} members, expected none for a member that joins`,
+    "Cannot start a group: `members` cannot be combined with `join`. A member that joins needs only its own address",
   );
 }
 

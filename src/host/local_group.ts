@@ -5,7 +5,11 @@
  */
 import type { GroupId, LogIndex, MemberId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import { checkOptions, describeFound } from "../util/option_checks.ts";
+import {
+  checkCount,
+  checkOptions,
+  describeFound,
+} from "../util/option_checks.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
 import type {
@@ -240,7 +244,9 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     options: WaitOptions = {},
   ): Promise<void> {
     this.#assertNotStopped();
-    checkOptions("Cannot transfer leadership", options, WAIT_OPTIONS);
+    const action = "Cannot transfer leadership";
+    if (to !== undefined) checkCount(action, "the member's id", to);
+    checkOptions(action, options, WAIT_OPTIONS);
     await this.#member.transfers.request(to, this.#wait(options));
   }
 

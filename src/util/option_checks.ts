@@ -100,9 +100,10 @@ export function closestTo(
   let fewest = MAX_WRONG_LETTERS + 1;
   for (const one of known) {
     const wrong = wrongLetters(name.toLowerCase(), one.toLowerCase());
-    // At least one letter of the known name must be right. Otherwise, every
-    // name of two letters would count as a misspelling of "id".
-    if (wrong >= fewest || wrong >= one.length) continue;
+    // Most letters must be right. Otherwise, short words would count as
+    // misspellings of each other, such as "node" and "role".
+    const letters = Math.max(name.length, one.length);
+    if (wrong >= fewest || 2 * wrong >= letters) continue;
     closest = one;
     fewest = wrong;
   }
@@ -110,22 +111,26 @@ export function closestTo(
 }
 
 /**
- * Returns how many letters must be added, removed or replaced to turn `from`
- * into `to` (the Levenshtein distance).
+ * Returns how many letters must be added, removed, replaced or swapped with
+ * their neighbour to turn `from` into `to` (the Damerau-Levenshtein distance).
  */
 function wrongLetters(from: string, to: string): number {
   // `row[i]` is the distance between the read part of `from` and the first `i`
   // letters of `to`.
   let row = Array.from({ length: to.length + 1 }, (_, at) => at);
+  let rowBefore = row;
+  let letterBefore = "";
   for (const letter of from) {
     const next = [(row[0] ?? 0) + 1];
     for (let at = 1; at <= to.length; at++) {
       const replaced = (row[at - 1] ?? 0) + (letter === to[at - 1] ? 0 : 1);
       const removed = (row[at] ?? 0) + 1;
       const added = (next[at - 1] ?? 0) + 1;
-      next.push(Math.min(replaced, removed, added));
+      const isSwap = letter === to[at - 2] && letterBefore === to[at - 1];
+      const swapped = isSwap ? (rowBefore[at - 2] ?? 0) + 1 : Infinity;
+      next.push(Math.min(replaced, removed, added, swapped));
     }
-    row = next;
+    [rowBefore, row, letterBefore] = [row, next, letter];
   }
   return row[to.length] ?? 0;
 }

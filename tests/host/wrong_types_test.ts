@@ -24,7 +24,7 @@ describe("new WalStorage()", () => {
   it("names the type of options that are not an object", async () => {
     const create = () => Reflect.construct(WalStorage, ["data"]);
     const message = await messageOf(create);
-    assertStringIncludes(message, 'the options are "data" (a string)');
+    assertStringIncludes(message, "the options are a string");
   });
 });
 
@@ -67,6 +67,22 @@ describe("a machine", () => {
 });
 
 describe("a group", () => {
+  const mistakes = [
+    ["transferLeadership", "1", 'id is "1" (a string)'],
+    ["changeMembership", { remove: 1 }, "remove is 1, expected an array"],
+    ["changeMembership", { add: { id: 2 } }, "add is an object"],
+    ["changeMembership", { add: [{ node: 2 }] }, "one of id, address"],
+    ["changeMembership", undefined, "expected an object"],
+  ] as const;
+  for (const [method, argument, fact] of mistakes) {
+    it(`refuses ${method}(${JSON.stringify(argument)})`, () =>
+      withWorld(1, async (world) => {
+        const group = await world.member(1);
+        const call = () => Reflect.apply(group[method], group, [argument]);
+        assertStringIncludes(await messageOf(call), fact);
+      }));
+  }
+
   it("refuses a timeout or a client name of the wrong type", () =>
     withWorld(1, async (world) => {
       const group = await world.member(1);

@@ -105,13 +105,13 @@ describe("startCustomMember() with a missing or wrong option", () => {
       }));
   }
 
-  it("creates no group if the address is missing, so the next start can use other options", () =>
+  it("creates no group if `members` is missing, so the next start can use other options", () =>
     inFolder(async (directory) => {
       const options = optionsFor(directory, await freeAddress());
       const changes = { address: undefined, members: undefined };
       const error = await failure(startCustomMember(without(options, changes)));
       assert(error instanceof RangeError);
-      assertStringIncludes(error.message, "`address` is missing");
+      assertStringIncludes(error.message, "`members` is missing");
       await startsAs({
         ...optionsFor(directory, await freeAddress()),
         deployment: "other",

@@ -87,6 +87,13 @@ describe("startMember()", () => {
     [{ limits: { timeoutMs: 10n } }, "limits.timeoutMs is 10 (a bigint)"],
     [{ machine: Journal }, "class", "`new`"],
     [{ storage: undefined }, "`directory` is missing"],
+    [{ members: undefined }, "`members` is missing"],
+    [{ members: undefined, join: true }, "`address` is missing"],
+    [{ id: undefined, node: 1 }, '"node"', '"id" is missing'],
+    [{ tcp: "s".repeat(32), transport: undefined }, "are a string"],
+    [overTcp({ listen: ":9001" }), 'listen is ":9001"', "host:port"],
+    [overTcp({ tls: {} }), "`cert` is missing"],
+    [overTcp({ tls: { cert: "cert.pem" } }), "`cert`", "content of a PEM file"],
     [{ directory: "data" }, "`directory`", "`storage`"],
   ];
   for (const [options, ...facts] of mistakes) {

@@ -17,6 +17,7 @@ import {
   PROTOCOL_VERSIONS,
 } from "../../src/codec/wire.ts";
 import { systemClock, type TimerClock } from "../../src/util/clock.ts";
+import { parseAddress } from "./channel.ts";
 
 /** Options of a network transport. All have defaults. */
 export interface LinkOptions {
@@ -209,7 +210,20 @@ export function resolveLinkOptions(
     protocol: z.object({ max: wholeNumber(parsed.protocol.min, MAX_VERSION) }),
   });
   parseOptions(CONFIGURING, relations, parsed);
+  if (typeof parsed.listen === "string") checkListenAddress(parsed.listen);
   return { ...parsed, clock, secrets: resolveSecrets(options) };
+}
+
+/** A later failure would be `unreachable`, which tells callers to try again. */
+function checkListenAddress(listen: string): void {
+  try {
+    parseAddress(listen);
+  } catch (cause) {
+    throw new RangeError(
+      `${CONFIGURING}: listen is "${listen}", expected "host:port" or false`,
+      { cause },
+    );
+  }
 }
 
 /**

@@ -137,6 +137,14 @@ export async function checkTlsCredentials(
  *   belong to the certificate.
  */
 export function normalize({ ca, cert, key }: TlsCredentials): TlsCredentials {
+  for (const [name, text] of Object.entries({ cert, key, ca })) {
+    if (typeof text === "string" && text.includes("-----BEGIN ")) continue;
+    // The message must not contain the text, which can be a key.
+    const found = text === undefined ? "is missing" : "is not a PEM text";
+    throw new TlsCredentialsError(
+      `\`${name}\` ${found}, expected the content of a PEM file as a string`,
+    );
+  }
   try {
     const [own, ...intermediates] = parsePair(cert, key);
     return {

@@ -22,6 +22,7 @@ import {
 import {
   checkCount,
   checkOptions,
+  describeFound,
   type OptionTable,
   SWITCH,
 } from "../../util/option_checks.ts";
@@ -117,10 +118,16 @@ export function checkMembershipChange(
   change: MembershipChange,
   checkAddress: (address: string) => void,
 ): void {
-  const { add = [], remove = [], promote = [], demote = [], update = [] } =
-    change;
   const what = "Cannot change the membership";
   checkOptions(what, change, MEMBERSHIP_CHANGE);
+  for (const [name, list] of Object.entries(change)) {
+    if (list === undefined || Array.isArray(list)) continue;
+    throw new TypeError(
+      `${what}: ${name} is ${describeFound(list)}, expected an array`,
+    );
+  }
+  const { add = [], remove = [], promote = [], demote = [], update = [] } =
+    change;
   for (const member of add) checkOptions(what, member, NEW_MEMBER);
   for (const member of update) checkOptions(what, member, MEMBER_ADDRESS);
   for (const id of [...remove, ...promote, ...demote]) {
