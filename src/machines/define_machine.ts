@@ -86,17 +86,26 @@ export type CheckedOutcome<State, Outcome> = Outcome extends
     ? 0 extends 1 & State ? Outcome : Outcome & NextState<unknown, unknown>
   : Outcome;
 
-/** Version of the snapshot format. It is the first field of every snapshot. */
+/** A promise from `apply` would stop every member at the first command. */
+const SYNCHRONOUS = callback().refine(
+  (work) => Reflect.get(Object(work), Symbol.toStringTag) !== "AsyncFunction",
+  {
+    error: "a function that returns no promise",
+    params: { isTypeError: true, found: "is async" },
+  },
+);
+
 // The start of a member checks `command`, and `encodeState` checks `initial`.
 const DEFINITION = z.strictObject(
   {
     command: z.unknown(),
-    initial: z.unknown(),
-    apply: callback(),
-    query: callback(),
+    initial: z.custom((state) => state !== undefined, { error: "plain data" }),
+    apply: SYNCHRONOUS,
+    query: SYNCHRONOUS,
   } satisfies Record<keyof MachineDefinition<0, 0, 0, 0, 0>, z.ZodType>,
 );
 
+/** Version of the snapshot format. It is the first field of every snapshot. */
 const SNAPSHOT_VERSION = 1;
 /** Largest size of a snapshot chunk in bytes. */
 const CHUNK_BYTES = 256 << 10;
@@ -130,7 +139,8 @@ const CHUNK_BYTES = 256 << 10;
  * `explain()` then says so. The group option `tuning: { stateCheckMs: 0 }`
  * turns the comparison off.
  *
- * @throws {TypeError} If `initial` is not plain data or a function is missing.
+ * @throws {TypeError} If `initial` is not plain data, or if a function is
+ * missing or `async`.
  *
  * @example A job queue
  * ```ts

@@ -295,6 +295,20 @@ describe("defineMachine()", () => {
     assertEquals(await copy.query(), ["ab\ud83d", "\ufeffbo"]);
   });
 
+  it("refuses a definition that would fail at the first call", () => {
+    const valid = { command: z.int(), initial: {}, apply() {}, query() {} };
+    const mistakes = [
+      [{ async apply() {} }, "apply is async"],
+      [{ async query() {} }, "query is async"],
+      [{ initial: undefined }, "initial is missing"],
+    ] as const;
+    for (const [mistake, fact] of mistakes) {
+      const define = () =>
+        Reflect.apply(defineMachine, undefined, [{ ...valid, ...mistake }]);
+      assertThrows(define, TypeError, fact);
+    }
+  });
+
   it("refuses an apply or a query that returns a promise", () => {
     const machine = defineMachine({
       command: z.int(),
