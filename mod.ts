@@ -103,7 +103,16 @@ export type {
   Session,
   SessionProposeOptions,
 } from "./src/host/calls/session.ts";
-export type { MemberAddress } from "./src/core/types.ts";
+export type {
+  ConfState,
+  GroupId,
+  LogIndex,
+  MemberAddress,
+  MemberId,
+  Role,
+  Term,
+} from "./src/core/types.ts";
+export type { ProgressState } from "./src/core/progress.ts";
 export type {
   MembershipChange,
   MembershipOptions,

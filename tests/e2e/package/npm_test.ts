@@ -107,6 +107,22 @@ describe("The npm packages", () => {
     run("node_modules/.bin/tsc", ...target, ...checks, "counter.mts");
   });
 
+  it("export the types that the declarations of a program must name", () => {
+    const program = `
+      import type { RaftGroup } from "@balsa/raft";
+      declare const group: RaftGroup<number, number, void, number>;
+      export const committed = { ...await group.propose(1) };
+      export const status = { ...group.status() };
+      export const change = await group.changeMembership({});
+      export const admission = { ...await group.admit({ address: "a:1" }) };
+      export const { manifest } = await group.backup();
+    `;
+    writeFileSync(join(project, "library.mts"), program);
+    const target = ["--target", "esnext", "--module", "nodenext"];
+    const checks = ["--strict", "--skipLibCheck", "--declaration"];
+    run("node_modules/.bin/tsc", ...target, ...checks, "library.mts");
+  });
+
   it("declare that they have no side effects, and contain no source maps", () => {
     for (const name of ["raft", "kv"]) {
       const folder = join(project, "node_modules/@balsa", name);
