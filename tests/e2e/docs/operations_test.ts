@@ -226,7 +226,7 @@ class Site {
       env: {
         ROOT,
         DENO,
-        KV: `${DENO} ${ROOT}/${ownProgram().args.at(-1)}`,
+        KV: `${DENO} ${ownProgram().args.at(-1)}`,
         BALSA: `${DENO} ${ROOT}/storage/tools/main.ts`,
         SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
         BALSA_DRAIN: "0",

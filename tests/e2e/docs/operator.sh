@@ -1,5 +1,5 @@
 # Shell functions for the commands in docs/operations.md. All machines share the
-# current directory. operations_document_test.ts sets the variables with the
+# current directory. operations_test.ts sets the variables with the
 # real programs: KV, BALSA, SIMULATOR and DENO.
 
 exec 2>&1 </dev/null
