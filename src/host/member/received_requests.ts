@@ -20,6 +20,12 @@ const MAX_LATE_REQUESTS = 1_024;
  * 100 members, but a faulty member can claim to be any other member.
  */
 const MAX_SENDERS = 256;
+/**
+ * The request ids of this many runs of a member are kept. A member can restart
+ * while its host keeps running, so a connection may still deliver a second copy
+ * of a proposal from an earlier run.
+ */
+const MAX_RUNS = 8;
 
 /** Request ids from `first` to `last`. */
 interface Range {
@@ -27,11 +33,11 @@ interface Range {
   readonly last: number;
 }
 
-/** The request ids of one member's proposals. */
-interface RequestIds {
-  readonly highest: number;
+/** The request ids that a member has used between a start and a stop. */
+interface Run {
+  highest: number;
   /** Lower request ids that may still arrive. */
-  readonly missing: readonly Range[];
+  missing: readonly Range[];
 }
 
 /**
@@ -41,7 +47,7 @@ interface RequestIds {
  */
 export class ReceivedRequests {
   /** The members that sent the latest proposals are at the end. */
-  readonly #requests = new Map<MemberId, RequestIds>();
+  readonly #runs = new Map<MemberId, Run[]>();
 
   /**
    * Records the request id of a received proposal. Returns false if the same
@@ -52,36 +58,42 @@ export class ReceivedRequests {
    * nobody would respond to it, and its caller would wait until the deadline.
    */
   take(from: MemberId, requestId: number): boolean {
-    const { highest, missing } = this.#requests.get(from) ??
-      { highest: 0, missing: [] };
-    const ahead = requestId - highest;
-    if (ahead <= 0 && ahead > -MAX_PENDING_REQUESTS) {
-      const rest = missing.flatMap((range) => without(range, requestId));
-      const isNew = countOf(rest) < countOf(missing);
-      if (isNew) this.#keep(from, { highest, missing: rest });
-      return isNew;
+    const run = this.#runOf(from, requestId);
+    const { highest, missing } = run;
+    if (requestId <= highest) {
+      run.missing = missing.flatMap((range) => without(range, requestId));
+      return countOf(run.missing) < countOf(missing);
     }
-    // If the request id is far lower, the sender has restarted.
     const oldest = requestId - MAX_LATE_REQUESTS;
-    const first = ahead < 0 ? oldest : Math.max(highest + 1, oldest);
-    const ranges = [...missing, { first, last: requestId - 1 }];
-    this.#keep(from, {
-      highest: requestId,
-      missing: ranges.filter(({ first, last }) =>
-        first <= last && last >= oldest && last < requestId
-      ),
-    });
+    const first = Math.max(highest + 1, oldest);
+    run.highest = requestId;
+    run.missing = [...missing, { first, last: requestId - 1 }]
+      .filter(({ first, last }) => first <= last && last >= oldest);
     return true;
   }
 
-  #keep(from: MemberId, requests: RequestIds): void {
-    this.#requests.delete(from);
-    this.#requests.set(from, requests);
-    if (this.#requests.size <= MAX_SENDERS) return;
-    for (const oldest of this.#requests.keys()) {
-      this.#requests.delete(oldest);
-      return;
+  /** Returns the run that has used a request id. Adds it if it is new. */
+  #runOf(from: MemberId, requestId: number): Run {
+    const runs = this.#runsOf(from);
+    const known = runs.findLast(({ highest }) =>
+      Math.abs(requestId - highest) < MAX_PENDING_REQUESTS
+    );
+    if (known !== undefined) return known;
+    const run = { highest: 0, missing: [] };
+    if (runs.push(run) > MAX_RUNS) runs.shift();
+    return run;
+  }
+
+  /** Returns the runs of a member, oldest first. */
+  #runsOf(from: MemberId): Run[] {
+    const runs = this.#runs.get(from) ?? [];
+    this.#runs.delete(from);
+    this.#runs.set(from, runs);
+    if (this.#runs.size > MAX_SENDERS) {
+      const [oldest = from] = this.#runs.keys();
+      this.#runs.delete(oldest);
     }
+    return runs;
   }
 }
 

@@ -247,6 +247,23 @@ describe("a forwarded proposal", () => {
       assertEquals(await world.value(again.read(null)), ["once"]);
     }));
 
+  it("is not applied again if a duplicate arrives after the sender's group has restarted (H102)", () =>
+    withGroup(3, async ({ world, leader, follower }) => {
+      await world.value(follower.propose("before"));
+      await world.value(follower.stop());
+      const again = await world.member(follower.id, new Journal());
+      await world.value(again.propose("after"));
+      // The hosts and their connections have kept running.
+      const duplicates = world.network.sent
+        .flatMap(({ envelopes }) => envelopes)
+        .filter(({ message }) => message.type === "propose");
+      assertEquals(duplicates.length, 2);
+      const [from, to] = [addressOf(follower.id), addressOf(leader.id)];
+      world.network.inject(from, to, duplicates);
+      await world.settle();
+      assertEquals(await world.value(leader.read(null)), ["before", "after"]);
+    }));
+
   it("gets its result even if the response is lost", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       lose(world, leader, "proposeResponse");

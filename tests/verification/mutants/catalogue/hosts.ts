@@ -160,8 +160,19 @@ const PEER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/calls/outcomes_test.ts"],
     patches: [{
       file: "src/host/member/received_requests.ts",
-      find: `return isNew;`,
+      find: `return countOf(run.missing) < countOf(missing);`,
       replace: `return true;`,
+    }],
+  },
+  {
+    id: "earlier-run-forgotten",
+    hazard: "H102",
+    what: "a leader appends a duplicate from before a restart of its sender",
+    tests: ["tests/host/calls/outcomes_test.ts"],
+    patches: [{
+      file: "src/host/member/received_requests.ts",
+      find: `const MAX_RUNS = 8;`,
+      replace: `const MAX_RUNS = 1;`,
     }],
   },
   {
