@@ -48,6 +48,7 @@ export {
   type OptionTable,
 } from "../util/option_checks.ts";
 export { prepareProcess } from "../util/prepare_process.ts";
+export { uniqueWords } from "../util/random.ts";
 export { noop } from "../util/tasks.ts";
 export { ByteBuffer } from "../../transports/http/http2/byte_buffer.ts";
 export {

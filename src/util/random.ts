@@ -5,11 +5,22 @@
  */
 
 /**
+ * Returns random numbers that also depend on the time. With a fixed seed, as in
+ * `deno run --seed`, even `crypto` repeats its values after a restart. A group
+ * would then take new commands for retries of old ones, and not apply them (H96).
+ */
+export function uniqueWords(count: number): Uint32Array {
+  const now = Date.now();
+  return crypto.getRandomValues(new Uint32Array(count))
+    .map((word) => word ^ now);
+}
+
+/**
  * Returns a generator that is seeded with the runtime's entropy. Members that
  * start at the same instant must not draw the same timeouts (H16).
  */
 export function entropicRandom(): () => number {
-  const seed = crypto.getRandomValues(new Uint32Array(3));
+  const seed = uniqueWords(3);
   return seededRandom(seed[0] ?? 0, seed[1] ?? 0, seed[2] ?? 0);
 }
 

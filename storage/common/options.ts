@@ -6,6 +6,7 @@
 import * as z from "zod";
 import { wholeNumber } from "../../src/codec/options.ts";
 import { toHex } from "../../src/util/bytes.ts";
+import { uniqueWords } from "../../src/util/random.ts";
 
 /** Limit for the entries that `open` returns for all groups together. */
 const MAX_TOTAL_TAIL_BYTES = 64 << 20;
@@ -30,5 +31,5 @@ export const STORAGE_ID: z.ZodOptional<z.ZodString> = z.string().regex(
 
 /** Returns 32 random hexadecimal digits, for example the id of a storage. */
 export function randomId(): string {
-  return toHex(crypto.getRandomValues(new Uint8Array(16)));
+  return toHex(new Uint8Array(uniqueWords(4).buffer));
 }

@@ -5,6 +5,7 @@ import {
   requestNumberBase,
   seededRandom,
 } from "../../src/util/random.ts";
+import { inTwoSeededRuns } from "../support/seeded_runtime.ts";
 
 function draw(random: () => number, count: number): number[] {
   return Array.from({ length: count }, random);
@@ -36,6 +37,11 @@ describe("entropicRandom()", () => {
       Array.from({ length: 20 }, () => draw(entropicRandom(), 4).join()),
     );
     assertEquals(draws.size, 20);
+  });
+
+  it("gives different numbers after a restart, even if the runtime has a fixed seed (H96)", async () => {
+    const [first, second] = await inTwoSeededRuns(() => entropicRandom()());
+    assertNotEquals(first, second);
   });
 });
 

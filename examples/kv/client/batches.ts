@@ -4,7 +4,12 @@
  *
  * @module
  */
-import { addOnAbort, messageOf, removeOnAbort } from "@balsa/raft/internal";
+import {
+  addOnAbort,
+  messageOf,
+  removeOnAbort,
+  uniqueWords,
+} from "@balsa/raft/internal";
 import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import {
   BATCH_TYPE,
@@ -511,7 +516,7 @@ export class Batches {
     const query = encodeOperation({ type: "get", key: "/" });
     const body = encode({ once: null, operations: [query] });
     const { index } = await this.#post(url, body, attempt);
-    const random = crypto.getRandomValues(new Uint32Array(4));
+    const random = uniqueWords(4);
     const name = Array.from(random, (part) => part.toString(36)).join("");
     return { name, index };
   }

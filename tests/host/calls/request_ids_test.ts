@@ -17,7 +17,7 @@ function requestsOf(world: World, id: number): number[] {
 }
 
 describe("a restarted member", () => {
-  it("never reuses a request number, even if its random numbers repeat (H96)", () =>
+  it("does not reuse a request number (H96)", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const id = leader.id === 2 ? 3 : 2;
       const follower = members[id - 1];

@@ -1,8 +1,10 @@
 import { describe, it } from "node:test";
-import { assertThrows } from "@std/assert";
+import { assertNotEquals, assertThrows } from "@std/assert";
+import { randomId } from "../../../storage/common/options.ts";
 import { KvStorage, MemoryKv } from "../../../storage/kv/mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
+import { inTwoSeededRuns } from "../../support/seeded_runtime.ts";
 
 const directory = "data";
 const open = () => new MemoryKv().open();
@@ -24,5 +26,12 @@ describe("The constructor of a storage", () => {
   it("suggests the right name for a misspelled option", () => {
     const options = { directory, tailByte: 1 };
     assertThrows(() => new WalStorage(options), TypeError, '"tailBytes"');
+  });
+});
+
+describe("randomId()", () => {
+  it("differs after a restart, even if the runtime has a fixed seed (H80)", async () => {
+    const [first, second] = await inTwoSeededRuns(randomId);
+    assertNotEquals(first, second);
   });
 });

@@ -1,5 +1,5 @@
 /** Tests which requests `KvClient` sends, and when. */
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertNotEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { unlessAborted } from "../../../../src/util/aborts.ts";
 import {
@@ -18,6 +18,7 @@ import {
 } from "../../../../examples/kv/client/mod.ts";
 import type { KvQuery } from "../../../../src/machines/kv/types.ts";
 import { assertMentions } from "../../../support/messages.ts";
+import { inTwoSeededRuns } from "../../../support/seeded_runtime.ts";
 
 /** Answers a query. The path of the request contains the consistency. */
 type Answer = (query: KvQuery, path: string) => KvOutcome | Promise<KvOutcome>;
@@ -544,4 +545,21 @@ describe("KvClient", () => {
       assertEquals(await kv.get("a"), null);
       assertEquals(hosts, ["one", "two"]);
     }));
+});
+
+describe("the session of a client", () => {
+  it("has another name after a restart, even if the runtime has a fixed seed (H102)", async () => {
+    const [first, second] = await inTwoSeededRuns(async () => {
+      let name: string | undefined;
+      await new KvClient({
+        endpoints: ["http://member"],
+        fetch: (_url: string, request: KvRequest) => {
+          name = decodeRequest(request.body ?? new Uint8Array()).once?.client;
+          return Promise.resolve(answerOf(request));
+        },
+      }).put("/a", "1");
+      return name;
+    });
+    assertNotEquals(first, second);
+  });
 });
