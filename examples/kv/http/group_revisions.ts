@@ -3,10 +3,10 @@
  * deleted and created again. Clients may still have the ETags, fencing tokens
  * and lease ids of the deleted group.
  *
- * For each number, the first group stores a low-water mark, at
- * which the next group with this number starts. The mark rises with the
- * revision of the first group. So a restore, which skips revisions of the first
- * group, also lifts all marks above the groups that were lost.
+ * For each number, the first group stores a low-water mark, at which the next
+ * group with this number starts. The mark rises with the revision of the first
+ * group. So a restore, which skips revisions of the first group, also lifts all
+ * marks above the groups that were lost.
  *
  * @module
  */

@@ -212,7 +212,7 @@ export async function watchAll(
     await stream.until((answers) => answers.filter(isLast).length === 2);
     stream.close();
     return WATCHES.map((_, id) =>
-      stream.answers.filter(({ watchId }) => watchId === id)
+      stream.responses.filter(({ watchId }) => watchId === id)
         .flatMap(({ events }) => events)
         .map((event) => JSON.stringify(toJson("Event", event)))
     );
@@ -238,7 +238,7 @@ function operation<Q extends MessageName, A extends MessageName>(
     async run(client) {
       try {
         const answer = await client.call(rpc, request);
-        const text = JSON.stringify(toJson(rpc.answer, answer));
+        const text = JSON.stringify(toJson(rpc.response, answer));
         return normalize(text.replace(OWN_FIELDS, "").replaceAll(",}", "}"));
       } catch (error) {
         if (error instanceof CallError) return `${error.code} ${error.message}`;

@@ -60,7 +60,7 @@ const READABLE_FRAMES = 100;
 /** One of so many readable frames has no damage. */
 const INTACT_SHARE = 10;
 /** Length of the acceptor's proof. */
-const ANSWER_BYTES = 69;
+const RESPONSE_BYTES = 69;
 /** Longer than the time limit of members for a handshake. */
 const IDLE_MS = 5_000;
 /**
@@ -326,7 +326,7 @@ async function proveSecret(
 ): Promise<SecretDialler> {
   const dialler = new SecretDialler(secret);
   connection.write(dialler.proof);
-  dialler.finish(await connection.read(ANSWER_BYTES));
+  dialler.finish(await connection.read(RESPONSE_BYTES));
   return dialler;
 }
 

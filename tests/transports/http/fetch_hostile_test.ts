@@ -191,11 +191,11 @@ describe("a connection of single requests", () => {
     // The host responds with a request for the snapshot data. It could send its
     // refusal of the snapshot only in the response to another request, but the
     // test sends none.
-    let answer = await sender.post(startOfSnapshot());
-    while (answer.bytes[4] === FRAME_KIND.pong) {
-      answer = await sender.post(NOTHING);
+    let response = await sender.post(startOfSnapshot());
+    while (response.bytes[4] === FRAME_KIND.pong) {
+      response = await sender.post(NOTHING);
     }
-    assertEquals(answer.bytes[4], FRAME_KIND.snapshotWanted);
+    assertEquals(response.bytes[4], FRAME_KIND.snapshotWanted);
     for (const peer of [half, silent, sender]) {
       // Refused requests do not keep the connection open.
       let status = 409;

@@ -311,7 +311,7 @@ async function forward(
     ":method": method,
     ":path": new URL(url).pathname,
   });
-  const answered = new Promise<ResponseInit>((resolve, reject) => {
+  const responded = new Promise<ResponseInit>((resolve, reject) => {
     stream.on("error", reject);
     stream.on("response", (found) => {
       const headers = { "content-type": found["content-type"] ?? "" };
@@ -322,7 +322,7 @@ async function forward(
   const chunks: Uint8Array[] = [];
   stream.on("data", (chunk: Uint8Array) => chunks.push(chunk));
   const ended = new Promise((resolve) => stream.once("close", resolve));
-  const init = await answered;
+  const init = await responded;
   await ended;
   return new Response(new Uint8Array(Buffer.concat(chunks)), init);
 }

@@ -83,11 +83,11 @@ describe("the HTTP port", () => {
     const count = target.refusals.length;
     const { session, stream, status, closed } = openStream(target.address);
     stream.write(bytes);
-    const answered = await status;
+    const responded = await status;
     await eventually("a refusal", () => target.refusals.length > count);
     await closed;
     await leave(session);
-    return { status: answered, code: codesSince(count)[0] };
+    return { status: responded, code: codesSince(count)[0] };
   }
 
   it("responds to a refused handshake with a status that shows the reason", async () => {
@@ -147,7 +147,7 @@ describe("the HTTP port", () => {
     for (const [headers, statuses] of cases) {
       const session = connect(`http://${target.address}`);
       const stream = session.request(headers);
-      const answered = await new Promise<number>((resolve) => {
+      const responded = await new Promise<number>((resolve) => {
         stream.once("response", (it) => resolve(it[":status"] ?? 0));
         stream.once("close", () => resolve(0));
         stream.on("error", () => {});
@@ -156,7 +156,7 @@ describe("the HTTP port", () => {
       });
       await leave(session);
       const wanted: readonly number[] = statuses;
-      assert(wanted.includes(answered), `${headers[":path"]}: ${answered}`);
+      assert(wanted.includes(responded), `${headers[":path"]}: ${responded}`);
     }
     await unharmed();
   });
@@ -250,13 +250,13 @@ describe("the HTTP port", () => {
       const peer = { target: target.address, from: FROM, deployment: "d" };
       const { session, stream, status, closed } = openStream(target.address);
       stream.write(helloOf(peer));
-      const answered = await status;
-      if (answered === 0 || answered === 408) {
+      const responded = await status;
+      if (responded === 0 || responded === 408) {
         // On a busy host, a handshake can exceed the time limit.
         await leave(session);
         continue;
       }
-      assertEquals(answered, 200);
+      assertEquals(responded, 200);
       for (let i = 0; i < 10; i++, sent++) stream.write(damagedFrame(draw));
       // These bytes complete any incomplete frame. They are never a valid
       // frame, so the target ends the stream.

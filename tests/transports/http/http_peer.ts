@@ -48,10 +48,12 @@ export async function actRaw(
 ): Promise<void> {
   const { session, stream, status, closed } = openStream(peer.target, tls);
   stream.write(helloOf(peer));
-  const answered = await status;
-  if (answered !== 200) {
+  const responded = await status;
+  if (responded !== 200) {
     await leave(session);
-    throw new Error(`Cannot complete the handshake: the status is ${answered}`);
+    throw new Error(
+      `Cannot complete the handshake: the status is ${responded}`,
+    );
   }
   stream.write(peer.bytes);
   await closed;

@@ -332,9 +332,9 @@ describe("a peer", () => {
       from.transport.send(to.address, BEAT);
     });
     await network.run(1_000);
-    const answers = to.received.flatMap(({ envelopes }) => envelopes)
+    const responses = to.received.flatMap(({ envelopes }) => envelopes)
       .filter(({ message }) => message.type === "proposeResponse");
-    assertEquals(answers.length, requestId);
+    assertEquals(responses.length, requestId);
   });
 
   it("gets no ordered message on the second connection", async () => {

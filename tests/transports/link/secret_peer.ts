@@ -14,7 +14,7 @@ import { RawSocket } from "../../support/raw_sockets.ts";
 export const SECRET = "a shared secret with 32 bytes or more";
 
 /** Length of the acceptor's proof, a frame with 64 bytes. */
-const ANSWER_BYTES = 69;
+const RESPONSE_BYTES = 69;
 /** Length of a record without its payload. */
 const RECORD_OVERHEAD_BYTES = 37;
 
@@ -34,10 +34,10 @@ export class SecretDialler {
   }
 
   /** Calculates the key from the frame with the acceptor's proof. */
-  finish(answer: Uint8Array): void {
-    const nonces = Buffer.concat([this.#nonce, answer.subarray(5, 37)]);
+  finish(response: Uint8Array): void {
+    const nonces = Buffer.concat([this.#nonce, response.subarray(5, 37)]);
     const proof = mac(this.#secret, "balsa/1 acceptor", nonces);
-    if (!Buffer.from(answer.subarray(37)).equals(proof)) {
+    if (!Buffer.from(response.subarray(37)).equals(proof)) {
       throw new Error("Cannot complete the handshake: the proof is wrong");
     }
     this.#key = mac(this.#secret, "balsa/1 to acceptor", nonces);
@@ -77,7 +77,7 @@ export async function connectWithSecret(
   const socket = await RawSocket.open(target);
   const dialler = new SecretDialler();
   socket.write(dialler.proof);
-  dialler.finish(await socket.read(ANSWER_BYTES));
+  dialler.finish(await socket.read(RESPONSE_BYTES));
   return { socket, dialler };
 }
 
@@ -88,7 +88,7 @@ export async function connectWithSecret(
 export async function actRawWithSecret(peer: RawPeer): Promise<void> {
   const { socket, dialler } = await connectWithSecret(peer.target);
   socket.write(dialler.record(helloOf(peer)));
-  const kindAt = ANSWER_BYTES + RECORD_OVERHEAD_BYTES + 4;
+  const kindAt = RESPONSE_BYTES + RECORD_OVERHEAD_BYTES + 4;
   const answer = await socket.read(kindAt + 1);
   if (answer[kindAt] !== FRAME_KIND.accept) {
     await socket.destroy();
@@ -104,10 +104,10 @@ export async function actRawWithSecretOverHttp(peer: RawPeer): Promise<void> {
   const dialler = new SecretDialler();
   let received = Buffer.alloc(0);
   stream.on("data", (chunk: Uint8Array) => {
-    const isProven = received.length >= ANSWER_BYTES;
+    const isProven = received.length >= RESPONSE_BYTES;
     received = Buffer.concat([received, chunk]);
-    if (isProven || received.length < ANSWER_BYTES) return;
-    dialler.finish(received.subarray(0, ANSWER_BYTES));
+    if (isProven || received.length < RESPONSE_BYTES) return;
+    dialler.finish(received.subarray(0, RESPONSE_BYTES));
     stream.write(dialler.record(helloOf(peer)));
     stream.write(dialler.record(peer.bytes));
   });

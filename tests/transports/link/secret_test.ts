@@ -239,9 +239,9 @@ describe("A host with a shared secret", () => {
     const dialler = new SecretDialler();
     const { session, stream } = openStream(address);
     const send = async (bytes: Uint8Array): Promise<Uint8Array> => {
-      const answered = once(stream, "data");
+      const responded = once(stream, "data");
       stream.write(bytes);
-      return (await answered)[0];
+      return (await responded)[0];
     };
     dialler.finish(await send(dialler.proof));
     const hello = dialler.record(helloOf(peer));

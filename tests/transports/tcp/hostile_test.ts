@@ -103,13 +103,13 @@ describe("the TCP port", () => {
    */
   async function refusal(
     bytes: Uint8Array,
-  ): Promise<{ code: string | undefined; answer: Uint8Array }> {
+  ): Promise<{ code: string | undefined; response: Uint8Array }> {
     const count = scene.codes().length;
     const socket = await RawSocket.open(scene.target.address);
     socket.write(bytes);
     await socket.closed();
     await eventually("a refusal", () => scene.codes().length > count);
-    return { code: scene.codes()[count], answer: await socket.read(5) };
+    return { code: scene.codes()[count], response: await socket.read(5) };
   }
 
   it("refuses a hello with a forged length without allocating memory for it", async () => {
@@ -130,9 +130,9 @@ describe("the TCP port", () => {
     const beat = encodeFrame([{ group: 1, message: SAMPLES.heartbeat }]);
     const odd = encodeControlFrame(FRAME_KIND.hello, ["balsa", 1]);
     for (const bytes of [http, beat, odd]) {
-      const { code, answer } = await refusal(bytes);
+      const { code, response } = await refusal(bytes);
       assertEquals(code, "malformedFrame");
-      assertEquals(answer[4], FRAME_KIND.refusal);
+      assertEquals(response[4], FRAME_KIND.refusal);
     }
     await scene.unharmed();
   });
@@ -156,9 +156,9 @@ describe("the TCP port", () => {
     for (const [value, expected] of cases) {
       const array = helloToArray(value);
       const frame = encodeControlFrame(FRAME_KIND.hello, array);
-      const { code, answer } = await refusal(frame);
+      const { code, response } = await refusal(frame);
       assertEquals(code, expected);
-      assertEquals(answer[4], FRAME_KIND.refusal);
+      assertEquals(response[4], FRAME_KIND.refusal);
     }
     const addresses = scene.target.refusals.map(({ address }) => address);
     const expected = cases.map(([{ address }]) => address);
@@ -418,7 +418,7 @@ describe("a peer of the TCP transport", () => {
       }
     };
     dialler.transport.send(listener.address, []);
-    await eventually("it answers again", () => states().length === 3);
+    await eventually("it responds again", () => states().length === 3);
     assertEquals(states(), ["connected", "late", "connected"]);
     assertEquals(listener.accepted, 1);
     await dialler.transport.close();

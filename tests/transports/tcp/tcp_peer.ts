@@ -30,11 +30,13 @@ export async function completeHandshake(
 ): Promise<RawSocket> {
   const socket = await RawSocket.open(peer.target, tls);
   socket.write(helloOf(peer));
-  const answer = await socket.read(5);
-  if (answer[4] === FRAME_KIND.accept) return socket;
+  const response = await socket.read(5);
+  if (response[4] === FRAME_KIND.accept) return socket;
   await socket.destroy();
   throw new Error(
-    `Cannot complete the handshake: the answer is a frame of kind ${answer[4]}`,
+    `Cannot complete the handshake: the response is a frame of kind ${
+      response[4]
+    }`,
   );
 }
 

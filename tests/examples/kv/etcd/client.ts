@@ -30,7 +30,7 @@ export class CallError extends Error {
 export interface Rpc<Q extends MessageName, A extends MessageName> {
   readonly path: string;
   readonly request: Q;
-  readonly answer: A;
+  readonly response: A;
 }
 
 /** The names of the methods, as in the names of their messages. */
@@ -49,7 +49,7 @@ function method<N extends MethodName>(
   return {
     path: `/etcdserverpb.${service}/${path}`,
     request: `${name}Request`,
-    answer: `${name}Response`,
+    response: `${name}Response`,
   };
 }
 
@@ -91,7 +91,7 @@ export const snapshot: Method<"Snapshot"> = method("Maintenance", "Snapshot");
 /** A stream of requests and responses. */
 export interface OpenStream<Q extends MessageName, A extends MessageName> {
   /** All responses so far. */
-  readonly answers: readonly Message<A>[];
+  readonly responses: readonly Message<A>[];
   send(request: Reply<Q>): void;
   /**
    * Waits until the responses pass a test. Rejects if the stream ends before.
@@ -127,9 +127,11 @@ export class TestClient {
     stream.endRequests();
     const error = await stream.ended;
     if (error !== undefined) throw error;
-    const [response] = stream.answers;
+    const [response] = stream.responses;
     if (response === undefined) {
-      throw new Error(`${rpc.path} has no answer: ${JSON.stringify(request)}`);
+      throw new Error(
+        `${rpc.path} has no response: ${JSON.stringify(request)}`,
+      );
     }
     return response;
   }
@@ -145,7 +147,7 @@ export class TestClient {
       "te": "trailers",
       ...headers,
     });
-    const answers: Message<A>[] = [];
+    const responses: Message<A>[] = [];
     const waiting = new Set<() => void>();
     const ended = statusOf(stream);
     let isOver = false;
@@ -170,14 +172,14 @@ export class TestClient {
         }
         missing = end - rest.length;
         if (missing > 0) break;
-        answers.push(decode(rpc.answer, rest.subarray(HEADER_BYTES, end)));
+        responses.push(decode(rpc.response, rest.subarray(HEADER_BYTES, end)));
         rest = rest.subarray(end);
       }
       parts = [rest];
       for (const check of waiting) check();
     });
     return {
-      answers,
+      responses,
       ended,
       send: (request) => void stream.write(encodeFrame(rpc.request, request)),
       endRequests: () => void stream.end(),
@@ -187,7 +189,7 @@ export class TestClient {
       until: (test) =>
         new Promise((resolve, reject) => {
           const check = () => {
-            const isDone = test(answers);
+            const isDone = test(responses);
             if (!isDone && !isOver) return;
             waiting.delete(check);
             if (isDone) resolve();

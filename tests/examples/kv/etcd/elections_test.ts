@@ -9,9 +9,9 @@ const name = new TextEncoder().encode("a");
 function method<Q extends MessageName, A extends MessageName>(
   name: string,
   request: Q,
-  answer: A,
+  response: A,
 ): Rpc<Q, A> {
-  return { path: `/v3electionpb.Election/${name}`, request, answer };
+  return { path: `/v3electionpb.Election/${name}`, request, response };
 }
 
 const find = method("Leader", "LeaderRequest", "LeaderResponse");

@@ -29,7 +29,7 @@ const PODS = {
 const STATUS: Rpc<"StatusRequest", "StatusResponse"> = {
   path: "/etcdserverpb.Maintenance/Status",
   request: "StatusRequest",
-  answer: "StatusResponse",
+  response: "StatusResponse",
 };
 /** With this header, calls fail if the member knows no leader. */
 const HEADERS = { hasleader: "true" };
@@ -135,7 +135,7 @@ describe("The calls of the Kubernetes API server", () => {
         lease: 0,
       });
       const deleted = await registry.delete("a", second);
-      const seen = () => events.answers.flatMap(({ events }) => events);
+      const seen = () => events.responses.flatMap(({ events }) => events);
       await events.until(() => seen().length === 2);
       assertEquals(
         seen().map(({ kv, prevKv, type }) => [

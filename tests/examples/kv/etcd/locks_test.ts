@@ -16,12 +16,12 @@ const keys = { key: bytes("a/"), rangeEnd: bytes("a0") };
 const lock: Rpc<"LockRequest", "LockResponse"> = {
   path: "/v3lockpb.Lock/Lock",
   request: "LockRequest",
-  answer: "LockResponse",
+  response: "LockResponse",
 };
 const observe: Rpc<"LeaderRequest", "LeaderResponse"> = {
   path: "/v3electionpb.Election/Observe",
   request: "LeaderRequest",
-  answer: "LeaderResponse",
+  response: "LeaderResponse",
 };
 
 /**
@@ -88,7 +88,7 @@ describe("locks of EtcdServer", () => {
       }
       second.close();
       await countIs(2);
-      assertEquals(third.answers, []);
+      assertEquals(third.responses, []);
       await client.call(deleteRange, { key });
       assertEquals(await third.ended, undefined);
     }),

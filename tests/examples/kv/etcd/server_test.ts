@@ -66,7 +66,7 @@ describe("EtcdServer", () => {
       const stream = client.stream(watch);
       stream.send({ createRequest: { ...ALL, startRevision: 1 } });
       await stream.until((responses) => eventsOf(responses).length > 0);
-      assertEquals(eventsOf(stream.answers), ["2 a="]);
+      assertEquals(eventsOf(stream.responses), ["2 a="]);
       stream.close();
     }),
   );
@@ -202,8 +202,8 @@ describe("EtcdServer", () => {
       stream.send({ createRequest: { key, startRevision: 3 } });
       stream.send({ createRequest: { key, startRevision: 2 } });
       await stream.until((responses) => responses.at(-1)?.canceled === true);
-      assertEquals(eventsOf(stream.answers), ["3 a=2", "4 a=3"]);
-      assertEquals(stream.answers.at(-1)?.compactRevision, 3);
+      assertEquals(eventsOf(stream.responses), ["3 a=2", "4 a=3"]);
+      assertEquals(stream.responses.at(-1)?.compactRevision, 3);
       stream.close();
     }),
   );
@@ -223,7 +223,7 @@ describe("EtcdServer", () => {
       await first.server.close();
       const status = await stream.ended;
       assertEquals(status?.code, 14);
-      const seen = eventsOf(stream.answers);
+      const seen = eventsOf(stream.responses);
       const startRevision = 2 + seen.length;
       const next = second.client.stream(watch);
       next.send({ createRequest: { key: bytes("k"), startRevision } });
@@ -232,7 +232,7 @@ describe("EtcdServer", () => {
         seen.length + eventsOf(responses).length === 20
       );
       assertEquals(
-        [...seen, ...eventsOf(next.answers)],
+        [...seen, ...eventsOf(next.responses)],
         Array.from({ length: 20 }, (_, at) => `${at + 2} k=${at}`),
       );
       next.close();
@@ -251,8 +251,8 @@ describe("EtcdServer", () => {
       await stream.until((responses) =>
         responses.filter(({ watchId }) => watchId === -1).length === 50
       );
-      let sent = stream.answers[0]?.header?.revision ?? 0;
-      for (const { events, header, watchId } of stream.answers) {
+      let sent = stream.responses[0]?.header?.revision ?? 0;
+      for (const { events, header, watchId } of stream.responses) {
         sent = events.at(-1)?.kv?.modRevision ?? sent;
         if (watchId === -1) assertEquals(header?.revision, sent);
       }
@@ -275,7 +275,7 @@ describe("EtcdServer", () => {
       }
       stream.resume();
       await stream.until((responses) => responses.at(-1)?.canceled === true);
-      assert((stream.answers.at(-1)?.compactRevision ?? 0) > 100);
+      assert((stream.responses.at(-1)?.compactRevision ?? 0) > 100);
       lazy.close();
     }, { history: 100 }),
   );
@@ -292,7 +292,7 @@ describe("EtcdServer", () => {
         await client.call(put, { key: bytes("a"), lease: id });
         assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 2);
         await stream.until((responses) => eventsOf(responses).length === 2);
-        assertEquals(eventsOf(stream.answers), ["2 a=", "3 a deleted"]);
+        assertEquals(eventsOf(stream.responses), ["2 a=", "3 a deleted"]);
         assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 0);
         stream.close();
       })),
@@ -320,7 +320,7 @@ describe("EtcdServer", () => {
       stream.endRequests();
       assertEquals(await stream.ended, undefined);
       assertEquals(
-        stream.answers.map(({ id, ttl }) => [id, ttl]),
+        stream.responses.map(({ id, ttl }) => [id, ttl]),
         granted.map(({ id }) => [id, ttl]),
       );
       assert(most > 10, `${most} renewals were applied together`);
@@ -340,7 +340,7 @@ describe("EtcdServer", () => {
       stream.send({ createRequest: { key, startRevision: revision } });
       await client.call(put, { key, value: bytes("x") });
       await stream.until((responses) => eventsOf(responses).length > 0);
-      assertEquals(eventsOf(stream.answers), [`${revision + 1} a=x`]);
+      assertEquals(eventsOf(stream.responses), [`${revision + 1} a=x`]);
       stream.close();
     }),
   );

@@ -32,7 +32,7 @@ describe("watches of EtcdServer", () => {
       await stream.until((responses) => responses.length === 4);
       void server.close();
       assertEquals((await stream.ended)?.code, 14);
-      const [event, ...rest] = stream.answers.slice(3);
+      const [event, ...rest] = stream.responses.slice(3);
       assertEquals(
         rest.map((
           { events, header, watchId },
@@ -75,7 +75,7 @@ describe("watches of EtcdServer", () => {
         responses.at(-1)?.canceled === true ||
         responses.at(-1)?.header?.revision === 4
       );
-      const events = stream.answers.flatMap(({ events }) => events);
+      const events = stream.responses.flatMap(({ events }) => events);
       assertEquals(events.map(({ kv }) => kv?.modRevision), [2, 3, 4]);
       stream.close();
     }),
@@ -94,12 +94,12 @@ describe("watches of EtcdServer", () => {
       await stream.until((responses) => responses.length >= 2);
       await group.propose(put("b"));
       await stream.until((responses) => responses.at(-1)?.events.length === 1);
-      const ended = stream.answers.filter(({ canceled }) => canceled);
+      const ended = stream.responses.filter(({ canceled }) => canceled);
       assertEquals(
         ended.map(({ compactRevision, watchId }) => [watchId, compactRevision]),
         [[0, 3]],
       );
-      assertEquals(stream.answers.at(-1)?.watchId, 1);
+      assertEquals(stream.responses.at(-1)?.watchId, 1);
       stream.close();
     }),
   );
@@ -118,7 +118,7 @@ describe("watches of EtcdServer", () => {
         responses.at(-1)?.canceled === true ||
         responses.at(-1)?.header?.revision === 5
       );
-      const events = stream.answers.flatMap(({ events }) => events);
+      const events = stream.responses.flatMap(({ events }) => events);
       assertEquals(
         events.map(({ kv }) => kv?.modRevision),
         [2, ...Array(30).fill(3), 4, 5],
@@ -140,7 +140,7 @@ describe("watches of EtcdServer", () => {
       await stream.until((responses) =>
         responses.at(-1)?.header?.revision === 3
       );
-      const events = stream.answers.flatMap(({ events }) => events);
+      const events = stream.responses.flatMap(({ events }) => events);
       assertEquals(events.map(({ kv }) => kv?.modRevision), [3]);
       stream.close();
     }),

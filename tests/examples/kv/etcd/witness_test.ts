@@ -11,7 +11,7 @@ import { onOneMember } from "./cluster.ts";
 const memberList: Rpc<"MemberListRequest", "MemberListResponse"> = {
   path: "/etcdserverpb.Cluster/MemberList",
   request: "MemberListRequest",
-  answer: "MemberListResponse",
+  response: "MemberListResponse",
 };
 
 /**

@@ -8,7 +8,7 @@ import { onOneMember } from "../etcd/cluster.ts";
 const memberList: Rpc<"MemberListRequest", "MemberListResponse"> = {
   path: "/etcdserverpb.Cluster/MemberList",
   request: "MemberListRequest",
-  answer: "MemberListResponse",
+  response: "MemberListResponse",
 };
 
 describe("The list of members for etcd clients", () => {
