@@ -83,16 +83,16 @@ const SITUATIONS: Readonly<Record<string, string>> = {
   // Not every machine has Docker, Kubernetes and systemd. operator.sh replaces
   // them: it starts the members with the flags in the files, and skips the
   // commands that build, push or install something.
-  "Containers": "cp $ROOT/examples/kv/deploy/* .",
+  "Containers": "cp -r $ROOT/examples/kv/deploy/* .",
   "Kubernetes": `
     cluster
     balsa backup http://127.0.0.1:8001 kv.backup
     lose 1 2 3
     rm logs/*
-    cp $ROOT/examples/kv/deploy/* .`,
-  "systemd": "cp $ROOT/examples/kv/deploy/* .",
+    cp -r $ROOT/examples/kv/deploy/* .`,
+  "systemd": "cp -r $ROOT/examples/kv/deploy/* .",
   "Renew the certificate": `
-    cp $ROOT/examples/kv/deploy/* .
+    cp -r $ROOT/examples/kv/deploy/* .
     ./make_secrets.sh kv-1`,
 };
 
