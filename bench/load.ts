@@ -6,6 +6,7 @@
  */
 import * as fs from "node:fs";
 import process from "node:process";
+import { sleep } from "../src/util/timers.ts";
 import {
   type Api,
   type Connection,
@@ -90,11 +91,11 @@ export async function measureLoad(options: LoadOptions): Promise<LoadFigures> {
   });
   await Promise.all(clients.map((client) => client.createKeys()));
   const finished = Promise.all(clients.map((client) => client.work()));
-  await pause(options.warmupSeconds);
+  await sleep(1_000 * options.warmupSeconds);
   run.isMeasuring = true;
   const startedAt = performance.now();
   const before = processorMs(pids);
-  await Promise.race([pause(options.seconds), finished]);
+  await Promise.race([sleep(1_000 * options.seconds), finished]);
   const after = processorMs(pids);
   const seconds = (performance.now() - startedAt) / 1_000;
   run.isMeasuring = false;
@@ -175,10 +176,6 @@ function summarize(
     p99Ms: percentile(sorted, 99),
     serverCpuUs: serverMs === null ? null : serverMs * 1_000 / took.length,
   };
-}
-
-function pause(seconds: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, seconds * 1_000));
 }
 
 /**

@@ -8,6 +8,7 @@
 import * as net from "node:net";
 import * as tls from "node:tls";
 import { serve } from "@hono/node-server";
+import { joinBytes } from "../src/util/bytes.ts";
 
 /** One end of a connection. */
 export interface Socket {
@@ -205,15 +206,7 @@ class NodeSocket implements Socket {
 export function concat(parts: readonly Uint8Array[]): Uint8Array {
   const [first] = parts;
   if (first !== undefined && parts.length === 1) return first;
-  let length = 0;
-  for (const part of parts) length += part.length;
-  const joined = new Uint8Array(length);
-  let offset = 0;
-  for (const part of parts) {
-    joined.set(part, offset);
-    offset += part.length;
-  }
-  return joined;
+  return joinBytes(parts);
 }
 
 function closed(): never {

@@ -33,7 +33,7 @@ import {
 } from "./snapshot_frames.ts";
 
 /** The only format version that this library writes and reads. */
-export const BACKUP_VERSION = 1;
+const BACKUP_VERSION = 1;
 
 /** Length of a SHA-256 in bytes. */
 const DIGEST_BYTES = 32;

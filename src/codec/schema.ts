@@ -330,7 +330,7 @@ export interface SnapshotStart {
 }
 
 /** First item of a hello. Shows that the dialler uses Balsa's protocol. */
-export const HELLO_MAGIC = "balsa";
+const HELLO_MAGIC = "balsa";
 
 /** A list of this size fits into a handshake frame. */
 export const MAX_FEATURES = 32;

@@ -40,8 +40,6 @@ export type BalancedGroup = Pick<
 /** Dependencies of {@linkcode LeaderBalance}. */
 export interface LeaderBalanceOptions {
   readonly clock: Clock;
-  /** Address of this host. */
-  readonly address: string;
   /** Returns the groups that run on this host. */
   readonly groups: () => readonly BalancedGroup[];
 }

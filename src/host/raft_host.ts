@@ -254,7 +254,6 @@ export class LocalHost implements RaftHost {
     if (!options.tuning.spreadLeaders) return;
     engine.observer = new LeaderBalance({
       clock: engine.clock,
-      address: this.address,
       groups: () =>
         [...this.#groups.values()].flatMap(({ isStopped, transfers }) =>
           isStopped || transfers === undefined ? [] : [transfers]

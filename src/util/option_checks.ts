@@ -69,19 +69,18 @@ export function checkOptions(
  * Checks a count or an id.
  *
  * @param action Start of the error message, such as "Cannot read".
- * @throws {RangeError} If it is not a safe integer of at least `least`.
+ * @throws {RangeError} If it is not a positive safe integer.
  */
 export function checkCount(
   action: string,
   name: string,
   value: number,
-  least = 1,
 ): void {
-  if (Number.isSafeInteger(value) && value >= least) return;
+  if (Number.isSafeInteger(value) && value >= 1) return;
   throw new RangeError(
     `${action}: ${name} is ${
       describeFound(value)
-    }, expected a whole number of at least ${least}`,
+    }, expected a whole number of at least 1`,
   );
 }
 

@@ -87,8 +87,6 @@ export interface SegmentReport {
   readonly entries: number;
   /** The last intact frame. `undefined` if there is none. */
   readonly last: FrameHead | undefined;
-  /** Position after the last intact frame. */
-  readonly end: number;
   readonly problems: readonly Problem[];
 }
 
@@ -142,7 +140,7 @@ export async function checkSegment(
 function hopeless({ path, before }: SegmentPlace, what: string): SegmentReport {
   const problem = { file: path, offset: 0, what, type: "damage" } as const;
   const counts = { frames: 0, records: 0, entries: 0 };
-  return { ...counts, last: before, end: 0, problems: [problem] };
+  return { ...counts, last: before, problems: [problem] };
 }
 
 /** The state of one pass over a segment. */
@@ -156,14 +154,12 @@ class Walk {
   /** The frame that the next frame must refer to. `undefined` after a gap. */
   #previous: FrameHead | undefined;
   #last: FrameHead | undefined;
-  #end: number;
 
   constructor(place: SegmentPlace, target: ScanTarget) {
     this.#place = place;
     this.#target = target;
     this.#previous = place.before;
     this.#last = undefined;
-    this.#end = target.headerBytes;
   }
 
   add(offset: number, what: string, type: Problem["type"]): void {
@@ -171,7 +167,7 @@ class Walk {
   }
 
   async run(): Promise<SegmentReport> {
-    let offset: number | undefined = this.#end;
+    let offset: number | undefined = this.#target.headerBytes;
     while (offset !== undefined && this.#last?.type !== FRAME.sealed) {
       const head = await this.#head(offset);
       offset = head === undefined
@@ -183,7 +179,6 @@ class Walk {
       records: this.#records,
       entries: this.#entries,
       last: this.#last,
-      end: this.#end,
       problems: this.#problems,
     };
   }
@@ -233,7 +228,6 @@ class Walk {
     this.#frames++;
     this.#previous = head;
     this.#last = head;
-    this.#end = next;
     return next;
   }
 

@@ -110,7 +110,7 @@ function isMissingFile(error: unknown): boolean {
 }
 
 /** @throws {RangeError} If the directory does not contain the group. */
-export function requireGroup(
+function requireGroup(
   groups: readonly StoredGroup[],
   directory: string,
   group: GroupId,

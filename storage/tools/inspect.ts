@@ -150,7 +150,7 @@ function namesIn(folder: string): readonly string[] {
 }
 
 /** Returns the state of a group without reading its entries. */
-export async function inspectGroup(
+async function inspectGroup(
   storage: Pick<WalStorage, "snapshotReader">,
   stored: StoredGroup,
 ): Promise<GroupInspection> {

@@ -87,7 +87,7 @@ export class LogReplay {
 }
 
 /** What the intact records say about one group. */
-export class GroupReplay {
+class GroupReplay {
   readonly group: GroupId;
   /** `undefined` if all records with the id of the member are lost. */
   id: MemberId | undefined;

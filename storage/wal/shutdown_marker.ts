@@ -71,7 +71,7 @@ export function endOf(
 }
 
 /** Encodes a clean-shutdown marker. */
-export function encodeShutdownMarker(
+function encodeShutdownMarker(
   identity: LogIdentity,
   marker: ShutdownMarker,
 ): Uint8Array {

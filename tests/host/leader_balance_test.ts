@@ -149,7 +149,7 @@ describe("LeaderBalance", () => {
       }));
       this.#groups = groups;
       const clock = this.#clock;
-      new LeaderBalance({ clock, address, groups: () => groups })
+      new LeaderBalance({ clock, groups: () => groups })
         .peerReturned("b:1");
     }
 

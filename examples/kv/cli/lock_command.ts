@@ -9,7 +9,7 @@ import * as z from "zod";
 import { EXIT, ExitError, messageOf } from "../util/exit.ts";
 import { GuardedProcess } from "./guarded_process.ts";
 import { parseOrNull } from "../util/json.ts";
-import { withLimit } from "../util/pause.ts";
+import { pause, withLimit } from "../util/pause.ts";
 import type { ProcessIo } from "../util/process_io.ts";
 import {
   type CallInit,
@@ -226,7 +226,7 @@ class Lock {
       // process then keeps its place in the queue.
       if (code === "sessionExpired") key = idempotencyKey(crypto.randomUUID());
       else if (status < 500 && status > 0) key = idempotencyKey(session);
-      await sleep(RETRY_MS);
+      await pause(RETRY_MS);
     }
   }
 
@@ -297,7 +297,7 @@ class Lock {
     while (!signal.aborted) {
       const response = await this.#send(path, { method: "DELETE", signal });
       if (!isTemporary(response)) return;
-      await sleep(RETRY_MS);
+      await pause(RETRY_MS);
     }
   }
 
@@ -419,8 +419,4 @@ function failureOf({ body, code, message, status }: LockResponse): ExitError {
 function idempotencyKey(session: string): string {
   const sequence = Date.now() * 100 + Math.floor(Math.random() * 100);
   return `${session}/${sequence}`;
-}
-
-function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }

@@ -24,7 +24,7 @@ export interface HostPort {
 export type TransportName = "tcp" | "http";
 
 /** Flags whose values are files with certificates, tokens or secrets. */
-export const CREDENTIAL_FILES = [
+const CREDENTIAL_FILES = [
   "token-file",
   "admin-token-file",
   "http-tls-cert",

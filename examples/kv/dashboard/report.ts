@@ -34,7 +34,7 @@ export interface Slot {
 }
 
 /** Counts the requests of one kind. */
-export class Traffic {
+class Traffic {
   /** The slots with requests, by their numbers. */
   readonly #slots = new Map<number, Slot>();
 

@@ -41,11 +41,11 @@ export const JSON_FORMAT: Format<unknown> = {
  *
  * @throws {EtcdError} Code 3, if a field has the wrong type.
  */
-export function fromJson<N extends MessageName>(
+function fromJson<N extends MessageName>(
   name: N,
   json: unknown,
 ): Message<N>;
-export function fromJson(name: MessageName, json: unknown): object {
+function fromJson(name: MessageName, json: unknown): object {
   return readMessage(fieldsOf(name), json);
 }
 

@@ -229,7 +229,7 @@ export const MESSAGES = {
 } as const;
 
 /** The values of each enumeration, in the order of their numbers. */
-export const ENUMS = {
+const ENUMS = {
   SortOrder: ["NONE", "ASCEND", "DESCEND"],
   SortTarget: ["KEY", "VERSION", "CREATE", "MOD", "VALUE"],
   CompareResult: ["EQUAL", "GREATER", "LESS", "NOT_EQUAL"],

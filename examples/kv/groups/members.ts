@@ -116,7 +116,7 @@ export class GroupMembers {
  * A staging member of `to` is also added as a staging member. The change does
  * not wait for it, because its server may never return.
  */
-export function changeBetween(
+function changeBetween(
   from: GroupStatus,
   to: GroupStatus,
 ): MembershipChange | null {

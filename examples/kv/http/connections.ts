@@ -6,6 +6,7 @@
  */
 import type { Server, Socket } from "node:net";
 import { setImmediate } from "node:timers";
+import { pause } from "../util/pause.ts";
 
 /** How often a closing server checks for idle connections. */
 const SWEEP_MS = 20;
@@ -495,6 +496,6 @@ export class Connections {
 
 /** Waits for `ms` and then until pending input has been read. */
 async function nextTurn(ms: number): Promise<void> {
-  await new Promise((resolve) => setTimeout(resolve, ms));
+  await pause(ms);
   await new Promise((resolve) => setImmediate(resolve));
 }

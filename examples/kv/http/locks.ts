@@ -17,7 +17,7 @@ import * as z from "zod";
 import { watchClient } from "./hang_up.ts";
 import { ttlMs } from "./leases.ts";
 import { ignoreDuration } from "./metrics.ts";
-import { withLimit } from "../util/pause.ts";
+import { pause, withLimit } from "../util/pause.ts";
 import {
   jsonResponse,
   Problem,
@@ -348,7 +348,7 @@ async function settle(
       // Even if this command was not applied, the client may still be in the
       // queue and get the lock.
       if (isOver || !error.retryable) throw withOutcome(error, "unknown");
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      await pause(RETRY_MS);
     }
   }
 }

@@ -160,7 +160,7 @@ export function textResponse(
 }
 
 /** Creates an error response. All errors have this format. */
-export function errorResponse(
+function errorResponse(
   status: number,
   code: string,
   message: string,

@@ -9,6 +9,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { isatty } from "node:tty";
+import { pause } from "./pause.ts";
 import { EXIT, ExitError } from "./exit.ts";
 import { Log } from "./log.ts";
 import { exitCodeFor, onSignal } from "./signals.ts";
@@ -264,7 +265,7 @@ async function writeSome(
     // The pipe is full, and another process that shares it has made it
     // non-blocking.
     if (!(error instanceof Deno.errors.WouldBlock)) throw error;
-    await new Promise((resolve) => setTimeout(resolve, FULL_PIPE_MS));
+    await pause(FULL_PIPE_MS);
     return 0;
   }
 }

@@ -98,7 +98,7 @@ const MEMBERSHIP_CHANGE: OptionTable<MembershipChange> = {
   update: null,
 };
 
-export const MEMBER_ADDRESS: OptionTable<MemberAddress> = {
+const MEMBER_ADDRESS: OptionTable<MemberAddress> = {
   id: null,
   address: null,
 };

@@ -78,7 +78,7 @@ export function writeCost<R>(chunk: readonly Proposal<R>[]): number {
  * Largest number of commands in one batch. It must not exceed
  * `MAX_MESSAGE_COMMANDS`, because a batch is sent in one message.
  */
-export const MAX_BATCH_COUNT = 16_384;
+const MAX_BATCH_COUNT = 16_384;
 
 /** The limits on the proposals of one member. */
 export interface ProposalLimits {

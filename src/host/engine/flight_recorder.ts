@@ -33,6 +33,7 @@
  *
  * @module
  */
+import { viewOf } from "../../util/bytes.ts";
 import { CborWriter } from "../../codec/cbor_writer.ts";
 import { crc32 } from "../../codec/checksum.ts";
 import type { CoreConfig } from "../../core/config.ts";
@@ -124,7 +125,7 @@ class Segment extends SizeWriter {
   /** Copies the records of a member. */
   copy(member: number, target: CborWriter): void {
     const bytes = this.writtenSince(0);
-    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+    const view = viewOf(bytes);
     for (let at = 0; at < bytes.length;) {
       const end = at + view.getUint32(at + 4);
       if (view.getUint32(at) === member) {

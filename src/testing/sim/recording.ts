@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { viewOf } from "../../util/bytes.ts";
 import { crc32 } from "../../codec/checksum.ts";
 import { decodeCbor } from "../../codec/cbor.ts";
 import { RawNode } from "../../core/raw_node.ts";
@@ -114,7 +115,7 @@ function parseRecording(bytes: Uint8Array): Recording {
     throw corrupt("the file is not a recording of a member");
   }
   if (textAt(bytes, start) !== RECORDING_MAGIC) throw otherRelease("format");
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  const view = viewOf(bytes);
   if (view.getUint32(end) !== crc32(bytes.subarray(0, end))) {
     throw corrupt(
       "its checksum is wrong, so the file is damaged or incomplete",

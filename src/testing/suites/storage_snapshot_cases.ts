@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { joinBytes } from "../../util/bytes.ts";
 import type { SnapshotReader, Storage } from "../../contracts/storage.ts";
 import type { SnapshotMeta } from "../../core/types.ts";
 import type { StorageCases } from "./storage_bench.ts";
@@ -384,11 +385,7 @@ function chunks(index: number): Uint8Array[] {
 
 /** The data of the snapshot at an index, in one piece. */
 function joined(index: number): Uint8Array {
-  const data = new Uint8Array(CHUNK_COUNT * CHUNK_BYTES);
-  for (const [i, chunk] of chunks(index).entries()) {
-    data.set(chunk, i * CHUNK_BYTES);
-  }
-  return data;
+  return joinBytes(chunks(index));
 }
 
 /** Checks that no snapshot is visible. */

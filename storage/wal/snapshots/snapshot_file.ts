@@ -41,8 +41,6 @@ export interface WholeSnapshotFile {
   readonly meta: SnapshotMeta;
   /** Number of data bytes. */
   readonly bytes: number;
-  /** CRC-32 of the data. */
-  readonly checksum: number;
   /** Identifies the data. No other data on any member has the same token. */
   readonly token: string;
 }
@@ -102,7 +100,7 @@ export function wholeFile(
   const sum = checksum.toString(16).padStart(8, "0");
   const token =
     `${storageId}-${group}-${meta.index}-${meta.term}-${bytes}-${sum}`;
-  return { state: "whole", group, path, meta, bytes, checksum, token };
+  return { state: "whole", group, path, meta, bytes, token };
 }
 
 /** The expected owner of a file. */

@@ -8,6 +8,7 @@
  * @module
  */
 import type { Duplex } from "node:stream";
+import { viewOf } from "../../../src/util/bytes.ts";
 import {
   ERROR,
   FLAG,
@@ -509,11 +510,7 @@ export class Http2Connection {
   }
 
   #receiveSettings(content: Uint8Array): void {
-    const view = new DataView(
-      content.buffer,
-      content.byteOffset,
-      content.length,
-    );
+    const view = viewOf(content);
     for (let at = 0; at + 6 <= content.length; at += 6) {
       const setting = view.getUint16(at);
       if (setting === SETTING.tableSize) this.#hasNewTableSize = true;
@@ -528,11 +525,7 @@ export class Http2Connection {
   }
 
   #receiveWindow(id: number, content: Uint8Array): void {
-    const view = new DataView(
-      content.buffer,
-      content.byteOffset,
-      content.length,
-    );
+    const view = viewOf(content);
     const more = view.getUint32(0) & 0x7fff_ffff;
     if (id === 0) this.#window += more;
     const call = this.#calls.get(id);

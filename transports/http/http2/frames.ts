@@ -4,6 +4,7 @@
  * @module
  */
 import type { Duplex } from "node:stream";
+import { viewOf } from "../../../src/util/bytes.ts";
 import { scheduler } from "../../../src/util/scheduler.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
 import type { HeldData } from "./held_data.ts";
@@ -262,7 +263,7 @@ export class FrameSocket {
   #readFrames(): boolean {
     if (!this.#hasPreface && !this.#readPreface()) return true;
     const bytes = this.#rest;
-    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+    const view = viewOf(bytes);
     let at = 0;
     let work = 0;
     while (bytes.length - at >= FRAME_HEAD_BYTES && !this.#socket.destroyed) {

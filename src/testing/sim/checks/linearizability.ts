@@ -52,7 +52,7 @@ export interface SequentialModel<State, Input, Output> {
 export type Linearizability = "linearizable" | "violated" | "undecided";
 
 /** Steps after which the search gives up. */
-export const DEFAULT_STEP_LIMIT = 1_000_000;
+const DEFAULT_STEP_LIMIT = 1_000_000;
 
 /**
  * Total length of the remembered state keys after which the search gives up.

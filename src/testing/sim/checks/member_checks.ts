@@ -396,7 +396,7 @@ export interface StatusCheckParts {
 type StatusView = Pick<CheckedMember, "id" | "handle" | "host">;
 
 /** Compares the status of members with the actual state of the group. */
-export class StatusChecks {
+class StatusChecks {
   readonly #parts: StatusCheckParts;
   /** Time at which each entry was committed, from index 1 on. */
   readonly #committedAt: number[] = [];

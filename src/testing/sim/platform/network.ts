@@ -271,7 +271,7 @@ export function mayChangeLog(message: Message): boolean {
     message.type === "propose" && message.change !== null;
 }
 
-export function entriesIn(message: Message): readonly Entry[] {
+function entriesIn(message: Message): readonly Entry[] {
   return message.type === "appendEntries" ? message.entries : [];
 }
 

@@ -128,7 +128,7 @@ const KEY_MODEL: SequentialModel<RegisterList, KeyInput, RegisterList> = {
  *
  * @throws {Violation} If they are not.
  */
-export function checkRegisterHistory(history: RegisterHistory): void {
+function checkRegisterHistory(history: RegisterHistory): void {
   for (const [key, entries] of byKey(history)) {
     if (checkLinearizable(keyOperations(entries), KEY_MODEL) !== "violated") {
       continue;
@@ -251,7 +251,7 @@ const TYPES = ["put", "append", "compareAndSet"] as const;
  * Returns the list after a write. The machine and the model share this
  * function.
  */
-export function nextList(
+function nextList(
   command: RegisterCommand,
   list: RegisterList,
 ): RegisterList {
@@ -364,7 +364,7 @@ function isState(value: unknown): value is RegisterState {
  *
  * @throws {TypeError} If `input` is not a register command.
  */
-export function parseRegisterCommand(input: unknown): RegisterCommand {
+function parseRegisterCommand(input: unknown): RegisterCommand {
   if (typeof input === "object" && input !== null) {
     const { type, id, key, expect, padding } = input as Record<
       string,
