@@ -145,6 +145,7 @@ export {
   type ProposalOutcome,
   RaftError,
   type RaftErrorCode,
+  type RaftErrorOptions,
 } from "./src/contracts/errors.ts";
 
 // State machines

@@ -33,11 +33,7 @@ export const DEFAULT_SKIP = 1_000_000_000_000;
 /** Largest number of revisions to skip. */
 export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
 
-/**
- * Reports progress in bytes read or written.
- *
- * @internal
- */
+/** Reports progress in bytes read or written. */
 export type ProgressListener = (doneBytes: number) => void;
 
 /** A group and the storage that contains it. */

@@ -26,6 +26,7 @@
 export { runTool } from "./cli/run.ts";
 export type { ToolIo } from "./cli/io.ts";
 export type { Problem } from "./check_segment.ts";
+export type { ProgressListener } from "./copy_group.ts";
 export { dump, type DumpedEntry, type DumpOptions } from "./dump.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
 export { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";

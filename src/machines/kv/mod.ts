@@ -18,7 +18,7 @@
  * @module
  */
 export { KvMachine, type KvOptions } from "./machine.ts";
-export { KvBatcher } from "./batcher.ts";
+export { KvBatcher, type KvBatcherOptions } from "./batcher.ts";
 export { withLock, type WithLockOptions } from "./with_lock.ts";
 export { isKvKey, type KvRange } from "./key_order.ts";
 export { KV_LIMITS, LOCK_PREFIX } from "./limits.ts";
