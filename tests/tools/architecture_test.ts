@@ -69,6 +69,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "machines",
       "storage/memory",
       "transports/memory",
+      "npm:zod",
     ],
   },
   "storage/common": { code: [...common, "npm:zod"], types: ["core"] },
