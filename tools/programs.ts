@@ -58,7 +58,9 @@ export function bundleOf(source: string): string {
   mkdirSync(versions, { recursive: true });
   const temporary = mkdtempSync(`${versions}-`);
   try {
-    writeFileSync(join(temporary, "package.json"), `{ "type": "module" }\n`);
+    // Without its own workspace, Deno warns that the folder is not part of ours.
+    const manifest = JSON.stringify({ type: "module", workspaces: [] });
+    writeFileSync(join(temporary, "package.json"), manifest);
     // With code splitting, a command loads only the parts that it needs.
     bundle("--code-splitting", `--outdir=${temporary}`, source);
     renameSync(temporary, dirname(file));

@@ -19,6 +19,13 @@ import type { HardState } from "./types.ts";
 export function checkRaft(raft: Raft): void {
   raft.log.check();
   assertRole(raft);
+  // Production asserts this only of a new leader, because callers of the core may
+  // bootstrap as in etcd, with a snapshot of term 1 and no stored term.
+  assertOrder(
+    raft.log.runs.lastTerm,
+    raft.term,
+    "last term of the log <= term",
+  );
   checkTail(raft);
   checkTime(raft);
   checkMembership(raft);
@@ -59,11 +66,6 @@ function assertRole(raft: Raft): void {
   assertInvariant(
     (role !== "leader" && role !== "candidate") || vote === id,
     "a leader or candidate has not voted for itself",
-  );
-  assertOrder(
-    raft.log.runs.lastTerm,
-    raft.term,
-    "last term of the log <= term",
   );
   const { preference, readOnly, lease, transferTarget } = raft;
   assertInvariant(

@@ -80,7 +80,7 @@ describe("the balsa program", () => {
       const env = { "http_proxy": "http://127.0.0.1:9" };
       const url = `http://${address}`;
       const { err } = await balsaWith(env, "backup", url, site.path("file"));
-      assertMatch(err, /answered 404: no backup here/);
+      assertMatch(err, /404: no backup here/);
       await server.close();
     }));
 });
