@@ -124,7 +124,7 @@ describe("a group whose `members` were extended", () => {
     withWorld(3, async (world) => {
       await extendedList(world);
       const restart = () => world.restart(2, new Journal(), { join: true });
-      await assertRejects(restart, RangeError, "a member that joins");
+      await assertRejects(restart, RangeError, "`join`");
     }));
 
   it("can still add these members", () =>
