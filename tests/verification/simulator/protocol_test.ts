@@ -50,6 +50,14 @@ const COMPANY: Readonly<
 
 const SEEDS = 15;
 
+/**
+ * Figure 8 needs four elections in a row with given winners. Pre-vote and
+ * check-quorum let only one seed in eight get that far, and otherwise one in two.
+ */
+const EASY_ELECTIONS: SimOverrides = {
+  flags: [1, 2, 3].map(() => [{ preVote: false, checkQuorum: false }]),
+};
+
 /** Returns options with the given protocol events and few other faults. */
 function asked(
   kinds: readonly ProtocolFaultKind[],
@@ -57,6 +65,7 @@ function asked(
 ): SimOverrides {
   const isInstall = kinds.includes("installCrash");
   return {
+    ...kinds.includes("figureEight") && EASY_ELECTIONS,
     members: 3,
     groups: 1,
     ticks: 600,
