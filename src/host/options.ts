@@ -150,7 +150,8 @@ export type CoreOptions = {
 };
 
 /**
- * Options of one member of a group.
+ * What `host.startGroup` needs to run a member: its group, its id, the state
+ * machine and, at the first start, either `members` or `join`.
  *
  * @typeParam C Commands of the machine
  * @typeParam R Results of commands
