@@ -231,6 +231,21 @@ describe("ticks", () => {
         round: 0,
         sentAt: 0,
       } as const;
+      // A member without an entry would not campaign at all (H80).
+      const append = {
+        type: "appendEntries",
+        from: 2,
+        to: 1,
+        term: 1,
+        prevLogIndex: 0,
+        prevLogTerm: 0,
+        commitIndex: 0,
+        entries: [{ type: "noop", term: 1, index: 1 }],
+      } as const;
+      world.network.inject(addressOf(2), addressOf(1), [{
+        group: 1,
+        message: append,
+      }]);
       const beat = () =>
         world.network.inject(addressOf(2), addressOf(1), [
           { group: 1, message: heartbeat },

@@ -76,7 +76,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: PROPOSALS,
       find: `if (proposal.term !== term) return`,
-      replace: `if (proposal.term > term) return`,
+      replace: `if (proposal.term < term) return`,
     }],
   },
   {
