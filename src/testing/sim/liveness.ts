@@ -602,8 +602,9 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
   };
   const isQuiesced = (group: SimGroup, round: number) =>
     group.leader()?.core?.quiesced === true ||
-    // At the time limit, accept a group that due commands keep awake.
-    round * world.electionMs >= limitMs && group.isKeptAwake;
+    // At the time limit, accept a group that has a reason to keep writing.
+    round * world.electionMs >= limitMs &&
+      (group.isKeptAwake || group.awaitsLostVoter);
   await untilEach("some groups are awake although idle", isQuiesced);
   marks.hit("tailQuiesced");
   const lost = hosts.find((host) =>

@@ -171,9 +171,14 @@ export interface ConfAt {
   readonly change?: ConfChange;
 }
 
+/** Enough for several comparisons of the states in a group of any size. */
+const RECENT_COMMANDS = 64;
+
 /** The committed prefix of the group's log. It only grows. */
 export class CommittedLog extends LogPrefix {
   readonly #commands: number[] = [];
+  /** The bytes of the last {@linkcode RECENT_COMMANDS} commands, oldest first. */
+  readonly recentCommands: Uint8Array[] = [];
   /** Last index that the leader of each term has committed. Sorted by term. */
   readonly #stretches: { term: Term; through: LogIndex }[] = [];
   /** All members that ever were witnesses. */
@@ -230,6 +235,10 @@ export class CommittedLog extends LogPrefix {
       this.#commands.push(
         isCommand ? hashBytes(withoutRequestHeader(entry.data)) : -1,
       );
+      if (isCommand) this.recentCommands.push(entry.data);
+      if (this.recentCommands.length > RECENT_COMMANDS) {
+        this.recentCommands.shift();
+      }
       if (entry?.type === "confChange") {
         const { change } = entry;
         const conf = rolesAfter(this.lastConf.conf, change);

@@ -21,6 +21,8 @@ import {
   stepsOf,
 } from "../../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../../host/calls/memberships.ts";
+import { tally } from "../../../host/member/opinions.ts";
+import { decodeEntry } from "../../../rsm/command_codec.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
@@ -178,6 +180,26 @@ export class SimGroup implements GroupContext, MemberProgram {
     const { clock, core: { quiesceTicks = 0 } } = this.options;
     const awakeMs = STATE_CHECK_MS + quiesceTicks * clock.tickMs;
     return this.time.now - this.dueAt <= 2 * awakeMs;
+  }
+
+  /**
+   * Whether the voters that are left cannot decide a comparison of their states,
+   * although all of them take part. A member whose machine has its own disk then
+   * repeats the comparison until another voter returns, so the group is not idle.
+   */
+  get awaitsLostVoter(): boolean {
+    if (!this.members.some((one) => one.machine?.appliedIndex !== undefined)) {
+      return false;
+    }
+    const { lastConf: { conf }, recentCommands } = this.oracle.committed;
+    const voters = conf.voters.filter((id) => !conf.witnesses.includes(id));
+    const left = voters.filter((id) => this.memberOf(id)?.isRunning);
+    const reports = recentCommands.map((data) => decodeEntry(data).control)
+      .filter((control) => control?.type === "checksum");
+    const complete = [...Map.groupBy(reports, ({ index }) => index).values()]
+      .findLast((check) => check.length === left.length);
+    return complete !== undefined &&
+      tally(complete, voters.length).type === "open";
   }
 
   crash(id: MemberId): void {
