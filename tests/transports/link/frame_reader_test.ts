@@ -3,6 +3,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { encodeControlFrame, FRAME_KIND } from "../../../src/codec/wire.ts";
+import { isSameBytes } from "../../../src/util/bytes.ts";
 import type { ByteChannel } from "../../../transports/link/channel.ts";
 import {
   ByteBudget,
@@ -63,7 +64,8 @@ describe("FrameReader", () => {
       for (const frame of frames) {
         const found = await reader.next();
         assertEquals(found?.kind, FRAME_KIND.ping);
-        assertEquals(found?.body, frame.subarray(5));
+        // `assertEquals` would take minutes to describe a difference in 70 kB.
+        assert(found && isSameBytes(found.body, frame.subarray(5)));
       }
       assertEquals(await reader.next(), null);
       assertEquals(reader.isMidFrame, false);
@@ -78,7 +80,7 @@ describe("FrameReader", () => {
       if (found?.owned) owned.push([found.body, frame.subarray(5)]);
     }
     assert(owned.length > 0);
-    for (const [body, expected] of owned) assertEquals(body, expected);
+    for (const [body, expected] of owned) assert(isSameBytes(body, expected));
   });
 
   it("refuses a length of 4 GiB without allocating memory for it (H132)", async () => {

@@ -61,7 +61,7 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     id: "newest-version-spoken",
     hazard: "H06",
     what: "a host chooses a protocol version that the other host lacks",
-    tests: BULK_TESTS,
+    tests: ["tests/transports/link/versions_test.ts"],
     patches: [{
       file: HANDSHAKE,
       find: `const version = Math.min(hello.versions.max, versions.max);`,

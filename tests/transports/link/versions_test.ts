@@ -1,0 +1,43 @@
+/** Tests how hosts of different releases agree on a protocol version (H06). */
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import { parseAccept, type ProtocolRange } from "../../../src/codec/schema.ts";
+import { decodeControl, FRAME_HEADER_BYTES } from "../../../src/codec/wire.ts";
+import { judge } from "../../../transports/link/handshake.ts";
+
+/** Returns the version that the acceptor chooses, or the code of its refusal. */
+function negotiate(
+  dialler: ProtocolRange,
+  acceptor: ProtocolRange,
+): number | string {
+  const { frame, objection } = judge(
+    {
+      versions: dialler,
+      deployment: "d",
+      address: "dialler:1",
+      clientAddress: null,
+      storageId: null,
+      target: "acceptor:1",
+      purpose: "messages",
+    },
+    { deployment: "d", address: "acceptor:1" },
+    acceptor,
+  );
+  if (objection !== null) return objection.code;
+  return decodeControl(frame.subarray(FRAME_HEADER_BYTES), parseAccept).version;
+}
+
+describe("the handshake", () => {
+  it("chooses the newest version that both hosts support, whichever of them dials", () => {
+    const [older, newer] = [{ min: 1, max: 3 }, { min: 2, max: 4 }];
+    assertEquals([negotiate(older, newer), negotiate(newer, older)], [3, 3]);
+  });
+
+  it("refuses a host without a common version, whichever of them dials", () => {
+    const [older, newer] = [{ min: 1, max: 2 }, { min: 3, max: 4 }];
+    assertEquals(
+      [negotiate(older, newer), negotiate(newer, older)],
+      ["wrongVersion", "wrongVersion"],
+    );
+  });
+});
