@@ -23,8 +23,8 @@ export type CampaignKind = "preVote" | "election" | "transfer";
  *
  * It must be a voter that may lead, is not the leader (H08) and has a complete
  * log (H80). All committed membership changes must be applied (H77), and the
- * disk and the state machine must work (H20). If the member has granted a
- * lease, it may campaign only for a leadership transfer.
+ * disk and the host must work (H20). If the member has granted a lease, it may
+ * campaign only for a leadership transfer.
  *
  * @returns True if a campaign has started.
  */

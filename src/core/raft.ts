@@ -136,8 +136,8 @@ export class Raft {
   readonly preference: Preference = new Preference();
   /** Detects a disk that does not complete its writes. */
   readonly disk: DiskWatch;
-  /** Whether the state machine hangs, as the host reported at the last tick. */
-  isMachineStalled = false;
+  /** Whether the host cannot do a leader's work, as of the last tick. */
+  isHostStalled = false;
   /** Whether this leader has tried a transfer since it became stalled. */
   hasHandedOver = false;
   /** Whether this member is quiesced, and how long it has been idle. */
@@ -227,9 +227,9 @@ export class Raft {
     this.drawElectionTimeout();
   }
 
-  /** Whether the disk or the state machine hangs. The member must not lead. */
+  /** Whether the disk hangs or the host is stalled. The member must not lead. */
   get isStalled(): boolean {
-    return this.disk.isStalled || this.isMachineStalled;
+    return this.disk.isStalled || this.isHostStalled;
   }
 
   /**

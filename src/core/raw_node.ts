@@ -218,10 +218,12 @@ export class RawNode {
    * the calls are late, skip the missed ticks instead of catching up.
    *
    * @param now Time of a monotonic clock in milliseconds. Leases need it.
-   * @param isMachineStalled If the state machine hangs, a leader hands over.
+   * @param isHostStalled Whether the host cannot do a leader's work, for example
+   * because the state machine hangs. A leader then hands over or steps down, and
+   * a follower does not campaign.
    */
-  tick(now = 0, isMachineStalled = false): void {
-    tick(this.#raft, now, isMachineStalled);
+  tick(now = 0, isHostStalled = false): void {
+    tick(this.#raft, now, isHostStalled);
   }
 
   /**

@@ -93,8 +93,11 @@ export interface CoreStatus {
    * disk must not lead.
    */
   readonly stalled: boolean;
-  /** Whether the state machine hangs. Such a member must not lead either. */
-  readonly machineStalled: boolean;
+  /**
+   * Whether the host cannot do a leader's work, for example because the state
+   * machine hangs. Such a member must not lead either.
+   */
+  readonly hostStalled: boolean;
   /** The current configuration. */
   readonly conf: ConfState;
   /**
@@ -126,7 +129,7 @@ export function statusOf(raft: Raft): CoreStatus {
     quiesced: raft.quiescence.isQuiesced,
     fresh: raft.fresh,
     stalled: raft.disk.isStalled,
-    machineStalled: raft.isMachineStalled,
+    hostStalled: raft.isHostStalled,
     conf: raft.tracker.conf,
     progress: raft.role === "leader" ? progressOf(raft) : [],
   };

@@ -22,12 +22,12 @@ import { tickHandOver, tickStall } from "./transfer.ts";
  * Advances the time by one tick.
  *
  * @param now Time of a monotonic clock in milliseconds. Leases need it.
- * @param isMachineStalled Whether the state machine hangs (H20).
+ * @param isHostStalled Whether the host cannot do a leader's work (H20).
  */
-export function tick(raft: Raft, now: number, isMachineStalled: boolean): void {
+export function tick(raft: Raft, now: number, isHostStalled: boolean): void {
   raft.now = Math.max(raft.now, Math.floor(now));
   if (!raft.isStalled) raft.hasHandedOver = false;
-  raft.isMachineStalled = isMachineStalled;
+  raft.isHostStalled = isHostStalled;
   if (raft.quiescence.isQuiesced) return;
   raft.disk.tick();
   if (raft.lease.ignoreCandidateTicks > 0) raft.lease.ignoreCandidateTicks--;

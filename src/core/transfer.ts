@@ -182,7 +182,7 @@ function findSuccessor(raft: Raft): MemberId | null {
 }
 
 /**
- * If the leader's disk or state machine hangs, transfers leadership to the live
+ * If the leader's disk or host is stalled, transfers leadership to the live
  * voter that has stored the most entries. If no voter can take over now, or if
  * the transfer fails, the leader steps down and the other members elect a new
  * one. If the group has no other member that can lead, the leader continues.

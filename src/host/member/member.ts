@@ -140,7 +140,7 @@ export class Member<C, R, Q, A> implements Participant {
       calls,
       options.verdict,
     );
-    this.snapshots = new Snapshots(context, options.restored, calls.transfers);
+    this.snapshots = new Snapshots(context, options.restored);
   }
 
   /** True after the member has stopped. */
@@ -261,8 +261,9 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   tick(now: number): void {
-    this.context.machineWatch.tick();
-    this.core.tick(now, this.context.machineWatch.isStalled);
+    const { machineWatch } = this.context;
+    machineWatch.tick();
+    this.core.tick(now, machineWatch.isStalled || this.snapshots.isBlocked);
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
     this.#calls.tick(now);
     if (this.core.role === "leader" && this.core.committedInTerm) {

@@ -14,7 +14,6 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import type { Transfers } from "../calls/transfers.ts";
 import type { MemberContext } from "../member/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
@@ -32,6 +31,11 @@ const MAX_AGE = 4;
  */
 const FIRST_DELAY = 1;
 const MAX_DELAY = 16;
+/**
+ * Election timeouts for which a blocked leader stays out of elections. It
+ * usually has the longest log, so it would often win again.
+ */
+const BLOCKED_TIMEOUTS = 4;
 
 /** The transfer of one snapshot to one member. */
 interface Outgoing {
@@ -71,15 +75,14 @@ interface Begun {
 interface Failures {
   readonly count: number;
   readonly retryAt: number;
-  /** The leader's commit index at the last failure. */
-  readonly commitIndex: LogIndex;
+  /** The leader's last index at the last failure. */
+  readonly lastIndex: LogIndex;
 }
 
 /** The snapshot transfers of one leader, at most one per member. */
 export class SnapshotSender {
   readonly #context: MemberContext;
   readonly #taker: Pick<SnapshotTaker, "retake">;
-  readonly #leadership: Pick<Transfers, "successor">;
   readonly #transfers = new Map<MemberId, Outgoing>();
   readonly #failures = new Map<MemberId, Failures>();
   /**
@@ -90,15 +93,14 @@ export class SnapshotSender {
   readonly #begun = new Map<MemberId, Begun>();
   /** The term in which the transfers began. */
   #term: Term = 0;
+  #blockedUntil = -Infinity;
 
   constructor(
     context: MemberContext,
     taker: Pick<SnapshotTaker, "retake">,
-    leadership: Pick<Transfers, "successor">,
   ) {
     this.#context = context;
     this.#taker = taker;
-    this.#leadership = leadership;
   }
 
   /** Number of transfers that are waiting or running. */
@@ -108,6 +110,19 @@ export class SnapshotSender {
       if (state !== "sent") count++;
     }
     return count;
+  }
+
+  /**
+   * True if another voter should lead: the group commits nothing, and this
+   * member keeps failing to send a snapshot that the quorum may need. For
+   * example, a connection that works in only one direction carries messages, but
+   * no snapshots.
+   *
+   * A short interruption does not count, because the next leader sends another
+   * snapshot: the receiver loses the part that it already has.
+   */
+  get isBlocked(): boolean {
+    return this.#context.clock.now() < this.#blockedUntil;
   }
 
   /**
@@ -331,26 +346,12 @@ export class SnapshotSender {
     const delay = Math.min(FIRST_DELAY * 2 ** count, MAX_DELAY);
     const retryAt = clock.now() + delay * electionMs;
     const { commitIndex, lastIndex } = core.status();
-    this.#failures.set(to, { count: count + 1, retryAt, commitIndex });
+    this.#failures.set(to, { count: count + 1, retryAt, lastIndex });
     core.reportSnapshot(to, false);
-    // The group may need this member for its quorum.
-    const isBlocked = earlier?.commitIndex === commitIndex &&
-      commitIndex < lastIndex;
-    if (isBlocked && delay === MAX_DELAY) this.#handOver(to);
-  }
-
-  /**
-   * Transfers the leadership to another voter, which may be able to send the
-   * snapshot to this peer. If a connection works in only one direction, relays
-   * pass on messages, but no snapshots.
-   *
-   * Must not be called after a short interruption, because the new leader sends
-   * another snapshot: the peer loses the part that it has already received.
-   */
-  #handOver(peer: MemberId): void {
-    const { core } = this.#context;
-    const heir = this.#leadership.successor(peer);
-    if (heir !== undefined) core.transferLeadership(heir);
+    const isStuck = commitIndex < (earlier?.lastIndex ?? 0);
+    if (isStuck && delay === MAX_DELAY) {
+      this.#blockedUntil = clock.now() + BLOCKED_TIMEOUTS * electionMs;
+    }
   }
 
   /**

@@ -15,7 +15,6 @@ import type {
   SnapshotMeta,
 } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
-import type { Transfers } from "../calls/transfers.ts";
 import type { MemberContext } from "../member/context.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
@@ -35,7 +34,6 @@ export interface Restored {
 /** The snapshots of one member. */
 export class Snapshots {
   readonly #context: MemberContext;
-  readonly #leadership: Pick<Transfers, "successor">;
   /** Takes snapshots of this member's machine. */
   readonly taker: SnapshotTaker;
   /** Created for the first snapshot that this member sends. */
@@ -65,10 +63,8 @@ export class Snapshots {
   constructor(
     context: MemberContext,
     { logSize, snapshot, snapshotBytes }: Restored,
-    leadership: Pick<Transfers, "successor">,
   ) {
     this.#context = context;
-    this.#leadership = leadership;
     this.#newest = snapshot;
     this.#newestBytes = snapshotBytes;
     this.#logSize = logSize;
@@ -96,6 +92,11 @@ export class Snapshots {
     return this.#receiver?.isBusy === true;
   }
 
+  /** See {@linkcode SnapshotSender.isBlocked}. */
+  get isBlocked(): boolean {
+    return this.#sender?.isBlocked === true;
+  }
+
   /** Size of the log in bytes. See `GroupStatus`. */
   get logBytes(): number {
     return this.#logSize.bytes;
@@ -108,11 +109,7 @@ export class Snapshots {
 
   /** Sends a snapshot to a member at the core's request. */
   send(message: InstallSnapshot): void {
-    this.#sender ??= new SnapshotSender(
-      this.#context,
-      this.taker,
-      this.#leadership,
-    );
+    this.#sender ??= new SnapshotSender(this.#context, this.taker);
     this.#sender.send(message);
   }
 

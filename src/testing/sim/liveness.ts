@@ -252,7 +252,7 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
         describe(world.groupOf(member))
       }`,
   });
-  if (member.core?.status().machineStalled === true && canSpare(member)) {
+  if (member.core?.status().hostStalled === true && canSpare(member)) {
     marks.hit("tailWithHungMachine");
     const reasons = member.handle?.explain().reasons ?? [];
     if (!reasons.some((reason) => reason.includes("returned from apply"))) {

@@ -202,6 +202,29 @@ describe("a snapshot that the leader cannot send, although the quorum needs its 
       await caughtUp(world, successor, receiver);
       assertEquals(written().type, "resolved");
     }));
+
+  it("comes from a voter that the leader cannot hear, because the leader steps down", () =>
+    withWorld(3, async (world) => {
+      const { leader, members } = await world.ledGroup(NOTHING_TRAILS);
+      const [unheard, receiver] = members.filter((it) => it !== leader);
+      assert(unheard && receiver);
+      isolate(world, receiver);
+      await write(world, leader, lines("a", 20));
+      await world.value(leader.snapshot());
+      const leaderAddress = addressOf(leader.id);
+      world.network.bulk.breaks = ({ from }) => from === leaderAddress;
+      world.network.heal();
+      world.network.drop = ({ from, to }) =>
+        from === addressOf(unheard.id) && to === leaderAddress;
+      // The receiver's heartbeat responses satisfy check-quorum, but the leader
+      // cannot commit this entry.
+      watch(leader.propose("b"));
+      await world.until(
+        "the other voter leads",
+        () => unheard.status().role === "leader",
+      );
+      await write(world, unheard, ["c"]);
+    }));
 });
 
 describe("a member that starts from its snapshot", () => {

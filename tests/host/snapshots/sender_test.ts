@@ -77,8 +77,6 @@ class Bench {
   readonly clock = new ManualClock();
   readonly line = new FakeLine();
   readonly reports: (readonly [MemberId, boolean])[] = [];
-  /** Members to which the sender has handed over the leadership. */
-  readonly successors: MemberId[] = [];
   readonly core: {
     role: Role;
     term: Term;
@@ -103,6 +101,7 @@ class Bench {
   compactable = 0;
   /** Length that the storage declares. The snapshot actually has no data. */
   bytes = 0;
+  lastIndex = 20;
   /** Replaces the storage's `snapshotReader`. */
   open: (() => Promise<SnapshotReader | undefined>) | undefined;
   readonly sender: SnapshotSender;
@@ -116,17 +115,13 @@ class Bench {
           status: () => ({
             ...status,
             commitIndex: this.core.commitIndex,
-            lastIndex: 20,
+            lastIndex: this.lastIndex,
             progress: this.core.progress.map((peer) => ({
               ...NEW_PEER,
               ...peer,
             })),
           }),
           reportSnapshot: (peer, ok) => this.reports.push([peer, ok]),
-          transferLeadership: (to) => {
-            this.successors.push(to);
-            return "pending";
-          },
         } satisfies Partial<RawNode>,
       ),
       storage: {
@@ -147,7 +142,7 @@ class Bench {
       },
     });
     const taker = { retake: () => this.retakeCount++ };
-    this.sender = new SnapshotSender(context, taker, { successor: () => 3 });
+    this.sender = new SnapshotSender(context, taker);
   }
 
   async send(to: MemberId, index = 10): Promise<void> {
@@ -243,21 +238,31 @@ describe("SnapshotSender", () => {
     assertEquals(bench.line.begun.length, waits.length + 2);
   });
 
-  it("hands over the leadership if five attempts have failed and nothing is committed", async () => {
+  it("is blocked for a while if five attempts have failed and an entry stays uncommitted", async () => {
     const bench = new Bench();
-    const fail = async (commitIndex: number) => {
+    const fail = async (commitIndex: number, lastIndex: number) => {
       bench.core.commitIndex = commitIndex;
+      bench.lastIndex = lastIndex;
       await bench.send(2);
       await bench.tick(2_000);
       bench.line.open.at(-1)?.fail();
       await microtasks();
+      return bench.sender.isBlocked;
     };
-    for (let count = 0; count < 4; count++) await fail(15);
-    // The leader still commits entries without member 2, or no entries wait.
-    for (const commitIndex of [17, 18, 20, 20, 19]) await fail(commitIndex);
-    assertEquals(bench.successors, []);
-    await fail(19);
-    assertEquals(bench.successors, [3]);
+    for (let count = 0; count < 4; count++) {
+      assertEquals(await fail(15, 20), false);
+    }
+    // The leader commits without member 2. An entry that is just in flight
+    // proves nothing.
+    assertEquals(await fail(20, 20), false);
+    assertEquals(await fail(20, 21), false);
+    assertEquals(await fail(21, 22), false);
+    assertEquals(await fail(21, 22), true);
+    bench.core.role = "follower";
+    await bench.tick(399);
+    assertEquals(bench.sender.isBlocked, true);
+    await bench.tick(1);
+    assertEquals(bench.sender.isBlocked, false);
   });
 
   it("keeps the log until the member has caught up or the leader has taken five further snapshots (H66)", async () => {

@@ -30,7 +30,7 @@ const LEFT_OUT: ReadonlySet<string> = new Set([
   // quiescing, priorities and witnesses.
   "readOnly",
   "disk",
-  "isMachineStalled",
+  "isHostStalled",
   "hasHandedOver",
   "quiescence",
   "preference",

@@ -299,9 +299,9 @@ export class PreferenceChecks {
     if (target !== office.target) {
       if (office.isOwnIdea) office.failures++;
       // Count only transfers that are due to priorities. A leader also starts
-      // one if its disk or its machine hangs, or if it is no longer a voter.
+      // one if its disk or its host is stalled, or if it is no longer a voter.
       office.isOwnIdea = target !== null && !status.stalled &&
-        !status.machineStalled &&
+        !status.hostStalled &&
         votesIn(core.conf, core.id);
       if (office.isOwnIdea) this.#began(status, office, priority);
       office.target = target;

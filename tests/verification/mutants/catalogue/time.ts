@@ -295,8 +295,20 @@ const QUIESCING: readonly Mutant[] = [
     tests: ["tests/host/member/hanging_machines_test.ts"],
     patches: [{
       file: "src/host/member/member.ts",
-      find: `this.core.tick(now, this.context.machineWatch.isStalled);`,
-      replace: `this.core.tick(now);`,
+      find: `machineWatch.isStalled || this.snapshots.isBlocked`,
+      replace: `this.snapshots.isBlocked`,
+    }],
+  },
+  {
+    id: "blocked-leader-leads",
+    hazard: "H20",
+    what:
+      "a leader that cannot send a snapshot to its quorum continues to lead",
+    tests: ["tests/host/snapshots/resuming_test.ts"],
+    patches: [{
+      file: "src/host/member/member.ts",
+      find: `machineWatch.isStalled || this.snapshots.isBlocked`,
+      replace: `machineWatch.isStalled`,
     }],
   },
   {
