@@ -153,6 +153,7 @@ const MAX_FRAME_LIMIT = 1 << 30;
  */
 const MAX_MS = 600_000;
 const MAX_BACKOFF_MS = 60_000;
+const MAX_VERSION = 65_535;
 const MIN_SECRET_BYTES = 32;
 
 type ParsedOptions =
@@ -178,8 +179,8 @@ export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
   maxInbound: wholeNumber().default(1_024),
   maxHalfOpen: wholeNumber().default(64),
   protocol: z.strictObject({
-    min: wholeNumber(PROTOCOL_VERSIONS.min, PROTOCOL_VERSIONS.max),
-    max: wholeNumber(PROTOCOL_VERSIONS.min, PROTOCOL_VERSIONS.max),
+    min: wholeNumber(1, MAX_VERSION),
+    max: wholeNumber(1, MAX_VERSION),
   }).default(PROTOCOL_VERSIONS),
   random: callback<() => number>().default(() => Math.random),
   // Left to `checkSecrets`, because the usual messages would show the value.
@@ -206,7 +207,7 @@ export function resolveLinkOptions(
     maxQueueBytes: wholeNumber(parsed.maxFrameBytes),
     maxReceiveBytes: wholeNumber(parsed.maxFrameBytes),
     maxBackoffMs: wholeNumber(parsed.minBackoffMs, MAX_BACKOFF_MS),
-    protocol: z.object({ max: wholeNumber(parsed.protocol.min) }),
+    protocol: z.object({ max: wholeNumber(parsed.protocol.min, MAX_VERSION) }),
   });
   parseOptions(CONFIGURING, relations, parsed);
   if (typeof parsed.listen === "string") checkListenAddress(parsed.listen);

@@ -352,7 +352,6 @@ describe("the options of a network transport", () => {
         { maxHalfOpen: NaN },
         { protocol: { min: 2, max: 1 } },
         { protocol: { min: 0, max: 1 } },
-        { protocol: { min: 1, max: 90 } },
       ]
     ) assertThrows(() => new TcpTransport(options), RangeError, "Cannot");
     new TcpTransport({ maxFrameBytes: 1 << 20, maxQueueBytes: 1 << 20 });
