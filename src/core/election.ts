@@ -22,9 +22,9 @@ export type CampaignKind = "preVote" | "election" | "transfer";
  * Campaigns if this member may do so.
  *
  * It must be a voter that may lead, is not the leader (H08) and has a complete
- * log (H80). All committed membership changes must be applied (H77), and the
- * disk and the host must work (H20). If the member has granted a lease, it may
- * campaign only for a leadership transfer.
+ * log (H80). All committed membership changes must be applied (H77), and
+ * neither the disk nor the host may be stalled (H20). If the member has granted
+ * a lease, it may campaign only for a leadership transfer.
  *
  * @returns True if a campaign has started.
  */

@@ -281,8 +281,8 @@ export interface GroupOptions<C, R, Q, A> {
        * reported and there is no majority, they all stop. A state from another
        * member's snapshot counts as a separate vote only after a comparison has
        * confirmed it. A member whose machine has its own disk also requests a
-       * comparison when it starts, and repeats it at this interval until one is
-       * decided. 0 turns the comparison off. The group uses the leader's value.
+       * comparison when it starts, and retries at this interval until it is
+       * conclusive. 0 disables comparisons. The group uses the leader's value.
        *
        * @default {10_000}
        */

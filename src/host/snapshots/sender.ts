@@ -118,8 +118,8 @@ export class SnapshotSender {
    * example, a connection that works in only one direction carries messages, but
    * no snapshots.
    *
-   * A short interruption does not count, because the next leader sends another
-   * snapshot: the receiver loses the part that it already has.
+   * Transient failures are ignored, because a new leader would send a different
+   * snapshot and the receiver would have to start over.
    */
   get isBlocked(): boolean {
     return this.#context.clock.now() < this.#blockedUntil;

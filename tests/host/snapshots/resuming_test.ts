@@ -203,7 +203,7 @@ describe("a snapshot that the leader cannot send, although the quorum needs its 
       assertEquals(written().type, "resolved");
     }));
 
-  it("comes from a voter that the leader cannot hear, because the leader steps down", () =>
+  it("makes the leader step down if an asymmetric partition prevents a leadership transfer", () =>
     withWorld(3, async (world) => {
       const { leader, members } = await world.ledGroup(NOTHING_TRAILS);
       const [unheard, receiver] = members.filter((it) => it !== leader);

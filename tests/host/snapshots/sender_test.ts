@@ -238,7 +238,7 @@ describe("SnapshotSender", () => {
     assertEquals(bench.line.begun.length, waits.length + 2);
   });
 
-  it("is blocked for a while if five attempts have failed and an entry stays uncommitted", async () => {
+  it("reports a stall for four election timeouts after five failed attempts without a commit", async () => {
     const bench = new Bench();
     const fail = async (commitIndex: number, lastIndex: number) => {
       bench.core.commitIndex = commitIndex;
@@ -252,8 +252,8 @@ describe("SnapshotSender", () => {
     for (let count = 0; count < 4; count++) {
       assertEquals(await fail(15, 20), false);
     }
-    // The leader commits without member 2. An entry that is just in flight
-    // proves nothing.
+    // The leader commits without member 2. An entry that is still in flight
+    // does not mean that the group is stuck.
     assertEquals(await fail(20, 20), false);
     assertEquals(await fail(20, 21), false);
     assertEquals(await fail(21, 22), false);

@@ -27,7 +27,7 @@ function negotiate(
   return decodeControl(frame.subarray(FRAME_HEADER_BYTES), parseAccept).version;
 }
 
-describe("the handshake", () => {
+describe("version negotiation", () => {
   it("chooses the newest version that both hosts support, whichever of them dials", () => {
     const [older, newer] = [{ min: 1, max: 3 }, { min: 2, max: 4 }];
     assertEquals([negotiate(older, newer), negotiate(newer, older)], [3, 3]);

@@ -171,7 +171,7 @@ export interface ConfAt {
   readonly change?: ConfChange;
 }
 
-/** Enough for several comparisons of the states in a group of any size. */
+/** Enough to hold several state comparisons of a simulated group. */
 const RECENT_COMMANDS = 64;
 
 /** The committed prefix of the group's log. It only grows. */
