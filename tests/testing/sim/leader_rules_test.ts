@@ -271,6 +271,27 @@ describe("PreferenceChecks", () => {
     );
   });
 
+  it("resets the back-off when the target of the failed handover is removed", () => {
+    const { leader, checks } = lead(WAIT);
+    leader.transferTarget = 2;
+    checks.ticked(leader.core, 1);
+    leader.transferTarget = null;
+    leader.progress = [inStep(1, 10), { ...inStep(3, 10), priority: 2 }];
+    for (let i = 0; i < WAIT; i++) checks.ticked(leader.core, 1);
+    checks.hears({
+      type: "appendEntriesResponse",
+      from: 3,
+      to: 1,
+      term: 5,
+      reject: false,
+      index: 10,
+      hintIndex: 0,
+      hintTerm: 0,
+    });
+    leader.transferTarget = 3;
+    checks.ticked(leader.core, 1);
+  });
+
   it("ignores transfers that a user requested or a hanging disk caused", () => {
     const asked = lead(2);
     asked.leader.transferTarget = 3;

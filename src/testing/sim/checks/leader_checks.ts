@@ -250,6 +250,8 @@ interface Handover {
    */
   isOwnIdea: boolean;
   failures: number;
+  /** Target of the last handover. Its removal resets the back-off. */
+  lastTarget: MemberId | null;
 }
 
 export class PreferenceChecks {
@@ -260,6 +262,7 @@ export class PreferenceChecks {
     target: null,
     isOwnIdea: false,
     failures: 0,
+    lastTarget: null,
   }));
   readonly #limits: CoreConfig;
   readonly #marks: MarkCounter;
@@ -332,6 +335,10 @@ export class PreferenceChecks {
     if (silentTicks > this.#limits.electionTicks) {
       refuse(`${deed}, which was silent for ${silentTicks} ticks`);
     }
+    if (!progress.some(({ id }) => id === office.lastTarget)) {
+      office.failures = 0;
+    }
+    office.lastTarget = target.id;
     const doublings = Math.min(office.failures, MAX_DOUBLINGS);
     const least = this.#limits.priorityTicks * 2 ** doublings;
     if (office.waitTicks < least) {
