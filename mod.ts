@@ -156,6 +156,7 @@ export {
 export type {
   CommittedCommand,
   DueCommands,
+  MachineFork,
   Schema,
   SnapshotSource,
   StateMachine,

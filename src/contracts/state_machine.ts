@@ -28,6 +28,40 @@ export interface DueCommands<Command> {
   readonly nextAt?: number | undefined;
 }
 
+/**
+ * A leader's private view of a machine: its state, plus the effects that the
+ * fork has returned so far. See `fork` of {@linkcode StateMachine}.
+ */
+export interface MachineFork<Command> {
+  /**
+   * Executes a request and returns its *effect*: the command that is replicated
+   * and passed to `apply` in its place. The effect must be plain data. It changes
+   * the fork, but never the machine.
+   *
+   * Unlike `apply`, this method may read the clock and draw random numbers. But
+   * its effect may never commit, and the next leader then executes the request
+   * again, so it must not do any I/O.
+   *
+   * To decline a request, leave the fork unchanged and throw a `RaftError` with
+   * the code `invalidCommand`, `tooLarge` or `unsupported`. The caller gets this
+   * code and message, and a session can use the sequence again. Any other error
+   * fails the call with `machineFailed`. No error stops the member.
+   *
+   * @param request As returned by the schema of the member that proposed it,
+   * which may run another release.
+   * @param entry The effect's position in the log if it commits, and its largest
+   * size as CBOR. A larger effect fails the call with `tooLarge`.
+   */
+  execute(
+    request: Command,
+    entry: {
+      readonly index: LogIndex;
+      readonly term: Term;
+      readonly maxBytes: number;
+    },
+  ): Command;
+}
+
 /** A captured state that can be streamed. */
 export interface SnapshotSource {
   /**
@@ -94,7 +128,7 @@ export interface SnapshotSource {
  *   applies the same command again. If the error is a `RaftError` with the code
  *   `unsupportedFormat`, the member stops with this code.
  * - `query`: the read rejects with `machineFailed`.
- * - `dueCommands`: the member stops with `machineFailed`.
+ * - `dueCommands`, `fork`: the member stops with `machineFailed`.
  * - `snapshot`, or its chunks: the member continues. It keeps its log, which
  *   grows. It emits the event `snapshotProblem` and tries again later. The
  *   delay grows with each failure.
@@ -147,6 +181,18 @@ export interface StateMachine<Command, Result, Query, Answer> {
   apply(
     entries: readonly CommittedCommand<Command>[],
   ): Result[] | Promise<Result[]>;
+  /**
+   * Makes the leader execute each proposed command once, and replicate its effect
+   * instead. `apply` then gets only effects, so members and releases have to
+   * agree on data, but not on the code that computes it. Either all members of a
+   * group have this method, or none.
+   *
+   * The leader calls `fork` when it has applied its whole log, and uses one fork
+   * at a time. While the fork is in use, `apply` gets exactly the fork's effects,
+   * in order. So a fork needs no copy of the state: it can keep the writes that
+   * are not applied yet, and read everything else from the machine.
+   */
+  fork?(): MachineFork<Command>;
   /** Answers a query from the current state without changing it. */
   query(query: Query): Answer | Promise<Answer>;
   /** Captures the state synchronously. If it throws, the member continues. */

@@ -5,6 +5,9 @@
  * - `[command]`: applied whenever it is committed.
  * - `[client, nonce, sequence, afterIndex, command]`: applied only once, see
  *   {@linkcode SessionRef}.
+ * - `[session or null, digest, [effect]]`: a request that the leader has
+ *   executed. The last array is empty if the session table refuses the request
+ *   or knows it already.
  * - `[type, content]`: a {@linkcode ControlEntry}, which is not a command.
  *
  * In a forwarded entry, the header of `src/codec/request_header.ts` may precede
@@ -41,14 +44,27 @@ import {
   sessionToTuple,
 } from "./session_ref.ts";
 
-/** The content of an entry: a command or a control entry. */
+/** What an entry says about the request that a leader has executed. */
+export interface ExecutedRequest {
+  readonly session: SessionRef | undefined;
+  /** Digest of the request. A retry has the same one, but another effect. */
+  readonly digest: number;
+}
+
+/** The content of an entry: a command, an effect or a control entry. */
 export type DecodedEntry =
   | {
     readonly session: SessionRef | undefined;
+    /** The effect, if `executed` is set. */
     readonly command: unknown;
+    readonly executed?: {
+      readonly digest: number;
+      readonly hasEffect: boolean;
+    };
     readonly control?: undefined;
   }
   | {
+    readonly executed?: undefined;
     readonly session?: undefined;
     readonly command?: undefined;
     readonly control: ControlEntry;
@@ -114,6 +130,19 @@ export class CommandCodec<C> {
   }
 
   /**
+   * Encodes the entry for a request that the leader has executed.
+   *
+   * @throws {NotPlainError} If the effect is not plain data.
+   */
+  encodeExecuted(
+    { digest, session }: ExecutedRequest,
+    effects: readonly [] | readonly [effect: C],
+  ): Uint8Array {
+    const tuple = session === undefined ? null : sessionToTuple(session);
+    return this.#encoded.copy(encodeCborBriefly([tuple, digest, effects]));
+  }
+
+  /**
    * Decodes the command of an entry. By default, the command shares no memory
    * with `data`, which the log, other members and the storage still read (H121).
    * Its byte fields are plain `Uint8Array`s on the leader and on followers
@@ -155,11 +184,31 @@ function partsOf(array: unknown): DecodedEntry {
     return { session: undefined, command: array[0] };
   }
   if (array.length === 2) return { control: controlEntryFrom(array) };
+  if (array.length === 3) return executedFrom(array);
   if (array.length === 5) {
     return { session: sessionFromTuple(array), command: array[4] };
   }
   throw writtenLater(`its array has ${array.length} items`);
 }
+
+function executedFrom(
+  [session, digest, effects]: readonly unknown[],
+): DecodedEntry {
+  if (
+    !isSequence(digest) || !Array.isArray(effects) || effects.length > 1 ||
+    session !== null && !Array.isArray(session)
+  ) throw new Error("Cannot decode an effect: it is malformed");
+  return {
+    session: session === null ? undefined : sessionFromTuple(session),
+    command: effects[0],
+    executed: { digest, hasEffect: effects.length === 1 },
+  };
+}
+
+/** Only a leader writes the control entries of these types. */
+const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
+  ["declined", "deferred", "features"] as const,
+);
 
 /**
  * Returns true if a correct member could have forwarded an entry to the leader.
@@ -173,12 +222,12 @@ export function isForwardable(data: Uint8Array, from: MemberId): boolean {
   // Another member would take the entry for one of its own requests.
   if ((requestHeaderOf(data)?.member ?? from) !== from) return false;
   try {
-    const { control } = decodeEntry(data);
-    // A member reports only the checksum of its own state. Only leaders propose
-    // to activate features.
-    return control?.type === "checksum"
+    const { control, executed } = decodeEntry(data);
+    if (control === undefined) return executed === undefined;
+    // A member reports only the checksum of its own state.
+    return control.type === "checksum"
       ? control.member === from
-      : control?.type !== "features";
+      : !LEADER_ONLY.has(control.type);
   } catch {
     return false;
   }

@@ -128,12 +128,51 @@ export type StateControlEntry =
   | BlocksEntry
   | ItemsEntry;
 
+/** The error codes with which a leader can decline a request. */
+const DECLINED_CODES = [
+  "invalidCommand",
+  "machineFailed",
+  "rechecking",
+  "tooLarge",
+  "unsupported",
+] as const;
+
+/** Longest message of a declined request, in UTF-16 code units. */
+const MAX_MESSAGE_LENGTH = 1_000;
+
+/**
+ * The entries that stand for a request that the leader has not executed, see
+ * `speculation.ts`. They do not use up the sequence of a session.
+ */
+export type UnexecutedEntry =
+  | {
+    /** The proposer sends the request again. */
+    readonly type: "deferred";
+  }
+  | {
+    /** The proposer rejects the call. */
+    readonly type: "declined";
+    readonly code: (typeof DECLINED_CODES)[number];
+    readonly message: string;
+  };
+
+/** Returns the entry that declines a request because of `error`. */
+export function declinedEntry({ code, message }: RaftError): UnexecutedEntry {
+  return {
+    type: "declined",
+    code: DECLINED_CODES.find((known) => known === code) ?? "machineFailed",
+    // The encoder refuses half a surrogate pair and a leading byte order mark.
+    message: message.trim().slice(0, MAX_MESSAGE_LENGTH).toWellFormed(),
+  };
+}
+
 /** An entry that the library writes for itself. No machine applies it. */
 export type ControlEntry =
   | SessionControlEntry
   | FeaturesEntry
   | SkipEntry
-  | StateControlEntry;
+  | StateControlEntry
+  | UnexecutedEntry;
 
 /** The type codes in the log. They must never change. */
 const CODES = {
@@ -147,6 +186,8 @@ const CODES = {
   blocks: 8,
   items: 9,
   features: 10,
+  deferred: 11,
+  declined: 12,
 } as const;
 
 const count = z.int().min(0);
@@ -203,6 +244,13 @@ const CONTENTS: Readonly<Record<number, z.ZodType<ControlEntry>>> = {
       type: "features" as const,
       names: parseFeatures(names),
     })),
+  [CODES.deferred]: z.null().transform(() => ({ type: "deferred" as const })),
+  [CODES.declined]: z.tuple([z.enum(DECLINED_CODES), z.string()])
+    .transform(([code, message]) => ({
+      type: "declined" as const,
+      code,
+      message,
+    })),
 };
 
 /** Encodes a control entry as the data of a log entry. */
@@ -245,6 +293,7 @@ function contentOf(entry: ControlEntry): unknown {
     case "skip":
       return entry.count;
     case "check":
+    case "deferred":
       return null;
     case "checksum":
       return [entry.index, entry.member, entry.checksum, ...entry.copiedFrom];
@@ -258,5 +307,7 @@ function contentOf(entry: ControlEntry): unknown {
       return [entry.index, entry.from, entry.items];
     case "features":
       return entry.names;
+    case "declined":
+      return [entry.code, entry.message];
   }
 }

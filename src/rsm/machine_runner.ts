@@ -8,7 +8,7 @@
  */
 import { RaftError } from "../contracts/errors.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
-import { CommandCodec } from "./command_codec.ts";
+import { CommandCodec, type DecodedEntry } from "./command_codec.ts";
 import type { ControlEntry, SessionControlEntry } from "./control_entries.ts";
 import type { SessionRef } from "./session_ref.ts";
 import { digestOf } from "../codec/value_hash.ts";
@@ -31,6 +31,7 @@ import {
   stepOf,
 } from "./outcomes.ts";
 import { readSessions, sessionFrames } from "./session_snapshot.ts";
+import { Speculation } from "./speculation.ts";
 import { StoredResults } from "./stored_results.ts";
 import { Sessions } from "./sessions.ts";
 import type {
@@ -173,6 +174,11 @@ export class MachineRunner<C, R, Q, A> {
     return (this.#machine.appliedIndex ?? 0) > 0;
   }
 
+  /** True if the leader executes the requests of this machine. */
+  get canFork(): boolean {
+    return this.#machine.fork !== undefined;
+  }
+
   /** True if the machine has the method `close`. */
   get mustClose(): boolean {
     return this.#machine.close !== undefined;
@@ -274,6 +280,28 @@ export class MachineRunner<C, R, Q, A> {
         throw this.#failApply(batch.commands, cause);
       }
     })());
+  }
+
+  /**
+   * Forks the machine and the session table at `appliedIndex`.
+   *
+   * @throws {RaftError} `machineFailed` if the machine throws.
+   */
+  fork(term: Term): Speculation<C> {
+    this.#assertUsable("fork the state machine");
+    try {
+      const fork = this.#machine.fork?.();
+      if (typeof fork?.execute !== "function") {
+        throw new TypeError(
+          `The machine returned ${
+            fork instanceof Promise ? "a promise" : describeFound(fork)
+          } from fork, expected an object with the method execute`,
+        );
+      }
+      return new Speculation(term, fork, this.#sessions.fork(), this.#codec);
+    } catch (cause) {
+      throw this.#fail("fork the state machine", cause);
+    }
   }
 
   /**
@@ -447,13 +475,15 @@ export class MachineRunner<C, R, Q, A> {
     }
     const held = entry.index <= (this.#machine.appliedIndex ?? 0);
     try {
-      const { command, control, session } = this.#codec.decode(entry.data);
+      const decoded = this.#codec.decode(entry.data);
+      const { command, control, session } = decoded;
       if (control !== undefined) {
         return this.#take(control, entry, held ? undefined : batch);
       }
       const step = session === undefined
         ? APPLY_STEP
-        : this.#admit(session, entry.index, command);
+        : this.#admit(session, entry.index, decoded);
+      this.#assertForm(decoded, step);
       if (step.type !== "apply") return step;
       this.#changedIndex = entry.index;
       if (held) {
@@ -497,6 +527,9 @@ export class MachineRunner<C, R, Q, A> {
         this.#assertKnown(control.names);
         this.#features = [...new Set([...this.#features, ...control.names])];
         return CONTROL_STEP;
+      case "deferred":
+      case "declined":
+        return control;
       default:
         if (machine.checksum !== undefined && this.checks !== undefined) {
           batch?.after(() => this.checks?.reached(control, entry, machine));
@@ -530,8 +563,13 @@ export class MachineRunner<C, R, Q, A> {
     }
   }
 
-  #admit(session: SessionRef, index: LogIndex, command: unknown): Step {
-    const admission = this.#sessions.admit(session, index, digestOf(command));
+  #admit(
+    session: SessionRef,
+    index: LogIndex,
+    { command, executed }: DecodedEntry,
+  ): Step {
+    const digest = executed?.digest ?? digestOf(command);
+    const admission = this.#sessions.admit(session, index, digest);
     return stepOf(admission, session, index);
   }
 
@@ -623,6 +661,22 @@ export class MachineRunner<C, R, Q, A> {
   #fail(action: string, cause: unknown, index?: LogIndex): RaftError {
     this.#failure = fatalError(action, cause, index);
     return this.#failure;
+  }
+
+  /** Checks that the machine gets neither a request as an effect, nor the reverse. */
+  #assertForm({ executed }: DecodedEntry, step: Step): void {
+    if (this.canFork !== (executed !== undefined)) {
+      throw new RaftError(
+        "unsupportedFormat",
+        this.canFork
+          ? "The entry is a command, but this machine has the method fork and applies only effects"
+          : "The entry is an effect, but this machine lacks the method fork and applies only commands",
+      );
+    }
+    // Later effects build on this one, so it cannot be left out or made up.
+    if (executed?.hasEffect === (step.type !== "apply")) {
+      throw new Error("The leader's session table differed from this member's");
+    }
   }
 
   /** Checks that this program knows the features that the group uses. */

@@ -11,7 +11,7 @@ import { copyBytes } from "../util/bytes.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
 import type { SessionRef } from "./session_ref.ts";
-import type { StateControlEntry } from "./control_entries.ts";
+import type { StateControlEntry, UnexecutedEntry } from "./control_entries.ts";
 import type { Admission } from "./sessions.ts";
 import type { StoredResults } from "./stored_results.ts";
 import type {
@@ -24,12 +24,14 @@ import type {
  *
  * - `result`: the result of the machine.
  * - `refused`: the reason why a command of a session was not applied.
+ * - `deferred`, `declined`: the leader has not executed the request.
  * - `none`: the entry has no command, or a machine with its own disk had
  *   already applied it.
  */
 export type ApplyOutcome<R> =
   | { readonly type: "result"; readonly result: R }
   | { readonly type: "refused"; readonly error: RaftError }
+  | UnexecutedEntry
   | { readonly type: "none" };
 
 /**
@@ -83,6 +85,7 @@ export type Step =
     readonly update?: (results: StoredResults) => void;
   }
   | Extract<Admission, { readonly type: "retry" }>
+  | UnexecutedEntry
   | { readonly type: "refused"; readonly error: RaftError };
 
 /** A new command of a session, with the commands that made room for it. */
@@ -247,6 +250,7 @@ function outcomeWithoutMachine<R>(
   stored: StoredResults,
 ): ApplyOutcome<R> {
   if (step.type === "refused") return step;
+  if (step.type === "deferred" || step.type === "declined") return step;
   if (step.type === "retry") {
     const bytes = stored.get(step.firstIndex);
     if (bytes === undefined) return sessionExpired(RESULT_NOT_KEPT);

@@ -154,7 +154,7 @@ export class Sessions {
    * active client becomes the most recently used one.
    */
   admit(ref: SessionRef, index: LogIndex, digest: number): Admission {
-    const { afterIndex, client, sequence } = ref;
+    const { sequence } = ref;
     const key = keyOf(ref);
     const active = this.#active.get(key);
     if (active !== undefined) this.#active.push(key, active);
@@ -164,18 +164,9 @@ export class Sessions {
         ? { type: "retry", firstIndex: first.index }
         : { type: "reused" };
     }
-    if (this.#retiredPlain.get(client)?.isCleared) return { type: "cleared" };
-    // Having a record proves nothing, because the client may have been
-    // forgotten before it got this record. An index that the log has not passed
-    // comes from another log, for example from before a restore.
-    if (
-      afterIndex !== null &&
-      (afterIndex < this.#forgotten.index || afterIndex >= index)
-    ) return { type: "unanchored" };
-    const known = active ?? this.#retiredLike(key).get(key) ??
-      this.#newRecord(key);
-    const { lowWaterMark } = known;
-    if (sequence <= lowWaterMark) return { type: "expired", lowWaterMark };
+    const known = active ?? this.#inactiveRecord(key);
+    const refusal = this.#refusal(ref, index, known);
+    if (refusal !== undefined) return refusal;
 
     const record = this.#activate(known);
     const at = positionOf(record.commands, sequence);
@@ -186,6 +177,14 @@ export class Sessions {
     this.#trim(record, dropped);
     this.#evict(dropped);
     return { type: "apply", dropped };
+  }
+
+  /** Returns true if {@linkcode admit} would say `apply`. Changes nothing. */
+  isNew(ref: SessionRef, index: LogIndex): boolean {
+    const key = keyOf(ref);
+    const known = this.#active.get(key) ?? this.#inactiveRecord(key);
+    return commandOf(known, ref.sequence) === undefined &&
+      this.#refusal(ref, index, known) === undefined;
   }
 
   /** Returns the index at which a command was applied, if the table lists it. */
@@ -245,6 +244,28 @@ export class Sessions {
       }
     }
     return hash;
+  }
+
+  /** Returns why a command that the table does not list may not be new. */
+  #refusal(
+    { afterIndex, client, sequence }: SessionRef,
+    index: LogIndex,
+    { lowWaterMark }: ClientRecord,
+  ): Admission | undefined {
+    if (this.#retiredPlain.get(client)?.isCleared) return { type: "cleared" };
+    // Having a record proves nothing, because the client may have been
+    // forgotten before it got this record. An index that the log has not passed
+    // comes from another log, for example from before a restore.
+    if (
+      afterIndex !== null &&
+      (afterIndex < this.#forgotten.index || afterIndex >= index)
+    ) return { type: "unanchored" };
+    if (sequence <= lowWaterMark) return { type: "expired", lowWaterMark };
+    return undefined;
+  }
+
+  #inactiveRecord(key: string): ClientRecord {
+    return this.#retiredLike(key).get(key) ?? this.#newRecord(key);
   }
 
   /** Returns the record of a client that is either new or forgotten. */

@@ -60,6 +60,8 @@ export interface DumpedEntry {
    * JSON lacks, such as a `bigint` or a `Date`, appear as strings.
    */
   readonly command?: unknown;
+  /** In place of `command`: its effect, if the leader has executed it. */
+  readonly effect?: unknown;
   /** The client and the sequence number, if a session proposed the command. */
   readonly session?: { readonly client: string; readonly sequence: number };
   /** In place of `command`: a control entry, which the library has written. */
@@ -153,11 +155,15 @@ function describeEntry(entry: Entry, group: GroupId): DumpedEntry {
     if (group === TOMBSTONE_GROUP) {
       return { ...head, control: toJson(decodeCbor(entry.data)) };
     }
-    const { command, control, session } = decodeEntry(entry.data);
+    const { command, control, executed, session } = decodeEntry(entry.data);
     if (control !== undefined) return { ...head, control: toJson(control) };
     const from = session &&
       { session: { client: session.client, sequence: session.sequence } };
-    return { ...head, ...from, command: toJson(command) };
+    if (executed === undefined) {
+      return { ...head, ...from, command: toJson(command) };
+    }
+    const effect = executed.hasEffect ? { effect: toJson(command) } : {};
+    return { ...head, ...from, ...effect };
   } catch {
     // A dump is most needed when the log contains something unexpected.
     return { ...head, payload: Buffer.from(entry.data).toString("base64") };

@@ -10,7 +10,7 @@ import * as z from "zod";
 import { encodeCbor } from "../../src/codec/cbor.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { CommandCodec } from "../../src/rsm/command_codec.ts";
+import { CommandCodec, isForwardable } from "../../src/rsm/command_codec.ts";
 import {
   type ControlEntry,
   encodeControlEntry,
@@ -39,6 +39,33 @@ function assertRefused(run: () => unknown): RaftError {
   assertEquals(error.outcome, "notAppended");
   return error;
 }
+
+describe("the entry of an executed request", () => {
+  it("has the exact bytes of [session, digest, [effect]]", () => {
+    const effect = "a2" + "6474657874" + "6161" + "656279746573" + "420102";
+    assertEquals(
+      toHex(codec.encodeExecuted({ session: undefined, digest: 7 }, [command])),
+      "83" + "f6" + "07" + "81" + effect,
+    );
+    assertEquals(
+      toHex(codec.encodeExecuted({ session: refOf("c/2"), digest: 7 }, [])),
+      "83" + "84" + "6163" + "00" + "02" + "f6" + "07" + "80",
+    );
+  });
+
+  it("is not accepted from another member, because only a leader writes it", () => {
+    const entries = [
+      codec.encode(command),
+      codec.encodeExecuted({ session: undefined, digest: 7 }, [command]),
+      encodeControlEntry({ type: "deferred" }),
+      encodeControlEntry({ type: "declined", code: "tooLarge", message: "m" }),
+    ];
+    assertEquals(
+      entries.map((data) => isForwardable(data, 2)),
+      [true, false, false, false],
+    );
+  });
+});
 
 describe("CommandCodec.encode()", () => {
   it("writes the exact bytes of [command]", () => {
@@ -98,6 +125,11 @@ describe("CommandCodec.encode()", () => {
         "8205" + "85" + "09" + "02" + "07" + "01" + "03",
       ],
       [{ type: "clear", client: "c" }, "8206" + "6163"],
+      [{ type: "deferred" }, "820b" + "f6"],
+      [
+        { type: "declined", code: "tooLarge", message: "m" },
+        "820c" + "82" + "68746f6f4c61726765" + "616d",
+      ],
       [{ type: "features", names: ["a"] }, "820a" + "81" + "6161"],
       [{ type: "compare", member: 2, other: 1 }, "8207" + "82" + "02" + "01"],
       [

@@ -133,6 +133,7 @@ const hostOrder: readonly (readonly string[])[] = [
     "member/applier.ts",
     "member/conflicts.ts",
     "member/context.ts",
+    "member/executor.ts",
     "member/locations.ts",
     "member/machine_watch.ts",
     "member/peers.ts",

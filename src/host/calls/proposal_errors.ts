@@ -58,6 +58,11 @@ export function notAppended(code: RaftErrorCode, why: string): RaftError {
   });
 }
 
+/** Returns the error for a request that the leader has declined. */
+export function declined(code: RaftErrorCode, message: string): RaftError {
+  return new RaftError(code, message, { outcome: "notAppended" });
+}
+
 /** Returns the error for a call that must not be forwarded. */
 export function notLeader(leader: MemberId | null): RaftError {
   return new RaftError(

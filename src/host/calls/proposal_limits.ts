@@ -68,9 +68,9 @@ function messageBytes({ bytes, count }: CommandCount): number {
  * Returns the number of bytes that a chunk uses of the limit of a storage
  * write.
  */
-export function writeCost<R>(chunk: readonly Proposal<R>[]): number {
-  let cost = chunk.length * COMMAND_COST_BYTES;
-  for (const { bytes } of chunk) cost += bytes;
+export function writeCost(entries: readonly Uint8Array[]): number {
+  let cost = entries.length * COMMAND_COST_BYTES;
+  for (const { length } of entries) cost += length;
   return cost;
 }
 

@@ -25,10 +25,12 @@ import { PendingCalls, type StopError } from "./pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
 import {
+  declined,
   dropError,
   expired,
   isTransient,
   noResponse,
+  notAppended,
   notLeader,
   overwritten,
   resultGone,
@@ -209,7 +211,8 @@ export class Proposals<R> {
         this.#submit(chunk);
         freeCount = this.#freeCount;
         if (this.#isWriteFull || freeCount <= 0) {
-          this.#queue = queue.slice(position);
+          // The core may have returned the chunk to the queue.
+          this.#queue = this.#queue.concat(queue.slice(position));
           return;
         }
         chunk = [];
@@ -356,8 +359,9 @@ export class Proposals<R> {
    * because they append none.
    */
   get #freeCount(): number {
-    const { core, engine: { pipeline } } = this.#context;
+    const { core, engine: { pipeline }, executor } = this.#context;
     if (core.role !== "leader") return Infinity;
+    if (executor.isWaiting) return 0;
     const load = this.#appended.size + this.#appended.bytes / BYTES_PER_COMMAND;
     return pipeline.maxCommands - load;
   }
@@ -381,7 +385,10 @@ export class Proposals<R> {
   }
 
   #submit(chunk: readonly Proposal<R>[]): void {
-    const { core, engine: { pipeline } } = this.#context;
+    const { core, engine: { pipeline }, executor } = this.#context;
+    if (executor.isWaiting) {
+      return this.#queueInOrder(takeBack(chunk, "queued"));
+    }
     const requestId = this.newRequestId();
     const commands = chunk.map((proposal) => proposal.data);
     const [first] = commands;
@@ -389,13 +396,16 @@ export class Proposals<R> {
     if (core.role !== "leader" && first !== undefined) {
       commands[0] = withRequestHeader(first, { member: core.id, requestId });
     }
-    const outcome = core.propose(commands, requestId);
+    const [outcome, entries] = executor.submit(
+      commands,
+      (entries) => [core.propose(entries, requestId), entries] as const,
+    );
     switch (outcome.type) {
       case "appended": {
         const write = pipeline.writeCount;
         if (write !== this.#write) this.#writeBytes = 0;
         this.#write = write;
-        this.#writeBytes += writeCost(chunk);
+        this.#writeBytes += writeCost(entries);
         this.#place(chunk, "queued", outcome);
         return;
       }
@@ -474,7 +484,7 @@ export class Proposals<R> {
       return this.#queueInOrder(waiting);
     }
     if (
-      reason === "tooLarge" &&
+      reason === "tooLarge" && stage === "forwarded" &&
       chunk.length > (chunk[0]?.atomicBatch?.length ?? 1)
     ) {
       // The leader has a lower limit than this member. Send each command alone,
@@ -575,7 +585,10 @@ export class Proposals<R> {
     proposal.stage = "applied";
     if (outcome.type === "refused") {
       this.#calls.reject(proposal, outcome.error);
-    } else if (outcome.type === "none") {
+    } else if (outcome.type === "declined") {
+      this.#refuse(proposal, declined(outcome.code, outcome.message));
+    } else if (outcome.type === "deferred") this.#deferred(proposal);
+    else if (outcome.type === "none") {
       // The machine has its own disk and had already applied this command
       // before a restart. The result is lost.
       this.#lost(proposal, resultGone(proposal));
@@ -596,6 +609,18 @@ export class Proposals<R> {
       return this.#calls.reject(proposal, overwritten(proposal));
     }
     this.#queueAgain(proposal);
+  }
+
+  /**
+   * Called if the leader has not executed a request, usually because the effects
+   * before it were too large. Only a command outside a batch can be sent again.
+   */
+  #deferred(proposal: Proposal<R>): void {
+    if (proposal.atomicBatch === null) return this.#queueAgain(proposal);
+    this.#refuse(
+      proposal,
+      notAppended("overloaded", "the leader could not execute the whole batch"),
+    );
   }
 
   #queueAgain(proposal: Proposal<R>): void {

@@ -14,6 +14,7 @@ import type { HostEngine, Participant } from "../engine/turns.ts";
 import type { GroupSettings } from "../options.ts";
 import { Announcer } from "./announcer.ts";
 import { Applier } from "./applier.ts";
+import { Executor } from "./executor.ts";
 import { MachineWatch } from "./machine_watch.ts";
 import type { Peers } from "./peers.ts";
 import { stopError } from "./stop_reasons.ts";
@@ -40,6 +41,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   readonly peers: Peers;
   readonly runner: MachineRunner<C, R, Q, A>;
   readonly applier: Applier<R>;
+  readonly executor: Executor;
   readonly machineWatch: MachineWatch;
   readonly announcer: Announcer;
   /**
@@ -71,6 +73,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.peers = peers;
     this.runner = runner;
     this.applier = new Applier(runner, engine.clock);
+    this.executor = new Executor(core, runner, settings.core.maxEntryBytes);
     this.machineWatch = new MachineWatch(
       runner,
       this.applier,

@@ -40,6 +40,7 @@ import { CommitNotices } from "./commit_notices.ts";
 import { MemberContext } from "./context.ts";
 import { Durability } from "./durability.ts";
 import { FeatureActivation } from "./feature_activation.ts";
+import { ForwardedProposals } from "./forwarded_proposals.ts";
 import { Freshness } from "./freshness.ts";
 import { startLoad } from "./loads.ts";
 import type { MemberLocations } from "./locations.ts";
@@ -97,6 +98,7 @@ export class Member<C, R, Q, A> implements Participant {
   applying = false;
   readonly #calls: Calls<R, Q, A>;
   readonly #gate: MessageGate;
+  readonly #forwarded: ForwardedProposals;
   readonly #durability: Durability;
   readonly #notices: CommitNotices;
   readonly #freshness: Freshness;
@@ -129,6 +131,10 @@ export class Member<C, R, Q, A> implements Participant {
     this.transfers = calls.transfers;
     this.memberships = calls.memberships;
     this.#gate = new MessageGate(context);
+    this.#forwarded = new ForwardedProposals(
+      context,
+      (message) => core.step(message, this.#freshness.stamp(clock.now())),
+    );
     // After a repair, the log can end before the stored configuration.
     const confIndex = Math.min(memberLocations.index, core.lastIndex);
     this.#durability = new Durability(context, confIndex);
@@ -239,7 +245,8 @@ export class Member<C, R, Q, A> implements Participant {
     }
     // Snapshots must arrive on the snapshot channel, which carries the data.
     if (message.type === "installSnapshot") return "unsupported";
-    core.step(message, this.#freshness.stamp(now));
+    if (message.type === "propose") this.#forwarded.receive(message);
+    else core.step(message, this.#freshness.stamp(now));
     if (message.type === "appendEntriesResponse" && message.reject) {
       this.#gate.appendRejected(message.from);
     }
@@ -291,6 +298,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.#responded(response);
     }
     proposals.report();
+    this.#forwarded.release();
     if (proposals.canFlush) proposals.flush();
     if (reads.canFlush) reads.flush(now);
     for (let count = 0; count < MAX_READYS_PER_TURN; count++) {
@@ -317,7 +325,8 @@ export class Member<C, R, Q, A> implements Participant {
     if (this.context.applier.hasWork) this.#applyNext();
     if (this.reads.canServe) this.reads.serve();
     this.#shutdown?.check(now);
-    const mayContinue = this.core.hasReady() || this.proposals.canFlush;
+    const mayContinue = this.core.hasReady() || this.proposals.canFlush ||
+      this.#forwarded.canRelease;
     if (mayContinue || !this.context.announcer.isReady) this.context.wake();
   }
 
@@ -411,6 +420,7 @@ export class Member<C, R, Q, A> implements Participant {
   #noticeChanges(): void {
     if (!this.context.announcer.look()) return;
     this.context.engine.connections.prepare(this.peers.addresses);
+    this.context.executor.dropOutdated();
     this.#calls.leaderChanged();
     this.snapshots.leaderChanged();
     this.checks.look();
@@ -494,6 +504,8 @@ export class Member<C, R, Q, A> implements Participant {
   #finish(reason: StopReason): void {
     this.context.announcer.stop(reason);
     this.#notices.stop();
+    this.#forwarded.stop();
+    this.context.executor.drop();
     this.#timeouts.stop();
     this.checks.stop();
     this.#calls.rejectAll();

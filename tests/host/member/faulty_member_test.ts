@@ -31,7 +31,7 @@ describe("a proposal of a faulty member", () => {
       withRequestHeader(encodeCbor(["a"]), { member: 9, requestId: 1 }),
     ],
     ["an unknown form", encodeCbor(["c", 1, 0, "a", 5])],
-    ["an unknown control entry", encodeCbor([11, 0])],
+    ["an unknown control entry", encodeCbor([99, 0])],
     [
       "an unknown feature",
       encodeControlEntry({ type: "features", names: ["new"] }),

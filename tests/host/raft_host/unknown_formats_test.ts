@@ -40,7 +40,7 @@ async function append(world: World, data: Uint8Array): Promise<number> {
 describe("the data of a later release", () => {
   const entries: readonly (readonly [string, unknown, string])[] = [
     ["a command", ["c", 0, 1, null, "a", 5], "its array has 6 items"],
-    ["a control entry", [11, null], "it is a control entry of type 11"],
+    ["a control entry", [99, null], "it is a control entry of type 99"],
   ];
   for (const [what, content, detail] of entries) {
     it(`stops the member with unsupportedFormat: ${what} in the log`, () =>

@@ -1,0 +1,91 @@
+/**
+ * Passes the proposals that other members have forwarded to the core, through
+ * the executor.
+ *
+ * @module
+ */
+import type { Message, Propose } from "../../core/message.ts";
+import type { MemberContext } from "./context.ts";
+
+/**
+ * Holds forwarded commands while the leader cannot execute them. A refusal would
+ * delay them until the sender's next tick, although the wait usually takes only
+ * one commit.
+ */
+export class ForwardedProposals {
+  readonly #context: MemberContext;
+  readonly #step: (message: Message) => void;
+  /** Oldest first. */
+  #held: Propose[] = [];
+  #count = 0;
+  #bytes = 0;
+
+  /** @param step Passes a message to the core. */
+  constructor(context: MemberContext, step: (message: Message) => void) {
+    this.#context = context;
+    this.#step = step;
+  }
+
+  /** True if {@linkcode release} has something to do. */
+  get canRelease(): boolean {
+    return this.#held.length > 0 && !this.#context.executor.isWaiting;
+  }
+
+  /** Takes a proposal that the message gate has admitted. */
+  receive(message: Propose): void {
+    const { executor, settings } = this.#context;
+    if (!executor.isActive || message.change !== null) {
+      return this.#step(message);
+    }
+    const isFull = this.#count >= settings.maxPendingCount ||
+      this.#bytes >= settings.maxPendingBytes;
+    if (isFull) return this.#refuse(message);
+    this.#held.push(message);
+    this.#count += message.commands.length;
+    this.#bytes += bytesOf(message);
+    this.release();
+  }
+
+  /** Passes on the held proposals in order, as far as the executor is ready. */
+  release(): void {
+    const { core, executor } = this.#context;
+    while (this.canRelease) {
+      const message = this.#held.shift();
+      if (message === undefined) return;
+      this.#count -= message.commands.length;
+      this.#bytes -= bytesOf(message);
+      // The core refuses a proposal for another term. Executing it first would
+      // cost the fork.
+      if ((message.leaderTerm ?? core.term) !== core.term) this.#step(message);
+      else {
+        executor.submit(
+          message.commands,
+          (commands) => this.#step({ ...message, commands }),
+        );
+      }
+    }
+  }
+
+  /** Frees the held proposals when the member stops. */
+  stop(): void {
+    this.#held = [];
+  }
+
+  #refuse({ from, requestId }: Propose): void {
+    if (requestId === 0) return;
+    this.#context.send({
+      type: "proposeResponse",
+      from: this.#context.id,
+      to: from,
+      term: 0,
+      requestId,
+      dropped: "uncommittedLimit",
+      index: 0,
+      entryTerm: 0,
+    });
+  }
+}
+
+function bytesOf({ commands }: Propose): number {
+  return commands.reduce((sum, { length }) => sum + length, 0);
+}

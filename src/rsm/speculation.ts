@@ -1,0 +1,145 @@
+/**
+ * Executes requests on a leader before it appends them, for a machine with the
+ * method `fork`.
+ *
+ * Every request becomes exactly one entry, so the requests of a chunk keep their
+ * positions, and even a refusal reaches its caller only through the log. That
+ * matters because a leader that is cut off decides on writes that never commit.
+ *
+ * @module
+ */
+import { digestOf } from "../codec/value_hash.ts";
+import { requestHeaderOf, withRequestHeader } from "../codec/request_header.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import type { MachineFork } from "../contracts/state_machine.ts";
+import type { EntryId, Term } from "../core/types.ts";
+import type { CommandCodec, ExecutedRequest } from "./command_codec.ts";
+import {
+  type ControlEntry,
+  declinedEntry,
+  encodeControlEntry,
+} from "./control_entries.ts";
+import type { Sessions } from "./sessions.ts";
+
+/** Where the leader will append a chunk of requests. */
+export interface ChunkPlace {
+  /** The entry of the first request. */
+  readonly first: EntryId;
+  /**
+   * Largest size of an entry. Once the entries of the chunk have reached this
+   * size together, its remaining requests are deferred.
+   */
+  readonly maxEntryBytes: number;
+  /** If set, every request is declined with this error. */
+  readonly refusal?: RaftError | undefined;
+}
+
+/** The machine and the session table as they will be at the end of the log. */
+export class Speculation<C> {
+  /** The only term in which the fork may be used. */
+  readonly term: Term;
+  readonly #fork: MachineFork<C>;
+  readonly #sessions: Sessions;
+  readonly #codec: CommandCodec<C>;
+  #isInSync = true;
+
+  constructor(
+    term: Term,
+    fork: MachineFork<C>,
+    sessions: Sessions,
+    codec: CommandCodec<C>,
+  ) {
+    this.term = term;
+    this.#fork = fork;
+    this.#sessions = sessions;
+    this.#codec = codec;
+  }
+
+  /**
+   * False once the fork may differ from the state that the log will produce. It
+   * then executes nothing more.
+   */
+  get isInSync(): boolean {
+    return this.#isInSync;
+  }
+
+  /**
+   * Returns the entries to append in place of `requests`. If they are not
+   * appended at `place`, this object must not be used again.
+   */
+  execute(requests: readonly Uint8Array[], place: ChunkPlace): Uint8Array[] {
+    const { first: { index, term }, maxEntryBytes } = place;
+    let bytes = 0;
+    return requests.map((data, position) => {
+      const { command, control, session } = this.#codec.decode(data);
+      if (control !== undefined) {
+        this.#follow(control);
+        return data;
+      }
+      const entry = this.#isInSync && bytes < maxEntryBytes
+        ? this.#executeOne(
+          command as C, // The proposer's schema has checked it.
+          { session, digest: digestOf(command) },
+          { index: index + position, term },
+          place,
+        )
+        : encodeControlEntry({ type: "deferred" });
+      bytes += entry.length;
+      const header = requestHeaderOf(data);
+      return header === undefined ? entry : withRequestHeader(entry, header);
+    });
+  }
+
+  #executeOne(
+    command: C,
+    request: ExecutedRequest,
+    entry: EntryId,
+    { maxEntryBytes, refusal }: ChunkPlace,
+  ): Uint8Array {
+    if (refusal !== undefined) return decline(refusal);
+    const { digest, session } = request;
+    const withoutEffect = this.#codec.encodeExecuted(request, []);
+    const isNew = session === undefined ||
+      this.#sessions.isNew(session, entry.index);
+    const maxBytes = Math.max(0, maxEntryBytes - withoutEffect.length);
+    let data = withoutEffect;
+    try {
+      if (isNew) {
+        const effect = this.#fork.execute(command, { ...entry, maxBytes });
+        data = this.#codec.encodeExecuted(request, [effect]);
+      }
+    } catch (error) {
+      // Only with a `RaftError` does the fork promise that it is unchanged.
+      if (isRaftError(error)) return decline(error);
+      return this.#abandon("machineFailed", messageOf(error));
+    }
+    if (data.length > maxEntryBytes) {
+      return this.#abandon(
+        "tooLarge",
+        `its entry has ${data.length} bytes, expected at most ${maxEntryBytes} (maxEntryBytes)`,
+      );
+    }
+    if (session !== undefined) {
+      this.#sessions.admit(session, entry.index, digest);
+    }
+    return data;
+  }
+
+  /** Declines a request that may have changed the fork. */
+  #abandon(code: "machineFailed" | "tooLarge", why: string): Uint8Array {
+    this.#isInSync = false;
+    return decline(new RaftError(code, `Cannot execute the command: ${why}`));
+  }
+
+  /** Does to the fork what a control entry will do to the members. */
+  #follow(control: ControlEntry): void {
+    if (control.type === "limits") this.#sessions.setLimits(control.limits);
+    if (control.type === "clear") this.#sessions.clear(control.client);
+    // `skipRevisions` changes the machine, but not its fork.
+    if (control.type === "skip") this.#isInSync = false;
+  }
+}
+
+function decline(error: RaftError): Uint8Array {
+  return encodeControlEntry(declinedEntry(error));
+}
