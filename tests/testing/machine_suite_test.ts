@@ -12,8 +12,10 @@ import { machineCases } from "../../src/testing/mod.ts";
 import { isSame } from "../../src/util/is_same.ts";
 import type {
   CommittedCommand,
+  MachineFork,
   SnapshotSource,
 } from "../../src/contracts/state_machine.ts";
+import { Journal } from "../host/support/machines.ts";
 
 /** A violation of the contract, written as the end of a test name. */
 type Bug =
@@ -487,5 +489,33 @@ describe("isSame()", () => {
     for (const [left, right] of different) {
       assertEquals(isSame(left, right), false);
     }
+  });
+});
+
+describe("machineCases() for a machine with the method fork", () => {
+  /** @param isLeaking Whether `execute` also changes the machine. */
+  async function runCases(isLeaking: boolean): Promise<void> {
+    class Stamped extends Journal {
+      fork(): MachineFork<string> {
+        return {
+          execute: (request) => {
+            if (isLeaking) this.lines.push(request);
+            return `${request} ${Math.random()}`;
+          },
+        };
+      }
+    }
+    const cases = machineCases({
+      create: () => new Stamped(),
+      commands: ["a", "b", "c", "d"],
+      queries: [null],
+    });
+    for (const { run } of cases) await run();
+  }
+
+  it("accepts effects that are not deterministic", () => runCases(false));
+
+  it("rejects a fork that changes its machine", async () => {
+    await assertRejects(() => runCases(true), Error, "after `execute`");
   });
 });

@@ -31,6 +31,7 @@ import {
 } from "./options/options.ts";
 import { overridden } from "./options/overrides.ts";
 import { Simulation } from "./simulation.ts";
+import { forkingRegisters } from "./workloads/forking_registers.ts";
 import {
   drawRegisterShares,
   registerWorkload,
@@ -268,7 +269,10 @@ function workloadOf<Command, Result, Query, Answer>(
   }
   const random = new SimRandom(seed).fork("workload");
   const shares = drawRegisterShares(random, host.durableMachine);
-  return registerWorkload(shares) as AnyWorkload;
+  const workload = registerWorkload(shares);
+  return (host.forkingMachine
+    ? { ...workload, machine: forkingRegisters(shares) }
+    : workload) as AnyWorkload;
 }
 
 function failureOf(error: unknown, simulation: Simulation): SimFailure {

@@ -112,8 +112,8 @@ class MachineSuite<C, R, Q, A> {
   /** Number of commands before the snapshot. */
   readonly #half: number;
   /**
-   * The commands that the schema returned. Each command is parsed only once,
-   * because the schema may add random values.
+   * What the log would contain. It is computed only once, because the schema
+   * and a fork may add random values.
    */
   #parsed: readonly C[] | undefined;
   /** The next byte to overwrite a command with. */
@@ -379,13 +379,29 @@ class MachineSuite<C, R, Q, A> {
     return { answers, checksum: machine.checksum?.() };
   }
 
+  /** Returns the parsed commands, or their effects if the machine has `fork`. */
+  async #logged(): Promise<C[]> {
+    const machine = await this.#open();
+    const commands = this.#options.commands.map(parserOf(machine.command));
+    const before = machine.fork && await bytesOf(machine);
+    const fork = machine.fork?.();
+    if (fork === undefined) return commands;
+    const effects = commands.map((command, at) =>
+      throughCbor(
+        fork.execute(command, { index: at + 1, term: 1, maxBytes: Infinity }),
+      )
+    );
+    assertSame(await bytesOf(machine), before, "the snapshot after `execute`");
+    return effects;
+  }
+
   /** Applies a range of the commands as one batch. */
   async #applyRange(
     machine: StateMachine<C, R, Q, A>,
     from: number,
     to: number = this.#options.commands.length,
   ): Promise<R[]> {
-    this.#parsed ??= this.#options.commands.map(parserOf(machine.command));
+    this.#parsed ??= await this.#logged();
     const log = this.#parsed.slice(from, to).map(encodePlain);
     const batch = log.map((data, at): CommittedCommand<C> => ({
       index: from + at + 1,

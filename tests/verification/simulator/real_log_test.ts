@@ -196,8 +196,8 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "93a670e62a08b6eb",
-      "93a670e62a08b6eb",
+      "f2587a07252211c6",
+      "f2587a07252211c6",
       "1d0562518f0188b0",
     ]);
   });

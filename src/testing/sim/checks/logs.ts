@@ -5,7 +5,7 @@
  * @module
  */
 import { ENTRY_CODE } from "../../../codec/cbor.ts";
-import { withoutRequestHeader } from "../../../codec/request_header.ts";
+import { digestOf } from "../../../codec/value_hash.ts";
 import type {
   ConfChange,
   Entry,
@@ -16,7 +16,18 @@ import type {
 } from "../../../core/types.ts";
 import { finish32, hashBytes, mix32 } from "../base/trace_hash.ts";
 import { type ConfRoles, rolesAfter } from "./conf_model.ts";
+import { decodeEntry } from "../../../rsm/command_codec.ts";
 import { fail } from "../base/violation.ts";
+
+/**
+ * Digest of the command that a client has proposed, even if the entry contains
+ * its effect. -1 for a control entry or a command of a session.
+ */
+function requestDigestOf(data: Uint8Array): number {
+  const { command, control, executed, session } = decodeEntry(data);
+  if (control !== undefined || session !== undefined) return -1;
+  return executed?.digest ?? digestOf(command);
+}
 
 /** Digest of an entry's content, without its index and term. */
 function entryDigest(entry: Entry): number {
@@ -176,7 +187,8 @@ const RECENT_COMMANDS = 64;
 
 /** The committed prefix of the group's log. It only grows. */
 export class CommittedLog extends LogPrefix {
-  readonly #commands: number[] = [];
+  /** The data of each entry, from index 1 on, if it is a command. */
+  readonly #commands: (Uint8Array | undefined)[] = [];
   /** The bytes of the last {@linkcode RECENT_COMMANDS} commands, oldest first. */
   readonly recentCommands: Uint8Array[] = [];
   /** Last index that the leader of each term has committed. Sorted by term. */
@@ -207,9 +219,10 @@ export class CommittedLog extends LogPrefix {
     return this.confs.findLast((conf) => conf.index <= index) ?? this.confs[0];
   }
 
-  /** Digest of the bytes of a committed command; -1 for any other entry. */
+  /** Digest of a committed command without a session; -1 for any other entry. */
   commandDigestAt(index: LogIndex): number {
-    return this.#commands[index - 1] ?? -1;
+    const data = this.#commands[index - 1];
+    return data === undefined ? -1 : requestDigestOf(data);
   }
 
   /** The last index that was committed by a leader of a term before `term`. */
@@ -232,9 +245,7 @@ export class CommittedLog extends LogPrefix {
       this.digests.push(log.digestAt(i));
       const entry = log.entryAt(i);
       const isCommand = entry?.type === "command";
-      this.#commands.push(
-        isCommand ? hashBytes(withoutRequestHeader(entry.data)) : -1,
-      );
+      this.#commands.push(isCommand ? entry.data : undefined);
       if (isCommand) this.recentCommands.push(entry.data);
       if (this.recentCommands.length > RECENT_COMMANDS) {
         this.recentCommands.shift();

@@ -6,6 +6,7 @@
  */
 import { encodeCborBriefly } from "../../../codec/cbor.ts";
 import { describePlace, NotPlainError } from "../../../codec/cbor_writer.ts";
+import { digestOf } from "../../../codec/value_hash.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import type { Schema } from "../../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
@@ -13,7 +14,6 @@ import { CommandCodec } from "../../../rsm/command_codec.ts";
 import { describeBoth, describeData } from "../../../util/describe_data.ts";
 import { isSame } from "../../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
-import { hashBytes } from "../base/trace_hash.ts";
 import { fail } from "../base/violation.ts";
 import type { AnyWorkload } from "../base/workload.ts";
 import type { CommittedLog } from "./logs.ts";
@@ -256,9 +256,9 @@ export function describeEntry(
   return `${index} ${describeData(codec.decode(entry.data).command)}`;
 }
 
-/** Counters for all commands with the same bytes. */
+/** Counters for all equal commands. */
 export interface WriteCount {
-  /** Maximum number of log entries with these bytes. */
+  /** Maximum number of log entries with this command. */
   possible: number;
   applied: number;
   /** True if the outcome of at least one command is unknown to its client. */
@@ -351,19 +351,10 @@ export class WriteCounts {
   }
 
   #countOf(command: unknown): WriteCount {
-    const digest = this.digestOf(command);
+    const digest = digestOf(command);
     const count = this.#counts.get(digest) ??
       { possible: 0, applied: 0, isUnknown: false };
     this.#counts.set(digest, count);
     return count;
-  }
-
-  /** Digest of a parsed command; -1 if the command is not plain data. */
-  digestOf(command: unknown): number {
-    try {
-      return hashBytes(codec.encode(command));
-    } catch {
-      return -1;
-    }
   }
 }

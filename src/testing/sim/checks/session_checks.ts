@@ -172,7 +172,9 @@ export class SessionChecks {
     }
     this.#appliedIndex = index;
     if (entry.type !== "command") return undefined;
-    const { command, control, session: ref } = this.#codec.decode(entry.data);
+    const { command, control, executed, session: ref } = this.#codec.decode(
+      entry.data,
+    );
     if (control !== undefined) this.#controlIndexes.add(index);
     if (control?.type === "limits") {
       this.#marks.hit("sessionLimitsChanged");
@@ -181,7 +183,11 @@ export class SessionChecks {
     if (control?.type === "result") this.#marks.hit("sessionResultLogged");
     if (ref === undefined) return undefined;
     const before = this.#model.retiredCount;
-    const verdict = this.#model.next(ref, index, digestOf(command));
+    const verdict = this.#model.next(
+      ref,
+      index,
+      executed?.digest ?? digestOf(command),
+    );
     if (this.#model.retiredCount > before) this.#marks.hit("sessionRetired");
     if (verdict.type === "retry") this.#marks.hit("sessionCopyCommitted");
     if (verdict.type === "unanchored") this.#marks.hit("sessionUnanchored");

@@ -65,7 +65,10 @@ export function drawOptions(seed: number): SimOptions {
     ),
     network: drawNetwork(random),
     disk: drawDisk(random),
-    host: drawHost(random),
+    host: {
+      ...drawHost(random),
+      forkingMachine: new SimRandom(seed).fork("effects").chance(400),
+    },
     clock: {
       ...drawClock(random, members),
       roundsDown: new SimRandom(seed).fork("timers").chance(150),
@@ -216,7 +219,7 @@ function drawDisk(random: SimRandom): DiskOptions {
   };
 }
 
-function drawHost(random: SimRandom): HostOptions {
+function drawHost(random: SimRandom): Omit<HostOptions, "forkingMachine"> {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),

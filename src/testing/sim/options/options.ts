@@ -128,6 +128,12 @@ export interface HostOptions {
    */
   readonly durableMachine: boolean;
   /**
+   * Whether leaders execute the commands of the built-in state machine and
+   * replicate their effects. For a machine of the caller, they do so if it has
+   * the method `fork`.
+   */
+  readonly forkingMachine: boolean;
+  /**
    * Whether hosts run the real write-ahead log and the real connection
    * protocol. The caller must provide them as `parts`.
    */

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { digestOf } from "../../../codec/value_hash.ts";
 import { isRaftError } from "../../../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../../../core/types.ts";
 import type { Session } from "../../../host/calls/session.ts";
@@ -355,7 +356,7 @@ export class SimClients {
     const { marks } = this.#group;
     const sequence = this.#number(client);
     const { name } = client;
-    const key = `${sequence} ${this.#group.writes.digestOf(command)}`;
+    const key = `${sequence} ${digestOf(command)}`;
     const isRetry = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
     const afterIndex = client.isAnchoring ? this.seenIndex : undefined;
@@ -524,8 +525,7 @@ export class SimClients {
     const applied = machines.resultAt(index);
     if (core?.role !== "leader") this.#group.marks.hit("writeThroughFollower");
     if (
-      oracle.committed.commandDigestAt(index) ===
-        this.#group.writes.digestOf(command) &&
+      oracle.committed.commandDigestAt(index) === digestOf(command) &&
       applied !== undefined && isSame(applied.value, result)
     ) return;
     fail(

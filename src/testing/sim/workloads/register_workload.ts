@@ -251,7 +251,7 @@ const TYPES = ["put", "append", "compareAndSet"] as const;
  * Returns the list after a write. The machine and the model share this
  * function.
  */
-function nextList(
+export function nextList(
   command: RegisterCommand,
   list: RegisterList,
 ): RegisterList {

@@ -8,6 +8,7 @@ import { messageOf } from "../../../contracts/errors.ts";
 import {
   type CommittedCommand,
   type DueCommands,
+  type MachineFork,
   parserOf,
   type Schema,
   type SnapshotSource,
@@ -60,6 +61,7 @@ export class WatchedMachine
     index: LogIndex,
   ) => void | Promise<void>;
   readonly close?: () => void | Promise<void>;
+  readonly fork?: () => MachineFork<unknown>;
   readonly checksum?: () => number;
   readonly items?: () => Iterable<readonly [key: string, value: unknown]>;
   readonly dueCommands?: (
@@ -91,6 +93,8 @@ export class WatchedMachine
   /** While set, `apply` does not return. */
   #hang: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   #isSpared = false;
+  /** Term in which the machine was last forked. */
+  #forkedIn: Term | undefined;
   /** True while a call of `apply` waits for {@linkcode heal}. */
   isHanging = false;
 
@@ -127,6 +131,8 @@ export class WatchedMachine
         return this.#flaw?.checksum(right) ?? right;
       };
     }
+    const fork = machine.fork?.bind(machine);
+    if (fork !== undefined) this.fork = () => this.#watchFork(fork());
     if (machine.items !== undefined) this.items = () => machine.items?.() ?? [];
     if (machine.dueCommands !== undefined) {
       const parse = parserOf(machine.command);
@@ -274,6 +280,20 @@ export class WatchedMachine
       };
       this.#look(() => this.#restored(meta.index));
       this.#compare(this.#machine.appliedIndex ?? meta.index);
+    };
+  }
+
+  #watchFork(fork: MachineFork<unknown>): MachineFork<unknown> {
+    this.#expectOpen("fork");
+    const { marks } = this.#group.world;
+    const term = this.#member.core?.term;
+    if (term === this.#forkedIn) marks.hit("forkedAgain");
+    this.#forkedIn = term;
+    return {
+      execute(request, entry) {
+        marks.hit("requestExecuted");
+        return fork.execute(request, entry);
+      },
     };
   }
 
@@ -469,6 +489,12 @@ export class WatchedMachine
         };
       case "refused":
         return outcome;
+      case "deferred":
+        this.#group.world.marks.hit("requestDeferred");
+        return { type: "none" };
+      case "declined":
+        this.#group.world.marks.hit("requestDeclined");
+        return { type: "none" };
       case "none":
         return { type: entry.type === "command" ? "held" : "none" };
     }

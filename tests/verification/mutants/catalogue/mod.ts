@@ -6,6 +6,7 @@
 import type { Mutant } from "../mutant.ts";
 import { CALLS } from "./calls.ts";
 import { DISKS } from "./disks.ts";
+import { EFFECTS } from "./effects.ts";
 import { ELECTIONS } from "./elections.ts";
 import { FLOW } from "./flow.ts";
 import { HOSTS } from "./hosts.ts";
@@ -29,6 +30,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SESSIONS,
   ...TIME,
   ...RUNNER_MUTANTS,
+  ...EFFECTS,
   ...CALLS,
   ...HOSTS,
   ...LINKS,

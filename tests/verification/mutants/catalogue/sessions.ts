@@ -58,8 +58,8 @@ const TABLE_MUTANTS: readonly Mutant[] = [
       "a retired client counts as new, so its old commands are applied again",
     patches: [{
       file: TABLE,
-      find: `active ?? this.#retiredLike(key).get(key) ??`,
-      replace: `active ??`,
+      find: `return this.#retiredLike(key).get(key) ??`,
+      replace: `return`,
     }],
   },
   {

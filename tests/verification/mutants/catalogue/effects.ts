@@ -1,0 +1,92 @@
+/**
+ * Bugs in the execution of requests on the leader.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const EXECUTOR = "src/host/member/executor.ts";
+const SPECULATION = "src/rsm/speculation.ts";
+const tests = ["tests/host/member/executor_test.ts"];
+
+/** All mutants of this file. */
+export const EFFECTS: readonly Mutant[] = [
+  {
+    id: "fork-before-the-log-is-applied",
+    hazard: "§3.5",
+    what: "a leader forks a machine that lacks entries of its log",
+    tests,
+    patches: [{
+      file: EXECUTOR,
+      find: `return !this.#hasFork && appliedIndex < this.#core.lastIndex;`,
+      replace: `return appliedIndex < 0;`,
+    }],
+  },
+  {
+    id: "fork-of-an-earlier-term",
+    hazard: "§3.5",
+    what: "a leader uses the fork of an earlier leadership",
+    tests,
+    patches: [{
+      file: EXECUTOR,
+      find: `return role === "leader" && this.#speculation?.term === term;`,
+      replace: `return this.#speculation !== undefined;`,
+    }],
+  },
+  {
+    id: "fork-kept-after-a-refusal",
+    hazard: "§3.5",
+    what: "a fork keeps effects that the core has not appended",
+    tests,
+    patches: [{
+      file: EXECUTOR,
+      find: `if (isRefused || !speculation.isInSync)`,
+      replace: `if (!speculation.isInSync)`,
+    }],
+  },
+  {
+    id: "fork-kept-after-an-error",
+    hazard: "§3.5",
+    what: "a fork keeps the writes of a request that failed halfway",
+    tests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#isInSync = false;
+    return decline(`,
+      replace: `return decline(`,
+    }],
+  },
+  {
+    id: "sessions-not-forked",
+    hazard: "H103",
+    what: "a leader does not record the requests that it executes",
+    tests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#sessions.admit(session, entry.index, digest);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "forked-sessions-miss-a-clear",
+    hazard: "H103",
+    what: "a leader executes the requests of a cleared client",
+    tests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#sessions.clear(control.client);`,
+      replace: `{}`,
+    }],
+  },
+  {
+    id: "effects-without-a-limit",
+    hazard: "H36",
+    what: "a leader executes a whole chunk, however large its effects are",
+    tests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#isInSync && bytes < maxEntryBytes`,
+      replace: `this.#isInSync`,
+    }],
+  },
+];
