@@ -216,6 +216,20 @@ describe("PreferenceChecks", () => {
     return { leader, checks };
   }
 
+  /** Makes the checker see a response, so that the member is not silent. */
+  function acknowledge(checks: PreferenceChecks, from: MemberId): void {
+    checks.hears({
+      type: "appendEntriesResponse",
+      from,
+      to: 1,
+      term: 5,
+      reject: false,
+      index: 10,
+      hintIndex: 0,
+      hintTerm: 0,
+    });
+  }
+
   it("accepts a handover to a preferred voter that is up to date", () => {
     const { leader, checks } = lead(WAIT);
     leader.transferTarget = 2;
@@ -254,16 +268,7 @@ describe("PreferenceChecks", () => {
     again.checks.ticked(again.leader.core, 1);
     again.leader.transferTarget = null;
     for (let i = 0; i < WAIT; i++) again.checks.ticked(again.leader.core, 1);
-    again.checks.hears({
-      type: "appendEntriesResponse",
-      from: 2,
-      to: 1,
-      term: 5,
-      reject: false,
-      index: 10,
-      hintIndex: 0,
-      hintTerm: 0,
-    });
+    acknowledge(again.checks, 2);
     again.leader.transferTarget = 2;
     assertViolation(
       () => again.checks.ticked(again.leader.core, 1),
@@ -278,16 +283,7 @@ describe("PreferenceChecks", () => {
     leader.transferTarget = null;
     leader.progress = [inStep(1, 10), { ...inStep(3, 10), priority: 2 }];
     for (let i = 0; i < WAIT; i++) checks.ticked(leader.core, 1);
-    checks.hears({
-      type: "appendEntriesResponse",
-      from: 3,
-      to: 1,
-      term: 5,
-      reject: false,
-      index: 10,
-      hintIndex: 0,
-      hintTerm: 0,
-    });
+    acknowledge(checks, 3);
     leader.transferTarget = 3;
     checks.ticked(leader.core, 1);
   });
