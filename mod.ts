@@ -157,6 +157,7 @@ export type {
   CommittedCommand,
   DueCommands,
   MachineFork,
+  MachineVersions,
   Schema,
   SnapshotSource,
   StateMachine,

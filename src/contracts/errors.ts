@@ -45,6 +45,16 @@ export type RaftErrorCode =
   /** The state machine refuses a command or query. Correct the input. */
   | "invalidCommand"
   /**
+   * The leader runs a release that lacks the command. Nothing has changed. Try
+   * again when the rolling upgrade has reached the leader.
+   */
+  | "unknownCommand"
+  /**
+   * The state has a newer `version` than this member's release. The member still
+   * votes and replicates. Ask another member, and upgrade this one.
+   */
+  | "outdated"
+  /**
    * The leader changed during the call. If `outcome` is `unknown`, the command
    * may still commit. Retry it only in a session, with the `sequence` of the
    * first attempt.
@@ -285,6 +295,7 @@ const RETRYABLE: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "noLeader",
   "transferring",
   "rechecking",
+  "unknownCommand",
   "overloaded",
   "leadershipLost",
   "timeout",

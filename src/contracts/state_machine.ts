@@ -62,6 +62,19 @@ export interface MachineFork<Command> {
   ): Command;
 }
 
+/**
+ * The versions of a machine's data format, see `versions` of
+ * {@linkcode StateMachine}. All are 0 or more.
+ */
+export interface MachineVersions {
+  /** The version that this release writes. It never changes. */
+  readonly own: number;
+  /** The highest version that has written to the state; 0 if none has. */
+  readonly stored: number;
+  /** The version of the oldest data that is not migrated yet. */
+  readonly oldest: number;
+}
+
 /** A captured state that can be streamed. */
 export interface SnapshotSource {
   /**
@@ -140,8 +153,9 @@ export interface SnapshotSource {
  * @typeParam Result Result of a command
  * @typeParam Query Question about the state
  * @typeParam Answer Answer to a query
+ * @typeParam Event Item of the change feed
  */
-export interface StateMachine<Command, Result, Query, Answer> {
+export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
   /**
    * Validates a command before it enters the log, and never afterwards. `apply`
    * gets the value that the schema returns. This value must be plain data (rule
@@ -193,8 +207,24 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * are not applied yet, and read everything else from the machine.
    */
   fork?(): MachineFork<Command>;
-  /** Answers a query from the current state without changing it. */
-  query(query: Query): Answer | Promise<Answer>;
+  /** The current versions, for a machine with `fork` whose format can change. */
+  readonly versions?: MachineVersions | undefined;
+  /**
+   * Returns the events that an applied command or effect adds to the change
+   * feed, see `RaftGroup.watch`. They must depend only on the argument. Default:
+   * the command itself is the only event.
+   */
+  eventsOf?(command: Command): readonly Event[];
+  /**
+   * Answers a query from the current state without changing it.
+   *
+   * @param at `index` is the member's applied index. A watch after this index
+   * yields exactly the changes that the answer lacks.
+   */
+  query(
+    query: Query,
+    at?: { readonly index: LogIndex },
+  ): Answer | Promise<Answer>;
   /** Captures the state synchronously. If it throws, the member continues. */
   snapshot(): SnapshotSource;
   /**

@@ -132,8 +132,10 @@ export type StateControlEntry =
 const DECLINED_CODES = [
   "invalidCommand",
   "machineFailed",
+  "outdated",
   "rechecking",
   "tooLarge",
+  "unknownCommand",
   "unsupported",
 ] as const;
 

@@ -316,7 +316,7 @@ export class MachineRunner<C, R, Q, A> {
     }
     this.#assertUsable("query");
     try {
-      const answer = this.#machine.query(query);
+      const answer = this.#machine.query(query, { index: this.#appliedIndex });
       if (!isThenable<A>(answer)) return answer;
       // Some database queries begin only when `then` is called. So call it
       // before the machine applies further commands.
