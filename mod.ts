@@ -91,12 +91,14 @@ export type {
   BackupOptions,
   Committed,
   CoreOptions,
+  FeedItem,
   GroupOptions,
   ProposeOptions,
   RaftHostOptions,
   ReadConsistency,
   ReadOptions,
   WaitOptions,
+  WatchOptions,
 } from "./src/host/options.ts";
 export type { GroupOf, RaftGroup } from "./src/host/raft_group.ts";
 export type {

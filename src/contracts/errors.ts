@@ -186,8 +186,9 @@ export type RaftErrorCode =
    */
   | "unsupportedFormat"
   /**
-   * A snapshot has replaced the requested entries. Read the entries after the
-   * snapshot instead.
+   * The member no longer has the events that `watch` needs next. Read the current
+   * state together with its index, and watch after that index. From a storage:
+   * a snapshot has replaced the requested entries.
    */
   | "compacted"
   /**

@@ -141,7 +141,7 @@ export interface SnapshotSource {
  *   applies the same command again. If the error is a `RaftError` with the code
  *   `unsupportedFormat`, the member stops with this code.
  * - `query`: the read rejects with `machineFailed`.
- * - `dueCommands`, `fork`: the member stops with `machineFailed`.
+ * - `dueCommands`, `eventsOf`, `fork`: the member stops with `machineFailed`.
  * - `snapshot`, or its chunks: the member continues. It keeps its log, which
  *   grows. It emits the event `snapshotProblem` and tries again later. The
  *   delay grows with each failure.
@@ -211,8 +211,10 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
   readonly versions?: MachineVersions | undefined;
   /**
    * Returns the events that an applied command or effect adds to the change
-   * feed, see `RaftGroup.watch`. They must depend only on the argument. Default:
-   * the command itself is the only event.
+   * feed, see `RaftGroup.watch`. They must be plain data and depend only on the
+   * argument, which the method must not change. The host calls it before `apply`,
+   * and again for each reader, also while another call is pending. Default: the
+   * command itself is the only event.
    */
   eventsOf?(command: Command): readonly Event[];
   /**

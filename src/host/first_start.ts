@@ -253,7 +253,7 @@ export async function withUncommitted(
  * machine would miss their commands.
  */
 export function checkMachineIndex<C, R, Q, A>(
-  { appliedIndex = 0 }: StateMachine<C, R, Q, A>,
+  { appliedIndex = 0 }: StateMachine<C, R, Q, A, unknown>,
   { group, lastIndex }: StoredGroup,
 ): void {
   if (appliedIndex <= lastIndex) return;

@@ -38,12 +38,12 @@ import type { MembershipOutcome } from "./calls/memberships.ts";
 import {
   BACKUP_OPTIONS,
   checkProposeOptions,
+  checkReadOptions,
   checkSignal,
   deadlineOf,
   EVENT_OPTIONS,
   FORWARD_OPTIONS,
   type ForwardableWait,
-  READ_OPTIONS,
   WAIT_OPTIONS,
 } from "./calls/pending_call.ts";
 import type { ProposalWait } from "./calls/proposal.ts";
@@ -56,16 +56,20 @@ import {
 import { type LeaderWork, whileLeading } from "./calls/while_leading.ts";
 import { RecordedCore, recorderIsOff } from "./engine/flight_recorder.ts";
 import type { HostEngine } from "./engine/turns.ts";
+import type { Feed } from "./feed/feed.ts";
+import { type FeedSource, watchFeed } from "./feed/watch.ts";
 import { explain } from "./member/explanation.ts";
 import { describeIgnoredMembers } from "./first_start.ts";
 import type { Member } from "./member/member.ts";
 import type {
   BackupOptions,
   Committed,
+  FeedItem,
   GroupSettings,
   ProposeOptions,
   ReadOptions,
   WaitOptions,
+  WatchOptions,
 } from "./options.ts";
 import type { RaftGroup } from "./raft_group.ts";
 import { backupOf, type GroupBackup } from "./snapshots/backup.ts";
@@ -85,7 +89,7 @@ export interface LocalGroupOptions<C, R, Q, A> {
  * call, adds a deadline, and passes the call to the part of the member that
  * settles the promise. Every failure is reported as a rejection.
  */
-export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
+export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly #options: LocalGroupOptions<C, R, Q, A>;
   readonly #member: Member<C, R, Q, A>;
   #sessions: SessionContext<C, R> | undefined;
@@ -156,16 +160,22 @@ export class LocalGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
   read(query: Q, options: ReadOptions = {}): Promise<A> {
     try {
       this.#assertRunning();
-      checkOptions("Cannot read", options, READ_OPTIONS);
+      checkReadOptions(options);
       this.#assertKeepsData("read");
-      return this.#member.reads.add(
-        query,
-        this.#wait(options),
-        options.consistency,
-      );
+      return this.#member.reads.add(query, this.#wait(options), options);
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  watch(options: WatchOptions = {}): AsyncIterable<FeedItem<E>> {
+    // The events come from `eventsOf` of the machine that determined `E`.
+    return watchFeed(this.feed as FeedSource<E>, options);
+  }
+
+  /** For a reader on another thread. */
+  get feed(): Feed {
+    return this.#member.feed;
   }
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {

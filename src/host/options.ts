@@ -157,8 +157,9 @@ export type CoreOptions = {
  * @typeParam R Results of commands
  * @typeParam Q Queries
  * @typeParam A Answers to queries
+ * @typeParam E Events of the change feed
  */
-export interface GroupOptions<C, R, Q, A> {
+export interface GroupOptions<C, R, Q, A, E = C> {
   /** Number of the group, from 1 to 2^53 - 2. It is the same on every host. */
   readonly group: GroupId;
   /** Id of this member, 1 or more. It never changes. */
@@ -185,8 +186,8 @@ export interface GroupOptions<C, R, Q, A> {
    */
   readonly join?: boolean | undefined;
   /** The state machine that the group replicates. */
-  readonly machine: StateMachine<C, R, Q, A>;
-  /** Limits of the calls that this member accepts. */
+  readonly machine: StateMachine<C, R, Q, A, E>;
+  /** Limits of the calls that this member accepts, and of its change feed. */
   readonly limits?: {
     /**
      * Default timeout of calls, in milliseconds.
@@ -220,6 +221,26 @@ export interface GroupOptions<C, R, Q, A> {
      * @default {65_536}
      */
     readonly maxPendingReads?: number | undefined;
+    /**
+     * Largest number of entries in the history of the change feed. It determines
+     * how far a reader of `watch` can fall behind, and from how far back it can
+     * resume. Only entries with events count. With 0, the member keeps no
+     * history, and only a reader that never falls behind gets all events.
+     *
+     * @default {10_000}
+     */
+    readonly maxFeedEntries?: number | undefined;
+    /**
+     * Largest total size in bytes of the entries in the history of the change
+     * feed, from 0 to 1 GiB. The history is in memory, and grows as needed.
+     *
+     * While a reader has not yet received them, the history may exceed both
+     * limits by the entries that the member has applied in one go. So a single
+     * large entry or batch causes no gap.
+     *
+     * @default {4_194_304}
+     */
+    readonly maxFeedBytes?: number | undefined;
   } | undefined;
   /** When the member takes a snapshot and compacts its log. */
   readonly snapshots?: {
@@ -384,6 +405,43 @@ export interface ReadOptions extends WaitOptions {
    * @default {true}
    */
   readonly forward?: boolean | undefined;
+  /**
+   * The read waits until this member has applied the entry with this log index,
+   * for example the `index` of a write or of an event on another member. So even
+   * a `stale` read includes that write. If the deadline passes first, the read
+   * rejects with `timeout`.
+   *
+   * @default {0}
+   */
+  readonly minIndex?: LogIndex | undefined;
+}
+
+/** Options of {@linkcode RaftGroup.watch}. */
+export interface WatchOptions {
+  /**
+   * Where the feed begins: after all events up to a log index, or after the
+   * event with this `cursor`. Both are valid on every member of the group. If
+   * this member has not yet reached the position, the feed waits.
+   *
+   * @default {after the entries that this member has applied, or that were in
+   * its log when it started}
+   */
+  readonly after?: LogIndex | string | undefined;
+  /** Ends the iteration without an error. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** An event of the change feed with its position. */
+export interface FeedItem<E> {
+  /** Log index of the entry that caused the event. An entry can have several. */
+  readonly index: LogIndex;
+  /** The reader's own copy of the event. */
+  readonly event: E;
+  /**
+   * Pass this as `after` to continue with the next event. It is a short text of
+   * digits and `-`, so it can be the `id` of a server-sent event.
+   */
+  readonly cursor: string;
 }
 
 /** Options of a backup. */
@@ -428,6 +486,8 @@ export interface GroupSettings {
   readonly timeoutMs: number;
   readonly maxPendingCount: number;
   readonly maxPendingBytes: number;
+  readonly maxFeedEntries: number;
+  readonly maxFeedBytes: number;
   /**
    * Maximum size of all commands in one message. `Infinity` if the transport
    * has no limit.

@@ -21,9 +21,11 @@ import type { LeaderWork } from "./calls/while_leading.ts";
 import type {
   BackupOptions,
   Committed,
+  FeedItem,
   ProposeOptions,
   ReadOptions,
   WaitOptions,
+  WatchOptions,
 } from "./options.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { GroupBackup } from "./snapshots/backup.ts";
@@ -40,8 +42,9 @@ import type { GroupBackup } from "./snapshots/backup.ts";
  * @typeParam R Results of commands
  * @typeParam Q Queries
  * @typeParam A Answers to queries
+ * @typeParam E Events of the change feed
  */
-export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
+export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   /** Number of the group. */
   readonly group: GroupId;
 
@@ -118,6 +121,41 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
    * the code with which the member stopped.
    */
   read(query: Q, options?: ReadOptions): Promise<A>;
+
+  /**
+   * Returns the change feed: the events of the commands that this member applies,
+   * in log order. All members have the same events. A machine without `eventsOf`
+   * has one event for each command, which is the command itself. A command that
+   * a session has sent twice appears once.
+   *
+   * The call fixes the position at which the feed begins, and each iteration
+   * starts there. The member never waits for a reader. It keeps a history of
+   * recent events (`limits.maxFeedEntries` and `limits.maxFeedBytes`), and never
+   * skips an event silently: if the history lacks one, the iteration throws
+   * `compacted`. Then read the state again, and watch after the index that the
+   * machine's `query` gets.
+   *
+   * The iteration ends without an error if the signal aborts, or if `stop` of
+   * the member or of its host is called. If the member stops for another reason,
+   * or had stopped before this call, the iteration throws. In all these cases,
+   * you can continue on another member after the last `cursor`.
+   *
+   * @example
+   * ```ts
+   * import type { RaftGroup } from "@balsa/raft";
+   *
+   * async function follow(member: RaftGroup<string, void, void, void>) {
+   *   for await (const { index, event } of member.watch()) {
+   *     console.log(`entry ${index}: ${event}`);
+   *   }
+   * }
+   * ```
+   *
+   * @throws {TypeError | RangeError} At once, if an option is wrong.
+   * @throws {RaftError} In the iteration: `compacted`, `outdated`, `rechecking`,
+   * `unsupported` on a witness, or the code with which the member stopped.
+   */
+  watch(options?: WatchOptions): AsyncIterable<FeedItem<E>>;
 
   /**
    * Returns a session of a new client, which gets a unique name. The group
@@ -340,5 +378,11 @@ export interface RaftGroup<C, R, Q, A> extends AsyncDisposable {
  * example, if `defineMachine` returned `newQueue`: `GroupOf<typeof newQueue>`.
  */
 export type GroupOf<NewMachine> = NewMachine extends
-  () => StateMachine<infer C, infer R, infer Q, infer A> ? RaftGroup<C, R, Q, A>
+  () => StateMachine<infer C, infer R, infer Q, infer A, infer E> ? RaftGroup<
+    C,
+    R,
+    Q,
+    A,
+    "eventsOf" extends keyof ReturnType<NewMachine> ? E : C
+  >
   : RaftGroup<unknown, unknown, unknown, unknown>;

@@ -119,9 +119,9 @@ export interface RaftHost extends AsyncDisposable {
    * this host. `diverged` if the member has stopped with this code, see the
    * option `recovery.recheck`. `corrupt`, `stopped`, `storageFailed`, `machineFailed`.
    */
-  startGroup<C, R, Q = void, A = unknown>(
-    options: GroupOptions<C, R, Q, A>,
-  ): Promise<RaftGroup<C, R, Q, A>>;
+  startGroup<C, R, Q = void, A = unknown, E = C>(
+    options: GroupOptions<C, R, Q, A, E>,
+  ): Promise<RaftGroup<C, R, Q, A, E>>;
 
   /**
    * Deletes all data of a group on this host. Stop the group first. Does
@@ -196,7 +196,7 @@ export interface HostSeams {
   newNode(group: GroupId, options: RawNodeOptions, wake: () => void): RawNode;
   /** Creates the runner of a state machine. */
   newRunner<C, R, Q, A>(
-    machine: StateMachine<C, R, Q, A>,
+    machine: StateMachine<C, R, Q, A, unknown>,
   ): MachineRunner<C, R, Q, A>;
 }
 
@@ -352,9 +352,9 @@ export class LocalHost implements RaftHost {
     return this.#engine.storageId ?? "";
   }
 
-  async startGroup<C, R, Q = void, A = unknown>(
-    options: GroupOptions<C, R, Q, A>,
-  ): Promise<RaftGroup<C, R, Q, A>> {
+  async startGroup<C, R, Q = void, A = unknown, E = C>(
+    options: GroupOptions<C, R, Q, A, E>,
+  ): Promise<RaftGroup<C, R, Q, A, E>> {
     const settings = this.settingsOf(parseGroupOptions(options));
     return await this.startWithSettings(settings, options.machine);
   }
@@ -365,17 +365,17 @@ export class LocalHost implements RaftHost {
   }
 
   /** Like `startGroup`, for callers that have checked the options already. */
-  async startWithSettings<C, R, Q, A>(
+  async startWithSettings<C, R, Q, A, E>(
     settings: GroupSettings,
-    machine: StateMachine<C, R, Q, A>,
-  ): Promise<RaftGroup<C, R, Q, A>> {
+    machine: StateMachine<C, R, Q, A, E>,
+  ): Promise<LocalGroup<C, R, Q, A, E>> {
     return await withNewMachine(machine, () => this.#start(settings, machine));
   }
 
-  async #start<C, R, Q, A>(
+  async #start<C, R, Q, A, E>(
     settings: GroupSettings,
-    machine: StateMachine<C, R, Q, A>,
-  ): Promise<RaftGroup<C, R, Q, A>> {
+    machine: StateMachine<C, R, Q, A, E>,
+  ): Promise<LocalGroup<C, R, Q, A, E>> {
     const runner = this.#seams?.newRunner(machine) ??
       new MachineRunner(machine);
     runner.knownFeatures = this.#options.features;
@@ -406,7 +406,7 @@ export class LocalHost implements RaftHost {
         await this.#write({ group, create: { id, snapshot }, entries: [] });
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
-      return this.#run(settings, member);
+      return this.#run<C, R, Q, A, E>(settings, member);
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
       await closeMachine(runner, this.#engine.clock).catch(() => {});
@@ -613,10 +613,10 @@ export class LocalHost implements RaftHost {
       : new RecordedCore(options, this.#recorder);
   }
 
-  #run<C, R, Q, A>(
+  #run<C, R, Q, A, E>(
     settings: GroupSettings,
     member: Member<C, R, Q, A>,
-  ): RaftGroup<C, R, Q, A> {
+  ): LocalGroup<C, R, Q, A, E> {
     if (this.#stopping !== null) {
       throw new RaftError("stopped", "Cannot start a group: the host stopped");
     }
@@ -631,7 +631,7 @@ export class LocalHost implements RaftHost {
       this.#groups.delete(group);
       this.#stopped.add(group);
     });
-    const local = new LocalGroup({
+    const local = new LocalGroup<C, R, Q, A, E>({
       member,
       engine: this.#engine,
       settings,

@@ -193,6 +193,8 @@ export const GROUP_OPTIONS: OptionShape<
       maxPendingCount: wholeNumber().default(65_536),
       maxPendingBytes: wholeNumber().default(32 << 20),
       maxPendingReads: wholeNumber().default(DEFAULT_CONFIG.maxPendingReads),
+      maxFeedEntries: wholeNumber(0).default(10_000),
+      maxFeedBytes: wholeNumber(0, 1 << 30).default(4 << 20),
     } satisfies OptionShape<GroupLimits>,
   ).prefault({}),
   snapshots: z.strictObject(
@@ -243,7 +245,7 @@ export function parseHostOptions(options: RaftHostOptions): HostSettings {
 
 /** @throws {TypeError | RangeError} If an option is wrong. */
 export function parseGroupOptions<C, R, Q, A>(
-  options: GroupOptions<C, R, Q, A>,
+  options: GroupOptions<C, R, Q, A, unknown>,
 ): CheckedGroupOptions {
   return parseOptions("Cannot start a group", GROUP, options, {
     owner: "RaftHost.start()",
@@ -278,7 +280,7 @@ const usedMachines = new WeakSet<object>();
  * `appliedIndex`.
  */
 export async function withNewMachine<T, C, R, Q, A>(
-  machine: StateMachine<C, R, Q, A>,
+  machine: StateMachine<C, R, Q, A, unknown>,
   start: () => Promise<T>,
 ): Promise<T> {
   if (usedMachines.has(machine) && machine.appliedIndex === undefined) {
@@ -323,6 +325,8 @@ export function groupSettings(
     timeoutMs: limits.timeoutMs,
     maxPendingCount: limits.maxPendingCount,
     maxPendingBytes: limits.maxPendingBytes,
+    maxFeedEntries: limits.maxFeedEntries,
+    maxFeedBytes: limits.maxFeedBytes,
     maxMessageBytes: maxCommandBytes,
     snapshots,
     stateCheckMs: tuning.stateCheckMs,

@@ -63,9 +63,10 @@ export type {
  * @typeParam R Results of commands
  * @typeParam Q Queries
  * @typeParam A Answers to queries
+ * @typeParam E Events of the change feed
  */
-export interface ServerMemberOptions<C, R, Q, A>
-  extends Omit<MemberOptions<C, R, Q, A>, "storage" | "transport"> {
+export interface ServerMemberOptions<C, R, Q, A, E = C>
+  extends Omit<MemberOptions<C, R, Q, A, E>, "storage" | "transport"> {
   /**
    * The directory for the write-ahead log and the snapshots. Set either this
    * option or `storage`. Each member needs its own directory.
@@ -83,7 +84,7 @@ export interface ServerMemberOptions<C, R, Q, A>
   readonly transport?: Transport | undefined;
   /** Options for a start after a move or an incident. */
   readonly recovery?:
-    | MemberOptions<C, R, Q, A>["recovery"] & {
+    | MemberOptions<C, R, Q, A, E>["recovery"] & {
       /**
        * Creates the data of this member from a backup, as the command `balsa
        * restore` does. This happens only if `directory` is missing or empty.
@@ -150,9 +151,9 @@ type Settings = z.output<typeof OPTIONS>;
  * @throws {ToolError} If `restore` or `forceNewCluster` is refused. The data is
  * unchanged. `@balsa/raft/tools` exports this class.
  */
-export async function startMember<C, R, Q = void, A = unknown>(
-  options: ServerMemberOptions<C, R, Q, A>,
-): Promise<RaftGroup<C, R, Q, A>> {
+export async function startMember<C, R, Q = void, A = unknown, E = C>(
+  options: ServerMemberOptions<C, R, Q, A, E>,
+): Promise<RaftGroup<C, R, Q, A, E>> {
   const settings = parseOptions(ACTION, OPTIONS, options, {
     owner: "the option `tcp`",
     names: ["insecure", "listen", "secret", "tls"],

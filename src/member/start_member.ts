@@ -35,12 +35,13 @@ import {
  * @typeParam R Results of commands
  * @typeParam Q Queries
  * @typeParam A Answers to queries
+ * @typeParam E Events of the change feed
  */
-export interface MemberOptions<C, R, Q, A>
+export interface MemberOptions<C, R, Q, A, E = C>
   extends
     Omit<RaftHostOptions, "deployment" | "recovery" | "tuning">,
     Omit<
-      GroupOptions<C, R, Q, A>,
+      GroupOptions<C, R, Q, A, E>,
       "group" | "members" | "recovery" | "tuning"
     > {
   /**
@@ -60,11 +61,11 @@ export interface MemberOptions<C, R, Q, A>
   /** Timing, elections, replication and background work. */
   readonly tuning?:
     & RaftHostOptions["tuning"]
-    & GroupOptions<C, R, Q, A>["tuning"];
+    & GroupOptions<C, R, Q, A, E>["tuning"];
   /** Options for a start after a move or an incident. */
   readonly recovery?:
     & RaftHostOptions["recovery"]
-    & GroupOptions<C, R, Q, A>["recovery"];
+    & GroupOptions<C, R, Q, A, E>["recovery"];
 }
 
 type AnyMemberOptions = MemberOptions<unknown, unknown, unknown, unknown>;
@@ -116,9 +117,9 @@ const OPTIONS = z.strictObject(MEMBER_OPTIONS);
  * @throws {RaftError} The same codes as `RaftHost.start` and
  * `RaftHost.startGroup`.
  */
-export async function startCustomMember<C, R, Q = void, A = unknown>(
-  options: MemberOptions<C, R, Q, A>,
-): Promise<RaftGroup<C, R, Q, A>> {
+export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
+  options: MemberOptions<C, R, Q, A, E>,
+): Promise<RaftGroup<C, R, Q, A, E>> {
   const settings = parseOptions("Cannot start a member", OPTIONS, options, {
     owner: 'startMember() of "@balsa/raft/member"',
     names: ["directory", "tcp", "restore", "forceNewCluster"],
@@ -134,10 +135,10 @@ export function addressIn(
 }
 
 /** Starts a member whose options are checked and complete. */
-export function startWithParts<C, R, Q, A>(
+export function startWithParts<C, R, Q, A, E>(
   options: MemberSettings,
-  machine: StateMachine<C, R, Q, A>,
-): Promise<RaftGroup<C, R, Q, A>> {
+  machine: StateMachine<C, R, Q, A, E>,
+): Promise<RaftGroup<C, R, Q, A, E>> {
   const hostSettings = { ...options, address: addressIn(options) };
   // This comes first, so that contradicting options create no files.
   const onlyGroup = groupSettings(options, hostSettings);

@@ -8,7 +8,11 @@
  */
 import { RaftError } from "../contracts/errors.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
-import { CommandCodec, type DecodedEntry } from "./command_codec.ts";
+import {
+  CommandCodec,
+  type DecodedEntry,
+  decodeEntry,
+} from "./command_codec.ts";
 import type { ControlEntry, SessionControlEntry } from "./control_entries.ts";
 import type { SessionRef } from "./session_ref.ts";
 import { digestOf } from "../codec/value_hash.ts";
@@ -22,6 +26,7 @@ import { captureMachine } from "./machine_capture.ts";
 import {
   type ApplyOutcome,
   fatalError,
+  type FeedObserver,
   MachineBatch,
   machineFailed,
   outcomesOf,
@@ -43,6 +48,7 @@ import type {
 } from "../core/types.ts";
 import type {
   DueCommands,
+  MachineVersions,
   SnapshotSource,
   StateMachine,
 } from "../contracts/state_machine.ts";
@@ -63,10 +69,11 @@ const APPLY_STEP: Step = { type: "apply" };
  * until a `restore` replaces the state.
  */
 export class MachineRunner<C, R, Q, A> {
-  readonly #machine: StateMachine<C, R, Q, A>;
+  readonly #machine: StateMachine<C, R, Q, A, unknown>;
   readonly #codec: CommandCodec<C>;
   /** Compares this machine with those of the other members. */
   checks: StateObserver | undefined;
+  feed: FeedObserver | undefined;
   /**
    * The members that have computed parts of this state since a comparison last
    * confirmed it. Snapshots contain the list, so it follows every copy.
@@ -87,6 +94,7 @@ export class MachineRunner<C, R, Q, A> {
    * the empty entry of a new leader.
    */
   #changedIndex: LogIndex = 0;
+  #eventIndex: LogIndex = 0;
   #lacksCommands = false;
   /** The running `apply` or `restore`. Never rejects. */
   #pending: Promise<void> | undefined;
@@ -108,7 +116,7 @@ export class MachineRunner<C, R, Q, A> {
    * @throws {RangeError} If a limit is out of range.
    */
   constructor(
-    machine: StateMachine<C, R, Q, A>,
+    machine: StateMachine<C, R, Q, A, unknown>,
     limits: SessionLimitOptions = {},
   ) {
     this.#machine = machine;
@@ -124,6 +132,24 @@ export class MachineRunner<C, R, Q, A> {
    */
   get appliedIndex(): LogIndex {
     return this.#appliedIndex;
+  }
+
+  /**
+   * Index of the last entry that the machine's state includes. It is higher than
+   * `appliedIndex` while the log is replayed for a machine with its own disk.
+   */
+  get stateIndex(): LogIndex {
+    return Math.max(this.#appliedIndex, this.#machine.appliedIndex ?? 0);
+  }
+
+  /** Index of the last applied entry that has events, or 0. */
+  get eventIndex(): LogIndex {
+    return this.#eventIndex;
+  }
+
+  /** See `versions` of `StateMachine`. */
+  get versions(): MachineVersions | undefined {
+    return this.#machine.versions;
   }
 
   /** The features that the group has activated. */
@@ -267,7 +293,7 @@ export class MachineRunner<C, R, Q, A> {
     try {
       results = batch.applyTo(this.#machine, this.#assertOpen);
       if (Array.isArray(results)) {
-        return this.#finish(entries, steps, results);
+        return this.#finish(entries, steps, batch, results);
       }
     } catch (cause) {
       throw this.#failApply(batch.commands, cause);
@@ -275,7 +301,7 @@ export class MachineRunner<C, R, Q, A> {
     const later = results;
     return this.#track((async () => {
       try {
-        return this.#finish(entries, steps, await later);
+        return this.#finish(entries, steps, batch, await later);
       } catch (cause) {
         throw this.#failApply(batch.commands, cause);
       }
@@ -316,7 +342,7 @@ export class MachineRunner<C, R, Q, A> {
     }
     this.#assertUsable("query");
     try {
-      const answer = this.#machine.query(query, { index: this.#appliedIndex });
+      const answer = this.#machine.query(query, { index: this.stateIndex });
       if (!isThenable<A>(answer)) return answer;
       // Some database queries begin only when `then` is called. So call it
       // before the machine applies further commands.
@@ -325,6 +351,19 @@ export class MachineRunner<C, R, Q, A> {
       });
     } catch (cause) {
       throw queryFailed(cause);
+    }
+  }
+
+  /**
+   * Returns the events of an applied entry. They share memory with `data`.
+   *
+   * @throws {RaftError} `machineFailed` if the machine throws.
+   */
+  eventsIn(data: Uint8Array, index: LogIndex): readonly unknown[] {
+    try {
+      return this.#eventsOf(decodeEntry(data).command as C);
+    } catch (cause) {
+      throw fatalError(`get the events of entry ${index}`, cause, index);
     }
   }
 
@@ -411,6 +450,7 @@ export class MachineRunner<C, R, Q, A> {
     const section = {
       index,
       changedIndex: hasDisk ? this.#changedIndex : index,
+      eventIndex: this.#eventIndex,
       computedBy: this.computedBy,
       features: this.#features,
       sessions: this.#sessions.fork(),
@@ -476,7 +516,7 @@ export class MachineRunner<C, R, Q, A> {
     const held = entry.index <= (this.#machine.appliedIndex ?? 0);
     try {
       const decoded = this.#codec.decode(entry.data);
-      const { command, control, session } = decoded;
+      const { control, session } = decoded;
       if (control !== undefined) {
         return this.#take(control, entry, held ? undefined : batch);
       }
@@ -486,19 +526,35 @@ export class MachineRunner<C, R, Q, A> {
       this.#assertForm(decoded, step);
       if (step.type !== "apply") return step;
       this.#changedIndex = entry.index;
+      // The schema checked the command before the proposal.
+      const command = decoded.command as C;
+      // This comes before `apply`, which may change the command.
+      if (this.#hasEvents(command)) batch.withEvents.push(entry);
       if (held) {
         const dropped = step.admitted?.dropped ?? [];
         return { type: "none", update: (results) => results.drop(dropped) };
       }
-      batch.commands.push({
-        index: entry.index,
-        term: entry.term,
-        command: command as C, // The schema checked it before the proposal.
-      });
+      batch.commands.push({ index: entry.index, term: entry.term, command });
       return step;
     } catch (cause) {
       throw this.#failApply([entry], cause);
     }
+  }
+
+  #hasEvents(command: C): boolean {
+    return this.#machine.eventsOf === undefined ||
+      this.#eventsOf(command).length > 0;
+  }
+
+  #eventsOf(command: C): readonly unknown[] {
+    if (this.#machine.eventsOf === undefined) return [command];
+    const events: unknown = this.#machine.eventsOf(command);
+    if (Array.isArray(events)) return events;
+    throw new TypeError(
+      `The machine returned ${
+        events instanceof Promise ? "a promise" : describeFound(events)
+      } from eventsOf, expected an array`,
+    );
   }
 
   /**
@@ -577,10 +633,13 @@ export class MachineRunner<C, R, Q, A> {
   #finish(
     entries: readonly Entry[],
     steps: readonly Step[],
+    { withEvents }: MachineBatch<C, R>,
     results: readonly R[],
   ): ApplyOutcome<R>[] {
     const outcomes = outcomesOf(steps, results, this.#results);
     this.#appliedIndex = entries.at(-1)?.index ?? this.#appliedIndex;
+    this.#eventIndex = withEvents.at(-1)?.index ?? this.#eventIndex;
+    this.feed?.applied(withEvents);
     return outcomes;
   }
 
@@ -613,6 +672,10 @@ export class MachineRunner<C, R, Q, A> {
       );
       this.#features = restored.features;
       this.computedBy = restored.computedBy;
+      if (restored.eventIndex > this.#appliedIndex) {
+        this.feed?.skipped(restored.eventIndex);
+      }
+      this.#eventIndex = restored.eventIndex;
       this.#appliedIndex = meta.index;
       this.#changedIndex = restored.changedIndex;
       this.#failure = undefined;

@@ -70,6 +70,19 @@ export interface StateObserver {
   ): void;
 }
 
+/** An applied entry that has at least one event. */
+export interface EventEntry extends EntryId {
+  readonly data: Uint8Array;
+}
+
+/** Keeps the entries of the change feed. */
+export interface FeedObserver {
+  /** Called when the state includes further entries with events. */
+  applied(entries: readonly EventEntry[]): void;
+  /** Called when a snapshot has skipped events, the last of them at `index`. */
+  skipped(index: LogIndex): void;
+}
+
 /**
  * What to do with one entry of a batch. The session table decides about all
  * entries before the machine returns the first result. So the steps also carry
@@ -100,6 +113,11 @@ type Target<C, R> = Pick<StateMachine<C, R, unknown, unknown>, "apply">;
 export class MachineBatch<C, R> {
   /** Commands to apply, in order. */
   readonly commands: CommittedCommand<C>[] = [];
+  /**
+   * The entries that have events. A machine with its own disk may have applied
+   * some of them before its restart.
+   */
+  readonly withEvents: EventEntry[] = [];
   #breaks: {
     readonly work: () => void | Promise<void>;
     readonly commandsBefore: number;

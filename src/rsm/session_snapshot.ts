@@ -4,6 +4,7 @@
  *
  * ```text
  * ["balsa.sessions", 1, index, index of the machine's last change,
+ *     index of the last entry with events,
  *     [member that has computed the state…], [active feature…], [limit…],
  *     highest forgotten index, highest forgotten sequence]
  * [1, [[key, low-water mark, last index, cleared, number of commands]…]]
@@ -47,12 +48,15 @@ const header = z.tuple([
   z.literal(VERSION),
   count,
   count,
+  count,
   z.array(count),
   z.array(z.string()),
   z.array(count).transform(limitsFromArray),
   count,
   mark,
-]).refine(([, , index, changedIndex]) => changedIndex <= index);
+]).refine(([, , index, changedIndex, eventIndex]) =>
+  changedIndex <= index && eventIndex <= index
+);
 const clientRow = z.tuple([z.string(), mark, count, z.boolean(), count]);
 const bodyFrame = z.union([
   z.tuple([z.literal(KIND.clients), z.array(clientRow)]),
@@ -70,6 +74,8 @@ export interface SessionSection {
   readonly index: LogIndex;
   /** No later entry of the snapshot has changed the machine. */
   readonly changedIndex: LogIndex;
+  /** The last entry with events. A feed after this index has no gap. */
+  readonly eventIndex: LogIndex;
   /** See `computedBy` of `MachineRunner`. */
   readonly computedBy: readonly MemberId[];
   /** The features that the group has activated. */
@@ -90,6 +96,7 @@ export function* sessionFrames(
     VERSION,
     section.index,
     section.changedIndex,
+    section.eventIndex,
     section.computedBy,
     section.features,
     limitsToArray(sessions.limits),
@@ -151,8 +158,10 @@ function* rowFrames(
 export async function readSessions(
   reader: SnapshotFrameReader,
 ): Promise<SessionSection> {
-  const [, , index, changedIndex, computedBy, features, limits, ...marks] =
-    parseHeader(await reader.next());
+  const [, , index, changedIndex, eventIndex, ...rest] = parseHeader(
+    await reader.next(),
+  );
+  const [computedBy, features, limits, ...marks] = rest;
   const forgotten = { index: marks[0], sequence: marks[1] };
   const clients: z.infer<typeof clientRow>[] = [];
   const commands: AppliedCommand[] = [];
@@ -185,7 +194,15 @@ export async function readSessions(
             "the end of its session section does not match the content",
           );
         }
-        return { index, changedIndex, computedBy, features, sessions, results };
+        return {
+          index,
+          changedIndex,
+          eventIndex,
+          computedBy,
+          features,
+          sessions,
+          results,
+        };
       }
     }
   }

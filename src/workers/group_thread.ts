@@ -129,14 +129,14 @@ export class GroupThread {
   }
 
   /** Starts a group in the worker. */
-  startGroup<C, R, Q, A>(
+  startGroup<C, R, Q, A, E>(
     options: WorkerGroupSettings,
-  ): Promise<RemoteGroup<C, R, Q, A>> {
+  ): Promise<RemoteGroup<C, R, Q, A, E>> {
     const number = ++this.#lastGroup;
     const { maxPendingBytes, maxPendingCount, maxPendingReads } =
       options.limits;
     const { electionTicks } = options.tuning;
-    let group: RemoteGroup<C, R, Q, A> | undefined;
+    let group: RemoteGroup<C, R, Q, A, E> | undefined;
     return new Promise((resolve, reject) => {
       const onNotice = (view: GroupView) => {
         if (group !== undefined) return group.update(view);

@@ -28,15 +28,18 @@ import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
 import type { Clock } from "../util/clock.ts";
 import { LeaseGuard } from "../host/engine/lease_guard.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
+import { type FeedPosition, watchFeed } from "../host/feed/watch.ts";
 import { isLeadership } from "../host/member/announcer.ts";
 import { stopError } from "../host/member/stop_reasons.ts";
 import { explainStop } from "../host/member/explanation.ts";
 import type {
   BackupOptions,
   Committed,
+  FeedItem,
   ProposeOptions,
   ReadOptions,
   WaitOptions,
+  WatchOptions,
 } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
@@ -79,7 +82,7 @@ const PROPOSALS: ReadonlySet<string> = new Set([
 ]);
 
 /** A group whose member runs in a worker thread. */
-export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
+export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly closed: Promise<StopReason>;
   readonly #options: RemoteGroupOptions;
   /** The latest state of the member that this thread knows. */
@@ -155,6 +158,13 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
 
   read(query: Q, options?: ReadOptions): Promise<A> {
     return this.call("read", [query], options);
+  }
+
+  watch(options: WatchOptions = {}): AsyncIterable<FeedItem<E>> {
+    return watchFeed({
+      open: (after) => this.call("openFeed", [after]),
+      pages: (from, signal) => this.#pages(from, signal),
+    }, options);
   }
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
@@ -363,6 +373,20 @@ export class RemoteGroup<C, R, Q, A> implements RaftGroup<C, R, Q, A> {
     return iterator;
   }
 
+  /** Requests a page only when the reader has taken the previous one. */
+  async *#pages(
+    from: FeedPosition,
+    signal: AbortSignal,
+  ): AsyncIterable<readonly FeedItem<E>[]> {
+    const { rpc } = this.#options;
+    const sent = this.call<number>("readFeed", [from]);
+    const source = await unlessAborted(sent, signal).catch((error) => {
+      sent.then((late) => rpc.release(late)).catch(() => {});
+      throw error;
+    });
+    yield* rpc.read<readonly FeedItem<E>[]>(source, { signal });
+  }
+
   async #untilReady(): Promise<void> {
     for await (const { type } of this.events()) if (type === "ready") return;
     const { status } = this.#view;
@@ -406,12 +430,12 @@ function sumOf(value: unknown): number {
 
 /** A session of a group whose member runs in a worker thread. */
 class RemoteSession<C, R> implements Session<C, R> {
-  readonly #group: RemoteGroup<C, R, never, unknown>;
+  readonly #group: RemoteGroup<C, R, never, unknown, unknown>;
   readonly client: string;
 
   constructor(
     client: string | undefined,
-    group: RemoteGroup<C, R, never, unknown>,
+    group: RemoteGroup<C, R, never, unknown, unknown>,
   ) {
     this.client = client ?? newClientName(Math);
     this.#group = group;

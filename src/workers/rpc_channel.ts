@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
+import { addOnAbort, removeOnAbort, unlessAborted } from "../util/aborts.ts";
 import {
   isRaftError,
   messageOf,
@@ -13,7 +13,7 @@ import {
   type RaftErrorOptions,
 } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
-import { ByteSources } from "./byte_sources.ts";
+import { Sources } from "./sources.ts";
 
 /** Carries messages to another thread and back. */
 export interface Port {
@@ -82,7 +82,7 @@ interface Pending {
 /** One end of the connection between two threads. */
 export class RpcChannel {
   /** Data for the other thread, see {@linkcode RpcChannel.read}. */
-  readonly sources: ByteSources = new ByteSources();
+  readonly sources: Sources = new Sources();
   readonly #port: Port;
   readonly #clock: Pick<Clock, "schedule">;
   readonly #served: object;
@@ -155,20 +155,29 @@ export class RpcChannel {
     });
   }
 
-  /** Yields data from `sources` of the other thread, then releases it there. */
-  async *read(
+  /**
+   * Yields data from `sources` of the other thread, then releases it there. If
+   * the signal aborts, releases it at once and throws the signal's reason.
+   */
+  async *read<Chunk = Uint8Array>(
     source: number,
-    fromOffset?: number,
-  ): AsyncGenerator<Uint8Array, void, undefined> {
+    { fromOffset, signal }: {
+      readonly fromOffset?: number | undefined;
+      readonly signal?: AbortSignal;
+    } = {},
+  ): AsyncGenerator<Chunk, void, undefined> {
+    const release = () => this.release(source);
+    if (signal !== undefined) addOnAbort(signal, release);
     try {
       for (;;) {
-        const args = [source, fromOffset];
-        const chunk = await this.call<Uint8Array | null>("next", args);
+        const next = this.call<Chunk | null>("next", [source, fromOffset]);
+        const chunk = await (signal ? unlessAborted(next, signal) : next);
         if (chunk === null) return;
         yield chunk;
       }
     } finally {
-      this.release(source);
+      if (signal !== undefined) removeOnAbort(signal, release);
+      release();
     }
   }
 

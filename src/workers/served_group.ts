@@ -4,8 +4,9 @@
  * @module
  */
 import type { Session } from "../host/calls/session.ts";
+import type { FeedPosition } from "../host/feed/watch.ts";
+import type { LocalGroup } from "../host/local_group.ts";
 import type { BackupOptions } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
 import type {
   Explanation,
@@ -15,7 +16,7 @@ import type {
 import type { CallContext, RpcChannel } from "./rpc_channel.ts";
 
 /** A group of any type. The other thread knows the types. */
-type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
+type AnyGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
 
 /** A call of a method of a group, or of one of its sessions. */
 export interface GroupCall {
@@ -73,6 +74,19 @@ export const FREQUENT: ReadonlySet<string> = new Set([
  */
 const MAX_SESSIONS = 1_024;
 
+/** The methods that {@linkcode ServedGroup} implements itself. */
+const OWN_METHODS: ReadonlySet<string> = new Set([
+  "backup",
+  "openFeed",
+  "readFeed",
+]);
+
+/**
+ * Size of the entries whose events go to the other thread in one message. Larger
+ * pages would save little time, and each reader holds one in memory.
+ */
+const PAGE_BYTES = 64 * 1024;
+
 /** Dependencies of {@linkcode ServedGroup}. */
 export interface ServedGroupOptions {
   readonly rpc: RpcChannel;
@@ -83,9 +97,8 @@ export interface ServedGroupOptions {
 }
 
 /**
- * Handles calls from another thread to a group of this worker. This class
- * implements `backup` itself. It passes all other calls on to
- * the group or to a session.
+ * Handles calls from another thread to a group of this worker. It passes most
+ * of them on to the group or to a session.
  */
 export class ServedGroup {
   readonly group: AnyGroup;
@@ -130,7 +143,7 @@ export class ServedGroup {
     if (isObserved) Object.assign(Object(options), { onAppended: notify });
     const target: object = client !== undefined
       ? this.#session(client)
-      : method === "backup"
+      : OWN_METHODS.has(method)
       ? this
       : this.group;
     try {
@@ -146,6 +159,20 @@ export class ServedGroup {
     const backup = await this.group.backup(options);
     const source = this.#options.rpc.sources.add(backup);
     return { manifest: backup.manifest, source };
+  }
+
+  /** Returns the position of a watch that begins now. */
+  openFeed(after: FeedPosition | undefined): Promise<FeedPosition> {
+    return this.group.feed.open(after);
+  }
+
+  /** Returns the number of the pages after a position, for `RpcChannel.read`. */
+  readFeed(from: FeedPosition): number {
+    const left = new AbortController();
+    return this.#options.rpc.sources.add({
+      chunks: () => this.group.feed.pages(from, left.signal, PAGE_BYTES),
+      release: () => left.abort(),
+    });
   }
 
   #session(client: string): Session<unknown, unknown> {

@@ -283,7 +283,7 @@ class GroupRunner<D> {
   ): Promise<void> {
     await this.#handler?.snapshot?.(address, {
       ...transfer,
-      chunks: (fromOffset) => this.#rpc.read(source, fromOffset),
+      chunks: (fromOffset) => this.#rpc.read(source, { fromOffset }),
     }, storageId);
   }
 

@@ -204,6 +204,7 @@ describe("MachineRunner snapshots", () => {
       const frames = sessionFrames({
         index: 1,
         changedIndex: 1,
+        eventIndex: 1,
         computedBy: [],
         features: [],
         sessions,
@@ -290,9 +291,10 @@ describe("MachineRunner snapshots", () => {
     const writer = new SnapshotFrameWriter();
     const result = (line: string, count: number) =>
       copyBytes(encodeCbor({ line, count }));
+    const limitRow = [1, 1, 1024, 262144, 67108864];
     const digest = 5_155_688_551_482_450;
     const frames = [
-      ["balsa.sessions", 1, 6, 6, [], [], [1, 1, 1024, 262144, 67108864], 2, 0],
+      ["balsa.sessions", 1, 6, 6, 6, [], [], limitRow, 2, 0],
       [1, [["d", -1, 6, false, 2], ["e", 1, 4, false, 0], [
         "c\n0",
         1,

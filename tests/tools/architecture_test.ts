@@ -125,7 +125,7 @@ const hostOrder: readonly (readonly string[])[] = [
   ],
   ["raft_group.ts"],
   ["member/"],
-  ["snapshots/"],
+  ["feed/", "snapshots/"],
   ["calls/"],
   // The context of a member and its contents, which all other parts share.
   [

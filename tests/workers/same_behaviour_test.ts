@@ -59,6 +59,18 @@ const calls: Calls = {
     group.read(undefined, Object({ onAppended: () => {} })),
   "read with a wrong value": (group) =>
     group.read(undefined, { consistency: JSON.parse('"a"') }),
+  "read with minIndex": (group) =>
+    group.read(undefined, { consistency: "stale", minIndex: 1 }),
+  "read with a wrong minIndex": (group) =>
+    group.read(undefined, { minIndex: -1 }),
+  watch: async (group) => {
+    const feed = group.watch();
+    await group.propose("watched");
+    for await (const { event } of feed) return event;
+  },
+  "watch with a wrong option": (group) => group.watch(wrong),
+  "watch with a wrong cursor": (group) => group.watch({ after: "a" }),
+  "watch after an abort": (group) => all(group.watch({ signal })),
   session: async (group) => {
     const [session, again] = [group.session("a"), group.session("a")];
     const first = await session.propose("a", { sequence: 4 });

@@ -428,7 +428,8 @@ async function startKvGroup(
     id: config.id,
     ...(hasMoved ? { members: config.members } : bootstrap),
     machine,
-    limits: { timeoutMs: config.timeoutMs },
+    // Watches use the machine's own history, and not the change feed.
+    limits: { timeoutMs: config.timeoutMs, maxFeedEntries: 0 },
     // Clients may create thousands of groups, so let the idle ones sleep.
     tuning: {
       quiesceTicks: number === FIRST_GROUP ? 0 : SLEEP_TICKS,

@@ -230,15 +230,31 @@ export const PROPOSE_OPTIONS: OptionTable<ProposeOptions> = {
   onAppended: null,
 };
 
-export const READ_OPTIONS: OptionTable<ReadOptions> = {
+const READ_OPTIONS: OptionTable<ReadOptions> = {
   ...FORWARD_OPTIONS,
   consistency: ["linearizable", "lease", "stale"],
+  minIndex: null,
 };
 
 export const BACKUP_OPTIONS: OptionTable<BackupOptions> = {
   ...WAIT_OPTIONS,
   consistency: ["linearizable", "stale"],
 };
+
+/**
+ * Checks the options of a read.
+ *
+ * @throws {TypeError | RangeError} If an option is unknown or its value is
+ * wrong.
+ */
+export function checkReadOptions(options: ReadOptions): void {
+  checkOptions("Cannot read", options, READ_OPTIONS);
+  const { minIndex = 0 } = options;
+  if (Number.isSafeInteger(minIndex) && minIndex >= 0) return;
+  throw new RangeError(
+    `Cannot read: minIndex is ${describeFound(minIndex)}, expected a log index`,
+  );
+}
 
 /**
  * Checks the options of a proposal.

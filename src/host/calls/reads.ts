@@ -31,9 +31,15 @@ const SERVE_BUDGET_MS = 2;
  */
 const READS_PER_LOOK = 8;
 
+/** A query, and the index that the member must apply before it answers. */
+interface Question<Q> {
+  readonly value: Q;
+  readonly minIndex: LogIndex;
+}
+
 /** One read. A barrier is a read without a query. */
 class Read<Q, A> extends PendingCall<A> {
-  readonly query: { readonly value: Q } | null;
+  readonly query: Question<Q> | null;
   readonly forward: boolean;
   /**
    * True if the read relies on a lease. The lease must still be valid after the
@@ -42,7 +48,7 @@ class Read<Q, A> extends PendingCall<A> {
   isLeased = false;
 
   constructor(
-    query: { readonly value: Q } | null,
+    query: Question<Q> | null,
     wait: ForwardableWait,
     resolve: (answer: A) => void,
     reject: (error: unknown) => void,
@@ -85,6 +91,13 @@ export class Reads<Q, A> {
   /** Rounds that are not confirmed, oldest first; at most `MAX_ROUNDS`. */
   #rounds: Round<Q, A>[] = [];
   #confirmed: Confirmed<Q, A>[] = [];
+  /**
+   * Unsettled reads that wait only for their `minIndex`. They are not in
+   * `#confirmed`, which every read searches, because they can wait for long.
+   */
+  #early: Set<Read<Q, A>> | undefined;
+  /** No read in `#early` waits for a lower index. */
+  #earlyIndex: LogIndex = Infinity;
   /** The number that identifies the newest request of a round to the core. */
   #lastContext: number;
   /**
@@ -98,6 +111,7 @@ export class Reads<Q, A> {
     this.#context = context;
     const { metrics } = context.engine;
     this.#calls = new PendingCalls({
+      onSettled: (read) => this.#early?.delete(read),
       onFailed: metrics && ((error) => metrics.failed("read", error)),
     });
     this.#lastContext = requestNumberBase(context.clock);
@@ -121,6 +135,7 @@ export class Reads<Q, A> {
   get canServe(): boolean {
     const { appliedIndex, pending } = this.#context.runner;
     if (pending !== undefined) return false;
+    if (this.#earlyIndex <= appliedIndex) return true;
     for (const { index } of this.#confirmed) {
       if (index <= appliedIndex) return true;
     }
@@ -131,17 +146,14 @@ export class Reads<Q, A> {
   add(
     query: Q,
     wait: ForwardableWait,
-    consistency: ReadOptions["consistency"] = "linearizable",
+    { consistency = "linearizable", minIndex = 0 }: ReadOptions = {},
   ): Promise<A> {
+    const question = { value: query, minIndex };
     const answer = consistency === "stale"
-      ? this.#open(
-        { value: query },
-        wait,
-        (read) => this.#addConfirmed(read, 0),
-      )
+      ? this.#open(question, wait, (read) => this.#addConfirmed(read, 0))
       : consistency === "lease" && this.#holdsLease()
-      ? this.#open({ value: query }, wait, (read) => this.#addLeased(read))
-      : this.#open({ value: query }, wait, (read) => this.#enqueue(read));
+      ? this.#open(question, wait, (read) => this.#addLeased(read))
+      : this.#open(question, wait, (read) => this.#enqueue(read));
     if (consistency !== "linearizable") this.serve();
     // A quiesced member does not check deadlines. So wake it while reads are
     // pending, for example during a slow query.
@@ -215,7 +227,7 @@ export class Reads<Q, A> {
       if (round.reads.every((read) => read.isSettled)) this.#drop(round);
       else this.#ask(round, now);
     }
-    if (!this.#calls.expire(now, () => this.#expired())) return;
+    if (!this.#calls.expire(now, (read) => this.#expired(read))) return;
     this.#confirmed = this.#confirmed.map(({ index, reads }) => ({
       index,
       reads: reads.filter((read) => !read.isSettled),
@@ -230,6 +242,7 @@ export class Reads<Q, A> {
   serve(): void {
     const { clock, runner: { appliedIndex, pending } } = this.#context;
     if (pending !== undefined) return;
+    if (this.#earlyIndex <= appliedIndex) this.#releaseEarly(appliedIndex);
     const endsAt = clock.now() + SERVE_BUDGET_MS;
     const waiting: Confirmed<Q, A>[] = [];
     const confirmed = this.#confirmed;
@@ -260,7 +273,7 @@ export class Reads<Q, A> {
   }
 
   #open(
-    query: { readonly value: Q } | null,
+    query: Question<Q> | null,
     wait: ForwardableWait,
     enqueue: (read: Read<Q, A>) => void,
   ): Promise<A> {
@@ -309,6 +322,23 @@ export class Reads<Q, A> {
     const last = this.#confirmed.at(-1);
     if (last?.index === index) last.reads.push(read);
     else this.#confirmed.push({ reads: [read], index });
+  }
+
+  #addEarly(read: Read<Q, A>, minIndex: LogIndex): void {
+    (this.#early ??= new Set()).add(read);
+    this.#earlyIndex = Math.min(this.#earlyIndex, minIndex);
+  }
+
+  /** Lets `serve` answer the reads whose `minIndex` is applied. */
+  #releaseEarly(appliedIndex: LogIndex): void {
+    const early = this.#early ?? [];
+    this.#early = undefined;
+    this.#earlyIndex = Infinity;
+    for (const read of early) {
+      const minIndex = read.query?.minIndex ?? 0;
+      if (minIndex > appliedIndex) this.#addEarly(read, minIndex);
+      else this.#addConfirmed(read, 0);
+    }
   }
 
   /** Returns the error if no further read is accepted, or `null`. */
@@ -364,8 +394,11 @@ export class Reads<Q, A> {
       // A barrier has no value.
       return this.#calls.resolve(read, undefined as A);
     }
+    const { runner } = this.#context;
+    const { minIndex, value: query } = read.query;
+    if (minIndex > runner.appliedIndex) return this.#addEarly(read, minIndex);
     try {
-      const result = this.#context.runner.query(read.query.value);
+      const result = runner.query(query);
       if (!(result instanceof Promise)) return this.#finish(read, result);
       result.then(
         (value) => this.#finish(read, value),
@@ -400,8 +433,16 @@ export class Reads<Q, A> {
     return engine.clocksAgree() && clock.now() < core.leaseUntil;
   }
 
-  #expired(): RaftError {
-    const { core: { leader }, engine, group, machineWatch } = this.#context;
+  #expired(read: Read<Q, A>): RaftError {
+    const { core: { leader }, engine, group, machineWatch, runner } =
+      this.#context;
+    if (this.#early?.has(read) === true) {
+      return new RaftError(
+        "timeout",
+        `Cannot read: minIndex is ${read.query?.minIndex}, but this member has applied only index ${runner.appliedIndex} before the deadline`,
+        { leader },
+      );
+    }
     // A busy machine answers no read, with or without a leader.
     const wait = machineWatch.describe();
     if (leader !== null || wait !== null) {

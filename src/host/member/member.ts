@@ -34,6 +34,7 @@ import type { Reads } from "../calls/reads.ts";
 import type { Transfers } from "../calls/transfers.ts";
 import type { Sender } from "../engine/relay.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
+import { Feed } from "../feed/feed.ts";
 import type { GroupSettings } from "../options.ts";
 import { type Restored, Snapshots } from "../snapshots/snapshots.ts";
 import { CommitNotices } from "./commit_notices.ts";
@@ -88,6 +89,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly memberships: Memberships;
   readonly snapshots: Snapshots;
   readonly checks: StateChecks;
+  readonly feed: Feed;
   /**
    * Resolves when the member has stopped, its background work is done, all
    * its writes are durable and its machine is closed. A call of the machine that
@@ -146,6 +148,7 @@ export class Member<C, R, Q, A> implements Participant {
       calls,
       options.verdict,
     );
+    this.feed = runner.feed = new Feed(context, this.checks);
     this.snapshots = new Snapshots(context, options.restored);
   }
 
@@ -412,6 +415,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.memberships.installed(meta);
     this.context.announcer.restored(conf, index);
     this.checks.restored();
+    this.feed.wake();
     this.context.inTurn(() => this.#timeouts.check());
     this.context.announcer.snapshotStored(meta, "installed");
   }
@@ -482,6 +486,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.context.announcer.applied(last);
     this.#timeouts.check();
     this.checks.look();
+    this.feed.wake();
   }
 
   // Stopping.
@@ -508,6 +513,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.context.executor.drop();
     this.#timeouts.stop();
     this.checks.stop();
+    this.feed.stop();
     this.#calls.rejectAll();
     this.snapshots.stop();
     this.context.discardWork();

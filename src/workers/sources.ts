@@ -1,32 +1,32 @@
 /**
- * Data that another thread reads, such as a snapshot or a backup.
+ * Data that another thread reads, such as a snapshot, a backup or a change feed.
  *
  * @module
  */
 import { RaftError } from "../contracts/errors.ts";
 
 /** Data that can be read once. */
-export interface ByteSource {
+export interface Source {
   /** Yields the data from an offset on, by default from the start. */
-  chunks(fromOffset?: number): AsyncIterable<Uint8Array>;
+  chunks(fromOffset?: number): AsyncIterable<object>;
   /** Frees the data. Called at the end, even if nothing was read. */
   release?(): void;
 }
 
 /** A source and the position of its reader. */
 interface OpenSource {
-  readonly source: ByteSource;
+  readonly source: Source;
   /** `undefined` until the reader requests the first chunk. */
-  iterator: AsyncIterator<Uint8Array> | undefined;
+  iterator: AsyncIterator<object> | undefined;
 }
 
 /** The data that a thread offers. The other thread requests each chunk. */
-export class ByteSources {
+export class Sources {
   readonly #open = new Map<number, OpenSource>();
   #lastNumber = 0;
 
   /** Adds data. Returns its number. */
-  add(source: ByteSource): number {
+  add(source: Source): number {
     this.#open.set(++this.#lastNumber, { source, iterator: undefined });
     return this.#lastNumber;
   }
@@ -35,7 +35,7 @@ export class ByteSources {
   async next(
     number: number,
     fromOffset: number | undefined,
-  ): Promise<Uint8Array | null> {
+  ): Promise<object | null> {
     const open = this.#open.get(number);
     if (open === undefined) {
       throw new RaftError("stopped", "Cannot read data after its release");

@@ -1,0 +1,127 @@
+/**
+ * A queue of log entries in one buffer.
+ *
+ * @module
+ */
+import type { LogIndex } from "../../core/types.ts";
+
+/** All empty rings share this buffer, because a host may have thousands. */
+const NO_BYTES = new Uint8Array(0);
+
+/**
+ * Keeps copies of entries in a circular buffer, because the data of an entry can
+ * be a small view that keeps a whole frame in memory. It creates no object per
+ * entry, so the garbage collector has nothing to trace.
+ */
+export class EntryRing {
+  readonly #usualBytes: number;
+  #buffer: Uint8Array = NO_BYTES;
+  /** Ascending. The items before `#head` belong to removed entries. */
+  readonly #indexes: LogIndex[] = [];
+  /** Where each entry ends in the stream of all bytes that were ever added. */
+  readonly #ends: number[] = [];
+  #head = 0;
+  /** Where the oldest entry starts in that stream. */
+  #start = 0;
+  #end = 0;
+
+  /** @param usualBytes The buffer is larger only while the entries are. */
+  constructor(usualBytes: number) {
+    this.#usualBytes = usualBytes;
+  }
+
+  get count(): number {
+    return this.#indexes.length - this.#head;
+  }
+
+  /** Total size of the entries. */
+  get bytes(): number {
+    return this.#end - this.#start;
+  }
+
+  /** Size of the buffer in bytes. */
+  get capacity(): number {
+    return this.#buffer.length;
+  }
+
+  /** Index of the oldest entry, or `undefined` if there is none. */
+  get oldest(): LogIndex | undefined {
+    return this.#indexes[this.#head];
+  }
+
+  /** Adds a copy of an entry. Its index must be the highest so far. */
+  push(index: LogIndex, data: Uint8Array): void {
+    const needed = this.bytes + data.length;
+    if (needed > this.capacity) {
+      const limit = needed > this.#usualBytes ? Infinity : this.#usualBytes;
+      this.#resize(Math.min(limit, Math.max(needed, 2 * this.capacity)));
+    }
+    this.#write(this.#end, data);
+    this.#end += data.length;
+    this.#indexes.push(index);
+    this.#ends.push(this.#end);
+  }
+
+  /** Removes the oldest entry. */
+  shift(): void {
+    this.#start = this.#ends[this.#head++] ?? this.#end;
+    if (this.#head < this.count) return;
+    this.#indexes.splice(0, this.#head);
+    this.#ends.splice(0, this.#head);
+    this.#head = 0;
+  }
+
+  /** Returns the buffer to its usual size if the entries fit. */
+  shrink(): void {
+    const usual = this.#usualBytes;
+    if (this.capacity > usual && this.bytes <= usual) this.#resize(usual);
+  }
+
+  /** Removes all entries and frees the buffer. */
+  clear(): void {
+    this.#indexes.length = this.#ends.length = 0;
+    this.#head = this.#start = this.#end = 0;
+    this.#buffer = NO_BYTES;
+  }
+
+  /** Returns a copy of the first entry after `index`, if there is one. */
+  after(
+    index: LogIndex,
+  ): { readonly index: LogIndex; readonly data: Uint8Array } | undefined {
+    let [low, high] = [this.#head, this.#indexes.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((this.#indexes[middle] ?? Infinity) > index) high = middle;
+      else low = middle + 1;
+    }
+    const [found, end] = [this.#indexes[low], this.#ends[low]];
+    if (found === undefined || end === undefined) return undefined;
+    const start = this.#ends[low - 1] ?? this.#start;
+    return { index: found, data: this.#read(start, end - start) };
+  }
+
+  #resize(capacity: number): void {
+    const content = this.#read(this.#start, this.bytes);
+    this.#buffer = new Uint8Array(capacity);
+    this.#write(this.#start, content);
+  }
+
+  #write(position: number, data: Uint8Array): void {
+    if (data.length === 0) return;
+    const offset = position % this.capacity;
+    const room = this.capacity - offset;
+    if (data.length <= room) return this.#buffer.set(data, offset);
+    this.#buffer.set(data.subarray(0, room), offset);
+    this.#buffer.set(data.subarray(room));
+  }
+
+  #read(position: number, length: number): Uint8Array {
+    if (length === 0) return NO_BYTES;
+    const offset = position % this.capacity;
+    const first = this.#buffer.subarray(offset, offset + length);
+    const data = new Uint8Array(length);
+    data.set(first);
+    data.set(this.#buffer.subarray(0, length - first.length), first.length);
+    return data;
+  }
+}

@@ -1,0 +1,264 @@
+/**
+ * The change feed of one member.
+ *
+ * @module
+ */
+import { RaftError } from "../../contracts/errors.ts";
+import type { EntryId, LogIndex } from "../../core/types.ts";
+import type { EventEntry, FeedObserver } from "../../rsm/outcomes.ts";
+import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
+import { noop } from "../../util/tasks.ts";
+import type { MemberContext } from "../member/context.ts";
+import type { FeedItem } from "../options.ts";
+import { EntryRing } from "./entry_ring.ts";
+import { type FeedPosition, itemsOf } from "./watch.ts";
+
+/** What the comparisons of states have found out about this member. */
+interface Standing {
+  readonly isWrong: boolean;
+  assertConfirmed(): void;
+}
+
+/** One iteration of a watch. It has no queue, but reads from the history. */
+interface Reader {
+  /** The reader has received all events up to this index. */
+  index: LogIndex;
+  readonly from: FeedPosition;
+  /** Ends the reader's wait for further events. */
+  wake: () => void;
+}
+
+/** The number of some entries, and their total size. */
+interface Amount {
+  count: number;
+  bytes: number;
+}
+
+/**
+ * The history of the applied entries that have events, and its readers.
+ *
+ * No reader can run while a turn applies entries, so one large entry or one
+ * large batch could push unread events out of the history. For as long as a
+ * reader needs them, the history may therefore exceed its limits by one such
+ * *burst*.
+ */
+export class Feed implements FeedObserver {
+  readonly #context: MemberContext;
+  readonly #checks: Standing;
+  readonly #history: EntryRing;
+  readonly #readers = new Set<Reader>();
+  /** The last entry that the log had when this member started. */
+  readonly #lastStored: EntryId;
+  /** Index of the last entry of that log which the member has applied. */
+  #replayedIndex: LogIndex = 0;
+  /** Index of the newest entry with events that the history lacks. */
+  #droppedIndex: LogIndex;
+  /** The entries that were added since readers could last run. */
+  #burst: Amount | undefined;
+  /** The largest burst since the history was last within its limits. */
+  readonly #excess: Amount = { count: 0, bytes: 0 };
+
+  constructor(context: MemberContext, checks: Standing) {
+    const { core, runner, settings } = context;
+    this.#context = context;
+    this.#checks = checks;
+    this.#history = new EntryRing(settings.maxFeedBytes);
+    const index = core.lastIndex;
+    this.#lastStored = { index, term: core.termAt(index) ?? 0 };
+    this.#droppedIndex = runner.eventIndex;
+  }
+
+  /** See `FeedSource`. */
+  open(after: FeedPosition | undefined): Promise<FeedPosition> {
+    const { isStopped, runner: { stateIndex: index } } = this.#context;
+    if (isStopped) return Promise.reject(this.#context.stopError());
+    return Promise.resolve(
+      after ?? { index, eventCount: 0, skipsReplay: true },
+    );
+  }
+
+  /**
+   * See `FeedSource`.
+   *
+   * @param pageBytes A page ends with the entry that exceeds this size.
+   */
+  async *pages(
+    from: FeedPosition,
+    signal: AbortSignal,
+    pageBytes = 0,
+  ): AsyncGenerator<FeedItem<unknown>[], void, undefined> {
+    const reader: Reader = { index: from.index, from, wake: noop };
+    const leave = () => {
+      removeOnAbort(signal, leave);
+      this.#readers.delete(reader);
+      this.#trim();
+      reader.wake();
+    };
+    this.#readers.add(reader);
+    addOnAbort(signal, leave);
+    try {
+      while (!signal.aborted) {
+        const page = this.#nextPage(reader, pageBytes);
+        if (page.length > 0) {
+          yield page;
+          continue;
+        }
+        // An idle group has no next entry that would free the excess.
+        if (this.#isOverLimits(0, 0)) this.#trim();
+        await new Promise<void>((resolve) => reader.wake = resolve);
+      }
+    } finally {
+      leave();
+    }
+  }
+
+  applied(entries: readonly EventEntry[]): void {
+    if (this.#context.isStopped) return;
+    const stored = this.#lastStored;
+    for (const { index, term } of entries) {
+      // A later leader may have replaced the end of the stored log.
+      if (index > stored.index || term > stored.term) break;
+      this.#replayedIndex = index;
+    }
+    const readIndex = this.#readIndex;
+    for (const { data, index } of entries) {
+      const isNeeded = index > readIndex;
+      if (isNeeded) this.#countInBurst(data.length);
+      const fits = this.#makeRoom(1, data.length, readIndex);
+      if (fits || isNeeded) this.#history.push(index, data);
+      else this.#droppedIndex = index;
+    }
+    this.#trim(readIndex);
+  }
+
+  skipped(index: LogIndex): void {
+    this.#history.clear();
+    this.#droppedIndex = index;
+  }
+
+  /** Lets the waiting readers look at the history and at the member again. */
+  wake(): void {
+    for (const reader of this.#readers) reader.wake();
+  }
+
+  /** Frees the history. The readers get the member's stop error. */
+  stop(): void {
+    this.#history.clear();
+    this.wake();
+  }
+
+  /**
+   * Returns the next events of a reader, and moves it past them.
+   *
+   * @throws {RaftError} If the reader cannot continue.
+   */
+  #nextPage(reader: Reader, pageBytes: number): FeedItem<unknown>[] {
+    if (this.#context.isStopped) throw this.#context.stopError();
+    // The member stops soon, and the reader then learns why.
+    if (this.#checks.isWrong) return [];
+    this.#assertReadable(reader);
+    const { from } = reader;
+    const page: FeedItem<unknown>[] = [];
+    for (let bytes = 0; bytes <= pageBytes || page.length === 0;) {
+      const entry = this.#history.after(this.#indexOf(reader));
+      if (entry === undefined) break;
+      const { data, index } = entry;
+      const items = itemsOf(index, this.#eventsIn(data, index));
+      const skipped = index === from.index + 1 ? from.eventCount : 0;
+      for (const item of items.slice(skipped)) page.push(item);
+      reader.index = index;
+      bytes += data.length;
+    }
+    return page;
+  }
+
+  #eventsIn(data: Uint8Array, index: LogIndex): readonly unknown[] {
+    try {
+      return this.#context.runner.eventsIn(data, index);
+    } catch (error) {
+      this.#context.inTurn(() => this.#context.fail(error));
+      throw error;
+    }
+  }
+
+  #assertReadable(reader: Reader): void {
+    const { core: { conf, leader }, id, runner } = this.#context;
+    this.#checks.assertConfirmed();
+    if (runner.lacksCommands || conf.witnesses.includes(id)) {
+      throw new RaftError(
+        "unsupported",
+        `Cannot watch: member ${id} is a witness and keeps no data`,
+        { leader },
+      );
+    }
+    const { versions } = runner;
+    if (versions !== undefined && versions.stored > versions.own) {
+      throw new RaftError(
+        "outdated",
+        `Cannot watch: the state has version ${versions.stored}, but the release of member ${id} knows only version ${versions.own}. Continue on another member, and upgrade this one`,
+      );
+    }
+    const index = this.#indexOf(reader);
+    if (index >= this.#droppedIndex) return;
+    throw new RaftError(
+      "compacted",
+      `Cannot watch after index ${index}: member ${id} keeps only the events after index ${this.#droppedIndex}. Read the current state together with its index, and watch after that index`,
+      { index: this.#droppedIndex },
+    );
+  }
+
+  /** Returns the index up to which a reader needs no events. */
+  #indexOf({ from, index }: Reader): LogIndex {
+    return from.skipsReplay ? Math.max(index, this.#replayedIndex) : index;
+  }
+
+  /** No reader that can continue needs the entries up to this index. */
+  get #readIndex(): LogIndex {
+    let lowest = Infinity;
+    for (const reader of this.#readers) {
+      const index = this.#indexOf(reader);
+      if (index >= this.#droppedIndex && index < lowest) lowest = index;
+    }
+    return lowest;
+  }
+
+  #countInBurst(bytes: number): void {
+    if (this.#burst === undefined) {
+      this.#burst = { count: 0, bytes: 0 };
+      Promise.resolve().then(() => this.#burst = undefined);
+    }
+    const [burst, excess] = [this.#burst, this.#excess];
+    excess.count = Math.max(excess.count, ++burst.count);
+    excess.bytes = Math.max(excess.bytes, burst.bytes += bytes);
+  }
+
+  #trim(readIndex: LogIndex = this.#readIndex): void {
+    if (!this.#makeRoom(0, 0, readIndex)) return;
+    this.#excess.count = this.#excess.bytes = 0;
+    this.#history.shrink();
+  }
+
+  /**
+   * Drops the oldest entries, so that further ones can be added. Returns true if
+   * these then fit into the limits.
+   */
+  #makeRoom(count: number, bytes: number, readIndex: LogIndex): boolean {
+    const excess = this.#excess;
+    while (this.#isOverLimits(count, bytes)) {
+      const { oldest } = this.#history;
+      const isSpared = oldest === undefined || oldest > readIndex &&
+          !this.#isOverLimits(count - excess.count, bytes - excess.bytes);
+      if (isSpared) return false;
+      this.#history.shift();
+      this.#droppedIndex = oldest;
+    }
+    return true;
+  }
+
+  /** True if the history would exceed a limit with these further entries. */
+  #isOverLimits(count: number, bytes: number): boolean {
+    const { maxFeedBytes, maxFeedEntries } = this.#context.settings;
+    return this.#history.count + count > maxFeedEntries ||
+      this.#history.bytes + bytes > maxFeedBytes;
+  }
+}

@@ -1,0 +1,113 @@
+/**
+ * The caller's side of a change feed: options, cursors and the iteration. Local
+ * groups and groups in worker threads share it.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import type { LogIndex } from "../../core/types.ts";
+import { interruptible, unlessAborted } from "../../util/aborts.ts";
+import {
+  checkOptions,
+  describeFound,
+  type OptionTable,
+} from "../../util/option_checks.ts";
+import { noop } from "../../util/tasks.ts";
+import { checkSignal } from "../calls/pending_call.ts";
+import type { FeedItem, WatchOptions } from "../options.ts";
+
+/** A place between two events of a feed. */
+export interface FeedPosition {
+  /** All events up to this log index are before the position. */
+  readonly index: LogIndex;
+  /** So many events of the entry at `index + 1` are before it too. */
+  readonly eventCount: number;
+  /** True if the position moves past the log that the member had at its start. */
+  readonly skipsReplay: boolean;
+}
+
+/** The feed of a member in this thread or in another one. */
+export interface FeedSource<E> {
+  /**
+   * Returns the position of a watch that begins now, by default the current one.
+   *
+   * @throws {RaftError} If the member has stopped.
+   */
+  open(after: FeedPosition | undefined): Promise<FeedPosition>;
+  /**
+   * Yields the events after a position in pages, until the signal aborts.
+   *
+   * @throws {RaftError} Also `stopped` after a graceful shutdown.
+   */
+  pages(
+    from: FeedPosition,
+    signal: AbortSignal,
+  ): AsyncIterable<readonly FeedItem<E>[]>;
+}
+
+const WATCH_OPTIONS: OptionTable<WatchOptions> = { after: null, signal: null };
+
+/** `INDEX` follows the last event of an entry, `INDEX-N` its Nth event. */
+const CURSOR = /^(?<index>0|[1-9]\d{0,15})(?:-(?<count>[1-9]\d{0,9}))?$/;
+
+/** See `RaftGroup.watch`. */
+export function watchFeed<E>(
+  source: FeedSource<E>,
+  options: WatchOptions,
+): AsyncIterable<FeedItem<E>> {
+  checkOptions("Cannot watch", options, WATCH_OPTIONS);
+  const { after, signal: callerSignal } = options;
+  checkSignal(callerSignal);
+  const opened = source.open(
+    after === undefined ? undefined : positionOf(after),
+  );
+  // The iteration reports a failure, but it may never begin.
+  opened.catch(noop);
+  async function* items(signal: AbortSignal): AsyncIterable<FeedItem<E>> {
+    let from: FeedPosition | undefined;
+    try {
+      from = await unlessAborted(opened, signal);
+      for await (const page of source.pages(from, signal)) {
+        for (const item of page) {
+          if (signal.aborted) return;
+          yield item;
+        }
+      }
+    } catch (error) {
+      // A loop in the background must not crash a program that shuts down. But
+      // a loop that watches a stopped member again and again must not spin.
+      const isShutdown = from !== undefined && isRaftError(error, "stopped");
+      if (!isShutdown && !signal.aborted) throw error;
+    }
+  }
+  return { [Symbol.asyncIterator]: () => interruptible(items, callerSignal) };
+}
+
+/** Returns the items for the events of the entry at `index`. */
+export function itemsOf<E>(
+  index: LogIndex,
+  events: readonly E[],
+): FeedItem<E>[] {
+  return events.map((event, at) => ({
+    index,
+    event,
+    // After its last event, a reader no longer needs the entry in the history.
+    cursor: at === events.length - 1 ? `${index}` : `${index}-${at + 1}`,
+  }));
+}
+
+/** @throws {RangeError} If `after` is neither a log index nor a cursor. */
+function positionOf(after: LogIndex | string): FeedPosition {
+  const isText = typeof after === "string" || typeof after === "number";
+  const parts = isText ? CURSOR.exec(`${after}`)?.groups : undefined;
+  const eventCount = Number(parts?.count ?? 0);
+  const index = Number(parts?.index) - Math.min(eventCount, 1);
+  if (Number.isSafeInteger(index) && index >= 0) {
+    return { index, eventCount, skipsReplay: false };
+  }
+  throw new RangeError(
+    `Cannot watch: after is ${
+      describeFound(after).slice(0, 100)
+    }, expected a log index or the cursor of an event`,
+  );
+}
