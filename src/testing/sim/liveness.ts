@@ -78,6 +78,7 @@ export async function runLiveness(
   await converge(world, "after quiescing, without a write");
   await awaitCalls(world);
   for (const { changes } of groups) changes.check();
+  for (const reader of world.readers) reader.check();
 }
 
 /** Ends all faults of a host, unless the host is dead for good. */

@@ -4,6 +4,7 @@
  * @module
  */
 import type { GroupId } from "../../core/types.ts";
+import { SimRandom } from "./base/prng.ts";
 import type { AnyWorkload } from "./base/workload.ts";
 import { EmptyHosts } from "./faults/empty_hosts.ts";
 import { Nemesis } from "./faults/nemesis.ts";
@@ -11,6 +12,7 @@ import { ProtocolNemesis } from "./faults/nemesis_protocol.ts";
 import type { SimOptions } from "./options/options.ts";
 import { Autopilots } from "./workloads/autopilots.ts";
 import { SimClients } from "./workloads/clients.ts";
+import { FeedReader } from "./workloads/feed_reader.ts";
 import { Operators } from "./workloads/operators.ts";
 import { World, type WorldExtras } from "./world/world.ts";
 
@@ -26,6 +28,8 @@ interface GroupActors {
 }
 
 export class Simulation extends World {
+  /** Two readers of the change feed for each group. */
+  readonly readers: readonly FeedReader[];
   readonly #emptyHosts: EmptyHosts;
   readonly #nemesis: Nemesis;
   /** In the order of `groups`. */
@@ -45,6 +49,10 @@ export class Simulation extends World {
         : new ProtocolNemesis(group, clients, forCore);
       return { clients, autopilots: new Autopilots(group), changer };
     });
+    const forReaders = new SimRandom(options.seed).fork("readers");
+    this.readers = [...this.groups, ...this.groups].map((group) =>
+      new FeedReader(group, forReaders.fork("reader"))
+    );
   }
 
   /** The clients of each group. */
@@ -68,6 +76,7 @@ export class Simulation extends World {
     this.#markOptions();
     for (const host of this.hosts) host.start();
     for (const clients of this.clients) clients.start();
+    for (const reader of this.readers) reader.start();
     const faults = [this.#nemesis, ...this.#actors.map((it) => it.changer)];
     for (const fault of faults) fault.start();
     await this.time.runUntil(ticks * clock.tickMs);

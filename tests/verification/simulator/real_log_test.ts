@@ -196,9 +196,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "f2587a07252211c6",
-      "f2587a07252211c6",
-      "1d0562518f0188b0",
+      "142bfbf3f1963217",
+      "142bfbf3f1963217",
+      "b49a6ab7752acdc5",
     ]);
   });
 });

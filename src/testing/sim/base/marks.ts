@@ -137,6 +137,8 @@ const OTHER_MARKS = [
   "requestDeferred",
   "requestDeclined",
   "forkedAgain",
+  "feedResumed",
+  "feedGap",
   "loadFailed",
   "loadShort",
   "readysOverlapped",

@@ -43,6 +43,7 @@ export type CheckName =
   | "preference"
   | "exactlyOnce"
   | "sessionAgreement"
+  | "changeFeed"
   | "lostDisk"
   | "bootstrap"
   | "stateVerdict"

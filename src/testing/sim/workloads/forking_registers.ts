@@ -54,6 +54,14 @@ class ForkingRegisters extends RegisterMachine {
     };
   }
 
+  /** Effects have up to three events, so that cursors point into entries. */
+  eventsOf(effect: RegisterEffect): RegisterEffect[] {
+    return Array.from(
+      { length: effect.id % 4 },
+      (_, key) => ({ ...effect, key }),
+    );
+  }
+
   override apply(
     entries: readonly CommittedCommand<RegisterEffect>[],
   ): RegisterResult[] {

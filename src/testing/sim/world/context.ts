@@ -13,6 +13,7 @@ import type { MarkCounter } from "../base/marks.ts";
 import type { CheckName } from "../base/violation.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
 import type { AnyWorkload } from "../base/workload.ts";
+import type { FeedChecks } from "../checks/feed_checks.ts";
 import type { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
 import type { MemberChecks } from "../checks/member_checks.ts";
 import type { MemberView } from "../checks/member_view.ts";
@@ -85,6 +86,7 @@ export interface GroupContext {
   readonly oracle: Oracle;
   readonly checks: MemberChecks;
   readonly machines: MachineChecks;
+  readonly feed: FeedChecks;
   readonly writes: WriteCounts;
   /** `undefined` in runs without sessions. */
   readonly sessions: SessionChecks | undefined;

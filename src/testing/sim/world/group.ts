@@ -40,6 +40,7 @@ import {
   isWritten,
   someoneMayLead,
 } from "../checks/confs_in_play.ts";
+import { FeedChecks } from "../checks/feed_checks.ts";
 import { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
 import { type GroupHandle, MemberChecks } from "../checks/member_checks.ts";
 import type { MemberView } from "../checks/member_view.ts";
@@ -89,6 +90,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly conf: ConfState;
   readonly oracle: Oracle;
   readonly machines: MachineChecks;
+  readonly feed: FeedChecks = new FeedChecks();
   readonly changes: ChangeChecks;
   /** `undefined` in runs without sessions. */
   readonly sessions: SessionChecks | undefined;
@@ -110,6 +112,8 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly random: SimRandom;
   readonly #listeners: GroupListener[] = [];
   readonly #messages: MessageChecks;
+  /** Draws the size of the feed's history for each start of a member. */
+  readonly #feedRandom: SimRandom;
   /** The newest configuration that any member has applied. */
   #newestConf: ConfState = EMPTY_CONF;
 
@@ -145,6 +149,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     });
     const own = new SimRandom(options.seed).fork(`states ${group}`);
     this.states = new WrongStates(this, own);
+    this.#feedRandom = new SimRandom(options.seed).fork(`history ${group}`);
   }
 
   listen(listener: GroupListener): void {
@@ -493,6 +498,8 @@ export class SimGroup implements GroupContext, MemberProgram {
         maxEntryBytes,
         maxPendingReads,
         ...pending,
+        maxFeedEntries: this.#feedRandom.pick([0, 3, 30, 10_000]),
+        maxFeedBytes: this.#feedRandom.pick([200, 2_000, 4 << 20]),
       },
       snapshots: {
         entries: snapshots.everyCount || undefined,

@@ -62,6 +62,7 @@ export class WatchedMachine
   ) => void | Promise<void>;
   readonly close?: () => void | Promise<void>;
   readonly fork?: () => MachineFork<unknown>;
+  readonly eventsOf?: (command: unknown) => readonly unknown[];
   readonly checksum?: () => number;
   readonly items?: () => Iterable<readonly [key: string, value: unknown]>;
   readonly dueCommands?: (
@@ -133,6 +134,8 @@ export class WatchedMachine
     }
     const fork = machine.fork?.bind(machine);
     if (fork !== undefined) this.fork = () => this.#watchFork(fork());
+    const eventsOf = machine.eventsOf?.bind(machine);
+    if (eventsOf !== undefined) this.eventsOf = eventsOf;
     if (machine.items !== undefined) this.items = () => machine.items?.() ?? [];
     if (machine.dueCommands !== undefined) {
       const parse = parserOf(machine.command);
@@ -187,7 +190,11 @@ export class WatchedMachine
     entries: readonly CommittedCommand<unknown>[],
   ): unknown[] | Promise<unknown[]> {
     this.#expectOpen("apply");
-    for (const { index } of entries) this.#ran.add(index);
+    for (const { command, index } of entries) {
+      this.#ran.add(index);
+      const eventsOf = () => this.eventsOf?.(command) ?? [command];
+      this.#group.feed.applies(index, eventsOf);
+    }
     const results = this.#later(
       this.#isSplit && entries.length > 1
         ? this.#applySingly(entries)
@@ -200,7 +207,7 @@ export class WatchedMachine
       .then(([known]) => known);
   }
 
-  query(tracked: TrackedQuery): unknown {
+  query(tracked: TrackedQuery, at?: { readonly index: LogIndex }): unknown {
     this.#expectOpen("query");
     const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
       {};
@@ -217,7 +224,7 @@ export class WatchedMachine
       // The history keeps the answer, and later commands may change the object.
       return copyOf(answer);
     };
-    const answer = this.#work(this.#machine.query(query));
+    const answer = this.#work(this.#machine.query(query, at));
     return this.#later(
       answer instanceof Promise ? answer.then(compared) : compared(answer),
     );

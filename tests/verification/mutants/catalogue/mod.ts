@@ -8,6 +8,7 @@ import { CALLS } from "./calls.ts";
 import { DISKS } from "./disks.ts";
 import { EFFECTS } from "./effects.ts";
 import { ELECTIONS } from "./elections.ts";
+import { FEED_BUGS } from "./feed.ts";
 import { FLOW } from "./flow.ts";
 import { HOSTS } from "./hosts.ts";
 import { LINKS } from "./links.ts";
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TIME,
   ...RUNNER_MUTANTS,
   ...EFFECTS,
+  ...FEED_BUGS,
   ...CALLS,
   ...HOSTS,
   ...LINKS,
