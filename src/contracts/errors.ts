@@ -260,7 +260,8 @@ export class RaftError extends Error {
   /**
    * Index of the command for which the machine threw an error in `apply`. If
    * the call contained several commands, this is the index of the first one.
-   * `cause` is the error that the machine threw.
+   * `cause` is the error that the machine threw. For `compacted` from `watch`,
+   * the index of the newest event that the member lacks.
    */
   readonly index: LogIndex | undefined;
 

@@ -3,7 +3,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { hashText } from "../../../src/codec/hash.ts";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
-import type { GroupOf, RaftGroup } from "../../../src/host/raft_group.ts";
+import type { GroupOf } from "../../../src/host/raft_group.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { FeedReader } from "../support/feeds.ts";
 import { Journal } from "../support/machines.ts";
@@ -78,12 +78,10 @@ describe("watch()", () => {
 
   it("continues on another member after each cursor and each index", () =>
     withWords(3, {}, async ({ follower, leader, world }) => {
-      const { events: all, items } = await (async () => {
-        const reader = new FeedReader(leader.watch());
-        await write(world, leader, ["a b c", "", "d", "e f"]);
-        return reader;
-      })();
-      assertEquals(all, ["a", "b", "c", "d", "e", "f"]);
+      const reader = new FeedReader(leader.watch());
+      await write(world, leader, ["a b c", "", "d", "e f"]);
+      const { events, items } = reader;
+      assertEquals(events, ["a", "b", "c", "d", "e", "f"]);
       for (const [at, { cursor, index }] of items.entries()) {
         const byCursor = new FeedReader(follower.watch({ after: cursor }));
         const byIndex = new FeedReader(follower.watch({ after: index }));
@@ -158,12 +156,9 @@ describe("watch()", () => {
       const counted = await world.value(
         host.startGroup({ ...options, group: 2, machine: new Lengths() }),
       );
-      type EventOf<G extends Pick<RaftGroup<0, 0, 0, 0, unknown>, "watch">> =
-        ReturnType<G["watch"]> extends AsyncIterable<{ event: infer E }> ? E
-          : never;
       const readers = [
-        new FeedReader<EventOf<typeof plain> & string>(plain.watch()),
-        new FeedReader<EventOf<typeof counted> & number>(counted.watch()),
+        new FeedReader<string>(plain.watch()),
+        new FeedReader<number>(counted.watch()),
         new FeedReader<string>((plain as GroupOf<() => Journal>).watch()),
         new FeedReader<number>((counted as GroupOf<() => Lengths>).watch()),
       ];

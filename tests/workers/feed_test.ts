@@ -1,0 +1,156 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { RaftError } from "../../src/contracts/errors.ts";
+import type { GroupOf } from "../../src/host/raft_group.ts";
+import { WorkerHost } from "../../src/workers/mod.ts";
+import { MemoryStorage } from "../../storage/memory.ts";
+import { FeedReader } from "../host/support/feeds.ts";
+import { Journal } from "../host/support/machines.ts";
+import { lines } from "../host/support/world.ts";
+import { until } from "../support/waiting.ts";
+import { LocalThread, SilentTransport } from "./local_thread.ts";
+
+/** A journal whose events are the lengths of the words in a line. */
+class Lengths extends Journal {
+  /** Number of calls of `eventsOf`. */
+  callCount = 0;
+
+  eventsOf(line: string): number[] {
+    this.callCount++;
+    return line.split(" ").map((word) => word.length);
+  }
+}
+
+interface Scene {
+  readonly group: GroupOf<() => Lengths>;
+  readonly host: AsyncDisposable;
+  readonly machine: Lengths;
+  readonly thread: LocalThread<undefined>;
+}
+
+/** Runs a test with a group in a worker. Its history has 100 entries. */
+async function withWorker(test: (scene: Scene) => Promise<void>) {
+  const address = "127.0.0.1:1";
+  const machine = new Lengths();
+  const machines = { lengths: () => machine };
+  const thread = new LocalThread<undefined>({
+    machines,
+    storage: () => new MemoryStorage(),
+    transport: () => new SilentTransport(),
+  });
+  const host = await WorkerHost.start<typeof machines>({
+    deployment: "workers",
+    address,
+    workers: 1,
+    newWorker: () => thread,
+    transport: new SilentTransport(),
+    tuning: { tickMs: 10 },
+  });
+  try {
+    const group = await host.startGroup({
+      group: 1,
+      id: 1,
+      members: [{ id: 1, address }],
+      machine: "lengths",
+      limits: { maxFeedEntries: 100 },
+    });
+    await group.ready;
+    await test({ group, host, machine, thread });
+  } finally {
+    await host.stop();
+    await thread.ended;
+  }
+}
+
+/** Returns a reader that has received an event and waits for the next one. */
+async function waitingReader(
+  { group }: Scene,
+  signal?: AbortSignal,
+): Promise<FeedReader<number>> {
+  const reader = new FeedReader(group.watch({ signal }));
+  await group.propose("a");
+  await until(() => reader.items.length === 1);
+  return reader;
+}
+
+describe("watch() of a group in a worker", () => {
+  it("begins at the call, and continues after a cursor", () =>
+    withWorker(async ({ group }) => {
+      await group.propose("before");
+      const feed = group.watch();
+      await group.proposeAll(["a bb ccc", "dddd"]);
+      const all = new FeedReader(feed);
+      await until(() => all.items.length === 4);
+      const rest = new FeedReader(group.watch({ after: all.items[0]?.cursor }));
+      await until(() => rest.items.length === 3);
+      assertEquals(all.events, [1, 2, 3, 4]);
+      assertEquals(rest.items, all.items.slice(1));
+    }));
+
+  it("sends nothing to a reader that does not ask, which then gets a gap", () =>
+    withWorker(async ({ group, machine }) => {
+      const slow = group.watch()[Symbol.asyncIterator]();
+      await group.propose("a");
+      await slow.next();
+      const before = machine.callCount;
+      for (let i = 0; i < 30; i++) await group.proposeAll(lines("line", 10));
+      assertEquals(machine.callCount - before, 300);
+      const error = await assertRejects(() => slow.next(), RaftError);
+      assertEquals(error.code, "compacted");
+    }));
+
+  it("gives a waiting reader a batch that is larger than the history", () =>
+    withWorker(async (scene) => {
+      const reader = await waitingReader(scene);
+      await scene.group.proposeAll(lines("line", 150, 2_000));
+      await until(() => reader.items.length === 151);
+    }));
+
+  it("ends at an abort or a return while the worker is blocked", () =>
+    withWorker(async (scene) => {
+      const { group, machine, thread } = scene;
+      const controller = new AbortController();
+      const reader = await waitingReader(scene, controller.signal);
+      thread.block();
+      const iterator = group.watch()[Symbol.asyncIterator]();
+      const pending = iterator.next();
+      controller.abort();
+      await Promise.all([iterator.return?.(), reader.done]);
+      assertEquals([reader.state, (await pending).done], ["ended", true]);
+      thread.unblock();
+      // The worker has no reader left that would get the events.
+      const before = machine.callCount;
+      await group.propose("b");
+      assertEquals(machine.callCount - before, 1);
+    }));
+
+  const endings: Record<string, [(scene: Scene) => unknown, string]> = {
+    "the member is stopped": [({ group }) => group.stop(), "ended"],
+    "the host is stopped": [({ host }) => host[Symbol.asyncDispose](), "ended"],
+    "the machine fails": [
+      ({ group }) => assertRejects(() => group.propose("throw")),
+      "machineFailed",
+    ],
+    "the thread crashes": [({ thread }) => thread.crash(), "machineFailed"],
+  };
+  for (const [name, [end, state]] of Object.entries(endings)) {
+    it(`is ${state} if ${name}`, () =>
+      withWorker(async (scene) => {
+        const reader = await waitingReader(scene);
+        await end(scene);
+        await reader.done;
+        assertEquals(reader.state, state);
+      }));
+  }
+});
+
+describe("a read with minIndex of a group in a worker", () => {
+  it("waits for the write with that index", () =>
+    withWorker(async ({ group }) => {
+      const { index } = await group.propose("a");
+      const options = { consistency: "stale", minIndex: index + 1 } as const;
+      const read = group.read(null, options);
+      await group.propose("b");
+      assert((await read).includes("b"));
+    }));
+});
