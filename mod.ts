@@ -151,10 +151,23 @@ export {
 } from "./src/contracts/errors.ts";
 
 // State machines
+export { defineMachine } from "./src/machines/define/define_machine.ts";
+export type {
+  CommandContext,
+  DefinedMachine,
+  MachineDefinition,
+  MachineWarning,
+  Migration,
+  ReadonlyState,
+} from "./src/machines/define/types.ts";
+export { type ReadonlyTable, Table } from "./src/machines/define/table.ts";
+export type { KeyRange, TableKey } from "./src/machines/define/keys.ts";
 export {
-  defineMachine,
-  type MachineDefinition,
-} from "./src/machines/define_machine.ts";
+  HandlerError,
+  type NamedCall,
+  type Reply,
+} from "./src/contracts/named_calls.ts";
+export type { CommandOptions } from "./src/host/calls/named_calls.ts";
 export type {
   CommittedCommand,
   DueCommands,

@@ -4,10 +4,9 @@ import { startMember } from "@balsa/raft/member";
 import * as z from "zod";
 
 const newCounter = defineMachine({
-  command: z.int(),
-  initial: { total: 0 },
-  apply: (state, add) => state.total += add,
-  query: (state) => state.total,
+  state: { total: 0 },
+  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+  queries: { total: (state) => state.total },
 });
 
 const members = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"];
@@ -20,7 +19,7 @@ const start = (id: number) =>
   });
 const [one, two, three] = await Promise.all([start(1), start(2), start(3)]);
 
-await one.propose(20); // through any member
-await two.propose(22);
-console.log(await three.read()); // 42, and 84 if you run it again
+await one.commands.add(20); // through any member
+await two.commands.add(22);
+console.log(await three.queries.total()); // 42, and 84 if you run it again
 await Promise.all([one, two, three].map((member) => member.stop()));

@@ -20,24 +20,13 @@ const FLOAT64 = 0xfb;
 const TWO_POW_32 = 0x1_0000_0000;
 const MAX_HEAD_BYTES = 9;
 /**
- * Only arrays up to this length are checked for named fields, because the check
- * needs the names of all fields. The results of regular expressions have such
- * fields, and they are short.
- */
-const MAX_MATCH_LENGTH = 100;
-
-/**
  * Registered tags. `map` marks a CBOR map as a `Map`, and `set` marks an array
- * as a `Set`. An object that occurs more than once is written once, with the
- * tag `shared`. Each further occurrence is a `reference` with the number of the
- * object.
+ * as a `Set`.
  */
 const TAG_OF = {
   date: 1,
   bigint: 2,
   negativeBigint: 3,
-  shared: 28,
-  reference: 29,
   set: 258,
   map: 259,
 } as const;
@@ -73,7 +62,7 @@ export class NotPlainError extends TypeError {
    * value.
    */
   readonly path: readonly (string | number)[];
-  /** Description of the value, such as "a Map" or "a function". */
+  /** Description of the value, such as "an instance of URL" or "a function". */
   readonly what: string;
 
   constructor(path: readonly (string | number)[], what: string) {
@@ -101,28 +90,14 @@ export class CborWriter {
   #length = 0;
   #items = 0;
   /**
-   * Objects that occur more than once, with their numbers; -1 before the first
-   * occurrence is written. `undefined` if the writer accepts only plain data.
-   */
-  readonly #shared: Map<object, number> | undefined;
-  #sharedCount = 0;
-  /** The maps and sets that are being written. */
-  readonly #unfinished = new Set<object>();
-  /**
    * Keys and array positions that lead to the value that is being written. For
    * error messages.
    */
   readonly #path: (string | number)[] = [];
 
-  /**
-   * Creates a writer with room for `capacity` bytes, at least 16.
-   *
-   * @param shared The objects that occur more than once. With this parameter,
-   * values may also contain `Map`s, `Set`s and text that is not well-formed.
-   */
-  constructor(capacity?: number, shared?: ReadonlySet<object>) {
+  /** Creates a writer with room for `capacity` bytes, at least 16. */
+  constructor(capacity?: number) {
     this.#buffer = new Uint8Array(Math.max(16, capacity ?? 256));
-    this.#shared = shared && new Map([...shared].map((one) => [one, -1]));
   }
 
   /** Number of bytes written. */
@@ -169,8 +144,8 @@ export class CborWriter {
   }
 
   /**
-   * Writes plain data: null, undefined, booleans, numbers, bigints, well-formed
-   * text, dates, byte arrays, and arrays and objects of these. A reader gets
+   * Writes plain data: null, undefined, booleans, numbers, bigints, text, dates,
+   * byte arrays, and arrays, `Map`s, `Set`s and objects of these. A reader gets
    * back an equal value of the same type.
    *
    * @throws {NotPlainError} If `value` is or contains anything else. The bytes
@@ -256,7 +231,7 @@ export class CborWriter {
   #value(value: unknown, depth: number): void {
     switch (typeof value) {
       case "string":
-        return this.#text(value, depth);
+        return this.#text(value);
       case "number":
         return this.#number(value);
       case "boolean":
@@ -280,39 +255,23 @@ export class CborWriter {
         `nested more than ${MAX_DEPTH} levels deep, or it contains itself`,
       );
     }
-    if (this.#shared !== undefined && this.#isReference(value, depth)) return;
     const prototype: unknown = Object.getPrototypeOf(value);
-    if (prototype === Object.prototype) {
+    if (prototype === Object.prototype || prototype === null) {
       this.#record(value as Readonly<Record<string, unknown>>, depth);
     } else if (prototype === Array.prototype && Array.isArray(value)) {
       this.#list(value, depth);
-    } else if (value instanceof Uint8Array && this.#isPlain(prototype)) {
+    } else if (value instanceof Uint8Array) {
       this.bytes(value);
     } else if (prototype === Date.prototype && value instanceof Date) {
       this.#date(value, depth);
-    } else if (prototype === null && this.#isPlain(prototype)) {
-      this.#record(value as Readonly<Record<string, unknown>>, depth);
-    } else if (this.#shared !== undefined && value instanceof Map) {
-      this.#unfinished.add(value);
+    } else if (prototype === Map.prototype && value instanceof Map) {
       this.#map(value, depth);
-      this.#unfinished.delete(value);
-    } else if (this.#shared !== undefined && value instanceof Set) {
-      this.#unfinished.add(value);
+    } else if (prototype === Set.prototype && value instanceof Set) {
       this.#head(TAG, TAG_OF.set);
       this.#list([...value], depth);
-      this.#unfinished.delete(value);
     } else {
       throw this.#notPlain(depth, describeObject(value));
     }
-  }
-
-  /**
-   * Returns false if a reader would get back another prototype. Only a state
-   * must keep its prototypes: a `Buffer` has other methods than a `Uint8Array`,
-   * and `{}` has inherited keys.
-   */
-  #isPlain(prototype: unknown): boolean {
-    return this.#shared === undefined || prototype === Uint8Array.prototype;
   }
 
   #record(value: Readonly<Record<string, unknown>>, depth: number): void {
@@ -328,30 +287,9 @@ export class CborWriter {
         throw this.#notPlain(depth, `an object with the key "__proto__"`);
       }
       this.#path[depth] = key;
-      this.#text(key, depth + 1);
+      this.#text(key);
       this.#value(value[key], depth + 1);
     }
-  }
-
-  /**
-   * Returns true if the object was written before, and writes a reference to
-   * it. Otherwise, writes a mark if the object occurs again later.
-   */
-  #isReference(value: object, depth: number): boolean {
-    const number = this.#shared?.get(value);
-    if (number === undefined) return false;
-    // The decoder would return an empty object for this reference.
-    if (this.#unfinished.has(value)) {
-      throw this.#notPlain(depth, "a Map or Set that contains itself");
-    }
-    if (number >= 0) {
-      this.#head(TAG, TAG_OF.reference);
-      this.#head(UINT, number);
-      return true;
-    }
-    this.#shared?.set(value, this.#sharedCount++);
-    this.#head(TAG, TAG_OF.shared);
-    return false;
   }
 
   /** Writes text as UTF-16 code units. */
@@ -368,7 +306,7 @@ export class CborWriter {
     this.#head(TAG, TAG_OF.map);
     this.#head(MAP, value.size);
     for (const [key, item] of value) {
-      this.#path[depth] = String(key);
+      this.#path[depth] = typeof key === "object" ? "(key)" : String(key);
       this.#value(key, depth + 1);
       this.#value(item, depth + 1);
     }
@@ -376,10 +314,6 @@ export class CborWriter {
 
   #list(value: readonly unknown[], depth: number): void {
     const { length } = value;
-    if (
-      this.#shared !== undefined && length <= MAX_MATCH_LENGTH &&
-      Object.keys(value).length > length
-    ) throw this.#notPlain(depth, "an array with named fields");
     this.#head(ARRAY, length);
     for (let at = 0; at < length; at++) {
       const item = value[at];
@@ -439,7 +373,7 @@ export class CborWriter {
     this.#number(seconds);
   }
 
-  #text(value: string, depth: number): void {
+  #text(value: string): void {
     const { length } = value;
     this.#ensure(MAX_HEAD_BYTES + 3 * length);
     const buffer = this.#buffer;
@@ -459,17 +393,8 @@ export class CborWriter {
       }
     }
     // The decoder removes a byte order mark at the start of long text.
-    const startsWithMark = value.charCodeAt(0) === 0xfeff;
-    if (
-      this.#shared !== undefined && (startsWithMark || !value.isWellFormed())
-    ) {
+    if (value.charCodeAt(0) === 0xfeff || !value.isWellFormed()) {
       return this.#rawText(value);
-    }
-    if (!value.isWellFormed()) {
-      throw this.#notPlain(depth, "text with half a surrogate pair");
-    }
-    if (startsWithMark) {
-      throw this.#notPlain(depth, "text that begins with a byte order mark");
     }
     // Guess the length of the head from the number of characters. The guess is
     // correct for ASCII, which most text is.
@@ -533,11 +458,8 @@ function headBytes(bytes: number): number {
   return bytes < 0x1_0000 ? 3 : 5;
 }
 
-/** Describes an object that is not plain data, as in "an instance of Map". */
+/** Describes an object that is not plain data, as in "an instance of URL". */
 function describeObject(value: object): string {
-  if (Object.getPrototypeOf(value) === null) {
-    return "an object without a prototype";
-  }
   const name: unknown = Reflect.get(value, "constructor")?.name;
   return typeof name === "string" && name !== ""
     ? `an instance of ${name}`

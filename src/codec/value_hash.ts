@@ -32,16 +32,6 @@ const TAG = {
   set: 10,
 } as const;
 
-/**
- * Maximum size of a state that is hashed. Each value adds 1 to the size. Texts
- * and byte arrays also add 1 for every 32 characters or bytes. The hash of such
- * a state takes about 20 ms.
- */
-const MAX_STATE_SIZE = 100_000;
-const CHARACTERS_PER_VALUE = 32;
-/** Deepest nesting of a state that is hashed. Snapshots have the same limit. */
-const MAX_STATE_DEPTH = 256;
-
 const scratch = new DataView(new ArrayBuffer(8));
 
 /**
@@ -49,7 +39,9 @@ const scratch = new DataView(new ArrayBuffer(8));
  * with a probability of about 1 in 9 * 10^15.
  */
 export function digestOf(value: unknown): number {
-  const { high, low } = new ValueHasher(Infinity, Infinity).hash(value);
+  const hashes = new HashPair(SEED_LOW, SEED_HIGH);
+  addValue(hashes, value);
+  const { high, low } = hashes;
   return (high >>> 11) * 2 ** 32 + (low >>> 0);
 }
 
@@ -58,102 +50,55 @@ export function hashValue(value: unknown): number {
   return digestOf(value) >>> 0;
 }
 
-/**
- * Like {@linkcode hashValue}, but takes a bounded time. Returns 0 for a state
- * that is too large, that contains itself, or that contains functions.
- */
-export function hashState(state: unknown): number {
-  try {
-    return new ValueHasher(MAX_STATE_SIZE, MAX_STATE_DEPTH).hash(state).low >>>
-      0;
-  } catch (error) {
-    if (error instanceof LimitExceeded) return 0;
-    throw error;
+function addValue(hashes: HashPair, value: unknown): void {
+  if (typeof value === "string") {
+    hashes.integer(TAG.text).text(value);
+  } else if (typeof value === "number") {
+    addNumber(hashes.integer(TAG.number), value);
+  } else if (typeof value === "bigint") {
+    addValue(hashes.integer(TAG.bigint), value.toString(16));
+  } else if (typeof value === "object" && value !== null) {
+    addObject(hashes, value);
+  } else {
+    hashes.integer(TAG.other).text(`${typeof value} ${String(value)}`);
   }
 }
 
-class LimitExceeded extends Error {}
-
-/** Hashes one value within limits on its size and its nesting. */
-class ValueHasher {
-  readonly #maxSize: number;
-  readonly #maxDepth: number;
-  #size = 0;
-
-  constructor(maxSize: number, maxDepth: number) {
-    this.#maxSize = maxSize;
-    this.#maxDepth = maxDepth;
+function addObject(hashes: HashPair, value: object): void {
+  if (value instanceof Uint8Array) {
+    hashes.integer(TAG.bytes).bytes(value);
+  } else if (value instanceof Date) {
+    addNumber(hashes.integer(TAG.date), value.getTime());
+  } else if (Array.isArray(value)) {
+    hashes.integer(TAG.list).integer(value.length);
+    for (const item of value) addValue(hashes, item);
+  } else if (value instanceof Map || value instanceof Set) {
+    hashes.integer(value instanceof Map ? TAG.map : TAG.set).integer(
+      value.size,
+    );
+    for (const item of value) addValue(hashes, item);
+  } else {
+    addRecord(hashes.integer(TAG.record), value);
   }
+}
 
-  hash(value: unknown): HashPair {
-    const hashes = new HashPair(SEED_LOW, SEED_HIGH);
-    this.#add(hashes, value, 0);
-    return hashes;
+/** Adds up the hashes of the fields, so that their order does not matter. */
+function addRecord(hashes: HashPair, record: object): void {
+  let lowSum = 0;
+  let highSum = 0;
+  let count = 0;
+  for (const name of Object.keys(record)) {
+    const field: unknown = Reflect.get(record, name);
+    if (field === undefined) continue;
+    const own = new HashPair(hashes.low, hashes.high);
+    addValue(own.text(name), field);
+    lowSum = (lowSum + own.low) | 0;
+    highSum = (highSum + own.high) | 0;
+    count++;
   }
-
-  #add(hashes: HashPair, value: unknown, depth: number): void {
-    this.#grow(1);
-    if (typeof value === "string") {
-      this.#grow(value.length / CHARACTERS_PER_VALUE);
-      hashes.integer(TAG.text).text(value);
-    } else if (typeof value === "number") {
-      addNumber(hashes.integer(TAG.number), value);
-    } else if (typeof value === "bigint") {
-      this.#add(hashes.integer(TAG.bigint), value.toString(16), depth);
-    } else if (typeof value === "object" && value !== null) {
-      this.#addObject(hashes, value, depth + 1);
-    } else {
-      // No snapshot can contain these, so they exceed every finite limit.
-      if (typeof value === "function" || typeof value === "symbol") {
-        this.#grow(Infinity);
-      }
-      hashes.integer(TAG.other).text(`${typeof value} ${String(value)}`);
-    }
-  }
-
-  #addObject(hashes: HashPair, value: object, depth: number): void {
-    if (depth > this.#maxDepth) throw new LimitExceeded();
-    if (value instanceof Uint8Array) {
-      this.#grow(value.length / CHARACTERS_PER_VALUE);
-      hashes.integer(TAG.bytes).bytes(value);
-    } else if (value instanceof Date) {
-      addNumber(hashes.integer(TAG.date), value.getTime());
-    } else if (Array.isArray(value)) {
-      hashes.integer(TAG.list).integer(value.length);
-      for (const item of value) this.#add(hashes, item, depth);
-    } else if (value instanceof Map || value instanceof Set) {
-      hashes.integer(value instanceof Map ? TAG.map : TAG.set).integer(
-        value.size,
-      );
-      for (const item of value) this.#add(hashes, item, depth);
-    } else {
-      this.#addRecord(hashes.integer(TAG.record), value, depth);
-    }
-  }
-
-  /** Adds up the hashes of the fields, so that their order does not matter. */
-  #addRecord(hashes: HashPair, record: object, depth: number): void {
-    let lowSum = 0;
-    let highSum = 0;
-    let count = 0;
-    for (const name of Object.keys(record)) {
-      const field: unknown = Reflect.get(record, name);
-      if (field === undefined) continue;
-      const own = new HashPair(hashes.low, hashes.high);
-      this.#add(own.text(name), field, depth);
-      lowSum = (lowSum + own.low) | 0;
-      highSum = (highSum + own.high) | 0;
-      count++;
-    }
-    hashes.integer(count);
-    hashes.low = hashInteger(lowSum >>> 0, hashes.low) | 0;
-    hashes.high = hashInteger(highSum >>> 0, hashes.high) | 0;
-  }
-
-  #grow(size: number): void {
-    this.#size += size;
-    if (this.#size > this.#maxSize) throw new LimitExceeded();
-  }
+  hashes.integer(count);
+  hashes.low = hashInteger(lowSum >>> 0, hashes.low) | 0;
+  hashes.high = hashInteger(highSum >>> 0, hashes.high) | 0;
 }
 
 function addNumber(hashes: HashPair, value: number): void {

@@ -245,7 +245,7 @@ export interface RaftErrorOptions {
   readonly cause?: unknown;
 }
 
-/** The only error class of Balsa. Use `code` to distinguish errors. */
+/** An error of Balsa itself. Use `code` to distinguish errors. */
 export class RaftError extends Error {
   /** The reason for the error. */
   readonly code: RaftErrorCode;

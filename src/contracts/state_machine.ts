@@ -5,6 +5,8 @@
  * @module
  */
 import type { LogIndex, Term } from "../core/types.ts";
+import { messageOf } from "./errors.ts";
+import type { CallNames } from "./named_calls.ts";
 
 /** A committed command with its position in the log. */
 export interface CommittedCommand<Command> {
@@ -106,9 +108,9 @@ export interface SnapshotSource {
  *    such as a set, before you write it.
  * 4. `restore` replaces the whole state. Nothing of the old state remains.
  * 5. Commands and results are plain data: `null`, `undefined`, booleans,
- *    numbers, bigints, text, dates, `Uint8Array`s, and arrays and plain objects
- *    of these. The machine and the callers get them unchanged. A command with
- *    any other value, such as a `Map`, a `Set` or a class instance, is refused
+ *    numbers, bigints, text, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s
+ *    and plain objects of these. The machine and the callers get them unchanged.
+ *    A command with any other value, such as a class instance, is refused
  *    with `invalidCommand` before it enters the log. If a result contains such
  *    a value, the group does not store the result. If a session later retries
  *    the command, the group refuses the retried command. Later commands must
@@ -207,6 +209,11 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
    * are not applied yet, and read everything else from the machine.
    */
   fork?(): MachineFork<Command>;
+  /**
+   * The methods of `member.commands` and `member.queries`. A machine with names
+   * takes {@linkcode NamedCall}s, and returns a {@linkcode Reply} for each.
+   */
+  readonly names?: CallNames | undefined;
   /** The current versions, for a machine with `fork` whose format can change. */
   readonly versions?: MachineVersions | undefined;
   /**
@@ -365,6 +372,17 @@ export function parserOf<T>(schema: Schema<T>): (input: unknown) => T {
     if (result.issues === undefined) return result.value;
     throw new TypeError(result.issues.map(describeIssue).join("; "));
   };
+}
+
+/**
+ * Describes an error of a schema in one line. Schema libraries add a list of
+ * issues to their errors.
+ */
+export function describeRefusal(cause: unknown): string {
+  return cause instanceof Error && "issues" in cause &&
+      Array.isArray(cause.issues)
+    ? cause.issues.slice(0, 3).map(describeIssue).join("; ")
+    : messageOf(cause);
 }
 
 function describeIssue({ message, path = [] }: StandardIssue): string {

@@ -46,6 +46,12 @@ import {
   type ForwardableWait,
   WAIT_OPTIONS,
 } from "./calls/pending_call.ts";
+import {
+  type CommandOptions,
+  commandsOf,
+  type Methods,
+  queriesOf,
+} from "./calls/named_calls.ts";
 import type { ProposalWait } from "./calls/proposal.ts";
 import {
   clientNameIn,
@@ -90,6 +96,8 @@ export interface LocalGroupOptions<C, R, Q, A> {
  * settles the promise. Every failure is reported as a rejection.
  */
 export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
+  readonly commands: Methods<C, CommandOptions>;
+  readonly queries: Methods<Q, ReadOptions>;
   readonly #options: LocalGroupOptions<C, R, Q, A>;
   readonly #member: Member<C, R, Q, A>;
   #sessions: SessionContext<C, R> | undefined;
@@ -100,6 +108,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   constructor(options: LocalGroupOptions<C, R, Q, A>) {
     this.#options = options;
     this.#member = options.member;
+    this.commands = commandsOf(this, options.member.runner.names);
+    this.queries = queriesOf(this, options.member.runner.names);
   }
 
   get group(): GroupId {

@@ -16,6 +16,7 @@ import type {
   MembershipOptions,
 } from "./calls/membership_change.ts";
 import type { MembershipOutcome } from "./calls/memberships.ts";
+import type { CommandOptions, Methods } from "./calls/named_calls.ts";
 import type { Session } from "./calls/session.ts";
 import type { LeaderWork } from "./calls/while_leading.ts";
 import type {
@@ -65,6 +66,26 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * membership changes.
    */
   readonly pendingCount: number;
+
+  /**
+   * A method for each command of a machine from `defineMachine`:
+   * `member.commands.add(input, options)`. It works on any member, and resolves
+   * with the handler's result when a quorum has stored the effect and this member
+   * has applied it. The command takes effect exactly once, even if the leader
+   * fails during the call.
+   *
+   * The call rejects with a `HandlerError` if the handler throws, and nothing has
+   * changed then. It rejects with a `RaftError` as {@linkcode Session.propose}
+   * does, or with `unknownCommand` or `outdated` during an upgrade.
+   */
+  readonly commands: Methods<C, CommandOptions>;
+
+  /**
+   * A method for each query of a machine from `defineMachine`:
+   * `member.queries.job(input, options)`. The options and errors are those of
+   * {@linkcode RaftGroup.read}, and a `HandlerError` if the handler throws.
+   */
+  readonly queries: Methods<Q, ReadOptions>;
 
   /**
    * Replicates a command. Resolves with the machine's result when a quorum has

@@ -20,10 +20,14 @@
  * @module
  */
 import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
-import { parserOf, type Schema } from "../contracts/state_machine.ts";
+import {
+  describeRefusal,
+  parserOf,
+  type Schema,
+} from "../contracts/state_machine.ts";
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import type { MemberId } from "../core/types.ts";
-import { messageOf, RaftError } from "../contracts/errors.ts";
+import { RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/option_checks.ts";
 import {
   requestHeaderOf,
@@ -287,24 +291,4 @@ function invalidCommand(what: string, cause?: unknown): RaftError {
     outcome: "notAppended",
     ...(cause === undefined ? {} : { cause }),
   });
-}
-
-/**
- * Describes an error of a schema in one line. Schema libraries add a list of
- * issues to their errors.
- */
-function describeRefusal(cause: unknown): string {
-  return cause instanceof Error && "issues" in cause &&
-      Array.isArray(cause.issues)
-    ? cause.issues.slice(0, 3).map(describeIssue).join("; ")
-    : messageOf(cause);
-}
-
-function describeIssue(
-  issue: { path?: unknown; message?: unknown },
-): string {
-  const path = Array.isArray(issue.path) ? issue.path.map(String) : [];
-  return path.length === 0
-    ? String(issue.message)
-    : `${path.join(".")}: ${String(issue.message)}`;
 }

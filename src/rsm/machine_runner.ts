@@ -7,6 +7,7 @@
  * @module
  */
 import { RaftError } from "../contracts/errors.ts";
+import type { CallNames } from "../contracts/named_calls.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import {
   CommandCodec,
@@ -198,6 +199,11 @@ export class MachineRunner<C, R, Q, A> {
   /** True if the machine has its own disk, and has applied commands to it. */
   get hasStateOnDisk(): boolean {
     return (this.#machine.appliedIndex ?? 0) > 0;
+  }
+
+  /** The names of the machine's commands and queries, if it has any. */
+  get names(): CallNames | undefined {
+    return this.#machine.names;
   }
 
   /** True if the leader executes the requests of this machine. */

@@ -17,6 +17,12 @@ import type {
 } from "../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../host/calls/memberships.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
+import {
+  type CommandOptions,
+  commandsOf,
+  type Methods,
+  queriesOf,
+} from "../host/calls/named_calls.ts";
 import { AppendNotices } from "../host/calls/proposal.ts";
 import {
   clientNameIn,
@@ -84,6 +90,8 @@ const PROPOSALS: ReadonlySet<string> = new Set([
 /** A group whose member runs in a worker thread. */
 export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly closed: Promise<StopReason>;
+  readonly commands: Methods<C, CommandOptions>;
+  readonly queries: Methods<Q, ReadOptions>;
   readonly #options: RemoteGroupOptions;
   /** The latest state of the member that this thread knows. */
   #view: GroupView;
@@ -101,6 +109,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   constructor(options: RemoteGroupOptions, view: GroupView) {
     this.#options = options;
     this.#view = view;
+    this.commands = commandsOf(this, view.names);
+    this.queries = queriesOf(this, view.names);
     this.closed = new Promise((resolve) => this.#onClosed = resolve);
   }
 

@@ -13,6 +13,7 @@ import type {
   GroupEvent,
   GroupStatus,
 } from "../contracts/status.ts";
+import type { CallNames } from "../contracts/named_calls.ts";
 import type { CallContext, RpcChannel } from "./rpc_channel.ts";
 
 /** A group of any type. The other thread knows the types. */
@@ -36,6 +37,8 @@ export interface GroupCall {
 export interface GroupView {
   readonly status: GroupStatus;
   readonly explanation: Explanation;
+  /** The methods of `commands` and `queries`. */
+  readonly names: CallNames;
   /** Time of the state on the clock of the other thread. May be too low. */
   readonly at: number;
   /**
@@ -122,7 +125,11 @@ export class ServedGroup {
     const at = now();
     const status = group.status();
     const explanation = group.explain();
-    notify({ status, explanation, at, lastEvents, recording });
+    const names = {
+      commands: Object.keys(group.commands),
+      queries: Object.keys(group.queries),
+    };
+    notify({ status, explanation, names, at, lastEvents, recording });
   }
 
   /** Sends all events of the group to the caller. */

@@ -78,7 +78,7 @@ export interface SessionProposeOptions extends WaitOptions {
   readonly onAppended?: ProposeOptions["onAppended"];
 }
 
-const SESSION_OPTIONS: OptionTable<SessionProposeOptions> = {
+export const SESSION_OPTIONS: OptionTable<SessionProposeOptions> = {
   ...PROPOSE_OPTIONS,
   sequence: null,
   afterIndex: null,

@@ -7,7 +7,7 @@
 import { contains, fromSortKey, toSortKey, toSortRange } from "./key_order.ts";
 import type { Lease } from "./leases.ts";
 import type { Change } from "./store.ts";
-import type { StoredValue } from "./records.ts";
+import type { StoredValue } from "../tree/records.ts";
 import type {
   KvChange,
   KvItem,

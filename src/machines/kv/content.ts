@@ -21,7 +21,7 @@ import {
   type KvSingleResult,
   type KvUnavailable,
 } from "./types.ts";
-import type { StoredValue } from "./records.ts";
+import type { StoredValue } from "../tree/records.ts";
 import { Waiters } from "./waiters.ts";
 
 /** Approximate memory that a lease needs without its keys. */

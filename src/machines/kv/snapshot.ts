@@ -27,7 +27,7 @@ import {
 import { Content } from "./content.ts";
 import { fromSortKey, isKvKey, toSortKey } from "./key_order.ts";
 import { Leases, type LeasesCapture } from "./leases.ts";
-import type { KeyEntry } from "./record_tree.ts";
+import type { KeyEntry } from "../tree/record_tree.ts";
 import { type Change, Store, type StoreCapture } from "./store.ts";
 import { KV_LIMITS } from "./types.ts";
 

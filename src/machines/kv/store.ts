@@ -6,8 +6,12 @@
  */
 import { hashInteger } from "../../codec/hash.ts";
 import type { KvWatcher } from "./queries.ts";
-import { type KeyEntry, RecordTree, type TreeCapture } from "./record_tree.ts";
-import { type KeyData, StoredValue } from "./records.ts";
+import {
+  type KeyEntry,
+  RecordTree,
+  type TreeCapture,
+} from "../tree/record_tree.ts";
+import { type KeyData, StoredValue } from "../tree/records.ts";
 
 /** Approximate memory that a key needs besides its text and its value. */
 const KEY_BYTES = 100;

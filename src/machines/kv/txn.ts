@@ -13,7 +13,7 @@ import {
   toSortKey,
   toSortRange,
 } from "./key_order.ts";
-import type { StoredValue } from "./records.ts";
+import type { StoredValue } from "../tree/records.ts";
 import type {
   KvOperationResult,
   KvSingleResult,

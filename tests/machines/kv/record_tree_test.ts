@@ -7,8 +7,11 @@ import {
   assertThrows,
 } from "@std/assert";
 import { toSortKey } from "../../../src/machines/kv/key_order.ts";
-import { RecordTree } from "../../../src/machines/kv/record_tree.ts";
-import type { KeyData, StoredValue } from "../../../src/machines/kv/records.ts";
+import { RecordTree } from "../../../src/machines/tree/record_tree.ts";
+import type {
+  KeyData,
+  StoredValue,
+} from "../../../src/machines/tree/records.ts";
 import { below, seededRandom } from "../../support/random.ts";
 import { scaled } from "../../support/effort.ts";
 

@@ -15,7 +15,6 @@ import {
   type StateMachine,
 } from "../../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../../core/types.ts";
-import { copyOf } from "../../../machines/define_machine.ts";
 import type {
   ApplyOutcome,
   MachineRunner,
@@ -418,7 +417,6 @@ export class WatchedMachine
         this.#group.machines.stateAt(from, { index, entry }, digest)
       );
     const checksum = this.#machine.checksum?.() ?? 0;
-    // A machine from `defineMachine` returns 0 if its state is too large.
     if (checksum !== 0) {
       return compare({ type: "checksum", value: checksum });
     }
@@ -505,6 +503,15 @@ export class WatchedMachine
       case "none":
         return { type: entry.type === "command" ? "held" : "none" };
     }
+  }
+}
+
+/** Copies an answer, unless it cannot be cloned, as with a function in it. */
+function copyOf(answer: unknown): unknown {
+  try {
+    return structuredClone(answer);
+  } catch {
+    return answer;
   }
 }
 

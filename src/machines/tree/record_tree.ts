@@ -1,9 +1,10 @@
 /**
  * An ordered map from sort keys to records: a B+ tree whose pages are buffers.
  *
- * A capture costs O(1). Each node has a generation, and a capture begins a new
- * one. Before the tree changes a node of an earlier generation, it replaces the
- * node by a copy. So the content of a capture never changes.
+ * A capture or a fork costs O(1). Each node has a generation, and both begin a
+ * new one. Before a tree changes a node of an earlier generation, it replaces the
+ * node by a copy. So the content of a capture never changes, and a tree and its
+ * fork do not see each other's writes.
  *
  * @module
  */
@@ -12,6 +13,7 @@ import {
   isLong,
   type KeyData,
   newLength,
+  readHash,
   readKey,
   recordLength,
   StoredValue,
@@ -75,6 +77,8 @@ class Page {
   #bytes = NO_BYTES;
   /** Number of written bytes. */
   #length = 0;
+  /** Where the space ends that this page may write to. */
+  #end = 0;
   /** Position of each record in use, in the order of the keys. */
   #positions: number[] = [];
   /** Total length of the records in use. */
@@ -95,7 +99,9 @@ class Page {
   own(generation: number): Page {
     if (this.generation === generation) return this;
     const copy = new Page(generation);
-    // From now on, only the copy writes to the free space of the buffer.
+    // Only the first copy may write to the free space of the buffer.
+    copy.#end = this.#end;
+    this.#end = this.#length;
     copy.#view = this.#view;
     copy.#bytes = this.#bytes;
     copy.#length = this.#length;
@@ -113,6 +119,25 @@ class Page {
   entry(rank: number): KeyEntry {
     const at = this.#positions[rank] ?? 0;
     return [readKey(this.#view, at), this.#read(at)];
+  }
+
+  first(from: string): KeyEntry | undefined {
+    const rank = this.rank(from);
+    return rank < this.size ? this.entry(rank) : undefined;
+  }
+
+  last(before: string): KeyEntry | undefined {
+    const rank = this.rank(before);
+    return rank > 0 ? this.entry(rank - 1) : undefined;
+  }
+
+  hashOf(from: string, to: string): number {
+    const end = this.rank(to);
+    let sum = 0;
+    for (let rank = this.rank(from); rank < end; rank++) {
+      sum = (sum + readHash(this.#view, this.#positions[rank] ?? 0)) | 0;
+    }
+    return sum;
   }
 
   /** Number of keys below `sortKey`. */
@@ -146,7 +171,7 @@ class Page {
     const before = this.#find(sortKey, index);
     const data = next(before);
     const length = newLength(sortKey, value, data);
-    const hasRoom = this.#length + length <= this.#bytes.length;
+    const hasRoom = this.#length + length <= this.#end;
     const isFull = !hasRoom && this.size > 1 &&
       this.#usedBytes + length > MAX_PAGE_BYTES;
     if (isFull) return undefined;
@@ -170,6 +195,12 @@ class Page {
   /** Removes an existing key. */
   delete(sortKey: string): void {
     this.#remove(this.rank(sortKey));
+    if (this.#isWasteful) this.#move();
+  }
+
+  deleteRange(from: string, to: string): void {
+    const start = this.rank(from);
+    this.#remove(start, this.rank(to) - start);
     if (this.#isWasteful) this.#move();
   }
 
@@ -230,8 +261,8 @@ class Page {
       : undefined;
   }
 
-  #remove(index: number): void {
-    for (const at of this.#positions.splice(index, 1)) {
+  #remove(index: number, count = 1): void {
+    for (const at of this.#positions.splice(index, count)) {
       this.#usedBytes -= recordLength(this.#view, at);
       this.#longValues?.delete(at);
     }
@@ -278,6 +309,7 @@ class Page {
     this.#view = new DataView(target.buffer);
     this.#bytes = target;
     this.#length = length;
+    this.#end = target.length;
   }
 }
 
@@ -332,6 +364,31 @@ class Branch {
     }
   }
 
+  first(from: string): KeyEntry | undefined {
+    for (let at = this.#indexOf(from); at < this.#children.length; at++) {
+      const entry = this.#children[at]?.first(from);
+      if (entry !== undefined) return entry;
+    }
+    return undefined;
+  }
+
+  last(before: string): KeyEntry | undefined {
+    for (let at = this.#indexOf(before); at >= 0; at--) {
+      const entry = this.#children[at]?.last(before);
+      if (entry !== undefined) return entry;
+    }
+    return undefined;
+  }
+
+  hashOf(from: string, to: string): number {
+    const last = this.#indexOf(to);
+    let sum = 0;
+    for (let at = this.#indexOf(from); at <= last; at++) {
+      sum = (sum + (this.#children[at]?.hashOf(from, to) ?? 0)) | 0;
+    }
+    return sum;
+  }
+
   /** Yields the page that would contain the key `from`, and all later pages. */
   *#pages(from: string): Generator<Page, void> {
     for (let at = this.#indexOf(from); at < this.#children.length; at++) {
@@ -375,6 +432,23 @@ class Branch {
     if (child.size > 0 || index === 0) return;
     this.#lows.splice(index, 1);
     this.#children.splice(index, 1);
+  }
+
+  /** Drops the children inside the range whole, and cuts the two at its ends. */
+  deleteRange(from: string, to: string): void {
+    const first = this.#indexOf(from);
+    const last = this.#indexOf(to);
+    for (let at = last; at >= first; at--) {
+      this.#size -= this.#children[at]?.size ?? 0;
+      if (at === first || at === last) {
+        const child = this.#own(at);
+        child.deleteRange(from, to);
+        this.#size += child.size;
+        if (child.size > 0 || at === 0) continue;
+      }
+      this.#lows.splice(at, 1);
+      this.#children.splice(at, 1);
+    }
   }
 
   /** Moves the upper half of the children to a new branch. */
@@ -433,7 +507,7 @@ class Branch {
 
 /** An ordered map from sort keys to stored values. */
 export class RecordTree {
-  /** Number of captures so far. */
+  /** Higher than the generation of every node that another tree or capture uses. */
   #generation = 0;
   #root = new Branch(0, [""], [new Page(0)]);
 
@@ -471,6 +545,28 @@ export class RecordTree {
     return before;
   }
 
+  /** Removes the keys from `from` up to, but not including, `to`. */
+  deleteRange(from: string, to: string): void {
+    if (from >= to) return;
+    this.#root = this.#root.own(this.#generation);
+    this.#root.deleteRange(from, to);
+  }
+
+  /** Returns the sum of the hashes in such a range, modulo 2^32. O(range). */
+  hashOf(from: string, to: string): number {
+    return this.#root.hashOf(from, to);
+  }
+
+  /** Returns the entry with the lowest key that is at least `from`. O(log n). */
+  first(from: string): KeyEntry | undefined {
+    return this.#root.first(from);
+  }
+
+  /** Returns the entry with the highest key below `before`. O(log n). */
+  last(before: string): KeyEntry | undefined {
+    return this.#root.last(before);
+  }
+
   /**
    * Returns the entries from a key on, ascending. The tree must not change
    * during the iteration.
@@ -489,6 +585,14 @@ export class RecordTree {
     this.#generation += 1;
     const root = this.#root;
     return { size: root.size, entries: (from = "") => root.entries(from) };
+  }
+
+  /** Returns an independent tree with the same content. O(1). */
+  fork(): RecordTree {
+    const fork = new RecordTree();
+    fork.#generation = ++this.#generation;
+    fork.#root = this.#root;
+    return fork;
   }
 
   /**

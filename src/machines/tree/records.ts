@@ -1,5 +1,5 @@
 /**
- * The format in which the store keeps its keys in memory. A record contains a
+ * The format in which a `RecordTree` keeps its keys in memory. A record contains a
  * key, its value and its data:
  *
  * ```text
@@ -107,7 +107,7 @@ export class StoredValue implements KeyData {
    * hashes.
    */
   get hash(): number {
-    return this.view.getInt32(this.at + HASH, LITTLE_ENDIAN);
+    return readHash(this.view, this.at);
   }
 
   /** Length of the value in bytes. */
@@ -196,6 +196,11 @@ export function writeRecord(
     ? hashBytes(value, seed)
     : hashPart(view, valueAt, value.length, seed);
   view.setInt32(at + HASH, hash, LITTLE_ENDIAN);
+}
+
+/** Returns the hash of the record at position `at`. */
+export function readHash(view: DataView, at: number): number {
+  return view.getInt32(at + HASH, LITTLE_ENDIAN);
 }
 
 /** Returns the sort key of the record at position `at`. */

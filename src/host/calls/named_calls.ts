@@ -1,0 +1,113 @@
+/**
+ * Builds `commands` and `queries` of a group from its other methods, so they work
+ * alike in this thread and through a worker.
+ *
+ * @module
+ */
+import {
+  type CallNames,
+  HandlerError,
+  type NamedCall,
+  type Reply,
+} from "../../contracts/named_calls.ts";
+import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
+import type { ReadOptions } from "../options.ts";
+import {
+  type Session,
+  SESSION_OPTIONS,
+  type SessionProposeOptions,
+} from "./session.ts";
+
+/** Options of a method of `member.commands`. */
+export interface CommandOptions extends SessionProposeOptions {
+  /**
+   * A session from `member.session(client)`. Together with `sequence`, it lets
+   * the caller retry a command after a timeout or a crash, on any member.
+   *
+   * @default {a session of this member, which retries until the deadline}
+   */
+  readonly session?: Session<never, unknown> | undefined;
+}
+
+/**
+ * A method for each {@linkcode NamedCall} in the union `Call`.
+ *
+ * @internal
+ */
+export type Methods<Call, Options> = {
+  readonly [
+    One in Call as One extends { readonly name: infer Name extends string }
+      ? "~output" extends keyof One ? Name : never
+      : never
+  ]: One extends { readonly "~output"?: (output: infer Output) => void }
+    ? One extends { readonly input: infer Input }
+      ? (input: Input, options?: Options) => Promise<Output>
+    : (input?: One["input" & keyof One], options?: Options) => Promise<Output>
+    : never;
+};
+
+/** The methods of a group on which the named calls build. */
+interface Group {
+  session(): Session<unknown, unknown>;
+  read(query: unknown, options?: ReadOptions): Promise<unknown>;
+}
+
+const COMMAND_OPTIONS: OptionTable<CommandOptions> = {
+  ...SESSION_OPTIONS,
+  session: null,
+};
+
+/** Returns `commands` of a group. */
+export function commandsOf<C>(
+  group: Group,
+  names: CallNames | undefined,
+): Methods<C, CommandOptions> {
+  let ownSession: Session<unknown, unknown> | undefined;
+  return methodsOf(
+    names?.commands,
+    async (call, given: CommandOptions = {}) => {
+      const action = "Cannot propose";
+      checkOptions(action, given, COMMAND_OPTIONS);
+      const { session, ...options } = given;
+      if (session === undefined && "sequence" in options) {
+        throw new TypeError(`${action}: sequence requires the option session`);
+      }
+      if (session !== undefined && typeof session?.propose !== "function") {
+        throw new TypeError(
+          `${action}: session is not a session, expected the result of member.session(client)`,
+        );
+      }
+      const chosen: Session<NamedCall, unknown> = session ??
+        (ownSession ??= group.session());
+      return valueOf((await chosen.propose(call, options)).result);
+    },
+  );
+}
+
+/** Returns `queries` of a group. */
+export function queriesOf<Q>(
+  group: Group,
+  names: CallNames | undefined,
+): Methods<Q, ReadOptions> {
+  return methodsOf(
+    names?.queries,
+    async (call, options) => valueOf(await group.read(call, options)),
+  );
+}
+
+function methodsOf<Call, Options>(
+  names: readonly string[] | undefined,
+  send: (call: NamedCall, options?: Options) => Promise<unknown>,
+): Methods<Call, Options> {
+  const methods = (names ?? []).map((name) => [
+    name,
+    (input: unknown, options?: Options) => send({ name, input }, options),
+  ]);
+  return Object.freeze(Object.fromEntries(methods));
+}
+
+function valueOf(reply: unknown): unknown {
+  const { error, value } = reply as Reply; // See `names` of `StateMachine`.
+  if (error === undefined) return value;
+  throw new HandlerError(error.code, error.message);
+}

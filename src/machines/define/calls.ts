@@ -1,0 +1,96 @@
+/**
+ * The requests, replies and effects of a defined machine.
+ *
+ * @module
+ */
+import { messageOf, RaftError } from "../../contracts/errors.ts";
+import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import { describeRefusal } from "../../contracts/state_machine.ts";
+import { describeFound } from "../../util/option_checks.ts";
+import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
+import type { Write } from "./store.ts";
+
+/** What the log contains in place of a command. */
+export type Effect = readonly [
+  reply: Reply,
+  writes: readonly Write[],
+  events: readonly unknown[],
+];
+
+/** The request that fires a timer. Its input is the timer's id. */
+export const FIRE = "$fire";
+/** The request that upgrades the state or rewrites some of its rows. */
+export const MIGRATE = "$migrate";
+
+/** An error travels through the log, so its texts are bounded. */
+const MAX_ERROR_LENGTH = 10_000;
+
+/**
+ * Checks only the form of a call. The leader's schema checks the input, so that
+ * a transform runs once.
+ */
+export function parseCall(call: unknown): NamedCall {
+  const { name, input } = Object(call);
+  if (typeof name === "string" && name.length <= MAX_NAME_LENGTH) {
+    return { name, input };
+  }
+  throw new TypeError(
+    `The call is ${
+      describeFound(call)
+    }, expected { name, input }. Use member.commands or member.queries`,
+  );
+}
+
+/** @throws {RaftError} `invalidCommand` if the handler's schema refuses it. */
+export function inputFor(
+  handler: Handler<never>,
+  { input, name }: NamedCall,
+): unknown {
+  try {
+    return handler.parse(input);
+  } catch (cause) {
+    throw new RaftError(
+      "invalidCommand",
+      `Cannot call ${name}: ${describeRefusal(cause)}`,
+      { cause },
+    );
+  }
+}
+
+/** Returns the reply for a handler that has thrown. */
+export function replyFor(thrown: unknown): Reply {
+  const { code, name, message = messageOf(thrown) } = Object(thrown);
+  const text = (value: unknown) => messageOf(value).slice(0, MAX_ERROR_LENGTH);
+  return {
+    error: {
+      code: typeof code === "number" ? code : text(code ?? name ?? "Error"),
+      message: text(message),
+    },
+  };
+}
+
+/** @throws {RaftError} `unsupportedFormat` if another machine wrote the entry. */
+export function effectOf(command: unknown): Effect {
+  if (Array.isArray(command) && command.length === 3) {
+    const [reply, writes, events] = command;
+    if (
+      Array.isArray(writes) && writes.every(isWrite) && Array.isArray(events)
+    ) {
+      return [reply, writes, events];
+    }
+  }
+  throw new RaftError(
+    "unsupportedFormat",
+    "Cannot read the effect: another kind of machine or a later version of Balsa wrote it",
+  );
+}
+
+function isWrite(write: unknown): write is Write {
+  if (!Array.isArray(write)) return false;
+  const [table, key, third, value] = write;
+  if (typeof table !== "string" || typeof key !== "string") return false;
+  return write.length === 2 ||
+    write.length === 3 && typeof third === "string" ||
+    write.length === 4 && typeof third === "number" &&
+      value instanceof Uint8Array;
+}

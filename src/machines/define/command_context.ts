@@ -1,0 +1,94 @@
+/**
+ * The `ctx` of a command.
+ *
+ * @module
+ */
+import { describeRefusal } from "../../contracts/state_machine.ts";
+import type { EntryId } from "../../core/types.ts";
+import { describeFound } from "../../util/option_checks.ts";
+import { inputFor } from "./calls.ts";
+import type { Release } from "./release.ts";
+import type { Timers } from "./timers.ts";
+import type { CommandContext } from "./types.ts";
+import { copyValue } from "./values.ts";
+
+/** Collects the events and timers of one call of a handler. */
+export class CallContext {
+  readonly events: unknown[] = [];
+  /** Its methods are bound, so that a handler can destructure it. */
+  readonly ctx: CommandContext<unknown, unknown>;
+  readonly #release: Release;
+  readonly #timers: Timers;
+  #timerCount = 0;
+  #isOver = false;
+
+  constructor(release: Release, timers: Timers, { index, term }: EntryId) {
+    this.#release = release;
+    this.#timers = timers;
+    this.ctx = {
+      index,
+      term,
+      emit: (event) => this.#emit(event),
+      after: (delayMs: number, name: string, input?: unknown) =>
+        this.#after(delayMs, name, input, `${term}-${index}`),
+      cancel: (id) => this.#cancel(id),
+    };
+  }
+
+  /** Called when the handler has returned. Later calls would be lost silently. */
+  end(): void {
+    this.#isOver = true;
+  }
+
+  #emit(event: unknown): void {
+    this.#assertRunning("emit an event");
+    let checked: unknown;
+    try {
+      checked = this.#release.parseEvent(event);
+    } catch (cause) {
+      throw new TypeError(`Cannot emit an event: ${describeRefusal(cause)}`, {
+        cause,
+      });
+    }
+    this.events.push(copyValue(checked, "the event"));
+  }
+
+  #after(delayMs: number, name: string, input: unknown, entry: string): string {
+    this.#assertRunning("start a timer");
+    const dueAt = Math.ceil(Date.now() + Math.max(0, delayMs));
+    if (typeof delayMs !== "number" || !Number.isSafeInteger(dueAt)) {
+      throw new RangeError(
+        `Cannot start a timer: the delay is ${
+          describeFound(delayMs)
+        }, expected a finite number of milliseconds`,
+      );
+    }
+    const handler = this.#release.commands.get(name);
+    if (handler === undefined) {
+      throw new TypeError(
+        `Cannot start a timer: the command is ${
+          describeFound(name)
+        }, expected the name of a command`,
+      );
+    }
+    const raw = copyValue(input, "the input of the timer");
+    // A wrong input fails this call, rather than the timer much later.
+    inputFor(handler, { name, input });
+    return this.#timers.add(dueAt, `${entry}-${this.#timerCount++}`, name, raw);
+  }
+
+  #cancel(id: string): boolean {
+    this.#assertRunning("cancel a timer");
+    if (typeof id === "string") return this.#timers.remove(id);
+    throw new TypeError(
+      `Cannot cancel a timer: the id is ${
+        describeFound(id)
+      }, expected a string from ctx.after()`,
+    );
+  }
+
+  #assertRunning(action: string): void {
+    if (!this.#isOver) return;
+    throw new TypeError(`Cannot ${action}: the handler has already returned`);
+  }
+}

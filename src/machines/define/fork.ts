@@ -1,0 +1,221 @@
+/**
+ * Executes the requests of a defined machine on its leader.
+ *
+ * The handlers read a copy-on-write fork of the store, to which every effect is
+ * applied at once, with the same code as on the members later.
+ *
+ * @module
+ */
+import { encodeCborBriefly } from "../../codec/cbor.ts";
+import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
+import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import type { MachineFork } from "../../contracts/state_machine.ts";
+import type { LogIndex } from "../../core/types.ts";
+import {
+  type Effect,
+  FIRE,
+  inputFor,
+  MIGRATE,
+  parseCall,
+  replyFor,
+} from "./calls.ts";
+import { CallContext } from "./command_context.ts";
+import { migrationFailed, rewriteSome, upgrade } from "./migrations.ts";
+import type { Handler, Release } from "./release.ts";
+import type { StateView } from "./state_view.ts";
+import type { Store, Write } from "./store.ts";
+import { Timers } from "./timers.ts";
+import { Transaction } from "./transaction.ts";
+import { copyValue } from "./values.ts";
+import type { Warnings } from "./warnings.ts";
+
+/** What a fork needs of its machine. */
+export interface ForkSource {
+  readonly release: Release;
+  readonly view: StateView;
+  readonly warnings: Warnings;
+  /** The applied state. */
+  readonly store: Store;
+  /** Index of the last effect in `store`. */
+  readonly lastIndex: LogIndex;
+  /** Called if a migration has failed, and would fail again. */
+  migrationFailed(error: RaftError): void;
+}
+
+type Place = Parameters<MachineFork<unknown>["execute"]>[1];
+
+const NO_VALUE: Reply = { value: undefined };
+
+/**
+ * Every write makes the fork and the store share one page less. After about this
+ * many writes, the fork starts again from the store, which frees the copies.
+ */
+const REBASE_WRITES = 1_024;
+
+/** See `fork` of `StateMachine`. */
+export class Fork implements MachineFork<unknown> {
+  readonly #source: ForkSource;
+  /** The state after all effects so far. `undefined` before the first request. */
+  #store: Store | undefined;
+  /** The writes of the upgrade, until an effect contains them. */
+  #upgrade: readonly Write[] = [];
+  /** The effects since the last rebase. Some of them are applied already. */
+  #recent: { readonly index: LogIndex; readonly writes: readonly Write[] }[] =
+    [];
+  #writesUntilRebase = REBASE_WRITES;
+
+  constructor(source: ForkSource) {
+    this.#source = source;
+  }
+
+  execute(request: unknown, place: Place): Effect {
+    const call = parseCall(request);
+    const store = this.#store ??= this.#upgraded();
+    const effect = call.name === FIRE
+      ? this.#fire(store, String(call.input), place)
+      : call.name === MIGRATE
+      ? this.#migrate(store, place)
+      : this.#call(store, call, place);
+    const [, writes] = effect;
+    for (const write of writes) store.write(write);
+    this.#source.warnings.checkWrites(writes);
+    this.#upgrade = [];
+    this.#recent.push({ index: place.index, writes });
+    this.#writesUntilRebase -= 1 + writes.length;
+    if (this.#writesUntilRebase <= 0) this.#rebase();
+    return effect;
+  }
+
+  #upgraded(): Store {
+    const { release, store: applied, view, warnings } = this.#source;
+    try {
+      const { store, writes } = upgrade(applied, release, view);
+      warnings.checkDeclared(store);
+      this.#upgrade = writes;
+      return store;
+    } catch (error) {
+      if (isRaftError(error, "machineFailed")) {
+        this.#source.migrationFailed(error);
+      }
+      throw error;
+    }
+  }
+
+  #call(store: Store, call: NamedCall, place: Place): Effect {
+    const handler = this.#handler(call.name);
+    const input = inputFor(handler, call);
+    let effect: Effect;
+    try {
+      effect = this.#run(this.#begin(store), handler, input, place);
+    } catch (error) {
+      this.#source.warnings.handlerThrew(call.name, error);
+      // The error is a result, so a retry in a session gets it too.
+      effect = [replyFor(error), [], []];
+    }
+    return this.#complete(effect, call.name, place);
+  }
+
+  #fire(store: Store, id: string, place: Place): Effect {
+    const now = Date.now();
+    const transaction = this.#begin(store);
+    const timer = new Timers(transaction).takeDue(id, now);
+    if (timer === undefined) {
+      return this.#complete([NO_VALUE, [], []], FIRE, place);
+    }
+    const [name, raw] = timer;
+    try {
+      const handler = this.#handler(name);
+      const input = inputFor(handler, { name, input: raw });
+      const [, writes, events] = this.#run(transaction, handler, input, place);
+      return this.#complete([NO_VALUE, writes, events], name, place);
+    } catch (error) {
+      this.#source.warnings.timerFailed(name, error);
+      const retry = this.#begin(store);
+      new Timers(retry).postpone(id, now);
+      return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);
+    }
+  }
+
+  #migrate(store: Store, place: Place): Effect {
+    const { release } = this.#source;
+    const transaction = this.#begin(store);
+    try {
+      // The upgrade gets an effect of its own, so a bad row cannot block it.
+      if (this.#upgrade.length === 0) {
+        rewriteSome(store, release, transaction, place.maxBytes);
+      }
+      const effect = [NO_VALUE, transaction.writes(), []] as const;
+      return this.#complete(effect, "the migration", place);
+    } catch (cause) {
+      const error = migrationFailed(release.version, messageOf(cause), cause);
+      this.#source.migrationFailed(error);
+      throw error;
+    }
+  }
+
+  #handler(name: string): Handler<object> {
+    const handler = this.#source.release.commands.get(name);
+    if (handler !== undefined) return handler;
+    throw new RaftError(
+      "unknownCommand",
+      `Cannot call ${name}: the leader's release has no command with this name`,
+    );
+  }
+
+  #begin(store: Store): Transaction {
+    return new Transaction(store, this.#source.release);
+  }
+
+  #run(
+    transaction: Transaction,
+    { run }: Handler<object>,
+    input: unknown,
+    place: Place,
+  ): Effect {
+    const { release, view } = this.#source;
+    const context = new CallContext(release, new Timers(transaction), place);
+    try {
+      return view.run(transaction, (): Effect => {
+        const result = view.run(
+          transaction,
+          () => run(view.state, input, context.ctx),
+        );
+        const value = copyValue(result, "the result");
+        return [{ value }, transaction.writes(), context.events];
+      });
+    } finally {
+      context.end();
+    }
+  }
+
+  /**
+   * Puts the upgrade in front of an effect's writes.
+   *
+   * @throws {RaftError} `tooLarge`. The host would check this too, but only after
+   * the fork has changed, and would then have to wait for a new fork.
+   */
+  #complete(own: Effect, name: string, { maxBytes }: Place): Effect {
+    const [reply, writes, events] = own;
+    const effect: Effect = this.#upgrade.length === 0
+      ? own
+      : [reply, [...this.#upgrade, ...writes], events];
+    const { length } = encodeCborBriefly(effect);
+    if (length <= maxBytes) return effect;
+    throw new RaftError(
+      "tooLarge",
+      `Cannot commit ${name}: its writes, events and result have ${length} bytes, expected at most ${maxBytes} (maxEntryBytes)`,
+    );
+  }
+
+  #rebase(): void {
+    const { lastIndex, store: applied } = this.#source;
+    const store = this.#store = applied.fork();
+    this.#recent = this.#recent.filter(({ index }) => index > lastIndex);
+    // The more writes are replayed now, the longer the next rebase waits.
+    this.#writesUntilRebase = REBASE_WRITES;
+    for (const { writes } of this.#recent) {
+      for (const write of writes) store.write(write);
+      this.#writesUntilRebase += 4 * (1 + writes.length);
+    }
+  }
+}

@@ -1,0 +1,199 @@
+/**
+ * Converts the keys of a table to *sort keys*: strings that `<` orders like the
+ * keys. Sort keys are part of effects and snapshots, so their form must never
+ * change.
+ *
+ * ```text
+ * number  "n", then its 64 bits as ten ASCII digits of 7 bits
+ * string  "s", then the text with \0 and \1 escaped, then \0
+ * tuple   "t", then its parts
+ * ```
+ *
+ * @module
+ */
+import {
+  checkOptions,
+  describeFound,
+  type OptionTable,
+  SWITCH,
+} from "../../util/option_checks.ts";
+import { afterPrefix } from "../kv/key_order.ts";
+
+/**
+ * The key of a row: a number, a string, or a tuple of these, such as
+ * `[priority, id]`. Numbers are ordered by value, strings as by `<`, and tuples
+ * part by part. A key has at most 2,000 characters; a number counts as 11.
+ */
+export type TableKey = number | string | readonly (number | string)[];
+
+/**
+ * A key, or the first parts of a tuple.
+ *
+ * @internal
+ */
+export type KeyStart<Key> = Key extends readonly [...infer Start, unknown]
+  ? Readonly<Key> | KeyStart<Start>
+  : Key extends string ? string
+  : Readonly<Key>;
+
+/** Selects rows of a table. A row must satisfy all given bounds. */
+export interface KeyRange<Key = TableKey> {
+  /** The lowest key, inclusive. */
+  readonly from?: KeyStart<Key> | undefined;
+  /** The lowest key, exclusive. Pass the last key of a page to get the next. */
+  readonly after?: KeyStart<Key> | undefined;
+  /** The highest key, exclusive. */
+  readonly to?: KeyStart<Key> | undefined;
+  /** The start of a string key, or the first parts of a tuple. */
+  readonly prefix?: Exclude<KeyStart<Key>, number> | undefined;
+}
+
+/**
+ * A range with the order and the number of its rows.
+ *
+ * @internal
+ */
+export interface Scan<Key = TableKey> extends KeyRange<Key> {
+  /** Starts at the highest key. @default {false} */
+  readonly reverse?: boolean | undefined;
+  /** Largest number of rows, 0 or more. @default {all} */
+  readonly limit?: number | undefined;
+}
+
+/** The sort keys from `from` up to, but not including, `to`. */
+export interface Bounds {
+  readonly from: string;
+  readonly to: string;
+}
+
+/** Contains every sort key. */
+export const ALL: Bounds = { from: "", to: "u" };
+
+export const RANGE_OPTIONS: OptionTable<KeyRange> = {
+  from: null,
+  after: null,
+  to: null,
+  prefix: null,
+};
+
+export const SCAN_OPTIONS: OptionTable<Scan> = {
+  ...RANGE_OPTIONS,
+  reverse: SWITCH,
+  limit: null,
+};
+
+const MAX_KEY_LENGTH = 2_000;
+const NUMBER_LENGTH = 11;
+const SIGN = 0x8000_0000;
+
+const float = new DataView(new ArrayBuffer(8));
+
+/** @throws {TypeError | RangeError} If `key` is not a {@linkcode TableKey}. */
+export function encodeKey(key: unknown): string {
+  const sortKey = Array.isArray(key)
+    ? `t${Array.from(key, encodePart).join("")}`
+    : encodePart(key);
+  if (sortKey.length <= MAX_KEY_LENGTH + 2) return sortKey;
+  throw new RangeError(
+    `Cannot use the key: it has ${
+      sortKey.length - 2
+    } characters, expected at most ${MAX_KEY_LENGTH}`,
+  );
+}
+
+/** The inverse of {@linkcode encodeKey}. */
+export function decodeKey(sortKey: string): TableKey {
+  const isTuple = sortKey.startsWith("t");
+  const parts: (number | string)[] = [];
+  for (let at = isTuple ? 1 : 0; at < sortKey.length;) {
+    if (sortKey[at] === "n") {
+      parts.push(decodeNumber(sortKey, at));
+      at += NUMBER_LENGTH;
+    } else {
+      const end = sortKey.indexOf("\0", at);
+      const text = sortKey.slice(at + 1, end);
+      parts.push(text.replaceAll("\x01a", "\0").replaceAll("\x01b", "\x01"));
+      at = end + 1;
+    }
+  }
+  return isTuple ? parts : parts[0] ?? "";
+}
+
+/** Returns the lowest sort key above `sortKey`. */
+export function successor(sortKey: string): string {
+  return `${sortKey}\0`;
+}
+
+/** @throws {TypeError | RangeError} If an option is unknown or not a key. */
+export function boundsOf(
+  range: KeyRange<unknown>,
+  options: OptionTable<KeyRange> = RANGE_OPTIONS,
+): Bounds {
+  checkOptions("Cannot select rows", range, options);
+  let { from, to } = ALL;
+  const narrow = (low: string, high: string) => {
+    if (low > from) from = low;
+    if (high < to) to = high;
+  };
+  if (range.from !== undefined) narrow(encodeKey(range.from), to);
+  if (range.after !== undefined) narrow(successor(encodeKey(range.after)), to);
+  if (range.to !== undefined) narrow(from, encodeKey(range.to));
+  if (range.prefix !== undefined) {
+    const key = encodeKey(range.prefix);
+    const start = typeof range.prefix === "string" ? key.slice(0, -1) : key;
+    narrow(start, afterPrefix(start) ?? to);
+  }
+  return { from, to: to > from ? to : from };
+}
+
+function encodePart(part: unknown): string {
+  if (typeof part === "string") {
+    return `s${part.replaceAll("\x01", "\x01b").replaceAll("\0", "\x01a")}\0`;
+  }
+  if (typeof part === "number" && !Number.isNaN(part)) {
+    return encodeNumber(part);
+  }
+  throw new TypeError(
+    `Cannot use the key: it is or contains ${
+      describeFound(part)
+    }, expected a string, a number or an array of these`,
+  );
+}
+
+/**
+ * The bits of floats are ordered like their values once the sign is flipped, and
+ * all other bits of a negative number too.
+ */
+function encodeNumber(value: number): string {
+  float.setFloat64(0, value + 0); // Turns -0 into 0.
+  const flip = value < 0 ? -1 : 0;
+  const high = float.getInt32(0) ^ (flip | SIGN);
+  const low = float.getInt32(4) ^ flip;
+  return "n" + encodeWord(high) + encodeWord(low);
+}
+
+function decodeNumber(sortKey: string, at: number): number {
+  const high = decodeWord(sortKey, at + 1);
+  const flip = high < 0 ? 0 : -1;
+  float.setInt32(0, high ^ (flip | SIGN));
+  float.setInt32(4, decodeWord(sortKey, at + 6) ^ flip);
+  return float.getFloat64(0);
+}
+
+function encodeWord(word: number): string {
+  return String.fromCharCode(
+    word >>> 28,
+    (word >>> 21) & 0x7f,
+    (word >>> 14) & 0x7f,
+    (word >>> 7) & 0x7f,
+    word & 0x7f,
+  );
+}
+
+function decodeWord(sortKey: string, start: number): number {
+  let word = 0;
+  for (let at = start; at < start + 5; at++) {
+    word = (word << 7) | sortKey.charCodeAt(at);
+  }
+  return word;
+}

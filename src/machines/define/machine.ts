@@ -1,0 +1,195 @@
+/**
+ * The state machine behind `defineMachine`. It applies effects without any code of
+ * the user. Only its fork and its queries run handlers.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type {
+  CallNames,
+  NamedCall,
+  Reply,
+} from "../../contracts/named_calls.ts";
+import type {
+  CommittedCommand,
+  DueCommands,
+  MachineFork,
+  MachineVersions,
+  Schema,
+  SnapshotSource,
+  StateMachine,
+} from "../../contracts/state_machine.ts";
+import type { LogIndex } from "../../core/types.ts";
+import {
+  effectOf,
+  FIRE,
+  inputFor,
+  MIGRATE,
+  parseCall,
+  replyFor,
+} from "./calls.ts";
+import { Fork, type ForkSource } from "./fork.ts";
+import { assertReadable, upgrade } from "./migrations.ts";
+import type { Release } from "./release.ts";
+import { readSnapshot, snapshotOf } from "./snapshot.ts";
+import { StateView, withoutPromise } from "./state_view.ts";
+import { Store, versionOf } from "./store.ts";
+import { scheduleOf } from "./timers.ts";
+import { describeRecord, Transaction } from "./transaction.ts";
+import { copyValue } from "./values.ts";
+import { Warnings } from "./warnings.ts";
+
+/** Largest number of timers that are proposed at the same time. */
+const MAX_DUE_TIMERS = 256;
+/** The wall clock can jump, so it is read at least this often while timers wait. */
+const MAX_SLEEP_MS = 1_000;
+/** Pause after a migration has failed. Only a new release usually helps. */
+const MIGRATION_RETRY_MS = 60_000;
+
+/** See `DefinedMachine`, which adds the types of one definition. */
+export class TableMachine
+  implements StateMachine<unknown, Reply, unknown, Reply, unknown> {
+  readonly command: Schema<unknown> = { parse: parseCall };
+  readonly names: CallNames;
+  readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
+  /** What queries read while the group still has an older version. */
+  #upgraded: Store | undefined;
+  /** No migration is proposed before this time on the wall clock. */
+  #migrateAt = 0;
+
+  constructor(release: Release) {
+    this.names = {
+      commands: [...release.commands.keys()],
+      queries: [...release.queries.keys()],
+    };
+    const warnings = new Warnings(release);
+    this.#own = {
+      release,
+      view: new StateView(release),
+      warnings,
+      store: new Store(),
+      lastIndex: 0,
+      migrationFailed: (error) => {
+        this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
+        warnings.migrationFailed(error);
+      },
+    };
+  }
+
+  get versions(): MachineVersions {
+    const [stored, oldest] = this.#own.store.versions;
+    return { own: this.#own.release.version, stored, oldest };
+  }
+
+  fork(): MachineFork<unknown> {
+    return new Fork(this.#own);
+  }
+
+  apply(entries: readonly CommittedCommand<unknown>[]): Reply[] {
+    const own = this.#own;
+    this.#upgraded = undefined;
+    return entries.map(({ command, index }) => {
+      const [reply, writes] = effectOf(command);
+      for (const write of writes) own.store.write(write);
+      own.lastIndex = index;
+      return reply;
+    });
+  }
+
+  eventsOf(command: unknown): readonly unknown[] {
+    return effectOf(command)[2];
+  }
+
+  query(
+    query: unknown,
+    at: { readonly index: LogIndex } = { index: this.#own.lastIndex },
+  ): Reply {
+    const { release, view, warnings } = this.#own;
+    const call = parseCall(query);
+    const handler = release.queries.get(call.name);
+    if (handler === undefined) {
+      throw new RaftError(
+        "invalidCommand",
+        `Cannot call ${call.name}: this release has no query with this name`,
+      );
+    }
+    const input = inputFor(handler, call);
+    const transaction = this.#beginRead();
+    try {
+      return view.run(transaction, () => {
+        const answer = withoutPromise(handler.run(view.state, input, at));
+        return { value: copyValue(answer, "the answer") };
+      });
+    } catch (error) {
+      warnings.handlerThrew(call.name, error);
+      return replyFor(error);
+    }
+  }
+
+  inspect<T>(read: (state: object) => T): T {
+    const { view } = this.#own;
+    return view.run(this.#beginRead(), () => read(view.state));
+  }
+
+  dueCommands(now: number): DueCommands<NamedCall> | undefined {
+    const { own, stored, oldest } = this.versions;
+    if (stored === 0 || stored > own) return undefined;
+    const wallNow = Date.now();
+    const commands: NamedCall[] = [];
+    let wakeAt = Infinity;
+    if (oldest < own) {
+      if (this.#migrateAt <= wallNow) commands.push({ name: MIGRATE });
+      else wakeAt = this.#migrateAt;
+    }
+    // Timers wait for the upgrade, and for a release that has all migrations.
+    const { release, store } = this.#own;
+    const canRun = stored === own && oldest >= own - release.steps.size;
+    for (const [dueAt, id] of canRun ? scheduleOf(store) : []) {
+      if (dueAt > wallNow) wakeAt = Math.min(wakeAt, dueAt);
+      if (dueAt > wallNow || commands.length >= MAX_DUE_TIMERS) break;
+      commands.push({ name: FIRE, input: id });
+    }
+    if (wakeAt === Infinity) return { commands };
+    return { commands, nextAt: now + Math.min(wakeAt - wallNow, MAX_SLEEP_MS) };
+  }
+
+  checksum(): number {
+    return this.#own.store.checksum;
+  }
+
+  items(): Iterable<readonly [key: string, value: unknown]> {
+    const tables = this.#own.store.capture();
+    return {
+      *[Symbol.iterator]() {
+        for (const [name, records] of tables) {
+          for (const [key, record] of records.entries()) {
+            const value = [versionOf(record), decodeOwnCbor(record.value)];
+            yield [describeRecord(name, key), value];
+          }
+        }
+      },
+    };
+  }
+
+  snapshot(): SnapshotSource {
+    return snapshotOf(this.#own.store);
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    this.#own.store = await readSnapshot(chunks);
+    this.#upgraded = undefined;
+  }
+
+  /** @throws {RaftError} If the release cannot interpret the state. */
+  #beginRead(): Transaction {
+    const { release, store, view } = this.#own;
+    const { migrations, version } = release;
+    assertReadable(store, release);
+    const [stored] = store.versions;
+    const current = stored === 0 || stored === version
+      ? store
+      : this.#upgraded ??= upgrade(store, release, view).store;
+    return new Transaction(current, { migrations, version, isReadOnly: true });
+  }
+}

@@ -1,0 +1,182 @@
+/**
+ * Brings a store to the version of a release, in two phases. The *upgrade* is
+ * part of the release's first effect: it raises the version, converts the plain
+ * fields and drops tables. From then on, old rows are converted whenever they are
+ * read. The *rewrite* stores them in the new form, in many small effects.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { messageOf, RaftError } from "../../contracts/errors.ts";
+import { describeFound } from "../../util/option_checks.ts";
+import { ALL, decodeKey, encodeKey } from "./keys.ts";
+import type { Release, VersionStep } from "./release.ts";
+import type { StateView } from "./state_view.ts";
+import { FIELDS, META, type Store, VERSIONS_KEY, type Write } from "./store.ts";
+import { Transaction } from "./transaction.ts";
+
+/** The key in `META` of `[table, key]`, the row at which the rewrite continues. */
+const CURSOR_KEY = encodeKey("cursor");
+
+/** One step of the rewrite takes a few milliseconds with these limits. */
+const REWRITE_ROWS = 500;
+const REWRITE_BYTES = 128 << 10;
+
+/** A store in the version of a release, and the writes that led to it. */
+export interface Upgraded {
+  readonly store: Store;
+  readonly writes: readonly Write[];
+}
+
+/**
+ * Upgrades a fork of the store, and adds the fields that it lacks. Storing their
+ * defaults lets a later release change a default without changing the state.
+ *
+ * @throws {RaftError} `outdated` if the store is newer than the release, and
+ * `machineFailed` if a migration is missing or throws.
+ */
+export function upgrade(
+  original: Store,
+  release: Release,
+  view: StateView,
+): Upgraded {
+  const { migrations, steps, version } = release;
+  const [stored, oldest] = original.versions;
+  assertReadable(original, release);
+  const store = original.fork();
+  const writes: Write[] = [];
+  const commit = (version: number, work: (changes: Transaction) => void) => {
+    const transaction = new Transaction(store, { migrations, version });
+    try {
+      view.run(transaction, () => work(transaction));
+      for (const write of transaction.writes()) {
+        store.write(write);
+        writes.push(write);
+      }
+    } catch (cause) {
+      throw migrationFailed(version, messageOf(cause), cause);
+    }
+  };
+  for (let next = stored + 1; stored > 0 && next <= version; next++) {
+    commit(next, (transaction) => takeStep(steps.get(next), transaction, view));
+  }
+  commit(version, (transaction) => {
+    const fields = transaction.rows(FIELDS);
+    for (const [name, initial] of release.defaults) {
+      const key = encodeKey(name);
+      if (!fields.has(key)) fields.set(key, decodeOwnCbor(initial));
+    }
+    if (stored === version) return;
+    const hasOldRows = stored > 0 && tablesToRewrite(store, release).length > 0;
+    const meta = transaction.rows(META);
+    meta.set(VERSIONS_KEY, [version, hasOldRows ? oldest : version]);
+    meta.delete(CURSOR_KEY);
+  });
+  return { store, writes };
+}
+
+/** @throws {RaftError} If the release cannot interpret all data of the store. */
+export function assertReadable(store: Store, release: Release): void {
+  const { steps, version } = release;
+  const [stored, oldest] = store.versions;
+  if (stored > version) {
+    throw new RaftError(
+      "outdated",
+      `Cannot use the state: it has version ${stored}, and this release has version ${version}. Upgrade this member`,
+    );
+  }
+  if (stored > 0 && oldest < version - steps.size) {
+    throw migrationFailed(
+      version,
+      `it has data of version ${oldest}, and this release lacks migrations[${
+        oldest + 1
+      }]`,
+    );
+  }
+}
+
+/**
+ * Rewrites the next rows of an upgraded store, and records the progress.
+ *
+ * @param maxBytes The limit of the effect. Half of it is used, as rows may grow.
+ */
+export function rewriteSome(
+  store: Store,
+  release: Release,
+  transaction: Transaction,
+  maxBytes: number,
+): void {
+  const { version } = release;
+  if (store.versions[1] === version) return;
+  const meta = transaction.rows(META);
+  const [startTable, startKey] = (meta.get(CURSOR_KEY) ?? ["", ""]) as string[];
+  let rowsLeft = REWRITE_ROWS;
+  let bytesLeft = Math.min(REWRITE_BYTES, maxBytes / 2);
+  for (const table of tablesToRewrite(store, release)) {
+    if (table < (startTable ?? "")) continue;
+    const rows = transaction.rows(table);
+    const from = table === startTable ? startKey ?? "" : "";
+    for (const [key, record] of store.tree(table)?.from(from) ?? []) {
+      bytesLeft -= table.length + key.length + record.length;
+      if (rowsLeft === 0 || bytesLeft < 0 && rowsLeft < REWRITE_ROWS) {
+        return meta.set(CURSOR_KEY, [table, key]);
+      }
+      rowsLeft--;
+      // Reading an old row converts it, and that makes it a write.
+      if (rows.migrationsOf(record).length > 0) rows.get(key);
+    }
+  }
+  meta.delete(CURSOR_KEY);
+  meta.set(VERSIONS_KEY, [version, version]);
+}
+
+/** Returns the error for a state that stays as it is, because of `why`. */
+export function migrationFailed(
+  version: number,
+  why: string,
+  cause?: unknown,
+): RaftError {
+  return new RaftError(
+    "machineFailed",
+    `Cannot migrate the state to version ${version}: ${why}`,
+    { cause },
+  );
+}
+
+function takeStep(
+  step: VersionStep | undefined,
+  transaction: Transaction,
+  view: StateView,
+): void {
+  if (step?.migrateFields !== undefined) {
+    const { migrateFields } = step;
+    const rows = transaction.rows(FIELDS);
+    const old: Record<string, unknown> = {};
+    for (let key; (key = rows.first(ALL)) !== undefined; rows.delete(key)) {
+      old[String(decodeKey(key))] = rows.get(key);
+    }
+    const fields = view.run(transaction, () => migrateFields(old, view.tables));
+    if (Object(fields) !== fields || Array.isArray(fields)) {
+      throw new TypeError(
+        `The function ${FIELDS} returned ${
+          describeFound(fields)
+        }, expected an object with the new fields`,
+      );
+    }
+    for (const [name, value] of Object.entries(Object(fields))) {
+      // It comes from a field that was never stored, so the default applies.
+      if (value !== undefined) rows.set(encodeKey(name), value);
+    }
+  }
+  for (const table of step?.droppedTables ?? []) {
+    transaction.rows(table).deleteRange(ALL);
+  }
+}
+
+/** Returns the tables that may have old rows, in ascending order. */
+function tablesToRewrite(store: Store, { migrations }: Release): string[] {
+  const [, oldest] = store.versions;
+  return store.names.filter((name) =>
+    migrations.get(name)?.some(({ version }) => version > oldest)
+  );
+}

@@ -1,0 +1,233 @@
+/**
+ * Checks the definition of a machine, and brings it into the form that the other
+ * modules use.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { callback, parseOptions, wholeNumber } from "../../codec/options.ts";
+import { parserOf, type Schema } from "../../contracts/state_machine.ts";
+import type { LogIndex } from "../../core/types.ts";
+import { copyBytes } from "../../util/bytes.ts";
+import { describeFound } from "../../util/option_checks.ts";
+import type { TableKey } from "./keys.ts";
+import { withoutPromise } from "./state_view.ts";
+import { FIELDS } from "./store.ts";
+import { Table } from "./table.ts";
+import type { MachineWarning } from "./types.ts";
+import { encodeBriefly } from "./values.ts";
+
+/** A command or a query. */
+export interface Handler<Context> {
+  /** Returns the input for `run`, or throws. */
+  readonly parse: (input: unknown) => unknown;
+  readonly run: (state: object, input: unknown, context: Context) => unknown;
+}
+
+/** Converts the rows of a table to `version`. */
+export interface RowMigration {
+  readonly version: number;
+  readonly migrate: (row: unknown, key: TableKey) => unknown;
+}
+
+/** What happens at once when the group moves to a version. */
+export interface VersionStep {
+  readonly migrateFields:
+    | ((fields: object, tables: object) => unknown)
+    | undefined;
+  readonly droppedTables: readonly string[];
+}
+
+/** A checked definition. */
+export interface Release {
+  readonly version: number;
+  /** The encoded initial value of each plain field. */
+  readonly defaults: ReadonlyMap<string, Uint8Array>;
+  readonly tables: readonly string[];
+  readonly commands: ReadonlyMap<string, Handler<object>>;
+  readonly queries: ReadonlyMap<string, Handler<{ readonly index: LogIndex }>>;
+  readonly parseEvent: (event: unknown) => unknown;
+  /** By version. They end at `version` and have no gaps. */
+  readonly steps: ReadonlyMap<number, VersionStep>;
+  /** By table, in ascending order. */
+  readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
+  readonly onWarning: (warning: MachineWarning) => void;
+}
+
+/** Longest name of a command, query, field or table. */
+export const MAX_NAME_LENGTH = 200;
+
+const ACTION = "Cannot define a machine";
+
+const SCHEMA = z.custom<Schema<unknown>>(
+  (value) => "parse" in Object(value) || "~standard" in Object(value),
+  {
+    error: "a Standard Schema or an object with a method parse",
+    params: { isTypeError: true },
+  },
+);
+
+function synchronous<T>(): z.ZodType<T, T> {
+  return callback<T>().refine(
+    (work) => Reflect.get(Object(work), Symbol.toStringTag) !== "AsyncFunction",
+    {
+      error: "a synchronous function",
+      params: { isTypeError: true, found: "is async" },
+    },
+  );
+}
+
+function byName<T extends z.ZodType>(item: T): z.ZodRecord<z.ZodString, T> {
+  return z.record(z.string(), item, { error: "an object" });
+}
+
+const RUN = synchronous<Handler<object>["run"]>();
+const HANDLER = z.strictObject({ input: SCHEMA.optional(), run: RUN }, {
+  error: "an object such as { input, run }",
+});
+
+const DEFINITION = z.strictObject({
+  state: byName(z.unknown()),
+  commands: byName(HANDLER),
+  queries: byName(
+    z.preprocess(
+      (run) => typeof run === "function" ? { input: ANYTHING, run } : run,
+      HANDLER,
+    ),
+  ).default({}),
+  event: SCHEMA.optional(),
+  version: wholeNumber().default(1),
+  migrations: byName(
+    byName(synchronous<(old: unknown, more: unknown) => unknown>().nullish()),
+  ).default({}),
+  onWarning: callback<Release["onWarning"]>().optional(),
+});
+
+type Definition = z.output<typeof DEFINITION>;
+
+const ANYTHING: Schema<unknown> = { parse: (input) => input };
+
+/** @throws {TypeError | RangeError} If a part of the definition is wrong. */
+export function releaseOf(given: unknown): Release {
+  const definition = parseOptions(ACTION, DEFINITION, given);
+  const { event, onWarning = warnOnConsole, version } = definition;
+  const defaults = new Map<string, Uint8Array>();
+  const tables: string[] = [];
+  for (const [name, value] of namedIn(definition.state)) {
+    if (value instanceof Table) tables.push(name);
+    else {
+      defaults.set(
+        name,
+        copyBytes(encodeBriefly(value, () => `state.${name}`)),
+      );
+    }
+  }
+  return {
+    version,
+    defaults,
+    tables,
+    commands: handlersOf(definition.commands),
+    queries: handlersOf(definition.queries),
+    parseEvent: event === undefined ? refuseEvent : parserOf(event),
+    ...migrationsOf(definition, tables),
+    onWarning,
+  };
+}
+
+/** Returns the entries of an object whose keys the user has chosen. */
+function namedIn<T>(parts: Readonly<Record<string, T>>): [string, T][] {
+  for (const name of Object.keys(parts)) {
+    if (name.startsWith("$") || name.length > MAX_NAME_LENGTH) {
+      throw new RangeError(
+        `${ACTION}: it has the name "${name}", expected at most ${MAX_NAME_LENGTH} characters and no "$" at the start`,
+      );
+    }
+  }
+  return Object.entries(parts);
+}
+
+function handlersOf(
+  handlers: Definition["commands"],
+): Map<string, Handler<object>> {
+  return new Map(
+    namedIn(handlers).map(([name, { input, run }]) => [name, {
+      parse: input === undefined ? refuseInput : parserOf(input),
+      run,
+    }]),
+  );
+}
+
+function migrationsOf(
+  definition: Definition,
+  tables: readonly string[],
+): Pick<Release, "migrations" | "steps"> {
+  const steps = new Map<number, VersionStep>();
+  const migrations = new Map<string, RowMigration[]>();
+  // The newest comes first, because a table may be dropped later than migrated.
+  const known = new Set(tables);
+  let version = definition.version;
+  const given = Object.entries(definition.migrations).reverse();
+  for (const [key, { [FIELDS]: migrateFields, ...byTable }] of given) {
+    if (key !== String(version) || version === 1) {
+      throw new RangeError(
+        `${ACTION}: it has migrations[${key}] and version ${definition.version}, expected migrations without gaps that start at 2 or later and end at the version`,
+      );
+    }
+    const droppedTables: string[] = [];
+    for (const [table, convert] of namedIn(byTable)) {
+      if (convert === undefined) continue;
+      if (convert === null) {
+        droppedTables.push(table);
+        known.add(table);
+      } else if (known.has(table)) {
+        const step = rowMigration(version, table, convert);
+        migrations.set(table, [step, ...migrations.get(table) ?? []]);
+      } else {
+        throw new RangeError(
+          `${ACTION}: migrations[${key}].${table} names no table. To convert plain fields, use ${FIELDS}`,
+        );
+      }
+    }
+    steps.set(version--, {
+      migrateFields: migrateFields ?? undefined,
+      droppedTables,
+    });
+  }
+  return { migrations, steps };
+}
+
+function rowMigration(
+  version: number,
+  table: string,
+  convert: RowMigration["migrate"],
+): RowMigration {
+  return {
+    version,
+    migrate(row, key) {
+      const migrated = withoutPromise(convert(row, key));
+      // A forgotten `return` would erase every row.
+      if (migrated !== undefined || row === undefined) return migrated;
+      throw new TypeError(
+        `Cannot migrate a row: migrations[${version}].${table} returned undefined, expected the new row`,
+      );
+    },
+  };
+}
+
+function refuseInput(input: unknown): undefined {
+  if (input === undefined) return undefined;
+  throw new TypeError(
+    `The input is ${
+      describeFound(input)
+    }, but the handler has no input schema. Options are the second argument`,
+  );
+}
+
+function refuseEvent(): never {
+  throw new TypeError("The machine has no option event");
+}
+
+function warnOnConsole({ cause, message }: MachineWarning): void {
+  // deno-lint-ignore balsa/no-console-in-library -- a warning must be seen by default
+  console.warn(`Balsa: ${message}`, ...cause === undefined ? [] : [cause]);
+}

@@ -1,0 +1,105 @@
+/**
+ * The object that handlers get as `state`.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { encodeKey } from "./keys.ts";
+import type { Release } from "./release.ts";
+import { FIELDS } from "./store.ts";
+import { boundTable, type Table } from "./table.ts";
+import type { Transaction } from "./transaction.ts";
+
+/**
+ * The state holds no data itself. Its accessors and tables go to the transaction
+ * of the running handler, so a reference that a handler keeps is harmless.
+ */
+export class StateView {
+  /** Sealed, so that a write to a field that is not declared throws. */
+  readonly state: object;
+  readonly tables: Readonly<Record<string, Table>>;
+  #transaction: Transaction | undefined;
+
+  constructor({ defaults, tables }: Pick<Release, "defaults" | "tables">) {
+    const state = {};
+    for (const [name, initial] of defaults) {
+      this.#addField(state, name, initial);
+    }
+    this.tables = Object.freeze(Object.fromEntries(
+      tables.map((name) => [name, this.#addTable(state, name)]),
+    ));
+    this.state = Object.seal(state);
+  }
+
+  /**
+   * Calls a user's function, during which the state shows `transaction`.
+   *
+   * @throws {TypeError} If the function returns a promise.
+   */
+  run<T>(transaction: Transaction, work: () => T): T {
+    const outer = this.#transaction;
+    this.#transaction = transaction;
+    try {
+      return withoutPromise(work());
+    } finally {
+      this.#transaction = outer;
+    }
+  }
+
+  #addField(state: object, name: string, initial: Uint8Array): void {
+    const key = encodeKey(name);
+    Object.defineProperty(state, name, {
+      enumerable: true,
+      get: () => {
+        const fields = this.#current("read", name).rows(FIELDS);
+        const value = fields.get(key);
+        // Only a query finds a field missing: a leader stores the defaults first.
+        return value !== undefined || fields.has(key)
+          ? value
+          : decodeOwnCbor(initial);
+      },
+      set: (value) => this.#current("write", name).rows(FIELDS).set(key, value),
+    });
+  }
+
+  #addTable(state: object, name: string): Table {
+    const table = boundTable((access) =>
+      this.#current(access, name).rows(name)
+    );
+    Object.defineProperty(state, name, {
+      enumerable: true,
+      get: () => table,
+      set: () => {
+        throw new TypeError(
+          `Cannot replace state.${name}: it is a table. To empty it, call clear()`,
+        );
+      },
+    });
+    return table;
+  }
+
+  #current(access: "read" | "write", name: string): Transaction {
+    const transaction = this.#transaction;
+    if (transaction === undefined) {
+      throw new TypeError(
+        `Cannot ${access} state.${name}: its handler has already returned`,
+      );
+    }
+    if (access === "write" && transaction.isReadOnly) {
+      throw new TypeError(
+        `Cannot write state.${name} in a query: use a command`,
+      );
+    }
+    return transaction;
+  }
+}
+
+/** @throws {TypeError} If a user's function has returned a promise. */
+export function withoutPromise<T>(result: T): T {
+  if (!(result instanceof Promise)) return result;
+  // It usually rejects when it touches the state, which must not end the process.
+  result.catch(() => {});
+  throw new TypeError(
+    "Cannot use a promise: handlers and migrations must be synchronous. Do I/O before the call, or on an event",
+  );
+}

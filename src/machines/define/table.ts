@@ -1,0 +1,204 @@
+/**
+ * The ordered collection in the state of a defined machine.
+ *
+ * @module
+ */
+import { describeFound } from "../../util/option_checks.ts";
+import {
+  ALL,
+  type Bounds,
+  boundsOf,
+  decodeKey,
+  encodeKey,
+  type KeyRange,
+  type Scan,
+  SCAN_OPTIONS,
+  successor,
+  type TableKey,
+} from "./keys.ts";
+import type { Rows } from "./transaction.ts";
+
+/** Returns the rows that the running handler sees, or throws if it may not. */
+type RowAccess = (access: "read" | "write") => Rows;
+
+/** The tables that belong to a machine. All others only declare a table. */
+const accesses = new WeakMap<object, RowAccess>();
+
+/** Returns a table whose methods use `access`. */
+export function boundTable(access: RowAccess): Table {
+  const table = new Table();
+  accesses.set(table, access);
+  return table;
+}
+
+/** A {@linkcode Table} as a query sees it. */
+export type ReadonlyTable<Key extends TableKey, Row> = Omit<
+  Table<Key, Readonly<Row>>,
+  "clear" | "delete" | "deleteRange" | "set"
+>;
+
+/**
+ * An ordered map in the state of {@linkcode defineMachine}, for data that grows.
+ * Each row is stored and replicated on its own, so the cost of a command depends
+ * only on the rows that it touches. Every method takes O(log n) per row, and sees
+ * the earlier writes of its handler.
+ *
+ * Rows are plain data. A command can change a row in place: the changes are
+ * stored when its handler returns.
+ *
+ * A table is usable only in a handler. Elsewhere its methods throw a `TypeError`,
+ * as they do for an invalid key and for a write in a query.
+ *
+ * @example The newest messages of a room
+ * ```ts
+ * import { defineMachine, Table } from "@balsa/raft";
+ * import * as z from "zod";
+ *
+ * const newChat = defineMachine({
+ *   state: { messages: new Table<[room: string, id: number], string>() },
+ *   commands: {
+ *     post: {
+ *       input: z.object({ room: z.string(), text: z.string() }),
+ *       run(state, { room, text }, ctx) {
+ *         state.messages.set([room, ctx.index], text);
+ *       },
+ *     },
+ *   },
+ *   queries: {
+ *     newest: (state, room: string) => [
+ *       ...state.messages.values({ prefix: [room], reverse: true, limit: 20 }),
+ *     ],
+ *   },
+ * });
+ * ```
+ */
+export class Table<Key extends TableKey = TableKey, Row = unknown> {
+  /** Declares a table in `state`. It is empty in a new group. */
+  constructor(...none: []) {
+    if (none.length === 0) return;
+    throw new TypeError(
+      "Cannot create a table with rows: add them in a command",
+    );
+  }
+
+  /** Number of rows. */
+  get size(): number {
+    return this.#rows("read").count(ALL);
+  }
+
+  /** Returns a row, or `undefined` if there is none. */
+  get(key: Readonly<Key>): Row | undefined {
+    return this.#rows("read").get(encodeKey(key)) as Row | undefined;
+  }
+
+  /** Returns true if there is a row with the key. */
+  has(key: Readonly<Key>): boolean {
+    return this.#rows("read").has(encodeKey(key));
+  }
+
+  /** Adds or replaces a row. */
+  set(key: Readonly<Key>, row: Row): void {
+    this.#rows("write").set(encodeKey(key), row);
+  }
+
+  /** Deletes a row. Returns true if it existed. */
+  delete(key: Readonly<Key>): boolean {
+    return this.#rows("write").delete(encodeKey(key));
+  }
+
+  /**
+   * Deletes the rows of a range, and returns their number. This is one small
+   * write, however many rows there are.
+   *
+   * @throws {TypeError} If the range has no bound, which usually comes from a
+   * missing value. Use `clear` to delete all rows.
+   */
+  deleteRange(range: KeyRange<Key>): number {
+    const bounds = boundsOf(range);
+    if (Object.values(range).every((bound) => bound === undefined)) {
+      throw new TypeError(
+        "Cannot delete a range: it has no bound. To delete all rows, call clear()",
+      );
+    }
+    return this.#rows("write").deleteRange(bounds);
+  }
+
+  /** Deletes all rows. */
+  clear(): void {
+    this.#rows("write").deleteRange(ALL);
+  }
+
+  /** Returns the number of rows in a range, without reading them. */
+  count(range: KeyRange<Key> = {}): number {
+    return this.#rows("read").count(boundsOf(range));
+  }
+
+  /** Returns the key and the row with the lowest key of a range. */
+  first(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
+    const key = this.#rows("read").first(boundsOf(range));
+    return key === undefined ? undefined : this.#entry(key);
+  }
+
+  /** Returns the key and the row with the highest key of a range. */
+  last(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
+    const key = this.#rows("read").last(boundsOf(range));
+    return key === undefined ? undefined : this.#entry(key);
+  }
+
+  /**
+   * Iterates over the keys and rows of a range, in ascending order unless
+   * `reverse` is set, and at most `limit` of them. The table may change in the
+   * meantime: each step continues after the previous key.
+   */
+  entries(scan: Scan<Key> = {}): Generator<[key: Key, row: Row], void> {
+    return this.#scan(scan, (key) => this.#entry(key));
+  }
+
+  /** Like {@linkcode Table.entries}, but does not read the rows. */
+  keys(scan: Scan<Key> = {}): Generator<Key, void> {
+    return this.#scan(scan, (key) => decodeKey(key) as Key);
+  }
+
+  /** Like {@linkcode Table.entries}, but yields only the rows. */
+  values(scan: Scan<Key> = {}): Generator<Row, void> {
+    return this.#scan(scan, (key) => this.#rows("read").get(key) as Row);
+  }
+
+  /** Iterates over all keys and rows. */
+  [Symbol.iterator](): Generator<[key: Key, row: Row], void> {
+    return this.entries();
+  }
+
+  *#scan<T>(scan: Scan<Key>, read: (key: string) => T): Generator<T, void> {
+    let bounds: Bounds = boundsOf(scan, SCAN_OPTIONS);
+    const { limit = Infinity, reverse = false } = scan;
+    if (!(limit >= 0 && Math.floor(limit) === limit)) {
+      throw new RangeError(
+        `Cannot select rows: limit is ${
+          describeFound(limit)
+        }, expected a whole number of at least 0`,
+      );
+    }
+    for (let count = 0; count < limit; count++) {
+      const rows = this.#rows("read");
+      const key = reverse ? rows.last(bounds) : rows.first(bounds);
+      if (key === undefined) return;
+      bounds = reverse
+        ? { from: bounds.from, to: key }
+        : { from: successor(key), to: bounds.to };
+      yield read(key);
+    }
+  }
+
+  #entry(key: string): [key: Key, row: Row] {
+    return [decodeKey(key) as Key, this.#rows("read").get(key) as Row];
+  }
+
+  #rows(access: "read" | "write"): Rows {
+    const rows = accesses.get(this)?.(access);
+    if (rows !== undefined) return rows;
+    throw new TypeError(
+      "Cannot use the table: it only declares a part of the state. Use the table in the `state` that a handler gets",
+    );
+  }
+}

@@ -1,0 +1,88 @@
+/**
+ * The timers of a defined machine. They are rows, ordered by their time on the
+ * wall clock. A timer fires exactly once, because one effect both deletes its row
+ * and contains the writes of its command.
+ *
+ * @module
+ */
+import { decodeKey, encodeKey } from "./keys.ts";
+import type { Store } from "./store.ts";
+import type { Transaction } from "./transaction.ts";
+
+/** From `[dueAt, id]` to the {@linkcode Timer}. */
+const TIMERS = "$timers";
+/** From the id of a timer whose command has failed to its new `dueAt`. */
+const POSTPONED = "$postponed";
+
+const FIRST_RETRY_MS = 1_000;
+const LAST_RETRY_MS = 60_000;
+
+/** The command of a timer, its raw input, and how often it has failed. */
+export type Timer = readonly [name: string, input: unknown, failures: number];
+
+/** Yields the time and the id of each timer, the earliest first. */
+export function* scheduleOf(
+  store: Store,
+): Generator<readonly [dueAt: number, id: string], void> {
+  for (const [key] of store.tree(TIMERS)?.from("") ?? []) {
+    yield decodeKey(key) as [number, string];
+  }
+}
+
+/** The timers as one call sees them. */
+export class Timers {
+  readonly #transaction: Transaction;
+
+  constructor(transaction: Transaction) {
+    this.#transaction = transaction;
+  }
+
+  /**
+   * Adds a timer, and returns its id. The id begins with `dueAt`, so it leads to
+   * the row without an index.
+   *
+   * @param serial Is different for each timer of the group.
+   */
+  add(dueAt: number, serial: string, name: string, input: unknown): string {
+    const id = `${dueAt}-${serial}`;
+    this.#put(dueAt, id, [name, input, 0]);
+    return id;
+  }
+
+  /** Returns true if the timer existed. */
+  remove(id: string): boolean {
+    const dueAt = this.#dueAt(id);
+    if (Number.isNaN(dueAt)) return false;
+    this.#transaction.rows(POSTPONED).delete(encodeKey(id));
+    return this.#transaction.rows(TIMERS).delete(encodeKey([dueAt, id]));
+  }
+
+  /** Removes and returns a timer, if it exists and is due. */
+  takeDue(id: string, now: number): Timer | undefined {
+    const dueAt = this.#dueAt(id);
+    if (!(dueAt <= now)) return undefined;
+    const timer = this.#transaction.rows(TIMERS).get(encodeKey([dueAt, id]));
+    this.remove(id);
+    return timer as Timer | undefined;
+  }
+
+  /** Moves a due timer to its next attempt, so that it blocks no other timer. */
+  postpone(id: string, now: number): void {
+    const timer = this.takeDue(id, now);
+    if (timer === undefined) return;
+    const [name, input, failures] = timer;
+    const dueAt = now + Math.min(FIRST_RETRY_MS * 2 ** failures, LAST_RETRY_MS);
+    this.#put(dueAt, id, [name, input, failures + 1]);
+    this.#transaction.rows(POSTPONED).set(encodeKey(id), dueAt);
+  }
+
+  #put(dueAt: number, id: string, timer: Timer): void {
+    this.#transaction.rows(TIMERS).set(encodeKey([dueAt, id]), timer);
+  }
+
+  /** Returns `NaN` for a text that is no id. */
+  #dueAt(id: string): number {
+    const postponed = this.#transaction.rows(POSTPONED).get(encodeKey(id));
+    return typeof postponed === "number" ? postponed : Number.parseInt(id);
+  }
+}

@@ -1,0 +1,216 @@
+/**
+ * What one call of a handler reads and writes. The handler works on decoded
+ * copies, and never changes the store. At its end, the copies are encoded, and
+ * those with other bytes become writes.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { copyBytes, isSameBytes } from "../../util/bytes.ts";
+import { RecordTree } from "../tree/record_tree.ts";
+import type { StoredValue } from "../tree/records.ts";
+import { type Bounds, decodeKey } from "./keys.ts";
+import {
+  FIELDS,
+  putRecord,
+  type Store,
+  versionOf,
+  type Write,
+} from "./store.ts";
+import type { RowMigration } from "./release.ts";
+import { encodeBriefly } from "./values.ts";
+
+/** A row that the handler has read, set or deleted. */
+interface Copy {
+  readonly value: unknown;
+  /** The stored bytes, if the row needs no write as long as it equals them. */
+  readonly bytes?: Uint8Array | undefined;
+}
+
+const DELETED: Copy = { value: undefined };
+const NO_RECORDS = new RecordTree();
+const PLACEHOLDER = new Uint8Array(0);
+
+/** How a transaction treats the records of its store. */
+export interface TransactionOptions {
+  /** The version in which rows are read and written. */
+  readonly version: number;
+  /** The migrations of each table, in ascending order. */
+  readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
+  /** True for a query. */
+  readonly isReadOnly?: boolean;
+}
+
+/** One call's view of all tables. */
+export class Transaction {
+  readonly isReadOnly: boolean;
+  readonly #store: Store;
+  readonly #options: TransactionOptions;
+  readonly #tables = new Map<string, Rows>();
+
+  constructor(store: Store, options: TransactionOptions) {
+    this.isReadOnly = options.isReadOnly ?? false;
+    this.#store = store;
+    this.#options = options;
+  }
+
+  /** Returns the view of one table. */
+  rows(table: string): Rows {
+    let rows = this.#tables.get(table);
+    if (rows === undefined) {
+      rows = new Rows(table, this.#store, this.#options);
+      this.#tables.set(table, rows);
+    }
+    return rows;
+  }
+
+  /** @throws {TypeError} If a changed row is not plain data. */
+  writes(): Write[] {
+    const writes: Write[] = [];
+    for (const rows of this.#tables.values()) rows.addWrites(writes);
+    return writes;
+  }
+}
+
+/** One call's view of one table, by sort key. */
+export class Rows {
+  readonly #name: string;
+  readonly #store: Store;
+  readonly #options: TransactionOptions;
+  readonly #copies = new Map<string, Copy>();
+  readonly #deletedRanges: Bounds[] = [];
+  /**
+   * The store's own tree, or a fork of it once the order or the number of rows is
+   * needed after a write. In the fork, a new row is a placeholder.
+   */
+  #tree: RecordTree;
+  #isForked = false;
+  /** Keys that were set or deleted, but not yet in `#tree`. */
+  #unordered: string[] = [];
+
+  constructor(name: string, store: Store, options: TransactionOptions) {
+    this.#name = name;
+    this.#store = store;
+    this.#options = options;
+    this.#tree = store.tree(name) ?? NO_RECORDS;
+  }
+
+  has(key: string): boolean {
+    const copy = this.#copies.get(key);
+    return copy === undefined
+      ? this.#tree.get(key) !== undefined
+      : copy !== DELETED;
+  }
+
+  /** Returns the same object for each call with a key, so changes add up. */
+  get(key: string): unknown {
+    const copy = this.#copies.get(key);
+    if (copy !== undefined) return copy.value;
+    const record = this.#tree.get(key);
+    if (record === undefined) return undefined;
+    const bytes = record.value;
+    const steps = this.migrationsOf(record);
+    let value = decodeOwnCbor(bytes);
+    for (const { migrate } of steps) value = migrate(value, decodeKey(key));
+    // A query may scan any number of rows without holding them.
+    if (!this.#options.isReadOnly) {
+      this.#copies.set(key, steps.length > 0 ? { value } : { value, bytes });
+    }
+    return value;
+  }
+
+  set(key: string, value: unknown): void {
+    this.#copies.set(key, { value });
+    this.#unordered.push(key);
+  }
+
+  /** Returns true if the row existed. */
+  delete(key: string): boolean {
+    if (!this.has(key)) return false;
+    this.#copies.set(key, DELETED);
+    this.#unordered.push(key);
+    return true;
+  }
+
+  /** Returns the number of deleted rows. */
+  deleteRange({ from, to }: Bounds): number {
+    const count = this.count({ from, to });
+    if (count === 0) return 0;
+    this.#fork().deleteRange(from, to);
+    this.#deletedRanges.push({ from, to });
+    for (const key of this.#copies.keys()) {
+      if (key >= from && key < to) this.#copies.delete(key);
+    }
+    return count;
+  }
+
+  count({ from, to }: Bounds): number {
+    const tree = this.#ordered();
+    return tree.rank(to) - tree.rank(from);
+  }
+
+  /** Returns the lowest key within the bounds. */
+  first({ from, to }: Bounds): string | undefined {
+    const key = this.#ordered().first(from)?.[0];
+    return key !== undefined && key < to ? key : undefined;
+  }
+
+  /** Returns the highest key within the bounds. */
+  last({ from, to }: Bounds): string | undefined {
+    const key = this.#ordered().last(to)?.[0];
+    return key !== undefined && key >= from ? key : undefined;
+  }
+
+  /** Returns the migrations that a stored record has not gone through. */
+  migrationsOf(record: StoredValue): readonly RowMigration[] {
+    const steps = this.#options.migrations.get(this.#name) ?? [];
+    if (steps.length === 0) return steps;
+    const written = versionOf(record);
+    return steps.filter(({ version }) =>
+      version > written && version <= this.#options.version
+    );
+  }
+
+  /** See {@linkcode Transaction.writes}. */
+  addWrites(writes: Write[]): void {
+    const name = this.#name;
+    for (const { from, to } of this.#deletedRanges) {
+      writes.push([name, from, to]);
+    }
+    for (const [key, copy] of this.#copies) {
+      if (copy === DELETED) {
+        writes.push([name, key]);
+        continue;
+      }
+      const bytes = encodeBriefly(copy.value, () => describeRecord(name, key));
+      if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
+      writes.push([name, key, this.#options.version, copyBytes(bytes)]);
+    }
+  }
+
+  /** Returns a tree with exactly the keys that the handler sees. */
+  #ordered(): RecordTree {
+    for (const key of this.#unordered.splice(0)) {
+      if (this.#copies.get(key) === DELETED) this.#fork().delete(key);
+      else if (this.#tree.get(key) === undefined) {
+        putRecord(this.#fork(), key, 0, PLACEHOLDER);
+      }
+    }
+    return this.#tree;
+  }
+
+  #fork(): RecordTree {
+    if (!this.#isForked) {
+      this.#tree = this.#store.tree(this.#name)?.fork() ?? new RecordTree();
+      this.#isForked = true;
+    }
+    return this.#tree;
+  }
+}
+
+/** Names a record as the user knows it, such as `state.jobs[7]`. */
+export function describeRecord(table: string, key: string): string {
+  return table === FIELDS
+    ? `state.${decodeKey(key)}`
+    : `state.${table}[${JSON.stringify(decodeKey(key))}]`;
+}

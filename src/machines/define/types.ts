@@ -1,0 +1,319 @@
+/**
+ * The types with which users describe a machine, and those that the compiler
+ * infers from the description.
+ *
+ * @module
+ */
+import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import type { Schema, StateMachine } from "../../contracts/state_machine.ts";
+import type { LogIndex, Term } from "../../core/types.ts";
+import type { ReadonlyTable, Table } from "./table.ts";
+
+/**
+ * What {@linkcode defineMachine} needs. The compiler infers all type parameters.
+ *
+ * @typeParam Inputs The schema of each command
+ * @typeParam QueryInputs The schema of each query
+ * @typeParam EventSchema The schema of the events
+ */
+export interface MachineDefinition<
+  State,
+  Inputs,
+  Commands,
+  QueryInputs,
+  Queries,
+  EventSchema,
+> {
+  /**
+   * The parts of the state: {@linkcode Table}s, and plain fields with their
+   * initial values. A release can add parts freely. An initial value applies only
+   * until the group has stored the field, which the release's first command does.
+   *
+   * Fields and rows are plain data: `null`, `undefined`, booleans, numbers,
+   * bigints, strings, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s and plain
+   * objects of these. A field is replicated whole on every change, so keep
+   * anything that grows in a table.
+   */
+  readonly state: State;
+  /**
+   * The commands by name. `input` is any Standard Schema, or an object with a
+   * method `parse`; omit it for a command without input. `run` changes the state
+   * in place and returns the result, which is plain data.
+   *
+   * Only the leader calls `run`, so it may use the clock and random numbers. If it
+   * throws, the call changes nothing and rejects with a {@linkcode HandlerError}.
+   * It is synchronous, and after a failover the next leader may call it again, so
+   * I/O belongs in a reader of the events.
+   */
+  readonly commands:
+    & {
+      readonly [Name in keyof Inputs]: {
+        readonly input?: Inputs[Name];
+        run(
+          state: NoInfer<State>,
+          input: OutputOf<Inputs[Name]>,
+          ctx: CommandContext<NoInfer<Inputs>, InputOf<NoInfer<EventSchema>>>,
+        ): unknown;
+      };
+    }
+    & Commands
+    & Checked<Commands>;
+  /**
+   * The queries by name. A query is a function, or `{ input, run }` like a
+   * command. It runs on the member that was asked, and returns plain data.
+   * `at.index` is the log index of the state: pass it to `watch` as `after` to
+   * follow the changes from there.
+   */
+  readonly queries?:
+    & {
+      readonly [Name in keyof QueryInputs]:
+        | QueryHandler<NoInfer<State>, never>
+        | {
+          readonly input: QueryInputs[Name];
+          run: QueryHandler<NoInfer<State>, OutputOf<QueryInputs[Name]>>;
+        };
+    }
+    & Record<string, QueryHandler<NoInfer<State>, never> | object>
+    & Queries
+    & Checked<Queries>;
+  /** The schema of the events that commands emit. Without it, there are none. */
+  readonly event?: EventSchema;
+  /**
+   * The version of the shapes in the state. Raise it only together with a
+   * migration: new commands, changed handlers, new tables and new fields need
+   * none. The group moves to the new version when no live voter runs an older
+   * one, and cannot be rolled back after that.
+   *
+   * @default {1}
+   */
+  readonly version?: number | undefined;
+  /**
+   * For each version, how to get there from the previous one. You can delete a
+   * migration once `status().versions.oldest` has reached its version in every
+   * group, and you no longer need older backups. A release that lacks a migration
+   * for the stored data refuses all calls and changes nothing.
+   */
+  readonly migrations?:
+    | Readonly<Record<number, Migration<NoInfer<State>>>>
+    | undefined;
+  /**
+   * Called on the leader, once for each problem that no caller would notice.
+   *
+   * @default {writes to `console.warn`}
+   */
+  readonly onWarning?: ((warning: MachineWarning) => void) | undefined;
+}
+
+/** What a command can do besides changing the state. */
+export interface CommandContext<Inputs = unknown, Event = never> {
+  /**
+   * The command's position in the log. It increases with every command, so it
+   * makes a good id. After an operator has restored a backup, the indexes of the
+   * lost commands are used again.
+   */
+  readonly index: LogIndex;
+  /** Term of the leader that runs the command. */
+  readonly term: Term;
+  /** Adds an event to the change feed of every member, if the command commits. */
+  emit(event: Event): void;
+  /**
+   * Starts a timer that runs a command once after `delayMs` milliseconds, and
+   * returns its id. The timer is part of the state, so it survives failovers and
+   * restarts. It fires by the wall clock of the member that then leads. If its
+   * command throws, the timer is retried after 1 s, then at intervals that double
+   * up to a minute.
+   */
+  after<Name extends unknown extends Inputs ? string : keyof Inputs>(
+    delayMs: number,
+    command: Name,
+    ...input: undefined extends InputAt<Inputs, Name>
+      ? [input?: InputAt<Inputs, Name>]
+      : [input: InputAt<Inputs, Name>]
+  ): string;
+  /** Cancels a timer. Returns false if it has fired or was cancelled before. */
+  cancel(timer: string): boolean;
+}
+
+/** The state as a query sees it. */
+export type ReadonlyState<State> = {
+  readonly [Name in keyof State]: State[Name] extends
+    Table<infer Key, infer Row> ? ReadonlyTable<Key, Row>
+    : Readonly<State[Name]>;
+};
+
+/**
+ * Converts the state from the previous version. Under the name of a table, a
+ * function converts one row, and `null` deletes the whole table. Rows are
+ * converted when they are read, and rewritten in the background, so a large table
+ * causes no pause.
+ *
+ * @example
+ * ```ts
+ * import type { Migration } from "@balsa/raft";
+ *
+ * const toVersion2: Migration = {
+ *   jobs: ({ body, ...job }) => ({ ...job, payload: body }),
+ *   drafts: null,
+ *   $fields: ({ done, ...fields }) => ({ ...fields, completed: done }),
+ * };
+ * ```
+ */
+export interface Migration<State = unknown> {
+  /**
+   * Gets the stored plain fields as one object, and returns the new ones. It can
+   * also write to the tables, for example to move a field into one.
+   */
+  readonly $fields?: (fields: OldShape, tables: TablesOf<State>) => object;
+  /** Returns the new form of a row. */
+  readonly [table: string]:
+    | ((row: OldShape, key: OldShape) => unknown)
+    | null
+    | undefined;
+}
+
+/** A problem that `onWarning` of {@linkcode MachineDefinition} reports. */
+export interface MachineWarning {
+  /**
+   * - `largeField`: a plain field has grown beyond 8 KiB.
+   * - `undeclaredData`: the group stores a field or table that this release does
+   *   not declare, usually after a rename without a migration or a rollback.
+   * - `handlerBug`: a handler threw a `TypeError`, a `RangeError` or a
+   *   `ReferenceError`. `cause` has the stack, which the caller does not get.
+   * - `timerFailed`: the command of a timer failed and will be retried.
+   * - `migrationFailed`: a migration threw or is missing.
+   */
+  readonly code:
+    | "largeField"
+    | "undeclaredData"
+    | "handlerBug"
+    | "timerFailed"
+    | "migrationFailed";
+  /** What happened, and what to do. */
+  readonly message: string;
+  /** The error, if there is one. */
+  readonly cause?: unknown;
+}
+
+/**
+ * A machine from {@linkcode defineMachine}. You need to write this type only
+ * where the compiler may not infer it, as in the exports of a JSR package:
+ * `() => DefinedMachine<{ add(amount: number): number }, { total(): number }>`.
+ *
+ * @typeParam Commands The signature of each command
+ * @typeParam Queries The signature of each query
+ */
+export interface DefinedMachine<
+  Commands,
+  Queries,
+  Event = never,
+  State = unknown,
+> extends
+  StateMachine<
+    CallOf<Commands>,
+    ReplyOf<Commands>,
+    CallOf<Queries>,
+    ReplyOf<Queries>,
+    Event
+  > {
+  /** For tests: calls `read` like a query, and passes on what it throws. */
+  inspect<T>(read: (state: ReadonlyState<State>) => T): T;
+}
+
+/**
+ * Data of an earlier release, whose types no longer exist.
+ *
+ * @internal
+ */
+// deno-lint-ignore no-explicit-any -- `unknown` would force a cast in every migration
+export type OldShape = any;
+
+/** @internal */
+export type TablesOf<State> = {
+  readonly [
+    Name in keyof State as State[Name] extends Table<infer _Key, infer _Row>
+      ? Name
+      : never
+  ]: State[Name];
+};
+
+/** @internal */
+export type QueryHandler<State, Input> = (
+  state: ReadonlyState<State>,
+  input: Input,
+  at: { readonly index: LogIndex },
+) => unknown;
+
+/**
+ * What a schema returns.
+ *
+ * @internal
+ */
+export type OutputOf<Parser> = Parser extends
+  { parse(input: never): infer Output } ? Output
+  : Parser extends Schema<infer Output> ? Output
+  : undefined;
+
+/**
+ * What a schema accepts.
+ *
+ * @internal
+ */
+export type InputOf<Parser> = Parser extends {
+  readonly "~standard": {
+    readonly types?: { readonly input: infer Input } | undefined;
+  };
+} ? unknown extends Input ? OutputOf<Parser> : Input
+  : OutputOf<Parser>;
+
+/** @internal */
+export type InputAt<Inputs, Name> = Name extends keyof Inputs
+  ? InputOf<Inputs[Name]>
+  : undefined;
+
+/** @internal */
+export type ResultOf<Handler> = Handler extends
+  { run(...args: never): infer Result } | ((...args: never) => infer Result)
+  ? Result
+  : never;
+
+/**
+ * Turns an asynchronous handler into a type error that says why.
+ *
+ * @internal
+ */
+export type Checked<Handlers> = NoInfer<
+  {
+    readonly [Name in keyof Handlers]: 0 extends 1 & ResultOf<Handlers[Name]>
+      ? unknown
+      : [Extract<ResultOf<Handlers[Name]>, PromiseLike<unknown>>] extends
+        [never] ? unknown
+      : "A handler must be synchronous";
+  }
+>;
+
+/**
+ * The handlers as their callers see them.
+ *
+ * @internal
+ */
+export type SignaturesOf<Handlers> = {
+  [Name in keyof Handlers]: (
+    input: Handlers[Name] extends { readonly input: infer Parser }
+      ? InputOf<Parser>
+      : Handlers[Name] extends (...args: infer Args) => unknown
+        ? Args extends [] | [unknown] ? undefined
+        : [Args[1]] extends [never] ? undefined
+        : Args[1]
+      : undefined,
+  ) => ResultOf<Handlers[Name]>;
+};
+
+/** @internal */
+export type CallOf<Signatures> = {
+  [Name in keyof Signatures]: Signatures[Name] extends
+    (...args: infer Args) => infer Result ? NamedCall<Name, Args[0], Result>
+    : never;
+}[keyof Signatures];
+
+/** @internal */
+export type ReplyOf<Signatures> = Reply<ResultOf<Signatures[keyof Signatures]>>;

@@ -1,0 +1,43 @@
+/**
+ * Encodes and copies the values that handlers store, return and emit.
+ *
+ * @module
+ */
+import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
+import { NotPlainError } from "../../codec/cbor_writer.ts";
+
+/**
+ * Encodes plain data. The next call of an encoder overwrites the result.
+ *
+ * @param nameOf Names the value for an error, such as "the result".
+ * @throws {TypeError} If the value is not plain data.
+ */
+export function encodeBriefly(
+  value: unknown,
+  nameOf: () => string,
+): Uint8Array {
+  try {
+    return encodeCborBriefly(value);
+  } catch (cause) {
+    if (!(cause instanceof NotPlainError)) throw cause;
+    const { path, what } = cause;
+    const place = path.length === 0 ? "it" : path.join(".");
+    throw new TypeError(
+      `Cannot encode ${nameOf()}: ${place} is ${what}, expected plain data`,
+      { cause },
+    );
+  }
+}
+
+/**
+ * Returns a deep copy of plain data.
+ *
+ * @throws {TypeError} If the value is not plain data.
+ */
+export function copyValue(value: unknown, name: string): unknown {
+  const type = typeof value;
+  if (type !== "object" && type !== "function" && type !== "symbol") {
+    return value;
+  }
+  return decodeOwnCbor(encodeBriefly(value, () => name));
+}

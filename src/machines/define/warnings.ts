@@ -1,0 +1,90 @@
+/**
+ * Reports the problems of a defined machine that no caller would notice.
+ *
+ * @module
+ */
+import { messageOf } from "../../contracts/errors.ts";
+import { decodeKey } from "./keys.ts";
+import type { Release } from "./release.ts";
+import { FIELDS, type Store, type Write } from "./store.ts";
+import type { MachineWarning } from "./types.ts";
+
+const LARGE_FIELD_BYTES = 8 << 10;
+
+/** Reports each problem once. Subjects are names in the code, so they are few. */
+export class Warnings {
+  readonly #release: Release;
+  readonly #reported = new Set<string>();
+
+  constructor(release: Release) {
+    this.#release = release;
+  }
+
+  /** Reports the plain fields that are too large to be rewritten cheaply. */
+  checkWrites(writes: readonly Write[]): void {
+    for (const [table, key, , value] of writes) {
+      if (table !== FIELDS || (value?.length ?? 0) <= LARGE_FIELD_BYTES) {
+        continue;
+      }
+      this.#report(key, {
+        code: "largeField",
+        message: `state.${
+          decodeKey(key)
+        } has ${value?.length} bytes, and every change replicates all of them. Keep data that grows in a Table`,
+      });
+    }
+  }
+
+  /** Reports the stored fields and tables that the release does not know. */
+  checkDeclared(store: Store): void {
+    const { defaults, tables } = this.#release;
+    const report = (kind: string, name: string) =>
+      this.#report(`${kind} ${name}`, {
+        code: "undeclaredData",
+        message:
+          `The group stores the ${kind} ${name}, which this release does not declare. Its data is kept. To rename or delete it, add a migration`,
+      });
+    for (const [key] of store.tree(FIELDS)?.from("") ?? []) {
+      const name = String(decodeKey(key));
+      if (!defaults.has(name)) report("field", name);
+    }
+    for (const name of store.names) {
+      if (!name.startsWith("$") && !tables.includes(name)) {
+        report("table", name);
+      }
+    }
+  }
+
+  /** Reports an error that looks like a bug rather than a refusal. */
+  handlerThrew(name: string, cause: unknown): void {
+    const isBug = cause instanceof TypeError || cause instanceof RangeError ||
+      cause instanceof ReferenceError;
+    if (!isBug) return;
+    const message = `The handler of ${name} failed: ${cause.message}`;
+    this.#report(name, { code: "handlerBug", message, cause });
+  }
+
+  timerFailed(name: string, cause: unknown): void {
+    const message =
+      `A timer of the command ${name} failed and will be retried: ${
+        messageOf(cause)
+      }`;
+    this.#report(name, { code: "timerFailed", message, cause });
+  }
+
+  migrationFailed(error: Error): void {
+    const { cause, message } = error;
+    this.#report("", { code: "migrationFailed", message, cause });
+  }
+
+  #report(subject: string, warning: MachineWarning): void {
+    const key = `${warning.code} ${subject}`;
+    if (this.#reported.has(key)) return;
+    this.#reported.add(key);
+    try {
+      this.#release.onWarning(warning);
+    } catch {
+      // A failing logger must not change the outcome of a command.
+    }
+  }
+}
