@@ -18,9 +18,9 @@ import { REAL_PARTS } from "./real_links.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "53771600941c429a"],
-  [11, "bf293d3a283eda09"],
-  [23, "5555bf7ca390d7a5"],
+  [5, "8177d777540de854"],
+  [11, "c368f6312606813a"],
+  [23, "1dc6fbdd5fc6728f"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

@@ -17,9 +17,9 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "5a2c37d52231e921"],
-  [4, "cbc26451d4eb8a32"],
-  [5, "a7128b47cc8f7801"],
+  [2, "6dc3f3979f4f3923"],
+  [4, "1d7168baa6ac43af"],
+  [5, "f47e78cafdae1f66"],
 ];
 
 async function run(
