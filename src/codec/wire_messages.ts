@@ -2,7 +2,8 @@
  * The form of messages on the network:
  * `[tag, group, from, to, term, cluster id, relay, …]`. The cluster id is 0 if it
  * is unknown, and the relay is `null` for a direct message. {@linkcode LAYOUTS}
- * lists the remaining items of every message.
+ * lists the remaining items of every message. If the sender's machine has a
+ * version above 1, this version follows as the last item.
  *
  * @module
  */
@@ -336,13 +337,13 @@ const BY_TAG = new Map<unknown, Form>(FORMS.map((form) => [form.tag, form]));
  */
 export function writeEnvelope(
   writer: CborWriter,
-  { group, clusterId = 0, message, relay }: Envelope,
+  { group, clusterId = 0, machineVersion = 1, message, relay }: Envelope,
 ): boolean {
   const form = BY_TYPE.get(message.type);
   if (form === undefined) fail(`unknown type ${message.type}`);
   // The cast is safe, because the layout has every field of the message.
   const values = message as unknown as Readonly<Record<string, unknown>>;
-  writer.array(form.width);
+  writer.array(form.width + (machineVersion > 1 ? 1 : 0));
   writer.uint(form.tag);
   writer.uint(group);
   writer.uint(message.from);
@@ -352,6 +353,7 @@ export function writeEnvelope(
   if (relay === undefined) writer.null();
   else writer.value(relayToArray(relay));
   for (const [name, field] of form.fields) field.write(writer, values[name]);
+  if (machineVersion > 1) writer.uint(machineVersion);
   if (message.type === "appendEntries") {
     return message.entries.length <= MAX_MESSAGE_ENTRIES;
   }
@@ -370,7 +372,9 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   const form = BY_TAG.get(items[0]);
   if (form === undefined) fail("its tag is unknown");
   const { fields, type, width } = form;
-  if (items.length !== width) fail(`${type} has ${items.length} items`);
+  if (items.length !== width && items.length !== width + 1) {
+    fail(`${type} has ${items.length} items`);
+  }
   const group = parseId(items[1]);
   const clusterId = parseClusterId(items[5]);
   const relay = parseRelay(items[6]);
@@ -392,9 +396,14 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   }
   // The cast is safe, because the layout has every field of the message.
   const message = values as unknown as Message;
-  const envelope = clusterId === 0
+  let envelope: Envelope = clusterId === 0
     ? { group, message }
     : { group, clusterId, message };
+  if (items.length > width) {
+    const machineVersion = parseNatural(items[width]);
+    if (machineVersion < 2) fail(`its machine version is ${machineVersion}`);
+    envelope = { ...envelope, machineVersion };
+  }
   return relay === undefined ? envelope : { ...envelope, relay };
 }
 

@@ -6,6 +6,7 @@
  */
 import type { Message } from "../core/message.ts";
 import { type Entry, entryBytes } from "../core/types.ts";
+import type { MachineVersions } from "./state_machine.ts";
 import type { Envelope } from "./transport.ts";
 
 /** Bytes added to the payload size of each envelope. */
@@ -36,6 +37,14 @@ export function envelopesBytes(envelopes: readonly Envelope[]): number {
 export function isUrgent(envelope: Envelope): boolean {
   return envelope.isOrdered !== true &&
     envelopeBytes(envelope) === OVERHEAD_BYTES;
+}
+
+/** Returns the field `machineVersion` for the envelopes of a member. */
+export function versionField(
+  versions: MachineVersions | null,
+): Pick<Envelope, "machineVersion"> | undefined {
+  const { own = 1 } = versions ?? {};
+  return own === 1 ? undefined : { machineVersion: own };
 }
 
 /** Returns a copy that shares no bytes with the sender's envelope (H121). */

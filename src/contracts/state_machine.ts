@@ -45,9 +45,9 @@ export interface MachineFork<Command> {
    * again, so it must not do any I/O.
    *
    * To decline a request, leave the fork unchanged and throw a `RaftError` with
-   * the code `invalidCommand`, `tooLarge` or `unsupported`. The caller gets this
-   * code and message, and a session can use the sequence again. Any other error
-   * fails the call with `machineFailed`. No error stops the member.
+   * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge` or
+   * `unsupported`. The caller gets this code and message, and a session can use
+   * the sequence again. Any other error fails the call with `machineFailed`. No error stops the member.
    *
    * @param request As returned by the schema of the member that proposed it,
    * which may run another release.
@@ -66,10 +66,10 @@ export interface MachineFork<Command> {
 
 /**
  * The versions of a machine's data format, see `versions` of
- * {@linkcode StateMachine}. All are 0 or more.
+ * {@linkcode StateMachine}. All are whole numbers.
  */
 export interface MachineVersions {
-  /** The version that this release writes. It never changes. */
+  /** The version that this release writes, at least 1. It never changes. */
   readonly own: number;
   /** The highest version that has written to the state; 0 if none has. */
   readonly stored: number;
@@ -214,7 +214,16 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
    * takes {@linkcode NamedCall}s, and returns a {@linkcode Reply} for each.
    */
   readonly names?: CallNames | undefined;
-  /** The current versions, for a machine with `fork` whose format can change. */
+  /**
+   * The current versions, for a machine with `fork` whose format can change. The
+   * host reads them after `open`, `apply` and `restore`. If they are malformed or
+   * the machine lacks `fork`, the start fails with a `TypeError`.
+   *
+   * The first effect of a leader whose `own` is above `stored` should raise
+   * `stored`. The host lets that happen only when no voter with an older release
+   * is left to lead. A member whose `own` is below `stored` still gets `apply` and
+   * `restore`, but no query, no request and no call of `dueCommands`.
+   */
   readonly versions?: MachineVersions | undefined;
   /**
    * Returns the events that an applied command or effect adds to the change

@@ -13,6 +13,7 @@ import type {
   Term,
 } from "../core/types.ts";
 import type { ProgressState } from "../core/progress.ts";
+import type { MachineVersions } from "./state_machine.ts";
 import type { StorageDamage, StorageRepair } from "./storage.ts";
 import type { PeerState } from "./transport.ts";
 
@@ -47,6 +48,12 @@ export interface MemberStatus {
    * Otherwise `false`.
    */
   readonly lagging: boolean;
+  /**
+   * `versions.own` of the member's machine, according to its last message. `null`
+   * if none has arrived, or if the reporting member's machine has no versions. A
+   * follower usually hears only from the leader.
+   */
+  readonly version: number | null;
 }
 
 /** The state of a member at one instant. */
@@ -123,7 +130,8 @@ export interface GroupStatus {
   /**
    * True if the member knows a leader and has applied everything that was
    * committed when the leader sent its last message. A member that is slightly
-   * behind is also ready if its `staleMs` is below the election timeout.
+   * behind is also ready if its `staleMs` is below the election timeout. A member
+   * whose release is older than the state (see `versions`) is never ready.
    */
   readonly ready: boolean;
   /**
@@ -131,6 +139,12 @@ export interface GroupStatus {
    * the log. See `features` of `RaftHostOptions`.
    */
   readonly features: readonly string[];
+  /**
+   * The versions of the member's machine at `appliedIndex`, or `null` if it has
+   * none. If `own` is below `stored`, the member refuses reads and proposals with
+   * `outdated`.
+   */
+  readonly versions: MachineVersions | null;
   /**
    * Why the member stopped, or `null` while it runs. A stopped member is not
    * `ready`. Its `role`, `leader` and `term` show the state before it stopped.

@@ -42,6 +42,11 @@ export interface Envelope {
   readonly group: GroupId;
   /** The `clusterId` of the sender's configuration, if known. */
   readonly clusterId?: number | undefined;
+  /**
+   * `versions.own` of the sender's state machine. Missing if it is 1, or if the
+   * machine has no versions.
+   */
+  readonly machineVersion?: number | undefined;
   /** Missing if the sender's host sends the message directly. */
   readonly relay?: Relay | undefined;
   /**

@@ -12,6 +12,7 @@ import {
 } from "../util/option_checks.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
+import { outdatedError } from "../rsm/versions.ts";
 import type {
   Explanation,
   GroupEvent,
@@ -152,7 +153,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     try {
       this.#assertRunning("notAppended");
       checkProposeOptions(options);
-      this.#assertKeepsData("propose", "notAppended");
+      this.#assertServes("propose", "notAppended");
       if (!Array.isArray(commands)) {
         throw new TypeError(
           `Cannot propose: the commands are ${
@@ -171,7 +172,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     try {
       this.#assertRunning();
       checkReadOptions(options);
-      this.#assertKeepsData("read");
+      this.#assertServes("read");
       return this.#member.reads.add(query, this.#wait(options), options);
     } catch (error) {
       return Promise.reject(error);
@@ -221,6 +222,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       credentialProblem: this.#options.engine.credentialProblem,
       isDiskStalled: member.core.status().stalled,
       isAlive: (id) => member.context.isAlive(id),
+      isHolding: member.context.upgrades.isHolding,
       isMachineStalled: member.context.machineWatch.isStalled,
       machineWait: member.context.machineWatch.describe(),
       peers: member.peers,
@@ -447,7 +449,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   /** Validates a command and encodes it. */
   #encode(command: C): Uint8Array {
-    this.#assertKeepsData("propose", "notAppended");
+    this.#assertServes("propose", "notAppended");
     return this.#member.runner.encode(command);
   }
 
@@ -497,6 +499,14 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     this.#assertRunning("notAppended");
     this.#assertKeepsData("propose", "notAppended");
     await this.#member.reads.barrier(this.#wait(options));
+  }
+
+  /** @throws {RaftError} If this member is a witness or is outdated. */
+  #assertServes(what: string, outcome?: "notAppended"): void {
+    this.#assertKeepsData(what, outcome);
+    const { core: { leader }, runner: { versions } } = this.#member;
+    const error = outdatedError(what, versions, { leader, outcome });
+    if (error !== undefined) throw error;
   }
 
   /**

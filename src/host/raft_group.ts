@@ -55,6 +55,10 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   /**
    * Resolves when the member has replayed its log and caught up with the leader
    * for the first time. Rejects if the member stops before that.
+   *
+   * It also resolves if the member's release is older than the state, so that the
+   * program keeps running and the group keeps the member's vote. Reads and
+   * proposals then fail with `outdated`, and `status().ready` is false.
    */
   readonly ready: Promise<void>;
 
@@ -108,8 +112,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * unknown.
    *
    * @throws {RaftError} `invalidCommand`, `tooLarge`, `overloaded`,
-   * `notLeader`, `noLeader`, `notMember`, `leadershipLost`, `timeout`, or the
-   * code with which the member stopped.
+   * `notLeader`, `noLeader`, `notMember`, `leadershipLost`, `timeout`,
+   * `unknownCommand`, `outdated`, or the code with which the member stopped.
    */
   propose(command: C, options?: ProposeOptions): Promise<Committed<R>>;
 
@@ -125,6 +129,10 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * After a rejection with `notAppended` no command will ever be applied. After
    * `unknown`, the group may apply only the first few commands, because a new
    * leader may have received only these commands.
+   *
+   * If the machine has the method `fork`, a batch can also be applied in part
+   * without a failover: if the leader declines one of its commands, or if their
+   * effects together exceed `limits.maxEntryBytes`. The outcome is then `unknown`.
    *
    * @throws {RaftError} The same codes as {@linkcode RaftGroup.propose}.
    */

@@ -40,6 +40,7 @@ import { readSessions, sessionFrames } from "./session_snapshot.ts";
 import { Speculation } from "./speculation.ts";
 import { StoredResults } from "./stored_results.ts";
 import { Sessions } from "./sessions.ts";
+import { isOutdated, outdatedError, readVersions } from "./versions.ts";
 import type {
   Entry,
   LogIndex,
@@ -87,6 +88,7 @@ export class MachineRunner<C, R, Q, A> {
   /** The results of the commands in `#sessions`. */
   #results: StoredResults;
   #features: readonly string[] = [];
+  #versions: MachineVersions | null = null;
   /** See {@linkcode appliedIndex}. */
   #appliedIndex: LogIndex = 0;
   /**
@@ -148,14 +150,17 @@ export class MachineRunner<C, R, Q, A> {
     return this.#eventIndex;
   }
 
-  /** See `versions` of `StateMachine`. */
-  get versions(): MachineVersions | undefined {
-    return this.#machine.versions;
-  }
-
   /** The features that the group has activated. */
   get features(): readonly string[] {
     return this.#features;
+  }
+
+  /**
+   * The machine's versions, or `null` if it has none. This is a copy, because the
+   * machine must not be asked while it applies entries.
+   */
+  get versions(): MachineVersions | null {
+    return this.#versions;
   }
 
   /** The limits on the data about session clients. */
@@ -221,6 +226,7 @@ export class MachineRunner<C, R, Q, A> {
    *
    * @throws {RaftError} `machineFailed` or `unsupportedFormat` if the machine
    * throws. `stopped` if {@linkcode close} was called in the meantime.
+   * @throws {TypeError} If the machine's `versions` are not valid.
    */
   async open(): Promise<void> {
     this.#assertOpen();
@@ -230,6 +236,7 @@ export class MachineRunner<C, R, Q, A> {
       throw fatalError("open the state machine", cause);
     });
     this.#assertOpen();
+    this.#readVersions();
   }
 
   /**
@@ -340,13 +347,16 @@ export class MachineRunner<C, R, Q, A> {
    * Answers a query from the state at the current `appliedIndex` or later.
    *
    * @throws {RaftError} `machineFailed` if the machine throws or has failed
-   * before. A `RaftError` from the machine is passed on unchanged.
+   * before. A `RaftError` from the machine is passed on unchanged. `outdated` if
+   * the state is newer than the machine.
    */
   query(query: Q): A | Promise<A> {
     if (this.#pending !== undefined) {
       return this.#pending.then(() => this.query(query));
     }
     this.#assertUsable("query");
+    const outdated = outdatedError("read", this.#versions);
+    if (outdated !== undefined) throw outdated;
     try {
       const answer = this.#machine.query(query, { index: this.stateIndex });
       if (!isThenable<A>(answer)) return answer;
@@ -389,7 +399,7 @@ export class MachineRunner<C, R, Q, A> {
     if (
       machine.dueCommands === undefined || this.#pending !== undefined ||
       this.#failure !== undefined || this.#lacksCommands || this.isReplaying ||
-      this.checks?.isSuspect === true
+      this.checks?.isSuspect === true || isOutdated(this.#versions)
     ) return undefined;
     try {
       const due: unknown = machine.dueCommands(
@@ -642,6 +652,7 @@ export class MachineRunner<C, R, Q, A> {
     { withEvents }: MachineBatch<C, R>,
     results: readonly R[],
   ): ApplyOutcome<R>[] {
+    this.#readVersions();
     const outcomes = outcomesOf(steps, results, this.#results);
     this.#appliedIndex = entries.at(-1)?.index ?? this.#appliedIndex;
     this.#eventIndex = withEvents.at(-1)?.index ?? this.#eventIndex;
@@ -668,6 +679,7 @@ export class MachineRunner<C, R, Q, A> {
         if (!this.#holds(restored.changedIndex)) {
           await this.#machine.restore(reader.rest());
         }
+        this.#readVersions();
       } catch (cause) {
         throw this.#fail(`restore a snapshot at index ${meta.index}`, cause);
       }
@@ -699,6 +711,11 @@ export class MachineRunner<C, R, Q, A> {
     const { appliedIndex } = this.#machine;
     return this.#failure === undefined && appliedIndex !== undefined &&
       appliedIndex >= index && this.computedBy.length <= 1;
+  }
+
+  #readVersions(): void {
+    if (this.#closing !== undefined) return;
+    this.#versions = readVersions(this.#machine, this.#versions);
   }
 
   /** Sets `#pending` until `work` settles. */

@@ -8,7 +8,7 @@ import * as z from "zod";
 import type { Message } from "../core/message.ts";
 import { ping } from "../core/quiesce.ts";
 import type { GroupId } from "../core/types.ts";
-import { copyEnvelope } from "../contracts/envelopes.ts";
+import { copyEnvelope, versionField } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
 import { systemClock } from "../util/clock.ts";
@@ -325,13 +325,15 @@ export class WorkerHost<M extends Machines = Machines>
    * are quiesced, they do not notice the failure, because this host is still
    * connected.
    */
-  #wakeOthers({ conf, group, id: self, role, term }: GroupStatus): void {
+  #wakeOthers(status: GroupStatus): void {
+    const { conf, group, id: self, role, term } = status;
     if (role !== "leader") return;
     const { addresses, clusterId } = conf;
+    const head = { group, clusterId, ...versionField(status.versions) };
     for (const { address, id } of addresses) {
       if (id === self) continue;
       const send = (message: Message) =>
-        this.#outbox.add(address, { group, clusterId, message });
+        this.#outbox.add(address, { ...head, message });
       ping({ id: self, term, config: { priority: 0 }, send }, id);
     }
     this.#clock.schedule(() => this.#outbox.flush());

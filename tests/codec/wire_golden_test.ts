@@ -121,6 +121,14 @@ describe("Wire format", () => {
     assertEquals(decodeFrame(unhex(golden)), [envelope]);
   });
 
+  it("encodes the version of a machine as the last item, and decodes it", () => {
+    const message = SAMPLES.timeoutNow;
+    const envelope = { group: 1, machineVersion: 7, message };
+    const golden = "0000000d11990001880a0101020300f607";
+    assertEquals(toHex(encodeFrame([envelope])), golden);
+    assertEquals(decodeFrame(unhex(golden)), [envelope]);
+  });
+
   it("encodes relays as the golden bytes, and decodes them", () => {
     const message = SAMPLES.timeoutNow;
     const [address, storageId] = ["a:1", "0f"];

@@ -123,7 +123,8 @@ describe("decodeFrame()", () => {
     assertMalformed(framed([[99, ...heartbeat.slice(1)]]));
     assertMalformed(framed([heartbeat.slice(0, -1)]));
     assertMalformed(framed([[...heartbeat, true]]));
-    assertMalformed(framed([[...heartbeat, 0]]));
+    assertMalformed(framed([[...heartbeat, 1]]));
+    assertMalformed(framed([[...heartbeat, 2, 2]]));
     assertMalformed(framed([[...heartbeat.slice(0, -1), true]]));
     assertMalformed(framed([[...heartbeat.slice(0, -1), "0"]]));
     assertMalformed(framed([[13, 1, 1, 2, 0, 0, null, 5, 99, 0, 0]]));

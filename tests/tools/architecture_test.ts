@@ -139,6 +139,7 @@ const hostOrder: readonly (readonly string[])[] = [
     "member/peers.ts",
     "member/received_requests.ts",
     "member/stop_reasons.ts",
+    "member/upgrades.ts",
   ],
   ["options.ts", "settings.ts"],
   ["engine/"],

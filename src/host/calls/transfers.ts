@@ -98,14 +98,15 @@ export class Transfers {
         return [];
       }
       const isReady = core.committedInTerm && this.#calls.count === 0 &&
-        (core.quiesced ? !core.absent.includes(id) : core.isCaughtUp(id));
+        (core.quiesced ? !core.absent.includes(id) : core.isCaughtUp(id)) &&
+        !this.#context.upgrades.wouldHandOver(id);
       return [{ id, address, isReady }];
     });
   }
 
   /**
    * Returns the voter that is best prepared to lead: reachable, with the
-   * longest log. If several logs have this length, the choice depends on the
+   * right release (see `Upgrades`), and with the longest log. If several logs have this length, the choice depends on the
    * group, so that the groups of a stopping host go to different hosts. Returns
    * `undefined` if no other voter can take over, or if this member is not the
    * leader.
@@ -113,12 +114,14 @@ export class Transfers {
    * @param except A voter that must not be chosen.
    */
   successor(except?: MemberId): MemberId | undefined {
-    const { core, group } = this.#context;
+    const { core, group, upgrades } = this.#context;
     if (core.role !== "leader") return undefined;
-    const able = core.status().progress.filter(({ id }) =>
+    const live = core.status().progress.filter(({ id }) =>
       id !== core.id && id !== except && this.#context.isAlive(id) &&
       this.#mayLead(id)
     );
+    const rank = Math.min(...live.map(({ id }) => upgrades.rankOf(id)));
+    const able = live.filter(({ id }) => upgrades.rankOf(id) === rank);
     const longest = Math.max(...able.map(({ matchIndex }) => matchIndex));
     const best = able.filter(({ matchIndex }) => matchIndex === longest);
     return best[group % best.length]?.id;

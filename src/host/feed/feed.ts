@@ -6,6 +6,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";
 import type { EventEntry, FeedObserver } from "../../rsm/outcomes.ts";
+import { outdatedError } from "../../rsm/versions.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../member/context.ts";
@@ -191,13 +192,8 @@ export class Feed implements FeedObserver {
         { leader },
       );
     }
-    const { versions } = runner;
-    if (versions !== undefined && versions.stored > versions.own) {
-      throw new RaftError(
-        "outdated",
-        `Cannot watch: the state has version ${versions.stored}, but the release of member ${id} knows only version ${versions.own}. Continue on another member, and upgrade this one`,
-      );
-    }
+    const outdated = outdatedError("watch", runner.versions, { leader });
+    if (outdated !== undefined) throw outdated;
     const index = this.#indexOf(reader);
     if (index >= this.#droppedIndex) return;
     throw new RaftError(

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { versionField } from "../../contracts/envelopes.ts";
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
@@ -18,6 +19,7 @@ import { Executor } from "./executor.ts";
 import { MachineWatch } from "./machine_watch.ts";
 import type { Peers } from "./peers.ts";
 import { stopError } from "./stop_reasons.ts";
+import { Upgrades } from "./upgrades.ts";
 
 /**
  * The state and the services of one member. Every part of the member, such as
@@ -41,6 +43,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   readonly peers: Peers;
   readonly runner: MachineRunner<C, R, Q, A>;
   readonly applier: Applier<R>;
+  readonly upgrades: Upgrades;
   readonly executor: Executor;
   readonly machineWatch: MachineWatch;
   readonly announcer: Announcer;
@@ -73,7 +76,15 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.peers = peers;
     this.runner = runner;
     this.applier = new Applier(runner, engine.clock);
-    this.executor = new Executor(core, runner, settings.core.maxEntryBytes);
+    const { electionTicks, maxEntryBytes } = settings.core;
+    this.upgrades = new Upgrades({
+      core,
+      peers,
+      runner,
+      electionTicks,
+      isAlive: (id) => this.isAlive(id),
+    });
+    this.executor = new Executor(core, runner, this.upgrades, maxEntryBytes);
     this.machineWatch = new MachineWatch(
       runner,
       this.applier,
@@ -119,6 +130,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
         group: this.group,
         clusterId,
         message,
+        ...versionField(this.runner.versions),
       });
     }
   }

@@ -16,20 +16,29 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Speculation } from "../../rsm/speculation.ts";
+import { outdatedError } from "../../rsm/versions.ts";
+import type { Upgrades } from "./upgrades.ts";
 
 type Runner = Pick<
   MachineRunner<unknown, unknown, unknown, unknown>,
-  "appliedIndex" | "canFork" | "checks" | "fork" | "pending"
+  "appliedIndex" | "canFork" | "checks" | "fork" | "pending" | "versions"
 >;
 
 /** Turns the requests that reach a leader into the entries that it appends. */
 export class Executor {
   readonly #core: RawNode;
   readonly #runner: Runner;
+  readonly #upgrades: Pick<Upgrades, "isHolding">;
   readonly #maxEntryBytes: number;
   #speculation: Speculation<unknown> | undefined;
 
-  constructor(core: RawNode, runner: Runner, maxEntryBytes: number) {
+  constructor(
+    core: RawNode,
+    runner: Runner,
+    upgrades: Pick<Upgrades, "isHolding">,
+    maxEntryBytes: number,
+  ) {
+    this.#upgrades = upgrades;
     this.#core = core;
     this.#runner = runner;
     this.#maxEntryBytes = maxEntryBytes;
@@ -40,11 +49,14 @@ export class Executor {
     return this.#runner.canFork && this.#core.role === "leader";
   }
 
-  /** True if requests must wait until the machine has applied more entries. */
+  /**
+   * True if requests must wait until the machine has applied more entries, or
+   * until it is clear which release leads.
+   */
   get isWaiting(): boolean {
     if (!this.isActive) return false;
     const { appliedIndex, pending } = this.#runner;
-    if (pending !== undefined) return true;
+    if (pending !== undefined || this.#upgrades.isHolding) return true;
     return !this.#hasFork && appliedIndex < this.#core.lastIndex;
   }
 
@@ -65,7 +77,10 @@ export class Executor {
     const result = append(speculation.execute(requests, {
       first: { index: lastIndex + 1, term },
       maxEntryBytes: this.#maxEntryBytes,
-      refusal: this.#runner.checks?.isSuspect ? suspectLeader() : undefined,
+      refusal: this.#runner.checks?.isSuspect ? suspectLeader() : outdatedError(
+        "execute the command on the leader",
+        this.#runner.versions,
+      ),
     }));
     const isRefused = this.#core.lastIndex === lastIndex;
     if (isRefused || !speculation.isInSync) this.drop();

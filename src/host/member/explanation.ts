@@ -36,6 +36,8 @@ export interface Observations {
   readonly isDiskStalled: boolean;
   /** True if `apply` hangs. The member then does not campaign. */
   readonly isMachineStalled: boolean;
+  /** True if this leader holds its requests because of an upgrade. */
+  readonly isHolding: boolean;
   /** Describes a long call of the state machine, or is `null` for none. */
   readonly machineWait: string | null;
   /** Returns true if the given member is probably running and reachable. */
@@ -94,6 +96,7 @@ export function explain(
   reasons.push(...snapshots);
   reasons.push(...describeTransfer(status));
   reasons.push(...describeLostLogs(members));
+  reasons.push(...describeVersions(status, observations));
   const { commitIndex, lastIndex } = status;
   if (leads && hasQuorum && lastIndex > commitIndex) {
     reasons.push(
@@ -122,6 +125,43 @@ function describeTransfer({ transferTarget }: GroupStatus): string[] {
   return transferTarget === null
     ? []
     : [`writes wait while the leadership moves to member ${transferTarget}`];
+}
+
+/** Describes outdated members, and an upgrade that waits for older voters. */
+function describeVersions(
+  { id: self, members, versions }: GroupStatus,
+  { isAlive, isHolding }: Observations,
+): string[] {
+  if (versions === null) return [];
+  const { stored } = versions;
+  const known = members.flatMap(({ version, ...member }) =>
+    version !== null && member.role !== "witness" &&
+      (member.id === self || isAlive(member.id))
+      ? [{ ...member, version }]
+      : []
+  );
+  const reasons = known.filter(({ version }) => version < stored).map((
+    { id, version },
+  ) =>
+    `member ${id} runs version ${version} of the machine, but the state has version ${stored}: it refuses reads and writes until you upgrade it`
+  );
+  const newest = Math.max(...known.map(({ version }) => version));
+  const older = known.filter(({ role, version }) =>
+    role === "voter" && version >= stored && version < newest
+  );
+  if (older.length > 0) {
+    reasons.push(
+      `the upgrade to version ${newest} waits for ${
+        nameAll(older)
+      }, and can still be rolled back`,
+    );
+  }
+  if (isHolding) {
+    reasons.push(
+      `writes wait while member ${self} looks for a leader that keeps version ${stored} of the state`,
+    );
+  }
+  return reasons;
 }
 
 function describeLostLogs(members: readonly MemberStatus[]): string[] {

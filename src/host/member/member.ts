@@ -25,6 +25,7 @@ import type {
   SnapshotMeta,
 } from "../../core/types.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
+import { isOutdated } from "../../rsm/versions.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
 import { Calls } from "../calls/calls.ts";
@@ -193,6 +194,12 @@ export class Member<C, R, Q, A> implements Participant {
 
   /** Returns the current status of the member. */
   status(): GroupStatus {
+    const status = this.#describe();
+    return isOutdated(status.versions) ? { ...status, ready: false } : status;
+  }
+
+  /** Like {@linkcode status}, but an outdated member is ready if it has caught up. */
+  #describe(): GroupStatus {
     // The clock may have stood still while the host was suspended. Check this
     // first. Otherwise, the state would seem more recent than it is.
     this.context.engine.clocksAgree();
@@ -248,8 +255,9 @@ export class Member<C, R, Q, A> implements Participant {
     }
     // Snapshots must arrive on the snapshot channel, which carries the data.
     if (message.type === "installSnapshot") return "unsupported";
+    this.context.upgrades.heard(message.from);
     if (message.type === "propose") this.#forwarded.receive(message);
-    else core.step(message, this.#freshness.stamp(now));
+    else core.step(this.#withTruePriority(message), this.#freshness.stamp(now));
     if (message.type === "appendEntriesResponse" && message.reject) {
       this.#gate.appendRejected(message.from);
     }
@@ -274,6 +282,7 @@ export class Member<C, R, Q, A> implements Participant {
     const { machineWatch } = this.context;
     machineWatch.tick();
     this.core.tick(now, machineWatch.isStalled || this.snapshots.isBlocked);
+    this.context.upgrades.tick();
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
     this.#calls.tick(now);
     if (this.core.role === "leader" && this.core.committedInTerm) {
@@ -301,6 +310,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.#responded(response);
     }
     proposals.report();
+    this.context.upgrades.look();
     this.#forwarded.release();
     if (proposals.canFlush) proposals.flush();
     if (reads.canFlush) reads.flush(now);
@@ -309,7 +319,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.#carryOut(core.ready());
     }
     this.#noticeChanges();
-    if (!this.context.announcer.isReady && this.status().ready) {
+    if (!this.context.announcer.isReady && this.#describe().ready) {
       this.context.announcer.caughtUp();
     }
     this.#shutdown?.check(now);
@@ -329,7 +339,7 @@ export class Member<C, R, Q, A> implements Participant {
     if (this.reads.canServe) this.reads.serve();
     this.#shutdown?.check(now);
     const mayContinue = this.core.hasReady() || this.proposals.canFlush ||
-      this.#forwarded.canRelease;
+      this.#forwarded.canRelease || this.context.upgrades.isHolding;
     if (mayContinue || !this.context.announcer.isReady) this.context.wake();
   }
 
@@ -372,6 +382,13 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   // Steps of a turn.
+
+  /** Hides the priority of a member that would return the leadership at once. */
+  #withTruePriority(message: Message): Message {
+    const isUnfit = message.type === "heartbeatResponse" &&
+      message.priority > 0 && this.context.upgrades.wouldHandOver(message.from);
+    return isUnfit ? { ...message, priority: 0 } : message;
+  }
 
   /** Handles the leader's response to a proposal that this member forwarded. */
   #responded(response: ForwardResponse): void {

@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { versionField } from "../../contracts/envelopes.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { IgnoredReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
@@ -63,7 +64,8 @@ export class MessageGate {
       (this.#isForSecondProcess(message) ? "secondProcess" : null) ??
       (this.#isAppendable(message) ? null : "unsupported");
     if (ignored === "replacedDisk") this.#replacedAt.set(message.from, now);
-    if (ignored !== null) this.#ignored(sender, envelope, ignored);
+    if (ignored === null) peers.noteVersion(envelope);
+    else this.#ignored(sender, envelope, ignored);
     return ignored;
   }
 
@@ -149,7 +151,8 @@ export class MessageGate {
     const { core: { conf: { version }, id }, engine, group } = this.#context;
     const head = { type: "removed", from: id, to, term } as const;
     const message = { ...head, reason, version, storageId };
-    engine.outbox.add(address, { group, clusterId, message });
+    const own = versionField(this.#context.runner.versions);
+    engine.outbox.add(address, { group, clusterId, message, ...own });
     this.#context.wake();
   }
 }

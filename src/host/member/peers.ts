@@ -43,6 +43,8 @@ interface Peer {
   proved: string | null;
   /** Time of the member's last message, in milliseconds of the clock. */
   lastContactAt: number | null;
+  /** The version of the member's machine, according to its last message. */
+  version: number | null;
 }
 
 /**
@@ -143,6 +145,7 @@ export class Peers {
         registered: registered.get(id) ?? null,
         proved: before.get(id)?.proved ?? null,
         lastContactAt: before.get(id)?.lastContactAt ?? null,
+        version: before.get(id)?.version ?? null,
       }]),
     );
     this.#hasMoved = [...this.#peers.values()].some((peer) =>
@@ -274,6 +277,17 @@ export class Peers {
    */
   storageIdOf(id: MemberId): string | null {
     return this.#peers.get(id)?.proved ?? null;
+  }
+
+  /** Returns the version of a member's machine, or `null` if it is unknown. */
+  versionOf(id: MemberId): number | null {
+    return this.#peers.get(id)?.version ?? null;
+  }
+
+  /** Records the machine version in an accepted envelope. */
+  noteVersion({ machineVersion = 1, message }: Envelope): void {
+    const peer = this.#peers.get(message.from);
+    if (peer !== undefined) peer.version = machineVersion;
   }
 
   /** Returns the milliseconds since the last message of a member. */

@@ -28,7 +28,7 @@ export function describeMember(
 ): GroupStatus {
   const { announcer: { snapshotProblem, stopped }, electionMs } = context;
   // While a snapshot is being restored, the core has a higher applied index.
-  const { appliedIndex, features } = context.runner;
+  const { appliedIndex, features, versions } = context.runner;
   const core = context.core.status();
   const leader = context.core.liveLeader;
   const staleMs = freshness.staleMs(now);
@@ -63,12 +63,13 @@ export function describeMember(
     staleMs,
     ready: ready && stopped === null && !checks.isSuspect,
     features,
+    versions,
     stopped,
   };
 }
 
 function describeMembers(
-  { engine, peers }: MemberContext,
+  { engine, peers, runner: { versions } }: MemberContext,
   core: CoreStatus,
   gate: MessageGate,
   now: number,
@@ -92,6 +93,8 @@ function describeMembers(
       lostLog: known !== undefined &&
         (known.lostLog || replacedMs < (lastContactMs ?? Infinity)),
       lagging: known?.lagging ?? false,
+      version: versions &&
+        (id === core.id ? versions.own : peers.versionOf(id)),
     };
   });
 }

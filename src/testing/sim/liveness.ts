@@ -81,11 +81,18 @@ export async function runLiveness(
   for (const reader of world.readers) reader.check();
 }
 
-/** Ends all faults of a host, unless the host is dead for good. */
+/**
+ * Ends all faults of a host and gives it the last release, unless the host is dead
+ * for good.
+ */
 function restore(world: Simulation, host: SimHost): void {
   // The process of this host may still run if it has not read the damaged data
   // yet. Stop it.
   if (host.isDownForGood) return world.crash(host);
+  const isBehind = world.groups.some(({ releases }) =>
+    releases.isBehind(host.id)
+  );
+  if (isBehind) world.crash(host);
   host.disk.mend();
   host.disk.heal();
   for (const { machine } of host.members.values()) machine?.heal();

@@ -125,6 +125,7 @@ const OPTIONS = z.strictObject(
     hooks: z.custom<SimHooks>().optional(),
     parts: z.custom<SimParts>().optional(),
     onEvent: plainFunction<AnyOptions["onEvent"]>().optional(),
+    releaseCount: wholeNumber().optional(),
   } satisfies OptionShape<AnyOptions>,
 );
 
@@ -253,7 +254,7 @@ function describeKind(value: unknown): string {
 }
 
 function workloadOf<Command, Result, Query, Answer>(
-  { checkHistory, machine, next }: SimulateOptions<
+  { checkHistory, machine, next, releaseCount }: SimulateOptions<
     Command,
     Result,
     Query,
@@ -262,7 +263,7 @@ function workloadOf<Command, Result, Query, Answer>(
   { host, seed }: SimOptions,
 ): AnyWorkload {
   if (machine !== undefined && next !== undefined) {
-    const workload = { machine, next, checkHistory };
+    const workload = { machine, next, checkHistory, releaseCount };
     // The cast is safe, because the simulation passes commands and queries only
     // to the workload that created them.
     return workload as AnyWorkload;
@@ -271,7 +272,7 @@ function workloadOf<Command, Result, Query, Answer>(
   const shares = drawRegisterShares(random, host.durableMachine);
   const workload = registerWorkload(shares);
   return (host.forkingMachine
-    ? { ...workload, machine: forkingRegisters(shares) }
+    ? { ...workload, ...forkingRegisters(shares, host.releaseCount) }
     : workload) as AnyWorkload;
 }
 

@@ -167,8 +167,13 @@ export function sampleFrames(): readonly (readonly Envelope[])[] {
     relay: RELAYS[at],
     message,
   }));
+  const versioned = messages.map((message, at) => ({
+    group: 1,
+    machineVersion: at + 2,
+    message,
+  }));
   const data = multiplesOf(31, 3_000_000);
-  return [...alone, together, relayed, [appendOf(8, data)]];
+  return [...alone, together, relayed, versioned, [appendOf(8, data)]];
 }
 
 /** A message with one command. */

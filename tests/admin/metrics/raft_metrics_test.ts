@@ -94,6 +94,7 @@ function follower(id: number): MemberStatus {
     lastContactMs: 0,
     lostLog: false,
     lagging: false,
+    version: null,
   };
 }
 
@@ -129,6 +130,7 @@ function fakeGroup(
       staleMs: null,
       ready: false,
       features: [],
+      versions: null,
       stopped: null,
       ...status,
     }),

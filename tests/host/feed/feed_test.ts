@@ -370,6 +370,10 @@ describe("the end of watch()", () => {
           const stored = this.lines.includes("later") ? 2 : 1;
           return { own: 1, stored, oldest: 1 };
         }
+
+        fork() {
+          return { execute: String };
+        }
       }
       const { leader } = await world.ledGroup({ machines: [new Versioned()] });
       const reader = new FeedReader(leader.watch());

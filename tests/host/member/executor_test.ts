@@ -205,6 +205,44 @@ describe("a machine with the method fork", () => {
       assertEquals(proposed, []);
     }));
 
+  it("refuses forwarded requests when too many are held, and the sender can try again", () =>
+    withTrio(
+      { limits: { maxPendingCount: 2 } },
+      async ({ follower, leader, members, world }) => {
+        world.network.drop = ({ envelopes }) =>
+          envelopes.some(({ message }) => message.type === "appendEntries");
+        await world.value(leader.transferLeadership(follower.id));
+        await world.advance(100);
+        const third = members.find((one) => one !== leader && one !== follower);
+        assert(third !== undefined);
+        const held = watch(leader.proposeAll(["a", "b"]));
+        await world.settle();
+        const { code, outcome } = await failureOf(world, third.propose("c"));
+        assertEquals([code, outcome], ["overloaded", "notAppended"]);
+        world.network.drop = () => false;
+        await world.value(held);
+        assertEquals((await world.value(third.propose("c"))).result, 3);
+      },
+    ));
+
+  for (
+    const [what, batch, outcome, count] of [
+      ["one declined request", ["a", "a", "b"], "unknown", 2],
+      ["too large effects", ["601", "602", "603"], "unknown", 2],
+      ["only failed requests", ["bug", "a"], "notAppended", 0],
+    ] as const
+  ) {
+    it(`reports the outcome ${outcome} for a batch with ${what}`, () =>
+      withTrio(
+        { limits: { maxEntryBytes: 1_000 } },
+        async ({ follower, world }) => {
+          const error = await failureOf(world, follower.proposeAll(batch));
+          assertEquals(error.outcome, outcome);
+          assertEquals((await world.value(follower.read(null))).length, count);
+        },
+      ));
+  }
+
   it("stops a member whose machine lacks the method, instead of applying an effect as a command", () =>
     withTrio({}, async ({ follower, leader, world }) => {
       await world.value(leader.propose("a"));

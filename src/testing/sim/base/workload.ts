@@ -61,6 +61,8 @@ export interface MachineOwner {
   readonly group: GroupId;
   /** The id of the member. */
   readonly id: MemberId;
+  /** The release that the member starts with. The first release is 1. */
+  readonly release: number;
 }
 
 /**
@@ -78,6 +80,11 @@ export interface Workload<Command, Result, Query, Answer> {
     disk: MachineDisk,
     owner?: MachineOwner,
   ): StateMachine<Command, Result, Query, Answer>;
+  /**
+   * Number of releases of the machine. While faults happen, restarts upgrade and
+   * roll back the members. Afterwards, all run the last release. Default: 1.
+   */
+  readonly releaseCount?: number | undefined;
   /**
    * Draws the next operation of a client.
    *

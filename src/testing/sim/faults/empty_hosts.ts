@@ -143,7 +143,7 @@ export class EmptyHosts {
       tuning: { tickMs: options.clock.tickMs },
     });
     for (const { group } of groups) {
-      const machine = workload.machine(new Map(), { group, id });
+      const machine = workload.machine(new Map(), { group, id, release: 1 });
       const { maxEntryBytes, maxPendingReads, ...tuning } = options.core;
       const limits = { maxEntryBytes, maxPendingReads };
       await host.startGroup({ group, id, members, machine, limits, tuning });

@@ -134,6 +134,11 @@ export interface HostOptions {
    */
   readonly forkingMachine: boolean;
   /**
+   * With `forkingMachine`, the number of releases of the built-in state machine.
+   * Each has its own version, and restarts upgrade and roll back the members.
+   */
+  readonly releaseCount: number;
+  /**
    * Whether hosts run the real write-ahead log and the real connection
    * protocol. The caller must provide them as `parts`.
    */

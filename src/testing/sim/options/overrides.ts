@@ -99,6 +99,7 @@ const POSITIVE: readonly string[] = [
   "maxPendingCount",
   "maxResults",
   "maxResultsPerClient",
+  "releaseCount",
   "sendCount",
   "snapshotBytes",
   "thinkMs",

@@ -57,6 +57,7 @@ import type { GroupContext } from "./context.ts";
 import type { Cluster, MemberOptions, MemberProgram } from "./host.ts";
 import { WatchedMachine } from "./machine.ts";
 import { SimMember } from "./member.ts";
+import { Releases } from "./releases.ts";
 import { WrongStates } from "./wrong_states.ts";
 
 /** Time after which a requested membership change is certainly over. */
@@ -97,6 +98,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly checks: MemberChecks;
   readonly writes: WriteCounts;
   readonly states: WrongStates;
+  readonly releases: Releases;
   /** In the order in which the members were added. */
   readonly members: SimMember[] = [];
   /**
@@ -150,6 +152,8 @@ export class SimGroup implements GroupContext, MemberProgram {
     const own = new SimRandom(options.seed).fork(`states ${group}`);
     this.states = new WrongStates(this, own);
     this.#feedRandom = new SimRandom(options.seed).fork(`history ${group}`);
+    const forReleases = new SimRandom(options.seed).fork(`releases ${group}`);
+    this.releases = new Releases(world, forReleases);
   }
 
   listen(listener: GroupListener): void {
@@ -476,6 +480,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const machine = workload.machine(member.machineDisk, {
       group: this.group,
       id: member.id,
+      release: this.releases.install(member.id),
     });
     member.config = { ...options.core, ...flags };
     // The clients apply `forwardProposals` to their calls.

@@ -9,6 +9,7 @@ import {
   type CommittedCommand,
   type DueCommands,
   type MachineFork,
+  type MachineVersions,
   parserOf,
   type Schema,
   type SnapshotSource,
@@ -19,8 +20,10 @@ import type {
   ApplyOutcome,
   MachineRunner,
 } from "../../../rsm/machine_runner.ts";
+import { isOutdated } from "../../../rsm/versions.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { finish32, mix32 } from "../base/trace_hash.ts";
+import { fail } from "../base/violation.ts";
 import {
   describeEntry,
   type EntryEffect,
@@ -153,6 +156,10 @@ export class WatchedMachine
     return this.#machine.appliedIndex;
   }
 
+  get versions(): MachineVersions | undefined {
+    return this.#machine.versions;
+  }
+
   async open(): Promise<void> {
     const { sessions, world: { marks } } = this.#group;
     await this.#work(this.#machine.open?.());
@@ -208,6 +215,14 @@ export class WatchedMachine
 
   query(tracked: TrackedQuery, at?: { readonly index: LogIndex }): unknown {
     this.#expectOpen("query");
+    if (isOutdated(this.versions ?? null)) {
+      this.#look(() =>
+        fail(
+          "stateMachineSafety",
+          `Member ${this.#member.id} answers a query although its release is older than the state`,
+        )
+      );
+    }
     const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
       {};
     tracked.readAt = readAt;
@@ -355,7 +370,11 @@ export class WatchedMachine
   #applyAll(
     entries: readonly CommittedCommand<unknown>[],
   ): unknown[] | Promise<unknown[]> {
+    const { stored = 0 } = this.versions ?? {};
     const results = this.#work(this.#machine.apply(entries));
+    if (stored > 0 && (this.versions?.stored ?? 0) > stored) {
+      this.#group.world.marks.hit("versionRaised");
+    }
     return results instanceof Promise
       ? results.then((known) => this.#answered(entries, known))
       : this.#answered(entries, results);

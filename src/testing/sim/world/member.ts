@@ -258,6 +258,20 @@ export class SimMember implements CheckedMember {
       if (!isThere) marks.hit("snapshotReportedFailed");
       report();
     });
+    around(core, "transferLeadership", (transfer, to) => {
+      const { own = 0, stored = 0 } = this.machine?.versions ?? {};
+      if (core.role === "leader" && own !== stored) {
+        const version = this.handle?.status().members
+          .find(({ id }) => id === to)?.version ?? -1;
+        if (version >= stored && own < stored) {
+          marks.hit("handedOverByOutdated");
+        }
+        if (version >= stored && version < own) {
+          marks.hit("handedToOlderRelease");
+        }
+      }
+      return transfer();
+    });
     around(core, "suspectLeader", (suspect, id) => {
       if (core.leader === id) marks.hit("leaderRefused");
       suspect();

@@ -54,6 +54,7 @@ function member(
     lastContactMs: 50,
     lostLog: false,
     lagging: false,
+    version: null,
     ...changes,
   };
 }

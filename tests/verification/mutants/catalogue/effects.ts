@@ -7,6 +7,8 @@ import type { Mutant } from "../mutant.ts";
 
 const EXECUTOR = "src/host/member/executor.ts";
 const SPECULATION = "src/rsm/speculation.ts";
+const UPGRADES = "src/host/member/upgrades.ts";
+const upgradeTests = ["tests/host/member/upgrades_test.ts"];
 const tests = ["tests/host/member/executor_test.ts"];
 
 /** All mutants of this file. */
@@ -87,6 +89,39 @@ export const EFFECTS: readonly Mutant[] = [
       file: SPECULATION,
       find: `this.#isInSync && bytes < maxEntryBytes`,
       replace: `this.#isInSync`,
+    }],
+  },
+  {
+    id: "version-raised-despite-an-older-voter",
+    hazard: "§3.10",
+    what: "a newer leader executes requests while an older voter is alive",
+    tests: upgradeTests,
+    patches: [{
+      file: UPGRADES,
+      find: `if (heirs.length > 0 && isPatient) return true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "version-raised-before-all-are-heard",
+    hazard: "§3.10",
+    what: "a new leader takes a voter that has not responded yet for gone",
+    tests: upgradeTests,
+    patches: [{
+      file: UPGRADES,
+      find: `ticks < electionTicks && this.#eligible.some(isUnheard)`,
+      replace: `ticks < 0 && this.#eligible.some(isUnheard)`,
+    }],
+  },
+  {
+    id: "outdated-member-answers",
+    hazard: "§6.4",
+    what: "a read that waited for an upgrade is answered by the older release",
+    tests: upgradeTests,
+    patches: [{
+      file: "src/rsm/machine_runner.ts",
+      find: `if (outdated !== undefined) throw outdated;`,
+      replace: ``,
     }],
   },
 ];

@@ -1,0 +1,214 @@
+/**
+ * Decides who may lead while the members run releases with different `versions`
+ * of their machine.
+ *
+ * The first effect of a newer leader raises the version of the state. That cannot
+ * be undone, and older members stop serving. So the oldest release that can still
+ * read the state leads for as long as one of its voters is alive. Any other
+ * leader holds its requests and hands over.
+ *
+ * @module
+ */
+import type { MachineVersions } from "../../contracts/state_machine.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import { jointVote } from "../../core/tracker.ts";
+import type { MemberId, Term } from "../../core/types.ts";
+import type { Peers } from "./peers.ts";
+
+/**
+ * A leader tries for this many election timeouts to hand over to an older voter.
+ * Then it assumes that the voter is stuck, and raises the version.
+ */
+export const PATIENCE_TIMEOUTS = 20;
+
+/** Dependencies of {@linkcode Upgrades}. */
+export interface UpgradesOptions {
+  readonly core: RawNode;
+  readonly peers: Pick<Peers, "versionOf">;
+  readonly runner: { readonly versions: MachineVersions | null };
+  readonly electionTicks: number;
+  readonly isAlive: (id: MemberId) => boolean;
+}
+
+/**
+ * What a leader has observed in its term. Earlier messages do not count, because
+ * their sender may have been rolled back since. Time is counted in ticks, so that
+ * a pause of this process does not look like the silence of others.
+ */
+interface Leadership {
+  readonly term: Term;
+  ticks: number;
+  /** The value of `ticks` at the last message of each member. */
+  readonly heardAt: Map<MemberId, number>;
+  /** The value of `ticks` at the last transfer to each member. */
+  readonly triedAt: Map<MemberId, number>;
+  /** The target of the transfer that this class has started, while it runs. */
+  target: MemberId | null;
+}
+
+/** The rules for the leadership during a rolling upgrade. */
+export class Upgrades {
+  readonly #options: UpgradesOptions;
+  #leadership: Leadership | undefined;
+  /**
+   * Ticks spent on handovers since the last one that succeeded. They add up over
+   * terms, because a target that campaigns and loses ends the term.
+   */
+  #spentTicks = 0;
+
+  constructor(options: UpgradesOptions) {
+    this.#options = options;
+  }
+
+  /** True if this member leads, but must not execute requests now. */
+  get isHolding(): boolean {
+    const { core, electionTicks, runner } = this.#options;
+    const { versions } = runner;
+    if (versions === null || core.role !== "leader") return false;
+    const { own, stored } = versions;
+    if (own === Math.max(stored, 1)) return false;
+    const { heardAt, ticks } = this.#current;
+    const isUnheard = (id: MemberId) => id !== core.id && !heardAt.has(id);
+    if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;
+    const heirs = this.#heirs(versions);
+    // If nobody can take over, a refusal tells callers more than a timeout.
+    if (own < stored) return heirs.length > 0;
+    const isPatient = this.#spentTicks < PATIENCE_TIMEOUTS * electionTicks;
+    if (heirs.length > 0 && isPatient) return true;
+    // A leader that is cut off hears no older voter either. Its effect could
+    // still commit when the network heals.
+    const { voters, votersOutgoing } = core.conf;
+    const agrees = (id: MemberId) => this.#responds(id) && !heirs.includes(id);
+    return jointVote(voters, votersOutgoing, agrees) !== "won";
+  }
+
+  /**
+   * Returns true if a member would hand over at once if it became the leader. It
+   * is then no target for an automatic transfer.
+   */
+  wouldHandOver(id: MemberId): boolean {
+    const { core, isAlive, runner: { versions } } = this.#options;
+    if (versions === null) return false;
+    const rank = this.rankOf(id);
+    return rank === Infinity ||
+      this.#eligible.some((other) =>
+        (other === core.id || isAlive(other)) && this.rankOf(other) < rank
+      );
+  }
+
+  /**
+   * Of two members, the one with the lower rank should lead. The rank is
+   * `Infinity` if the member is outdated or its version is unknown.
+   */
+  rankOf(id: MemberId): number {
+    const { core, peers, runner: { versions } } = this.#options;
+    if (versions === null) return 0;
+    const version = id === core.id ? versions.own : peers.versionOf(id);
+    return version === null || version < versions.stored ? Infinity : version;
+  }
+
+  /** Called for each accepted message, after its version was recorded. */
+  heard(id: MemberId): void {
+    const { core, runner } = this.#options;
+    if (runner.versions === null || core.role !== "leader") return;
+    const { heardAt, ticks } = this.#current;
+    heardAt.set(id, ticks);
+  }
+
+  /** Called at every tick, after the tick of the core. */
+  tick(): void {
+    const { core, runner: { versions } } = this.#options;
+    if (versions === null || core.role !== "leader") return;
+    const leadership = this.#current;
+    if (this.isHolding) {
+      const isWaiting = leadership.target === null &&
+        this.#heirs(versions).length > 0;
+      if (isWaiting) this.#spentTicks++;
+      // Only heartbeats show who is still alive.
+      core.wake();
+    }
+    if (!core.quiesced) leadership.ticks++;
+  }
+
+  /** Starts or cancels a handover. Called in every turn. */
+  look(): void {
+    const { core, runner: { versions } } = this.#options;
+    if (versions === null) return;
+    if (core.role === "leader") return this.#lead(versions);
+    const hasSucceeded = core.leader !== null &&
+      this.rankOf(core.leader) < versions.own;
+    if (hasSucceeded) this.#spentTicks = 0;
+  }
+
+  #lead(versions: MachineVersions): void {
+    const { core, electionTicks } = this.#options;
+    const leadership = this.#current;
+    const { isHolding } = this;
+    if (!isHolding && leadership.target === null) return;
+    const { progress, transferTarget } = core.status();
+    if (transferTarget !== leadership.target) leadership.target = null;
+    if (!isHolding) {
+      if (leadership.target !== null) core.transferLeadership(core.id);
+      leadership.target = null;
+      return;
+    }
+    if (core.quiesced) core.wake();
+    // An entry that is not applied yet may raise the version.
+    if (transferTarget !== null || core.appliedIndex < core.lastIndex) return;
+    const { ticks, triedAt } = leadership;
+    const lastTry = (id: MemberId) => triedAt.get(id) ?? -2 * electionTicks;
+    // A transfer blocks membership changes, such as the removal of a stuck voter.
+    // So pause after each one that has failed.
+    if (ticks < Math.max(...triedAt.values()) + 2 * electionTicks) return;
+    const heirs = this.#heirs(versions);
+    const [target] = progress
+      .filter(({ id, matchIndex }) =>
+        heirs.includes(id) && matchIndex === core.lastIndex
+      )
+      .map(({ id }) => id)
+      .sort((one, other) =>
+        lastTry(one) - lastTry(other) || this.rankOf(one) - this.rankOf(other)
+      );
+    if (target === undefined) return;
+    triedAt.set(target, ticks);
+    leadership.target = target;
+    this.#spentTicks += electionTicks;
+    core.transferLeadership(target);
+  }
+
+  /** Returns the live voters that should lead instead of this member. */
+  #heirs({ own, stored }: MachineVersions): MemberId[] {
+    const rank = own < stored ? Infinity : own;
+    return this.#eligible.filter((id) =>
+      this.#responds(id) && this.rankOf(id) < rank &&
+      !this.#options.core.status().progress.some((one) =>
+        one.id === id && one.lostLog
+      )
+    );
+  }
+
+  #responds(id: MemberId): boolean {
+    const { core, electionTicks } = this.#options;
+    const { heardAt, ticks } = this.#current;
+    return id === core.id ||
+      ticks - (heardAt.get(id) ?? -Infinity) < electionTicks;
+  }
+
+  /** The voters that keep data, and so can lead. */
+  get #eligible(): MemberId[] {
+    const { voters, witnesses } = this.#options.core.conf;
+    return voters.filter((id) => !witnesses.includes(id));
+  }
+
+  get #current(): Leadership {
+    const { term } = this.#options.core;
+    if (this.#leadership?.term === term) return this.#leadership;
+    return this.#leadership = {
+      term,
+      ticks: 0,
+      heardAt: new Map(),
+      triedAt: new Map(),
+      target: null,
+    };
+  }
+}

@@ -1,0 +1,73 @@
+/**
+ * Reads and checks the `versions` of a state machine.
+ *
+ * @module
+ */
+import { RaftError, type RaftErrorOptions } from "../contracts/errors.ts";
+import type {
+  MachineVersions,
+  StateMachine,
+} from "../contracts/state_machine.ts";
+import { describeFound } from "../util/option_checks.ts";
+
+/**
+ * Returns a copy of the machine's versions, or `null` if it has none.
+ *
+ * @param before The result of the previous call.
+ * @throws {TypeError} If they are malformed, or if the machine lacks `fork`.
+ */
+export function readVersions(
+  machine: Pick<StateMachine<never, never, never, never>, "versions"> & {
+    readonly fork?: unknown;
+  },
+  before: MachineVersions | null,
+): MachineVersions | null {
+  const { versions } = machine;
+  if (versions === undefined && before === null) return null;
+  if (machine.fork === undefined) {
+    throw new TypeError(
+      "Cannot use the machine's versions: it lacks the method fork, expected both or neither. A machine without fork uses the option `features`",
+    );
+  }
+  const read = (name: keyof MachineVersions, min: number, max = Infinity) => {
+    const value = versions?.[name] ?? NaN;
+    if (Number.isSafeInteger(value) && value >= min && value <= max) {
+      return value;
+    }
+    const range = max === Infinity
+      ? `of at least ${min}`
+      : `from ${min} to ${max}`;
+    throw new TypeError(
+      `Cannot use the machine's versions: ${name} is ${
+        describeFound(versions?.[name])
+      }, expected a whole number ${range}`,
+    );
+  };
+  return {
+    own: read("own", before?.own ?? 1, before?.own),
+    stored: read("stored", 0),
+    oldest: read("oldest", 0),
+  };
+}
+
+/**
+ * Returns the error with which a member refuses a call if the state is newer than
+ * its release. Otherwise returns `undefined`.
+ */
+export function outdatedError(
+  action: string,
+  versions: MachineVersions | null,
+  options?: RaftErrorOptions,
+): RaftError | undefined {
+  if (!isOutdated(versions)) return undefined;
+  return new RaftError(
+    "outdated",
+    `Cannot ${action}: the member runs version ${versions?.own} of the machine, but the state has version ${versions?.stored}. Upgrade the member`,
+    options,
+  );
+}
+
+/** Returns true if the state is newer than the release. */
+export function isOutdated(versions: MachineVersions | null): boolean {
+  return versions !== null && versions.own < versions.stored;
+}
