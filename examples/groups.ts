@@ -6,10 +6,8 @@ import { TcpTransport } from "@balsa/raft/transports/tcp";
 import * as z from "zod";
 
 const newCounter = defineMachine({
-  command: z.int(),
-  initial: { total: 0 },
-  apply: (state, add) => state.total += add,
-  query: (state) => state.total,
+  state: { total: 0 },
+  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
 });
 
 const GROUPS = 100;
@@ -43,7 +41,7 @@ const counters = await Promise.all(
 
 // Each group has its own leader and its own log. An idle group sends nothing.
 const totals = await Promise.all(
-  counters.map(async (counter, at) => (await counter?.propose(at))?.result),
+  counters.map((counter, at) => counter?.commands.add(at)),
 );
 console.log(`${totals.length} counters, the last one is at ${totals.at(-1)}`);
 await Promise.all(hosts.map((host) => host.stop()));

@@ -1,0 +1,138 @@
+/**
+ * A job queue with a visibility timeout and dead letters. A worker claims a job
+ * and acknowledges it when it is done. If the timeout passes first, the job goes
+ * to the next worker, or to the dead letters after its last attempt.
+ *
+ * @module
+ */
+import {
+  type DefinedMachine,
+  defineMachine,
+  type GroupOf,
+  HandlerError,
+  Table,
+} from "@balsa/raft";
+import * as z from "zod";
+
+const DAY_MS = 86_400_000;
+const PAGE_SIZE = 100;
+
+export interface Job {
+  readonly id: number;
+  readonly body: string;
+  readonly maxAttempts: number;
+  attempts: number;
+}
+
+/** A claimed job. Only the worker with the token can acknowledge it. */
+export interface Claim extends Job {
+  readonly token: string;
+}
+
+export interface QueueEvent {
+  readonly type: "added" | "claimed" | "expired" | "done" | "dead";
+  readonly id: number;
+}
+
+/** The number of jobs in each stage, as of the log index `index`. */
+export type Stats = Record<
+  "index" | "ready" | "claimed" | "done" | "dead",
+  number
+>;
+
+// The compiler infers this type. It is written out only because this repository
+// uses `isolatedDeclarations`.
+export const newQueue: () => DefinedMachine<
+  {
+    add(job: { body: string; maxAttempts?: number | undefined }): number;
+    claim(options: { visibilityMs?: number | undefined }): Claim | null;
+    ack(claim: { id: number; token: string }): void;
+    expire(id: number): void;
+  },
+  { stats(): Stats; deadLetters(after?: number): Job[] },
+  QueueEvent
+> = defineMachine({
+  state: {
+    // Ids increase, so the first row is the oldest job.
+    ready: new Table<number, Job>(),
+    claimed: new Table<number, { job: Job; token: string; timer: string }>(),
+    dead: new Table<number, Job>(),
+    done: 0,
+  },
+  event: z.object({
+    type: z.enum(["added", "claimed", "expired", "done", "dead"]),
+    id: z.int(),
+  }),
+  commands: {
+    add: {
+      input: z.object({
+        body: z.string().max(65_536),
+        maxAttempts: z.int().min(1).default(3),
+      }),
+      run(state, input, ctx) {
+        const id = ctx.index;
+        state.ready.set(id, { ...input, id, attempts: 0 });
+        ctx.emit({ type: "added", id });
+        return id;
+      },
+    },
+    claim: {
+      input: z.object({
+        visibilityMs: z.int().min(1).max(DAY_MS).default(30_000),
+      }),
+      run(state, { visibilityMs }, ctx) {
+        const oldest = state.ready.first();
+        if (oldest === undefined) return null;
+        const [id, job] = oldest;
+        job.attempts++;
+        const token = crypto.randomUUID();
+        const timer = ctx.after(visibilityMs, "expire", id);
+        state.ready.delete(id);
+        state.claimed.set(id, { job, token, timer });
+        ctx.emit({ type: "claimed", id });
+        return { ...job, token };
+      },
+    },
+    ack: {
+      input: z.object({ id: z.int(), token: z.string() }),
+      run(state, { id, token }, ctx) {
+        const claim = state.claimed.get(id);
+        if (claim?.token !== token) {
+          throw new HandlerError("lost", `The claim on job ${id} has ended`);
+        }
+        ctx.cancel(claim.timer);
+        state.claimed.delete(id);
+        state.done++;
+        ctx.emit({ type: "done", id });
+      },
+    },
+    // The timer of a claim runs this command.
+    expire: {
+      input: z.int(),
+      run(state, id, ctx) {
+        const job = state.claimed.get(id)?.job;
+        if (job === undefined) return;
+        state.claimed.delete(id);
+        const isDead = job.attempts >= job.maxAttempts;
+        (isDead ? state.dead : state.ready).set(id, job);
+        ctx.emit({ type: isDead ? "dead" : "expired", id });
+      },
+    },
+  },
+  queries: {
+    stats: ({ claimed, dead, done, ready }, _, { index }) => ({
+      index,
+      ready: ready.size,
+      claimed: claimed.size,
+      done,
+      dead: dead.size,
+    }),
+    deadLetters: {
+      input: z.int().optional(),
+      run: ({ dead }, after) => [...dead.values({ after, limit: PAGE_SIZE })],
+    },
+  },
+});
+
+/** A member of the queue's group. */
+export type Queue = GroupOf<typeof newQueue>;
