@@ -14,7 +14,7 @@ export type NamedCall<Name = string, Input = unknown, Output = unknown> =
     /** Name of the command or query. */
     readonly name: Name;
     /** Tells the compiler the type of the result. It has no value. */
-    readonly "~output"?: (output: Output) => void;
+    readonly "~output"?: () => Output;
   }
   & (undefined extends Input ? { readonly input?: Input }
     : { readonly input: Input });

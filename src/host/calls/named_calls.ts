@@ -39,7 +39,7 @@ export type Methods<Call, Options> = {
     One in Call as One extends { readonly name: infer Name extends string }
       ? "~output" extends keyof One ? Name : never
       : never
-  ]: One extends { readonly "~output"?: (output: infer Output) => void }
+  ]: One extends { readonly "~output"?: () => infer Output }
     ? One extends { readonly input: infer Input }
       ? (input: Input, options?: Options) => Promise<Output>
     : (input?: One["input" & keyof One], options?: Options) => Promise<Output>
