@@ -3,7 +3,7 @@
  * runs on Deno, Bun and Node.
  *
  * You describe the state as a state machine: commands change it, queries read
- * it. Every member of a *group* applies the same commands in the same order. A
+ * it. Every member of a *group* applies the same changes in the same order. A
  * command is safe once a majority of the members has it on disk.
  *
  * `startMember` of `@balsa/raft/member` starts one member of one group, with its
@@ -19,10 +19,9 @@
  * import * as z from "zod";
  *
  * const newCounter = defineMachine({
- *   command: z.int(),
- *   initial: { total: 0 },
- *   apply: (state, add) => state.total += add,
- *   query: (state) => state.total,
+ *   state: { total: 0 },
+ *   commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+ *   queries: { total: (state) => state.total },
  * });
  * const network = new MemoryNetwork();
  * const members = [1, 2, 3].map((id) => ({ id, address: `host-${id}:1` }));
@@ -45,26 +44,28 @@
  * ));
  *
  * // Any member accepts commands and queries. They wait until a leader exists.
- * const { result } = await first!.propose(20);
- * assertEquals(result, 20);
- * await second!.propose(22);
- * assertEquals(await third!.read(), 42);
+ * assertEquals(await first!.commands.add(20), 20);
+ * await second!.commands.add(22);
+ * assertEquals(await third!.queries.total(), 42);
  * await Promise.all(hosts.map((host) => host.stop()));
  * ```
  *
  * ## Your part
  *
- * 1. **The state machine is deterministic.** `apply` uses only the state and
- *    the command. If a command needs the time or a random number, this value is
- *    part of the command. If `apply` throws, the member stops.
- *    {@linkcode StateMachine} has all rules.
+ * 1. **Handlers only change the state.** With {@linkcode defineMachine}, the
+ *    leader runs a handler and replicates what it wrote. A handler may use the
+ *    clock and random numbers, and if it throws, only its call fails. After a
+ *    failover it may run again, so I/O belongs in a reader of the change feed.
+ *    A class that implements {@linkcode StateMachine} runs on every member
+ *    instead, and must be deterministic.
  * 2. **Each member has an id and an address.** Never use an id again, even if
  *    its member was removed. Start all initial members with the same list.
  * 3. **Each member always uses its own data directory.** The group refuses a
  *    member that has lost its directory. Remove this member, and add a new one.
  * 4. **Look at `outcome` when a proposal fails.** `notAppended` means that the
  *    command will never be applied, so you can propose it again. `unknown` means
- *    that it may still be applied. A {@linkcode Session} makes retries safe.
+ *    that it may still be applied. A {@linkcode Session} makes retries safe, and
+ *    `member.commands` uses one by default.
  * 5. **Stop the member before the process ends.** Then pending proposals can
  *    finish, and another member becomes leader immediately.
  *

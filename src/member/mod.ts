@@ -9,10 +9,9 @@
  * import * as z from "zod";
  *
  * const newCounter = defineMachine({
- *   command: z.int(),
- *   initial: 0,
- *   apply: (total, add) => ({ state: total + add, result: total + add }),
- *   query: (total) => total,
+ *   state: { total: 0 },
+ *   commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+ *   queries: { total: (state) => state.total },
  * });
  * const members = ["10.0.0.1:9000", "10.0.0.2:9000", "10.0.0.3:9000"];
  * // On the first server; the others start members 2 and 3.
@@ -24,7 +23,7 @@
  *   // The same random text on all servers: openssl rand -hex 32
  *   tcp: { secret: readFileSync("/etc/counter/secret", "utf8").trim() },
  * });
- * const { result } = await group.propose(20);
+ * const total = await group.commands.add(20);
  * ```
  *
  * The write-ahead log and TCP are loaded only if the options need them. But a

@@ -7,7 +7,6 @@ import {
 } from "@std/assert";
 import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
 import { copyBytes, joinBytes } from "../../src/util/bytes.ts";
-import { defineMachine } from "../../src/machines/define_machine.ts";
 import { machineCases } from "../../src/testing/mod.ts";
 import { isSame } from "../../src/util/is_same.ts";
 import type {
@@ -20,7 +19,7 @@ import { Journal } from "../host/support/machines.ts";
 /** A violation of the contract, written as the end of a test name. */
 type Bug =
   | "queries are blind"
-  | "commands hold a Map"
+  | "commands hold an instance of a class"
   | "results are instances of a class"
   | "results depend on the batch"
   | "results share the state"
@@ -74,8 +73,8 @@ class Names {
   readonly command = {
     parse: (input: unknown): Change => {
       const change = input as Change;
-      return this.#bug === "commands hold a Map"
-        ? { ...change, ...{ more: new Map() } }
+      return this.#bug === "commands hold an instance of a class"
+        ? { ...change, ...{ more: new Outcome() } }
         : change;
     },
   };
@@ -294,7 +293,7 @@ const bounded = "the chunks of a snapshot have a limited size";
 /** For each bug, a case that must detect it. */
 const finders: Readonly<Record<Bug, string>> = {
   "queries are blind": seen,
-  "commands hold a Map": logged,
+  "commands hold an instance of a class": logged,
   "results are instances of a class": cached,
   "results depend on the batch": batches,
   "results share the state": batches,
@@ -335,28 +334,6 @@ describe("machineCases()", () => {
     const error = await assertRejects(async () => await apply?.run(), Error);
     const expected = error.message.slice(error.message.indexOf("expected"));
     assertStringIncludes(expected, '[{"count":1,"applied":1},{"count":2,');
-  });
-
-  it("names a stored constant as a possible cause of different snapshots", async () => {
-    const FREE = { owner: "" };
-    const newSeats = defineMachine({
-      command: { parse: String },
-      initial: { seats: {} as Record<string, { owner: string }> },
-      apply({ seats }, seat) {
-        seats[seat] = FREE;
-      },
-      query: ({ seats }) => seats,
-    });
-    const cases = machineCases({
-      create: newSeats,
-      commands: ["a", "b", "c", "d"],
-      queries: [undefined],
-    });
-    await assertRejects(
-      async () => await cases.find(({ name }) => name === equal)?.run(),
-      Error,
-      "or `apply` stores a constant object instead of a copy",
-    );
   });
 
   it("rejects a machine that keeps or changes bytes of the log", async () => {
@@ -425,30 +402,27 @@ describe("machineCases()", () => {
 
 describe("machineCases() with a machine that has open() and close()", () => {
   it("opens each machine before it is used, and closes it even if the case fails", async () => {
-    const newSum = defineMachine({
-      command: { parse: Number },
-      initial: { sum: 0 },
-      apply: (state, add) => state.sum += add,
-      query: ({ sum }) => sum,
-    });
     const opened = new Set<object>();
-    const create = () => {
-      const machine = newSum();
+    const create = (bug?: Bug) => {
+      const machine = new Names(bug);
       const apply = machine.apply.bind(machine);
       return Object.assign(machine, {
         open: () => Promise.resolve().then(() => void opened.add(machine)),
         close: () => void opened.delete(machine),
-        apply: (entries: readonly CommittedCommand<number>[]) => {
+        apply: (entries: readonly CommittedCommand<Change>[]) => {
           assertEquals(opened.has(machine), true);
           return apply(entries);
         },
       });
     };
-    const casesOf = (commands: number[]) =>
-      machineCases({ create, commands, queries: [undefined] });
-    for (const { run } of casesOf([1, 2, 3, 4])) await run();
-    // These commands change nothing, which the first case reports.
-    const [first] = casesOf([0, 0, 0, 0]);
+    const casesOf = (bug?: Bug) =>
+      machineCases({
+        create: () => create(bug),
+        commands,
+        queries: ["all" as const],
+      });
+    for (const { run } of casesOf()) await run();
+    const [first] = casesOf("queries are blind");
     await assertRejects(async () => await first?.run(), Error, "queries");
     assertEquals(opened.size, 0);
   });

@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import * as z from "zod";
-import { defineMachine } from "../../src/machines/define_machine.ts";
+import type { CommittedCommand } from "../../src/contracts/state_machine.ts";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type { GroupEvent, HostEvent } from "../../src/contracts/status.ts";
 import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
@@ -14,23 +14,32 @@ import { WorkerHost, type WorkerHostOptions } from "../../src/workers/mod.ts";
 import { ViewClock } from "../../src/workers/remote_group.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
+import { Journal } from "../host/support/machines.ts";
 import { sleep } from "../support/waiting.ts";
 
 /** A list of words. The commands `["throw"]` and `["abort"]` stop the member. */
-const machines = {
-  list: defineMachine({
-    command: z.array(z.string()),
-    initial: { words: new Array<string>() },
-    apply: ({ words }, command) => {
+class Words {
+  readonly command = z.array(z.string());
+  readonly #journal = new Journal();
+  readonly snapshot = () => this.#journal.snapshot();
+  readonly restore = this.#journal.restore.bind(this.#journal);
+
+  apply(entries: readonly CommittedCommand<string[]>[]): number[] {
+    return entries.map(({ command }) => {
       // Structured clone cannot copy a function.
       if (command[0] === "throw") throw { toString: () => "no room" };
       // The message of a DOMException cannot be changed.
       if (command[0] === "abort") throw new DOMException("no room");
-      return words.push(...command);
-    },
-    query: ({ words }) => words,
-  }),
-};
+      return this.#journal.lines.push(...command);
+    });
+  }
+
+  query(): string[] {
+    return this.#journal.query(null);
+  }
+}
+
+const machines = { list: () => new Words() };
 
 type Machines = typeof machines;
 

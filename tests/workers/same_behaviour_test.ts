@@ -12,7 +12,7 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
 
-type Journal = RaftGroup<string, number, void, string[]>;
+type Journal = RaftGroup<string, number, null, string[]>;
 type Calls = Readonly<Record<string, (group: Journal) => unknown>>;
 
 const wrong = Object({ wrong: 1 });
@@ -54,15 +54,14 @@ const calls: Calls = {
   proposeAll: (group) => group.proposeAll(["a", "b"]),
   "proposeAll without commands": (group) => group.proposeAll([]),
   "proposeAll with a wrong list": (group) => group.proposeAll(Object({})),
-  read: (group) => group.read(undefined, { consistency: "stale" }),
+  read: (group) => group.read(null, { consistency: "stale" }),
   "read with a wrong option": (group) =>
-    group.read(undefined, Object({ onAppended: () => {} })),
+    group.read(null, Object({ onAppended: () => {} })),
   "read with a wrong value": (group) =>
-    group.read(undefined, { consistency: JSON.parse('"a"') }),
+    group.read(null, { consistency: JSON.parse('"a"') }),
   "read with minIndex": (group) =>
-    group.read(undefined, { consistency: "stale", minIndex: 1 }),
-  "read with a wrong minIndex": (group) =>
-    group.read(undefined, { minIndex: -1 }),
+    group.read(null, { consistency: "stale", minIndex: 1 }),
+  "read with a wrong minIndex": (group) => group.read(null, { minIndex: -1 }),
   watch: async (group) => {
     const feed = group.watch();
     await group.propose("watched");

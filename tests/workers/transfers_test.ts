@@ -71,7 +71,7 @@ function breakingTransport(offsets: number[]): Transport {
 function countingJournal(used: Set<object>): () => StateMachine<
   string,
   number,
-  void,
+  null,
   string[]
 > {
   return () => {
@@ -115,7 +115,7 @@ describe("WorkerHost", () => {
       machine: "journal",
     });
     await first.changeMembership({ add: [{ id: 2, address: other }] });
-    assertEquals(await second.read(undefined), await first.read(undefined));
+    assertEquals(await second.read(null), await first.read(null));
     assertEquals(offsets.length, 2);
     assert((offsets[1] ?? 0) > 0);
     await Promise.all([host.stop(), plain.stop()]);
@@ -135,7 +135,7 @@ describe("WorkerHost", () => {
     await list.propose("x".repeat(1_000_000));
     const untilFree = async () => {
       for (let count = 0; count < 100 && used.size > 0; count++) {
-        await list.read(undefined);
+        await list.read(null);
       }
       assertEquals(used.size, 0);
     };

@@ -134,8 +134,8 @@ describe("WorkerHost", () => {
       await third.session("third").propose("b");
       const { index } = await second.session("second").propose("c");
       const lines = ["a", "b", "c"];
-      assertEquals(await first.read(undefined), lines);
-      assertEquals(await third.read(undefined), lines);
+      assertEquals(await first.read(null), lines);
+      assertEquals(await third.read(null), lines);
       await until(() => first.status().appliedIndex >= index);
       assertEquals(first.status().conf.voters, [1, 2, 3]);
       // The hosts can move the leadership at any time. `explain` reports this.
@@ -164,7 +164,7 @@ describe("WorkerHost", () => {
     await unnamed.propose("d");
     assertEquals((await first.session(unnamed.client).propose("e")).result, 5);
 
-    assertEquals(await first.read(undefined, { consistency: "stale" }), [
+    assertEquals(await first.read(null, { consistency: "stale" }), [
       ..."abcde",
     ]);
     // Another transfer can follow before the first member knows the new leader.
@@ -265,7 +265,7 @@ describe("WorkerHost", () => {
       id: 1,
       machine: "journal",
     });
-    assertEquals(await again?.read(undefined), ["a"]);
+    assertEquals(await again?.read(null), ["a"]);
     await Promise.all([again, second, third].map((one) => one?.stop()));
     await hosts[0]?.destroyGroup(15, { wholeGroup: true });
     assertEquals(hosts[0]?.groups().includes(15), false);
@@ -314,7 +314,7 @@ describe("WorkerHost with one member", () => {
           join: true,
         });
         await first.changeMembership({ add: [{ id: 2, address: other }] });
-        const lines = await second.read(undefined);
+        const lines = await second.read(null);
         assertEquals(lines.length, 20);
         assert(lines.every((one) => one === line));
         await until(() => second.status().snapshotIndex > 0);
@@ -352,7 +352,7 @@ describe("WorkerHost with one member", () => {
           }
           lines.push("b");
           await session.propose("b");
-          assertEquals(await third.read(undefined), lines);
+          assertEquals(await third.read(null), lines);
         } while (third.status().leader !== 2);
       } finally {
         await Promise.all(ends.map((end) => end.stop()));
@@ -370,7 +370,7 @@ describe("WorkerHost with one member", () => {
       const { code, cause } = await journal.closed;
       assertEquals(code, "machineFailed");
       assert(cause instanceof Error);
-      assertEquals(cause.message, "The journal is full");
+      assertEquals(cause.message, "the machine broke");
       await journal.stop();
       assertEquals(journal.status().stopped?.code, "machineFailed");
       const types = [];

@@ -11,10 +11,9 @@
  * import * as z from "zod";
  *
  * const newCounter = defineMachine({
- *   command: z.int(),
- *   initial: { total: 0 },
- *   apply: (state, add) => state.total += add,
- *   query: (state) => state.total,
+ *   state: { total: 0 },
+ *   commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+ *   queries: { total: (state) => state.total },
  * });
  * const metrics = new RaftMetrics();
  * // `startMember` has the option `metrics`, too.
@@ -31,7 +30,7 @@
  *   members: [{ id: 1, address: host.address }],
  *   machine: newCounter(),
  * });
- * await group.propose(20);
+ * await group.commands.add(20);
  *
  * // Return this from the route `/metrics` of your server.
  * const response = new Response(metrics.text(), {

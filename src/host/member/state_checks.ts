@@ -134,7 +134,7 @@ export class StateChecks {
       settings.stateCheckMs > 0;
     if (isExpected && !this.#isComparable && !isRechecking) {
       problems.push(
-        `the state of member ${id} is not compared with the others: its machine returns no checksum, for example because the state is too large for defineMachine()`,
+        `the state of member ${id} is not compared with the others: its machine returns no checksum`,
       );
     }
     return problems.length === 0 ? null : problems.join("; ");

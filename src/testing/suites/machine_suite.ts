@@ -291,7 +291,7 @@ class MachineSuite<C, R, Q, A> {
       await bytesOf(restored),
       wanted,
       "the snapshot of a restored machine with the same commands",
-      "Possible causes: `restore` loses data or its order, or `apply` stores a constant object instead of a copy",
+      "Possible cause: `restore` loses data or its order",
     );
   }
 

@@ -1,7 +1,6 @@
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import {
-  defineMachine,
   type GroupEvent,
   type GroupStatus,
   type MemberStatus,
@@ -13,16 +12,9 @@ import { EMPTY_CONF } from "@balsa/raft/core";
 import type { MeasuredGroup } from "../../../src/contracts/host_metrics.ts";
 import { RaftMetrics } from "@balsa/raft/metrics";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import * as z from "zod";
+import { Journal } from "../../host/support/machines.ts";
 import { formatLabels } from "../../../src/admin/metrics/text.ts";
 import { sleep, until } from "../../support/waiting.ts";
-
-const newCounter = defineMachine({
-  command: z.int(),
-  initial: { total: 0 },
-  apply: (state, add) => state.total += add,
-  query: (state) => state.total,
-});
 
 /** A running host with its metrics. */
 interface Place {
@@ -65,7 +57,7 @@ async function startGroup(places: readonly Place[], options: object = {}) {
         group: 1,
         id: at + 1,
         members,
-        machine: newCounter(),
+        machine: new Journal(),
         ...options,
       })
     ),
@@ -148,7 +140,7 @@ describe("RaftMetrics", () => {
     const { host, metrics } = place;
     const [group] = await startGroup([place]);
     for (let count = 0; count < 3; count++) {
-      await group?.propose(1);
+      await group?.propose("a");
       await sleep(110);
     }
     for (const stage of ["queue", "disk", "quorum", "apply"]) {
@@ -176,7 +168,7 @@ describe("RaftMetrics", () => {
     const [group] = await startGroup(places);
     const name = "balsa_raft_disk_write_seconds_count";
     const before = places.map(({ metrics }) => valueOf(metrics, name) ?? 0);
-    await group?.propose(1);
+    await group?.propose("a");
     await Promise.all(places.map(async ({ metrics }, at) => {
       await until(() => (valueOf(metrics, name) ?? 0) > (before[at] ?? 0));
     }));
@@ -233,7 +225,7 @@ describe("RaftMetrics", () => {
   it("shows the lag and the state of each follower on the leader only", async () => {
     const places = await startHosts(3, { tuning: { tickMs: 50 } });
     const groups = await startGroup(places);
-    await groups[0]?.propose(1);
+    await groups[0]?.propose("a");
     const leader = groups.findIndex((one) => one.status().role === "leader");
     const other = (leader + 1) % 3;
     const labels = `group="1",member="${other + 1}"`;
@@ -269,10 +261,10 @@ describe("RaftMetrics", () => {
     assert(group !== undefined);
     await lost.host.stop();
     const short = { timeoutMs: 100 };
-    const waiting = assertRejects(() => group.propose(1, short));
-    await assertRejects(() => group.propose(2, short));
+    const waiting = assertRejects(() => group.propose("a", short));
+    await assertRejects(() => group.propose("b", short));
     await waiting;
-    await assertRejects(() => group.read(undefined, short));
+    await assertRejects(() => group.read(null, short));
     const text = place.metrics.text();
     const failed =
       /^balsa_raft_failed_calls_total\{call="(\w+)",code="(\w+)"\}/gm;

@@ -7,17 +7,10 @@ import {
 } from "@opentelemetry/sdk-trace-base";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
-import { defineMachine, RaftHost } from "@balsa/raft";
+import { RaftHost } from "@balsa/raft";
 import { RaftMetrics } from "@balsa/raft/metrics";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import * as z from "zod";
-
-const newCounter = defineMachine({
-  command: z.int(),
-  initial: { total: 0 },
-  apply: (state, add) => state.total += add,
-  query: (state) => state.total,
-});
+import { Journal } from "../../host/support/machines.ts";
 
 describe("RaftMetrics with a tracer of OpenTelemetry", () => {
   it("gives each proposal a span with its stages, below the caller's span", async () => {
@@ -39,13 +32,13 @@ describe("RaftMetrics with a tracer of OpenTelemetry", () => {
       group: 7,
       id: 1,
       members: [{ id: 1, address: host.address }],
-      machine: newCounter(),
+      machine: new Journal(),
       limits: { maxPendingCount: 1 },
     });
     await group.ready;
     await tracer.startActiveSpan("request", async (parent: Span) => {
-      const first = group.propose(1);
-      await assertRejects(() => group.propose(2));
+      const first = group.propose("a");
+      await assertRejects(() => group.propose("b"));
       await first;
       parent.end();
     });

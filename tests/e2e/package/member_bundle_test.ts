@@ -27,17 +27,15 @@ async function withBundle(
       import { MemoryStorage } from ${pathOf("storage/memory.ts")};
       import { MemoryNetwork } from ${pathOf("transports/memory.ts")};
       const newEcho = defineMachine({
-        command: { parse: (command) => command },
-        initial: {},
-        apply: (_, command) => command,
-        query: () => null,
+        state: {},
+        commands: { echo: { input: { parse: String }, run: (_, text) => text } },
       });
       const group = await ${start}({
         id: 1,
         machine: newEcho(),
         ${options(folder)}
       });
-      console.log((await group.propose("applied")).result);
+      console.log(await group.commands.echo("applied"));
       await group.stop();`,
   );
   bundle("-o", `${folder}/main.mjs`, `${folder}/main.ts`);

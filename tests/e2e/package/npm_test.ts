@@ -40,13 +40,11 @@ const group = await host.startGroup({
   id: 1,
   members: [{ id: 1, address: "a:1" }],
   machine: defineMachine({
-    command: z.int(),
-    initial: { total: 40 },
-    apply: (state, add) => state.total += add,
-    query: (state) => state.total,
+    state: { total: 40 },
+    commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
   })(),
 });
-const { result } = await group.propose(2);
+const result = await group.commands.add(2);
 await host.stop();
 const own = decode(new Uint8Array([0xc2, 0x41, 1]));
 console.log(JSON.stringify({ result, own, added: added.map(String) }));

@@ -1,7 +1,5 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import * as z from "zod";
-import { defineMachine } from "../../../src/machines/define_machine.ts";
 import { StateChecks } from "../../../src/host/member/state_checks.ts";
 import { Journal } from "../support/machines.ts";
 import { leaderAndFollower } from "../support/outcomes.ts";
@@ -99,23 +97,12 @@ describe("members that compare their states", () => {
     }));
 });
 
-describe("members whose machines come from defineMachine()", () => {
-  /** @param isWrong Whether `apply` adds a random number to the state. */
-  function newMachine(isWrong: boolean) {
-    return defineMachine({
-      command: z.string(),
-      initial: { lines: [] as string[], sum: 0 },
-      apply(state, line) {
-        if (isWrong) state.sum += Math.random();
-        return state.lines.push(line);
-      },
-      query: (state, _: null) => state.lines,
-    })();
-  }
+describe("members that compare their states at the default interval", () => {
+  const newMachines = () => [0, 0, 0].map((fault) => new Checked(fault));
 
-  it("compare their states without extra code, even after a restart from a snapshot", () =>
+  it("agree after a restart from a snapshot", () =>
     withWorld(3, async (world) => {
-      const machines = [false, false, false].map(newMachine);
+      const machines = newMachines();
       const { leader, members } = await world.ledGroup({ machines });
       await world.value(leader.propose("a"));
       await world.value(leader.snapshot());
@@ -124,7 +111,7 @@ describe("members whose machines come from defineMachine()", () => {
       // The log has four new entries: the check and one checksum from each
       // member.
       assertEquals(leader.status().lastIndex, before + 4);
-      const again = await world.restart(leader.id, newMachine(false));
+      const again = await world.restart(leader.id, new Checked(0));
       const current = members.map((one) => one === leader ? again : one);
       const next = await world.leader(current);
       await world.value(next.propose("b"));
@@ -132,46 +119,30 @@ describe("members whose machines come from defineMachine()", () => {
       assertEquals(codes(current), [undefined, undefined, undefined]);
     }));
 
-  it("stop a restarted member whose new release has another initial state", () =>
+  it("stop a restarted member whose new release computes another state", () =>
     withWorld(3, async (world) => {
-      const machines = [false, false, false].map(newMachine);
-      const { leader } = await world.ledGroup({ machines });
+      const { leader } = await world.ledGroup({ machines: newMachines() });
       await world.value(leader.propose("a"));
       await world.advance(15_000);
-      const newRelease = defineMachine({
-        command: z.string(),
-        initial: { lines: [] as string[], sum: 0, added: true },
-        apply: ({ lines }, line) => lines.push(line),
-        query: ({ lines }, _: null) => lines,
-      });
-      const again = await world.restart(leader.id, newRelease());
+      const again = await world.restart(leader.id, new Checked(1));
       await world.until("it stops", () => again.status().stopped !== null);
       const { code, message = "" } = again.status().stopped ?? {};
       assertEquals(code, "diverged");
       assertStringIncludes(message, "differs from its state before a restart");
     }));
 
-  it("report a state that is too large to be compared", () =>
+  it("report a machine that returns no checksum", () =>
     withWorld(1, async (world) => {
-      const machines = [newMachine(false)];
-      const { leader } = await world.ledGroup({ machines });
-      for (let count = 0; count < 4; count++) {
-        await world.value(leader.propose("a".repeat(900_000)));
-      }
+      const machine = Object.assign(new Journal(), {
+        checksum: () => undefined,
+      });
+      const { leader } = await world.ledGroup({ machines: [machine] });
+      await world.value(leader.propose("a"));
       assertEquals(leader.explain().reasons, []);
       await world.advance(15_000);
       const { reasons, serving } = leader.explain();
       assertStringIncludes(reasons.join(), "is not compared with the others");
       assertEquals(serving, true);
-    }));
-
-  it("stop a member whose apply is not deterministic", () =>
-    withWorld(3, async (world) => {
-      const machines = [false, true, false].map(newMachine);
-      const { leader, members } = await world.ledGroup({ machines });
-      await world.value(leader.propose("a"));
-      await world.advance(15_000);
-      assertEquals(codes(members), [undefined, "diverged", undefined]);
     }));
 });
 

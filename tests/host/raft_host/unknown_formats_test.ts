@@ -1,25 +1,21 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { defineMachine } from "../../../src/machines/define_machine.ts";
+import { SnapshotFrameWriter } from "../../../src/codec/snapshot_frames.ts";
+import { defineMachine } from "../../../src/machines/define/define_machine.ts";
 import type { SnapshotSource } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { type TestMachine, withWorld, type World } from "../support/world.ts";
 import { assertMentions } from "../../support/messages.ts";
 
-const newDefined = defineMachine({
-  command: new Journal().command,
-  initial: [] as string[],
-  apply: (lines, line) => lines.push(line),
-  query: (lines, _: null) => lines,
-});
+const newDefined = defineMachine({ state: {}, commands: {} });
 
 /** Writes a snapshot as `defineMachine` of a later release might do. */
 class Later extends Journal {
   override snapshot(): SnapshotSource {
     return {
       async *chunks() {
-        yield encodeCbor([2, [], "a new field"]);
+        yield new SnapshotFrameWriter().frame(["tables", 2]);
       },
     };
   }
@@ -69,7 +65,7 @@ describe("the data of a later release", () => {
       const member = await world.member(1, new Later());
       await world.leader([member]);
       await world.value(member.snapshot());
-      const machine: TestMachine = newDefined();
+      const machine: TestMachine = newDefined() as never; // It never starts.
       const error = await world.restart(1, machine).catch((error) => error);
       assertEquals(error.code, "unsupportedFormat");
       assertStringIncludes(error.message, "a later version of Balsa wrote it");

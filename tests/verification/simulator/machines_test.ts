@@ -6,7 +6,6 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { defineMachine } from "../../../src/machines/define_machine.ts";
 import type {
   CommittedCommand,
   DueCommands,
@@ -389,17 +388,21 @@ describe("simulate() with a user's state machine", () => {
     );
   });
 
-  it("detects a difference in a state that is too large for a checksum", async () => {
-    const machine = defineMachine({
-      command: { parse: Number },
-      initial: { values: new Array<number>(100_000).fill(0), drawn: 0 },
-      apply(state, _command: number) {
-        state.drawn = Math.random();
-        return 0;
-      },
-      query: (_state, _query: "sum") => 0,
-    });
-    const { check, message } = await failureOf(machine);
+  it("detects a difference in the state of a machine without a checksum", async () => {
+    class Dicing extends Adder {
+      #drawn = 0;
+      protected override add(entry: CommittedCommand<number>): number {
+        this.#drawn = Math.random();
+        return super.add(entry);
+      }
+      protected override write(): string {
+        return `${this.sum} ${this.#drawn}`;
+      }
+      protected override read(text: string): void {
+        [this.sum = 0, this.#drawn = 0] = text.split(" ").map(Number);
+      }
+    }
+    const { check, message } = await failureOf(() => new Dicing());
     assertEquals(check, "stateMachineSafety", message);
     assertMatch(message, /the snapshots of member \d.* have different bytes/);
   });
@@ -470,17 +473,17 @@ describe("simulate() with a user's state machine", () => {
   });
 
   it("reports a result that is not plain data", async () => {
-    const newSets = defineMachine({
-      command: { parse: Number },
-      initial: new Set<number>(),
-      apply: (state, command: number) => ({ all: state.add(command) }),
-      query: (state) => state.size,
-    });
+    class Linking extends Adder {
+      protected override add(): never {
+        return { link: new URL("file:///") } as never; // The declared result is a number.
+      }
+    }
+    const machine = () => new Linking();
     const next = () => ({ type: "command", command: 1 }) as const;
-    const { failure } = await simulate({ machine: newSets, next, seed: 1 });
+    const { failure } = await simulate({ machine, next, seed: 1 });
     assertMatch(
       failure?.message ?? "",
-      /^Entry \d+ 1: the result of member \d is not plain data: all is an instance of Set$/,
+      /^Entry \d+ 1: the result of member \d is not plain data: link is an instance of URL$/,
     );
   });
 

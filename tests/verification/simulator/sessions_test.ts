@@ -2,7 +2,6 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Entry, LogIndex } from "../../../src/core/types.ts";
-import { defineMachine } from "../../../src/machines/define_machine.ts";
 import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
@@ -28,7 +27,7 @@ import {
 import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
 import type { SessionOptions } from "../../../src/testing/sim/options/options.ts";
 import { refOf } from "../../rsm/runner_support.ts";
-import { type AdderHistory, adding } from "./adder.ts";
+import { Adder, type AdderHistory, adding } from "./adder.ts";
 import { assertViolation, reachMarks } from "./bench.ts";
 
 const OPTIONS: SessionOptions = {
@@ -330,15 +329,14 @@ describe("Simulated clients with sessions", () => {
 
   it("accept that the group does not store the result of a command if it is too large", async () => {
     const text = "a".repeat(MAX_RESULT_BYTES);
-    const newTexts = defineMachine({
-      command: { parse: Number },
-      initial: { count: 0 },
-      apply: (state, _: number) => `${state.count++} ${text}`,
-      query: (state) => state.count,
-    });
+    class Wordy extends Adder {
+      protected override add(): never {
+        return `${this.sum++} ${text}` as never; // The declared result is a number.
+      }
+    }
     await reachMarks(12, ["sessionResultNotKept"], (seed) =>
       simulate({
-        machine: newTexts,
+        machine: () => new Wordy(),
         next: (_, serial) => ({ type: "command", command: serial }),
         seed,
         overrides: {
