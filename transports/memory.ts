@@ -197,6 +197,11 @@ export class MemoryNetwork {
     this.#cut.add(`${from} ${to}`);
   }
 
+  /** Returns true if the link from one address to another is blocked. */
+  isBlocked(from: string, to: string): boolean {
+    return this.#cut.has(`${from} ${to}`);
+  }
+
   /** Unblocks all links. */
   heal(): void {
     this.#cut.clear();
@@ -248,7 +253,7 @@ export class MemoryNetwork {
 
   /** Returns the peer, or the reason why it cannot be reached. */
   #find(from: Endpoint, to: string): Endpoint | Unavailable {
-    if (this.#cut.has(`${from.identity.address} ${to}`)) {
+    if (this.isBlocked(from.identity.address, to)) {
       return { type: "unreachable", reason: "cut off", refused: false };
     }
     const target = this.#endpoints.get(to);

@@ -24,8 +24,9 @@ export interface DueCommands<Command> {
   readonly commands: readonly Command[];
   /**
    * When to call `dueCommands` again, in milliseconds on the same clock. If
-   * this time has already passed, `dueCommands` is called again soon. Default:
-   * only after the next command.
+   * this time has already passed, `dueCommands` is called again soon. Until
+   * then, it is called every second, so the time may be derived from the wall
+   * clock, which can jump. Default: only after the next command.
    */
   readonly nextAt?: number | undefined;
 }

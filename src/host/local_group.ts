@@ -113,6 +113,13 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     this.queries = queriesOf(this, options.member.runner.names);
   }
 
+  /** Returns the member behind a group in this thread, for the test cluster. */
+  static memberOf(
+    group: object,
+  ): Member<unknown, unknown, unknown, unknown> | undefined {
+    return group instanceof LocalGroup ? group.#member : undefined;
+  }
+
   get group(): GroupId {
     return this.#member.group;
   }

@@ -1,8 +1,9 @@
 /**
  * Tools for the tests of your program.
  *
- * - {@linkcode MemoryStorage} and {@linkcode MemoryNetwork} run a cluster in one
- *   process, without disks and sockets.
+ * - {@linkcode startTestCluster} runs a cluster in one process, with a clock that
+ *   the test controls. It is built from {@linkcode MemoryStorage} and
+ *   {@linkcode MemoryNetwork}, which need no disks and sockets.
  * - {@linkcode machineCases}, {@linkcode storageCases} and
  *   {@linkcode transportCases} return the rules of a contract as test cases. Run
  *   them on your own implementation with any test runner.
@@ -17,6 +18,11 @@
  */
 
 // A cluster in memory
+export {
+  startTestCluster,
+  type TestCluster,
+  type TestClusterOptions,
+} from "./test_cluster.ts";
 export {
   type CrashOptions,
   MemoryStorage,

@@ -66,6 +66,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "core",
       "rsm",
       "host",
+      "member",
       "machines",
       "storage/memory",
       "transports/memory",

@@ -239,6 +239,11 @@ export class Member<C, R, Q, A> implements Participant {
     if (this.runner.mustClose) await this.#windingUp;
   }
 
+  /** Asks the machine for its due commands. */
+  checkTimeouts(): void {
+    this.context.inTurn(() => this.#timeouts.check());
+  }
+
   // Methods that `HostEngine` calls. `Participant` explains them.
 
   receive(
@@ -433,7 +438,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.context.announcer.restored(conf, index);
     this.checks.restored();
     this.feed.wake();
-    this.context.inTurn(() => this.#timeouts.check());
+    this.checkTimeouts();
     this.context.announcer.snapshotStored(meta, "installed");
   }
 

@@ -17,6 +17,9 @@ const MAX_COMMANDS = 10_000;
  */
 const RETRY_MS = 100;
 
+/** A machine may derive `nextAt` from the wall clock, which can jump. */
+const MAX_SLEEP_MS = 1_000;
+
 /** Shorter stalls do not count, because every write takes some time. */
 const MIN_STALL_MS = 1_000;
 /**
@@ -205,6 +208,6 @@ export class Timeouts {
       this.#timer = undefined;
       this.#timerAt = Infinity;
       this.#context.inTurn(() => this.check());
-    }, Math.ceil(at - now));
+    }, Math.min(Math.ceil(at - now), MAX_SLEEP_MS));
   }
 }

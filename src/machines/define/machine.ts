@@ -42,8 +42,6 @@ import { Warnings } from "./warnings.ts";
 
 /** Largest number of timers that are proposed at the same time. */
 const MAX_DUE_TIMERS = 256;
-/** The wall clock can jump, so it is read at least this often while timers wait. */
-const MAX_SLEEP_MS = 1_000;
 /** Pause after a migration has failed. Only a new release usually helps. */
 const MIGRATION_RETRY_MS = 60_000;
 
@@ -151,7 +149,7 @@ export class TableMachine
       commands.push({ name: FIRE, input: id });
     }
     if (wakeAt === Infinity) return { commands };
-    return { commands, nextAt: now + Math.min(wakeAt - wallNow, MAX_SLEEP_MS) };
+    return { commands, nextAt: now + (wakeAt - wallNow) };
   }
 
   checksum(): number {

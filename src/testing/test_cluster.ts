@@ -1,0 +1,419 @@
+/**
+ * Runs the members of a group in one process, with a clock that a test controls.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { MemoryStorage } from "../../storage/memory.ts";
+import { MemoryNetwork } from "../../transports/memory.ts";
+import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
+import { RaftError } from "../contracts/errors.ts";
+import type { DueCommands, StateMachine } from "../contracts/state_machine.ts";
+import type { MemberId } from "../core/types.ts";
+import { LocalGroup } from "../host/local_group.ts";
+import type { GroupOf, RaftGroup } from "../host/raft_group.ts";
+import { checkMachine } from "../host/settings.ts";
+import {
+  type MemberOptions,
+  startCustomMember,
+} from "../member/start_member.ts";
+import { systemClock } from "../util/clock.ts";
+import { describeFound } from "../util/option_checks.ts";
+import { withVirtualGlobals } from "./virtual_globals.ts";
+
+/** Options of {@linkcode startTestCluster}. All members get the same options. */
+export interface TestClusterOptions extends
+  Pick<
+    MemberOptions<unknown, unknown, unknown, unknown>,
+    "features" | "limits" | "sessions" | "snapshots" | "tuning"
+  > {
+  /**
+   * Number of members, from 1 to 15. Their ids begin at 1.
+   *
+   * @default {3}
+   */
+  readonly size?: number | undefined;
+  /**
+   * The time at which the cluster's clock starts: a date, or milliseconds since
+   * 1970.
+   *
+   * @default {Date.now()}
+   */
+  readonly now?: Date | number | undefined;
+}
+
+/**
+ * The members of one group in this process, see {@linkcode startTestCluster}.
+ * A method that waits rejects with `timeout` after `limits.timeoutMs` without
+ * progress. An id that is not in the cluster is a `RangeError`.
+ *
+ * @typeParam NewMachine The function that creates the machines
+ */
+export interface TestCluster<NewMachine extends () => unknown>
+  extends AsyncDisposable {
+  /** The latest start of each member, also if it has stopped. Member 1 is first. */
+  readonly members: readonly GroupOf<NewMachine>[];
+  /** The network between the members, for partitions and lost messages. */
+  readonly network: MemoryNetwork;
+  /** The time that handlers see, in milliseconds since 1970. */
+  readonly now: number;
+  /** Returns the latest start of a member. */
+  member(id: MemberId): GroupOf<NewMachine>;
+  /** Returns the machine of a member, for example to `inspect` its state. */
+  machine(id: MemberId): ReturnType<NewMachine>;
+  /** Returns the address of a member in {@linkcode TestCluster.network}. */
+  address(id: MemberId): string;
+  /** Waits until a member leads and can reach a majority, and returns it. */
+  leader(): Promise<GroupOf<NewMachine>>;
+  /**
+   * Moves the clock forward by `ms` milliseconds. The clock stops at each timer on
+   * the way, so timers fire in order and see their own time. Resolves when all
+   * members that the leader can reach have applied its log. So `advance(0)` waits
+   * for the followers, and for a migration.
+   *
+   * Without a majority, only the clock moves, and the timers fire late.
+   */
+  advance(ms: number): Promise<void>;
+  /** Stops a member gracefully, or all members. Their data is kept. */
+  stop(id?: MemberId): Promise<void>;
+  /** Stops a member at once, as a power loss does. */
+  crash(id: MemberId): Promise<void>;
+  /**
+   * Starts a member again with its data, after stopping it if it runs. If it can
+   * reach a majority, the call waits until it has caught up.
+   *
+   * @param newMachine Another release, which later restarts of this member also
+   * use. The returned member has its types.
+   */
+  restart<Release extends () => unknown = NewMachine>(
+    id: MemberId,
+    newMachine?: Release,
+  ): Promise<GroupOf<Release>>;
+  /** Stops all members; for `await using`. */
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+/**
+ * Starts a cluster in memory, and resolves when it has a leader.
+ *
+ * The machines see a clock that stands still until you call `advance`. It is
+ * behind `Date` and `performance.now` in handlers and queries, and behind `now`
+ * of `dueCommands` in a class. Elections and the deadlines of calls use real time,
+ * with a `tuning.tickMs` of 10.
+ *
+ * @param newMachine Creates a machine: the result of `defineMachine`, or a
+ * function such as `() => new KvMachine()`.
+ * @throws {TypeError | RangeError} If an argument is wrong.
+ *
+ * @example A timer survives the loss of the leader
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ * import { assertEquals } from "@std/assert";
+ *
+ * const newAlarm = defineMachine({
+ *   state: { rangAt: 0 },
+ *   commands: {
+ *     set: { run: (_state, _input, ctx) => ctx.after(60_000, "ring") },
+ *     ring: { run: (state) => state.rangAt = Date.now() },
+ *   },
+ *   queries: { rangAt: (state) => state.rangAt },
+ * });
+ *
+ * await using cluster = await startTestCluster(newAlarm, { now: 0 });
+ * const first = await cluster.leader();
+ * await first.commands.set();
+ * await cluster.crash(first.id);
+ * await cluster.advance(3_600_000);
+ * assertEquals(await (await cluster.leader()).queries.rangAt(), 60_000);
+ * ```
+ */
+export async function startTestCluster<NewMachine extends () => unknown>(
+  newMachine: NewMachine,
+  options: TestClusterOptions = {},
+): Promise<TestCluster<NewMachine>> {
+  const settings = parseOptions(ACTION, OPTIONS, options);
+  const cluster = new Cluster<NewMachine>(settings);
+  try {
+    await cluster.start(newMachine);
+    return cluster;
+  } catch (error) {
+    // The caller must get the original error.
+    await cluster.stop().catch(() => {});
+    throw error;
+  }
+}
+
+type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
+type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
+
+const ACTION = "Cannot start a test cluster";
+const TICK_MS = 10;
+/** A wait polls this often without a timer, which would slow down each step. */
+const FAST_POLLS = 200;
+
+/** The members check these options themselves. */
+function passedOn<Name extends keyof TestClusterOptions>() {
+  return z.custom<TestClusterOptions[Name]>().optional();
+}
+
+const OPTIONS = z.strictObject({
+  size: wholeNumber(1, 15).default(3),
+  now: z.preprocess(
+    (now) => now instanceof Date ? now.getTime() : now,
+    wholeNumber(0).default(() => Date.now()),
+  ),
+  features: passedOn<"features">(),
+  limits: passedOn<"limits">(),
+  sessions: passedOn<"sessions">(),
+  snapshots: passedOn<"snapshots">(),
+  tuning: passedOn<"tuning">(),
+});
+
+const NEW_MACHINE = z.object({ newMachine: callback() });
+const DURATION = z.object({ ms: wholeNumber(0) });
+
+/** One start of a member. */
+interface Start {
+  readonly newMachine: () => unknown;
+  readonly machine: AnyMachine;
+  readonly storage: MemoryStorage;
+  readonly group: AnyGroup;
+  /** Returns what is due now, or `undefined` until the host has asked for it. */
+  due(): DueCommands<unknown> | undefined;
+}
+
+class Cluster<NewMachine extends () => unknown>
+  implements TestCluster<NewMachine> {
+  readonly network = new MemoryNetwork();
+  readonly #settings: z.output<typeof OPTIONS>;
+  readonly #realClock = systemClock();
+  readonly #starts: Start[] = [];
+  /** Milliseconds by which the clock has advanced. */
+  #elapsed = 0;
+  /** Concurrent calls of `advance` run one after another, so they add up. */
+  #advancing: Promise<unknown> = Promise.resolve();
+
+  constructor(settings: z.output<typeof OPTIONS>) {
+    this.#settings = settings;
+  }
+
+  get members(): GroupOf<NewMachine>[] {
+    return this.#starts.map(({ group }) => this.member(group.id));
+  }
+
+  get now(): number {
+    return this.#settings.now + this.#elapsed;
+  }
+
+  async start(newMachine: NewMachine): Promise<void> {
+    for (let id = 1; id <= this.#settings.size; id++) {
+      await this.#start(id, newMachine, new MemoryStorage());
+    }
+    await this.#catchUp();
+  }
+
+  member(id: MemberId): GroupOf<NewMachine> {
+    return this.#startOf(id).group as GroupOf<NewMachine>;
+  }
+
+  machine(id: MemberId): ReturnType<NewMachine> {
+    return this.#startOf(id).machine as ReturnType<NewMachine>;
+  }
+
+  address(id: MemberId): string {
+    return addressOf(this.#startOf(id).group.id);
+  }
+
+  async leader(): Promise<GroupOf<NewMachine>> {
+    const leader = await this.#until("find a leader", () => this.#leader());
+    return this.member(leader.group.id);
+  }
+
+  async advance(ms: number): Promise<void> {
+    parseOptions("Cannot advance the clock", DURATION, { ms });
+    const advanced = this.#advancing.then(() => this.#advance(ms));
+    this.#advancing = advanced.catch(() => {});
+    await advanced;
+  }
+
+  async stop(id?: MemberId): Promise<void> {
+    if (id !== undefined) return await this.#startOf(id).group.stop();
+    // A leader would wait in vain for a successor, which stops too.
+    const isLeader = ({ group }: Start) => group.status().role === "leader";
+    const stops = this.#starts.map((start) => {
+      if (isLeader(start)) halt(start, "The test cluster has stopped");
+      return start.group.stop();
+    });
+    await Promise.allSettled(stops);
+    await Promise.all(stops);
+  }
+
+  async crash(id: MemberId): Promise<void> {
+    const start = this.#startOf(id);
+    start.storage.crash();
+    halt(start, `Member ${id} has crashed`);
+    await start.group.closed;
+  }
+
+  async restart<Release extends () => unknown = NewMachine>(
+    id: MemberId,
+    newMachine?: Release,
+  ): Promise<GroupOf<Release>> {
+    const { group, storage, newMachine: previous } = this.#startOf(id);
+    // A member that has failed has reported this in `closed`.
+    await group.stop().catch(() => {});
+    await this.#start(id, newMachine ?? previous, storage.attach());
+    await this.#catchUp();
+    return this.#startOf(id).group as GroupOf<Release>;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
+  async #start(
+    id: MemberId,
+    newMachine: () => unknown,
+    storage: MemoryStorage,
+  ): Promise<void> {
+    const { now: _, size, ...options } = this.#settings;
+    parseOptions(ACTION, NEW_MACHINE, { newMachine });
+    const own = newMachine() as AnyMachine;
+    checkMachine(ACTION, own);
+    // The host asks again after every change of the state or the leader.
+    let latest: { at: number; due: DueCommands<unknown> } | undefined;
+    const dueCommands: AnyMachine["dueCommands"] = (_, term, __, features) => {
+      const due = own.dueCommands?.(this.#elapsed, term, 0, features);
+      latest = { at: this.#elapsed, due: due ?? { commands: [] } };
+      // Real time makes nothing due, so the host needs no timer.
+      return due?.nextAt === undefined ? due : { commands: due.commands };
+    };
+    const globals = { wallNow: () => this.now, now: () => this.#elapsed };
+    const machine = withVirtualGlobals(own, globals, { dueCommands });
+    const group = await startCustomMember({
+      ...options,
+      id,
+      members: Array.from({ length: size }, (_, at) => addressOf(at + 1)),
+      machine,
+      storage,
+      transport: this.network.transport(),
+      tuning: { tickMs: TICK_MS, ...options.tuning },
+    });
+    const due = () => {
+      if (latest?.at === this.#elapsed) return latest.due;
+      LocalGroup.memberOf(group)?.checkTimeouts();
+      return undefined;
+    };
+    this.#starts[id - 1] = { newMachine, machine, storage, group, due };
+  }
+
+  #startOf(id: MemberId): Start {
+    const start = Number.isInteger(id) ? this.#starts[id - 1] : undefined;
+    if (start !== undefined) return start;
+    throw new RangeError(
+      `Cannot find the member: the id is ${
+        describeFound(id)
+      }, expected 1 to ${this.#settings.size}`,
+    );
+  }
+
+  async #advance(ms: number): Promise<void> {
+    const end = this.#elapsed + ms;
+    for (;;) {
+      const nextAt = await this.#until("fire the timers", () => this.#nextAt());
+      if (this.#elapsed === end) return await this.#catchUp();
+      const next = Math.max(Math.ceil(nextAt), this.#elapsed + 1);
+      this.#elapsed = Math.min(next, end);
+    }
+  }
+
+  /** Returns when the next command is due, once all due ones are applied. */
+  #nextAt(): number | undefined {
+    if (!this.#hasMajority()) return Infinity;
+    const due = this.#leader()?.due();
+    return due?.commands.length === 0 ? due.nextAt ?? Infinity : undefined;
+  }
+
+  /** Waits until the members that the leader reaches have applied its log. */
+  async #catchUp(): Promise<void> {
+    let index: number | undefined;
+    await this.#until("catch up with the leader", () => {
+      if (!this.#hasMajority()) return true;
+      const leader = this.#leader();
+      if (leader === undefined) return undefined;
+      // Other calls may keep the log growing, and a new leader may shorten it.
+      const { lastIndex } = leader.group.status();
+      const wanted = index = Math.min(index ?? lastIndex, lastIndex);
+      return this.#reachedBy(leader).every(({ group }) =>
+        group.status().appliedIndex >= wanted
+      ) || undefined;
+    });
+  }
+
+  /** Returns the leader, once it has applied the entries of earlier terms. */
+  #leader(): Start | undefined {
+    return this.#starts.find((start) => {
+      const { role, term } = start.group.status();
+      if (role !== "leader") return false;
+      const core = LocalGroup.memberOf(start.group)?.core;
+      const followers = this.#reachedBy(start)
+        .filter(({ group }) => group.status().term === term);
+      return core?.termAt(core.appliedIndex) === term &&
+        this.#isMajority(followers);
+    });
+  }
+
+  #hasMajority(): boolean {
+    return this.#starts.some((one) => this.#isMajority(this.#reachedBy(one)));
+  }
+
+  #isMajority(starts: readonly Start[]): boolean {
+    return starts.length > this.#settings.size / 2;
+  }
+
+  /** Returns the running members that can talk with `start`, and itself. */
+  #reachedBy(start: Start): Start[] {
+    const isRunning = ({ group }: Start) => group.status().stopped === null;
+    const own = addressOf(start.group.id);
+    return this.#starts.filter((other) =>
+      isRunning(start) && isRunning(other) &&
+      !this.network.isBlocked(own, addressOf(other.group.id)) &&
+      !this.network.isBlocked(addressOf(other.group.id), own)
+    );
+  }
+
+  /** Polls until `find` returns a value. */
+  async #until<T>(action: string, find: () => T | undefined): Promise<T> {
+    const clock = this.#realClock;
+    const { timeoutMs = 10_000 } = this.#settings.limits ?? {};
+    const deadline = clock.now() + timeoutMs;
+    for (let polls = 0; clock.now() < deadline; polls++) {
+      const found = find();
+      if (found !== undefined) return found;
+      await new Promise<void>((resolve) =>
+        polls < FAST_POLLS
+          ? clock.schedule(resolve)
+          : clock.setTimer(resolve, 1)
+      );
+    }
+    const reasons = this.#starts.flatMap(({ group }) =>
+      group.explain().reasons
+    );
+    throw new RaftError(
+      "timeout",
+      [`Cannot ${action} within ${timeoutMs} ms`, ...new Set(reasons)].join(
+        ". ",
+      ),
+    );
+  }
+}
+
+function addressOf(id: MemberId): string {
+  return `member-${id}:1`;
+}
+
+/** Stops a member without a transfer of its leadership. */
+function halt({ group }: Start, message: string): void {
+  LocalGroup.memberOf(group)?.fail(new RaftError("stopped", message));
+}

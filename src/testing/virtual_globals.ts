@@ -1,0 +1,120 @@
+/**
+ * Gives the handlers of a machine a clock and random numbers that a test
+ * controls. The globals are replaced only during the synchronous calls of the
+ * machine, so the test runner and the rest of the program never see them.
+ *
+ * @module
+ */
+import type { MachineFork } from "../contracts/state_machine.ts";
+
+/** What the handlers see in place of the runtime's clocks and entropy. */
+export interface VirtualGlobals {
+  /** For `Date.now()` and `new Date()`. */
+  wallNow(): number;
+  /** For `performance.now()`. */
+  now(): number;
+  /** For `Math.random` and `crypto`. Without it, they stay as they are. */
+  readonly random?: (() => number) | undefined;
+}
+
+type Method = (...args: unknown[]) => unknown;
+type Replacement = readonly [owner: object, name: string, value: unknown];
+
+/** The methods that may run handlers or read the clock, besides `fork`. */
+const WITH_HANDLERS: readonly PropertyKey[] = [
+  "dueCommands",
+  "inspect",
+  "query",
+];
+
+/**
+ * Returns a machine that behaves like `machine`, but sees `globals`.
+ *
+ * @param overrides Replace methods of the machine, and also see `globals`.
+ */
+export function withVirtualGlobals<Machine extends object>(
+  machine: Machine,
+  globals: VirtualGlobals,
+  overrides: Partial<Machine> = {},
+): Machine {
+  const replacements = replacementsFor(globals);
+  const virtual =
+    <Args extends unknown[], T>(work: (...args: Args) => T) =>
+    (...args: Args) => withReplaced(replacements, () => work(...args));
+  const wrap = (name: PropertyKey, method: Method): Method => {
+    if (WITH_HANDLERS.includes(name)) return virtual(method);
+    if (name !== "fork") return method;
+    return (): MachineFork<unknown> => {
+      const fork = virtual(method)() as MachineFork<unknown>;
+      return { execute: virtual(fork.execute.bind(fork)) };
+    };
+  };
+  // The target is not the machine, whose methods a proxy could not replace if it
+  // is frozen. Methods are bound to the machine because of its private fields.
+  return new Proxy<Machine>(Object.create(machine), {
+    get(_, name) {
+      const value = Reflect.get(overrides, name) ?? Reflect.get(machine, name);
+      // A schema can be a function with properties.
+      return typeof value === "function" && name !== "command"
+        ? wrap(name, value.bind(machine))
+        : value;
+    },
+    set: (_, name, value) => Reflect.set(machine, name, value),
+  });
+}
+
+function withReplaced<T>(
+  replacements: readonly Replacement[],
+  work: () => T,
+): T {
+  const originals = replacements.map(([owner, name]) =>
+    Reflect.get(owner, name)
+  );
+  try {
+    for (const [owner, name, value] of replacements) {
+      Reflect.set(owner, name, value);
+    }
+    return work();
+  } finally {
+    for (const [at, [owner, name]] of replacements.entries()) {
+      Reflect.set(owner, name, originals[at]);
+    }
+  }
+}
+
+function replacementsFor(globals: VirtualGlobals): Replacement[] {
+  const { random } = globals;
+  const wallNow = () => Math.floor(globals.wallNow());
+  // Unlike a subclass, a proxy creates real dates, which are plain data.
+  const virtualDate = new Proxy(Date, {
+    apply: (real) => new real(wallNow()).toString(),
+    construct: (real, args, target) =>
+      Reflect.construct(real, args.length > 0 ? args : [wallNow()], target),
+  });
+  const clocks: Replacement[] = [
+    [Date, "now", wallNow],
+    [globalThis, "Date", virtualDate],
+    [performance, "now", () => globals.now()],
+  ];
+  if (random === undefined) return clocks;
+  const fill = <T extends ArrayBufferView>(array: T): T => {
+    const { buffer, byteLength, byteOffset } = array;
+    const bytes = new Uint8Array(buffer, byteOffset, byteLength);
+    for (let at = 0; at < byteLength; at++) bytes[at] = random() * 256;
+    return array;
+  };
+  return [
+    ...clocks,
+    [Math, "random", random],
+    [crypto, "getRandomValues", fill],
+    [crypto, "randomUUID", () => uuidOf(random)],
+  ];
+}
+
+/** Returns a UUID of version 4. */
+function uuidOf(random: () => number): string {
+  return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replace(/[xy]/g, (place) => {
+    const digit = Math.floor(random() * 16);
+    return (place === "x" ? digit : 8 + digit % 4).toString(16);
+  });
+}

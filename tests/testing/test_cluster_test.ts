@@ -1,0 +1,174 @@
+import { describe, it } from "node:test";
+import {
+  assert,
+  assertEquals,
+  assertNotEquals,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
+import * as z from "zod";
+import { defineMachine, RaftError } from "../../mod.ts";
+import { KvMachine } from "../../src/machines/kv/mod.ts";
+import { startTestCluster } from "../../src/testing/mod.ts";
+
+const MINUTE = 60_000;
+
+const newAlarm = defineMachine({
+  state: { rings: [] as number[] },
+  commands: {
+    set: {
+      input: z.object({ inMs: z.int(), repeats: z.boolean().default(false) }),
+      run: (_, alarm, ctx) => void ctx.after(alarm.inMs, "ring", alarm),
+    },
+    ring: {
+      input: z.object({ inMs: z.int(), repeats: z.boolean() }),
+      run(state, alarm, ctx) {
+        state.rings.push(Date.now());
+        if (alarm.repeats) ctx.after(alarm.inMs, "ring", alarm);
+      },
+    },
+    date: { run: () => new Date() },
+  },
+  queries: {
+    rings: (state) => state.rings,
+    clocks: () => [Date.now(), new Date(7).getTime(), performance.now()],
+  },
+});
+
+describe("startTestCluster", () => {
+  it("shows handlers a clock that moves only when it is advanced", async () => {
+    const now = new Date("2030-01-01T00:00:00Z");
+    const real = [Date, Date.now, performance.now];
+    await using cluster = await startTestCluster(newAlarm, { now });
+    assertEquals(await cluster.member(1).commands.date(), now);
+    await Promise.all([cluster.advance(2), cluster.advance(3)]);
+    assertEquals(cluster.now, now.getTime() + 5);
+    assertEquals(await cluster.member(2).queries.clocks(), [cluster.now, 7, 5]);
+    assertEquals([Date, Date.now, performance.now], real);
+  });
+
+  it("fires timers in order and at their own time, on all members", async () => {
+    await using cluster = await startTestCluster(newAlarm, { now: 0 });
+    await cluster.member(1).commands.set({ inMs: MINUTE, repeats: true });
+    await cluster.member(2).commands.set({ inMs: 1.5 * MINUTE });
+    await cluster.advance(MINUTE - 1);
+    assertEquals(await cluster.member(3).queries.rings(), []);
+    await cluster.advance(59 * MINUTE + 1);
+    const rings = Array.from({ length: 60 }, (_, at) => (at + 1) * MINUTE)
+      .toSpliced(1, 0, 1.5 * MINUTE);
+    for (const { id } of cluster.members) {
+      assertEquals(cluster.machine(id).inspect((state) => state.rings), rings);
+    }
+  });
+
+  it("skips a century between two timers", async () => {
+    const century = 36_525 * 24 * 60 * MINUTE;
+    await using cluster = await startTestCluster(newAlarm, { now: 0, size: 1 });
+    await cluster.member(1).commands.set({ inMs: century });
+    await cluster.advance(2 * century);
+    assertEquals(await cluster.member(1).queries.rings(), [century]);
+  });
+
+  for (const fault of ["stop", "crash"] as const) {
+    it(`keeps timers and data across a ${fault} of the leader`, async () => {
+      await using cluster = await startTestCluster(newAlarm, { now: 0 });
+      const first = await cluster.leader();
+      await first.commands.set({ inMs: MINUTE });
+      await cluster[fault](first.id);
+      await cluster.advance(2 * MINUTE);
+      assertNotEquals((await cluster.leader()).id, first.id);
+      const { queries } = await cluster.restart(first.id);
+      const rings = await queries.rings(undefined, { consistency: "stale" });
+      assertEquals(rings, [MINUTE]);
+    });
+  }
+
+  it("ignores a leader that is cut off", async () => {
+    await using cluster = await startTestCluster(newAlarm, { now: 0 });
+    const { commands, id } = await cluster.leader();
+    await commands.set({ inMs: MINUTE });
+    const others = [1, 2, 3].filter((other) => other !== id);
+    const addresses = others.map((other) => cluster.address(other));
+    cluster.network.partition([cluster.address(id)], addresses);
+    assert(others.includes((await cluster.leader()).id));
+    await cluster.advance(MINUTE);
+    const rings = () => cluster.machine(id).inspect((state) => state.rings);
+    assertEquals(rings(), []);
+    cluster.network.heal();
+    await cluster.advance(0);
+    assertEquals(rings(), [MINUTE]);
+  });
+
+  it("fires a timer late if the cluster was down at its time", async () => {
+    await using cluster = await startTestCluster(newAlarm, { now: 0 });
+    await cluster.member(1).commands.set({ inMs: MINUTE });
+    await cluster.stop();
+    await cluster.advance(5 * MINUTE);
+    for (const id of [1, 2]) await cluster.restart(id);
+    await cluster.advance(0);
+    assertEquals(await cluster.member(1).queries.rings(), [5 * MINUTE]);
+  });
+
+  it("restarts a member with another release, and keeps that release", async () => {
+    const newCounter = defineMachine({
+      state: { rings: [] as number[] },
+      commands: {},
+      queries: { count: (state) => state.rings.length },
+    });
+    await using cluster = await startTestCluster(newAlarm, { size: 1 });
+    await cluster.member(1).commands.ring({ inMs: 0, repeats: false });
+    const upgraded = await cluster.restart(1, newCounter);
+    assertEquals(await upgraded.queries.count(), 1);
+    assertEquals(Object.keys((await cluster.restart(1)).queries), ["count"]);
+  });
+
+  it("moves the time that dueCommands of a class gets", async () => {
+    await using cluster = await startTestCluster(() => new KvMachine(), {
+      size: 1,
+    });
+    const member = cluster.member(1);
+    await member.propose({ type: "grant", ttlMs: MINUTE });
+    const lease = cluster.machine(1).lastLeaseId;
+    await member.propose({
+      type: "put",
+      key: "a",
+      value: Uint8Array.of(1),
+      lease,
+    });
+    await cluster.advance(MINUTE - 1);
+    assertEquals(cluster.machine(1).size, 1);
+    // A lease ends a little later than its client expects.
+    await cluster.advance(1_000);
+    assertEquals(cluster.machine(1).size, 0);
+  });
+
+  it("gives up on a timer that is always due", async () => {
+    const newLoop = defineMachine({
+      state: {},
+      commands: { loop: { run: (_, __, ctx) => ctx.after(0, "loop") } },
+    });
+    await using cluster = await startTestCluster(newLoop, {
+      size: 1,
+      limits: { timeoutMs: 1_000 },
+    });
+    await cluster.member(1).commands.loop(undefined, { timeoutMs: MINUTE });
+    await assertRejects(() => cluster.advance(1), RaftError, "fire the timers");
+  });
+
+  it("refuses wrong arguments", async () => {
+    await assertRejects(
+      () => startTestCluster(newAlarm, { size: 0 }),
+      RangeError,
+      "size",
+    );
+    await assertRejects(
+      // @ts-expect-error: a machine in place of the function
+      () => startTestCluster(newAlarm()),
+      TypeError,
+      "newMachine",
+    );
+    await using cluster = await startTestCluster(newAlarm, { size: 1 });
+    assertThrows(() => cluster.member(0), RangeError, "expected 1 to 1");
+    await assertRejects(() => cluster.advance(-1), RangeError, "ms");
+  });
+});
