@@ -160,12 +160,26 @@ export interface SnapshotSource {
  */
 export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
   /**
-   * Validates a command before it enters the log, and never afterwards. `apply`
-   * gets the value that the schema returns. This value must be plain data (rule
-   * 5). If a new release adds a field with a default to the schema, `apply` still
-   * gets the old log entries without the field.
+   * Validates a command before it enters the log. `apply` gets the value that the
+   * schema returned then. This value must be plain data (rule 5). If a new release
+   * adds a field with a default to the schema, `apply` still gets the old log
+   * entries without the field.
+   *
+   * Unless the machine has `fork` or `checksCommands`, the schema also guards
+   * `apply` against the commands of other releases. A leader refuses such a
+   * forwarded command with `unknownCommand`, and a member that finds one in its
+   * log stops with `unsupportedFormat`. So the schema has to accept its own output,
+   * or the proposal fails with `invalidCommand`. It also has to keep accepting the
+   * commands in the log, at any later time and in later releases.
    */
   readonly command: Schema<Command>;
+  /**
+   * True if `apply` itself refuses commands that it does not know, by throwing a
+   * `RaftError` with the code `unsupportedFormat`. The schema then runs only when
+   * a command is proposed. This saves time, and allows a schema that transforms its
+   * input, depends on the clock, or has become stricter. Default: `false`.
+   */
+  readonly checksCommands?: boolean | undefined;
   /**
    * True if the machine never changes the byte fields of a command, and copies
    * the bytes that it keeps. The commands that `apply` gets may then share their

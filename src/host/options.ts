@@ -57,7 +57,8 @@ export interface RaftHostOptions {
    */
   readonly metrics?: HostMetrics | undefined;
   /**
-   * Names of new features of your program, such as a new command. When the
+   * Names of new features of a state machine without `fork`, such as a new
+   * command. Machines from `defineMachine` do not need them. When the
    * hosts of all members of a group have a name in this list, the group
    * activates the feature: the name appears in `features` of
    * {@linkcode GroupStatus} on every member. Use the new command only if its

@@ -23,7 +23,7 @@ import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
 import {
   describeRefusal,
   parserOf,
-  type Schema,
+  type StateMachine,
 } from "../contracts/state_machine.ts";
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import type { MemberId } from "../core/types.ts";
@@ -32,11 +32,14 @@ import { describeFound } from "../util/option_checks.ts";
 import {
   requestHeaderOf,
   withoutRequestHeader,
+  withRequestHeader,
 } from "../codec/request_header.ts";
 import { Slab, type SlabSizes } from "../codec/slab.ts";
 import {
   type ControlEntry,
   controlEntryFrom,
+  declinedEntry,
+  encodeControlEntry,
   writtenLater,
 } from "./control_entries.ts";
 import {
@@ -80,6 +83,12 @@ const LOG_SLABS: SlabSizes = {
   maxShared: 4 * 1024,
 };
 
+/** The parts of a state machine that decide how its commands are checked. */
+export type CommandRules<C> = Pick<
+  StateMachine<C, unknown, unknown, unknown>,
+  "checksCommands" | "command" | "copiesBytes" | "fork"
+>;
+
 /** Encodes commands into entries and decodes them again. */
 export class CommandCodec<C> {
   readonly #parse: (input: unknown) => C;
@@ -88,15 +97,15 @@ export class CommandCodec<C> {
 
   /** True if decoded commands may share their bytes with the log. */
   readonly #isSharing: boolean;
+  /** True if the schema must also accept the commands in the log. */
+  readonly #checksLog: boolean;
 
-  /**
-   * Creates a codec for the commands that `schema` accepts.
-   *
-   * @param isSharing See `copiesBytes` of `StateMachine`. Default: `false`.
-   */
-  constructor(schema: Schema<C>, isSharing: boolean = false) {
-    this.#parse = parserOf(schema);
-    this.#isSharing = isSharing;
+  /** Creates a codec for the commands of a machine. */
+  constructor(machine: CommandRules<C>) {
+    this.#parse = parserOf(machine.command);
+    this.#isSharing = machine.copiesBytes === true;
+    this.#checksLog = machine.fork === undefined &&
+      machine.checksCommands !== true;
   }
 
   /**
@@ -104,8 +113,8 @@ export class CommandCodec<C> {
    * bytes never change afterwards.
    *
    * @throws {RaftError} `invalidCommand` with outcome `notAppended`, if the
-   * schema refuses the command, if the session is malformed, or if the parsed
-   * command is not plain data and would change in transit.
+   * schema refuses the command or its own output, if the session is malformed, or
+   * if the parsed command is not plain data and would change in transit.
    */
   encode(command: C, session?: SessionRef): Uint8Array {
     let checked: C;
@@ -130,7 +139,53 @@ export class CommandCodec<C> {
         cause,
       );
     }
+    // In the log, this command would stop every member.
+    const refusal = this.refusalOf(data);
+    if (refusal !== undefined) {
+      throw invalidCommand(
+        `the schema refuses its own output (${refusal}), expected a schema that accepts it, because members check the log with the same schema. Transform the input before you propose it, or set \`checksCommands\` of the machine`,
+      );
+    }
     return session === undefined ? data : withSession(data, session);
+  }
+
+  /**
+   * Returns why the schema refuses the command in an entry. Returns `undefined`
+   * if the machine may apply the entry.
+   */
+  refusalOf(data: Uint8Array): string | undefined {
+    if (!this.#checksLog) return undefined;
+    // The schema gets a copy of its own, because it may change its input.
+    const { command, control } = this.decode(data);
+    try {
+      if (control === undefined) this.#parse(command);
+      return undefined;
+    } catch (cause) {
+      return describeRefusal(cause);
+    }
+  }
+
+  /**
+   * Returns the entries that a leader appends for forwarded commands. If the
+   * schema refuses one, it is declined. The other commands are then deferred,
+   * because they may belong to the same batch.
+   */
+  screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
+    const refusals = entries.map((data) => this.refusalOf(data));
+    if (refusals.every((refusal) => refusal === undefined)) return entries;
+    return entries.map((data, at) => {
+      if (decodeEntry(data).control !== undefined) return data;
+      const refusal = refusals[at];
+      const entry = encodeControlEntry(
+        refusal === undefined ? { type: "deferred" } : declinedEntry(
+          new RaftError(
+            "unknownCommand",
+            `Cannot propose a command: the leader runs another release, whose schema refuses it (${refusal})`,
+          ),
+        ),
+      );
+      return inPlaceOf(data, entry);
+    });
   }
 
   /**
@@ -152,8 +207,8 @@ export class CommandCodec<C> {
    * Its byte fields are plain `Uint8Array`s on the leader and on followers
    * (H127).
    *
-   * The schema does not check the command again, because all members must apply
-   * the same committed commands.
+   * The command does not pass through the schema, because all members must apply
+   * the same value.
    *
    * @throws {RaftError} `unsupportedFormat` if a later version wrote the entry.
    * @throws {Error} If the entry is malformed.
@@ -175,6 +230,12 @@ export class CommandCodec<C> {
  */
 export function decodeEntry(data: Uint8Array): DecodedEntry {
   return partsOf(decodeCbor(withoutRequestHeader(data)));
+}
+
+/** Gives `entry` the header of the request that it stands for, if there is one. */
+export function inPlaceOf(request: Uint8Array, entry: Uint8Array): Uint8Array {
+  const header = requestHeaderOf(request);
+  return header === undefined ? entry : withRequestHeader(entry, header);
 }
 
 /** Splits the decoded array of an entry into its parts. */
@@ -220,7 +281,7 @@ const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
  * would stop all of them.
  *
  * Does not check the command against the schema. During an upgrade, the schema
- * of the sender may accept more than the schema of the leader.
+ * of a correct sender may accept more than the schema of the leader.
  */
 export function isForwardable(data: Uint8Array, from: MemberId): boolean {
   // Another member would take the entry for one of its own requests.

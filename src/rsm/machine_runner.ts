@@ -123,7 +123,7 @@ export class MachineRunner<C, R, Q, A> {
     limits: SessionLimitOptions = {},
   ) {
     this.#machine = machine;
-    this.#codec = new CommandCodec(machine.command, machine.copiesBytes);
+    this.#codec = new CommandCodec(machine);
     this.#sessions = new Sessions(parseLimits(limits));
     this.#results = new StoredResults(this.sessionLimits.maxResultBytes);
   }
@@ -264,6 +264,11 @@ export class MachineRunner<C, R, Q, A> {
    */
   encode(command: C, session?: SessionRef): Uint8Array {
     return this.#codec.encode(command, session);
+  }
+
+  /** See {@linkcode CommandCodec.screen}. */
+  screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
+    return this.#codec.screen(entries);
   }
 
   /**
@@ -542,7 +547,8 @@ export class MachineRunner<C, R, Q, A> {
       this.#assertForm(decoded, step);
       if (step.type !== "apply") return step;
       this.#changedIndex = entry.index;
-      // The schema checked the command before the proposal.
+      if (!held) this.#assertAccepted(entry.data);
+      // The schema has checked the command, at least before the proposal.
       const command = decoded.command as C;
       // This comes before `apply`, which may change the command.
       if (this.#hasEvents(command)) batch.withEvents.push(entry);
@@ -763,6 +769,16 @@ export class MachineRunner<C, R, Q, A> {
     if (executed?.hasEffect === (step.type !== "apply")) {
       throw new Error("The leader's session table differed from this member's");
     }
+  }
+
+  /** Keeps a command of another release from being applied as a known one. */
+  #assertAccepted(data: Uint8Array): void {
+    const refusal = this.#codec.refusalOf(data);
+    if (refusal === undefined) return;
+    throw new RaftError(
+      "unsupportedFormat",
+      `The machine's schema refuses the command (${refusal}). If a newer release wrote it, start that release, and use the option \`features\` to hold new commands back until all members know them. If the schema once accepted it, make the schema accept it again, or set \`checksCommands\` of the machine`,
+    );
   }
 
   /** Checks that this program knows the features that the group uses. */

@@ -9,11 +9,14 @@
  * @module
  */
 import { digestOf } from "../codec/value_hash.ts";
-import { requestHeaderOf, withRequestHeader } from "../codec/request_header.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { MachineFork } from "../contracts/state_machine.ts";
 import type { EntryId, Term } from "../core/types.ts";
-import type { CommandCodec, ExecutedRequest } from "./command_codec.ts";
+import {
+  type CommandCodec,
+  type ExecutedRequest,
+  inPlaceOf,
+} from "./command_codec.ts";
 import {
   type ControlEntry,
   declinedEntry,
@@ -85,8 +88,7 @@ export class Speculation<C> {
         )
         : encodeControlEntry({ type: "deferred" });
       bytes += entry.length;
-      const header = requestHeaderOf(data);
-      return header === undefined ? entry : withRequestHeader(entry, header);
+      return inPlaceOf(data, entry);
     });
   }
 

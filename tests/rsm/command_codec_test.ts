@@ -29,7 +29,7 @@ const schema = z.strictObject({
   bytes: z.instanceof(Uint8Array),
 });
 
-const codec = new CommandCodec<Append>(schema);
+const codec = new CommandCodec<Append>({ command: schema });
 
 const command: Append = { text: "a", bytes: new Uint8Array([1, 2]) };
 
@@ -182,7 +182,7 @@ describe("CommandCodec.encode()", () => {
 
   it("allocates little memory for the first command, and few slabs for many commands", () => {
     for (const count of [1, 10, 100, 10_000]) {
-      const fresh = new CommandCodec<Append>(schema);
+      const fresh = new CommandCodec<Append>({ command: schema });
       const slabs = new Set<ArrayBufferLike>();
       let used = 0;
       for (let i = 0; i < count; i++) {
@@ -205,8 +205,10 @@ describe("CommandCodec.encode()", () => {
 
   it("reports the errors of any schema", () => {
     const picky = new CommandCodec<string>({
-      parse(): string {
-        throw new Error("not on Sundays");
+      command: {
+        parse(): string {
+          throw new Error("not on Sundays");
+        },
       },
     });
     const error = assertRefused(() => picky.encode("x"));
@@ -214,7 +216,9 @@ describe("CommandCodec.encode()", () => {
   });
 
   it("refuses values that CBOR cannot represent", () => {
-    const loose = new CommandCodec<unknown>({ parse: (input) => input });
+    const loose = new CommandCodec<unknown>({
+      command: { parse: (input) => input },
+    });
     assertRefused(() => loose.encode(() => 1));
     assertRefused(() => loose.encode({ nested: [Symbol("s")] }));
     const cyclic: unknown[] = [];
@@ -276,7 +280,10 @@ describe("CommandCodec.decode()", () => {
   it("returns plain byte arrays, whatever type the log contains (H127)", () => {
     const encoded = codec.encode(command);
     for (const isSharing of [false, true]) {
-      const codec = new CommandCodec(schema, isSharing);
+      const codec = new CommandCodec({
+        command: schema,
+        copiesBytes: isSharing,
+      });
       for (const data of [encoded, Buffer.from(encoded)]) {
         const { bytes } = codec.decode(data).command as Append;
         assertEquals(Object.getPrototypeOf(bytes), Uint8Array.prototype);

@@ -208,13 +208,14 @@ export class BatchResults<R> {
   }
 
   /**
-   * Returns the first error with an unknown outcome. If there is none, returns
-   * the first error.
+   * Returns the first error with an unknown outcome. Otherwise prefers the error
+   * of a declined command to those of the commands that were deferred with it.
    */
   get #worst(): unknown {
     return this.#errors.find((error) =>
       !isRaftError(error) || error.outcome === "unknown"
-    ) ?? this.#errors[0];
+    ) ?? this.#errors.find((error) => !isRaftError(error, "overloaded")) ??
+      this.#errors[0];
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
  * Passes the proposals that other members have forwarded to the core, through
- * the executor.
+ * the executor or the machine's schema.
  *
  * @module
  */
@@ -33,9 +33,13 @@ export class ForwardedProposals {
 
   /** Takes a proposal that the message gate has admitted. */
   receive(message: Propose): void {
-    const { executor, settings } = this.#context;
-    if (!executor.isActive || message.change !== null) {
+    const { core, executor, runner, settings } = this.#context;
+    if (core.role !== "leader" || message.change !== null) {
       return this.#step(message);
+    }
+    if (!executor.isActive) {
+      const commands = runner.screen(message.commands);
+      return this.#step({ ...message, commands });
     }
     const isFull = this.#count >= settings.maxPendingCount ||
       this.#bytes >= settings.maxPendingBytes;

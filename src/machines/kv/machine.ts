@@ -125,6 +125,7 @@ export class KvMachine
     parse: parseKvCommand,
   };
   readonly copiesBytes = true;
+  readonly checksCommands = true;
   readonly #history: HistoryLimits;
   readonly #shareValues: boolean;
   /** The size at which the store is full, in bytes; `Infinity` for no limit. */

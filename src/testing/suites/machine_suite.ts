@@ -5,6 +5,7 @@
  */
 import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
 import { decodeCbor, encodeCbor } from "../../codec/cbor.ts";
+import { CommandCodec } from "../../rsm/command_codec.ts";
 import { copyBytes, joinBytes } from "../../util/bytes.ts";
 import { parserOf } from "../../contracts/state_machine.ts";
 import type {
@@ -151,7 +152,9 @@ class MachineSuite<C, R, Q, A> {
   }
 
   commandsSurviveTheLog(): Promise<void> {
-    const parse = parserOf(this.#options.create().command);
+    const machine = this.#options.create();
+    const parse = parserOf(machine.command);
+    const codec = new CommandCodec(machine);
     for (const command of this.#options.commands) {
       const checked = parse(command);
       assertSame(
@@ -159,6 +162,8 @@ class MachineSuite<C, R, Q, A> {
         checked,
         "a command decoded from the log",
       );
+      // Throws if the schema refuses its own output.
+      codec.encode(command);
     }
     return Promise.resolve();
   }

@@ -9,7 +9,7 @@ import { systemClock } from "../../../src/util/clock.ts";
 import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 
-const codec = new CommandCodec<string>({ parse: String });
+const codec = new CommandCodec<string>({ command: { parse: String } });
 
 /** Returns a context whose proposals succeed immediately. */
 function contextWith(

@@ -22,6 +22,8 @@ const RUNS = { seed: 20_261_218, numRuns: 1_000 };
 /** A state machine that returns every command as its result. */
 class Echo {
   readonly command: Schema<unknown>;
+  /** An echo knows every command, also the output of a transforming schema. */
+  readonly checksCommands = true;
   readonly applied: unknown[] = [];
 
   constructor(command: Schema<unknown>) {

@@ -93,7 +93,9 @@ describe("SessionModel", () => {
 });
 
 describe("SessionChecks", () => {
-  const codec = new CommandCodec<unknown>({ parse: (input) => input });
+  const codec = new CommandCodec<unknown>({
+    command: { parse: (input) => input },
+  });
   // The checks read only the id of a member.
   const member = { id: 1 } as unknown as MemberView;
   const view = { member, restoredThrough: 0 };

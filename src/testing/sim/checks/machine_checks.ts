@@ -246,7 +246,7 @@ function checkPlain({ id }: Reporter, entry: Entry, result: unknown): void {
 /** A schema for commands that were already parsed. */
 export const PARSED: Schema<unknown> = { parse: (input) => input };
 
-const codec = new CommandCodec(PARSED);
+const codec = new CommandCodec({ command: PARSED });
 
 export function describeEntry(
   index: LogIndex,
@@ -280,7 +280,7 @@ export class WriteCounts {
 
   constructor(workload: AnyWorkload, parts: WriteCountParts) {
     this.#parts = parts;
-    this.#parser = new CommandCodec(workload.machine(new Map()).command);
+    this.#parser = new CommandCodec(workload.machine(new Map()));
   }
 
   /**

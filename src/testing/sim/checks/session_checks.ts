@@ -64,7 +64,9 @@ export class SessionChecks {
   isDurable: boolean;
   readonly limits: SessionLimits;
   readonly #codec: CommandCodec<unknown> = new CommandCodec({
-    parse: (input) => input,
+    command: {
+      parse: (input) => input,
+    },
   });
   /** Uses the default limits until an entry of the log sets new ones. */
   readonly #model: SessionModel = new SessionModel(parseLimits({}));

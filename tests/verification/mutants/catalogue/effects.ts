@@ -114,6 +114,17 @@ export const EFFECTS: readonly Mutant[] = [
     }],
   },
   {
+    id: "unknown-command-applied",
+    hazard: "H127",
+    what: "an old release applies a command that its schema refuses",
+    tests: ["tests/host/member/unknown_commands_test.ts"],
+    patches: [{
+      file: "src/rsm/machine_runner.ts",
+      find: `this.#assertAccepted(entry.data);`,
+      replace: ``,
+    }],
+  },
+  {
     id: "outdated-member-answers",
     hazard: "§6.4",
     what: "a read that waited for an upgrade is answered by the older release",
