@@ -120,7 +120,7 @@ export const EFFECTS: readonly Mutant[] = [
     tests: ["tests/host/member/unknown_commands_test.ts"],
     patches: [{
       file: "src/rsm/machine_runner.ts",
-      find: `this.#assertAccepted(entry.data);`,
+      find: `if (!held) this.#assertAccepted(entry.data);`,
       replace: ``,
     }],
   },
