@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { isUtf8Text } from "../util/utf8_text.ts";
 
 /** Maximum nesting of arrays and objects, including the outermost one. */
 const MAX_DEPTH = 256;
@@ -392,10 +393,7 @@ export class CborWriter {
         return;
       }
     }
-    // The decoder removes a byte order mark at the start of long text.
-    if (value.charCodeAt(0) === 0xfeff || !value.isWellFormed()) {
-      return this.#rawText(value);
-    }
+    if (!isUtf8Text(value)) return this.#rawText(value);
     // Guess the length of the head from the number of characters. The guess is
     // correct for ASCII, which most text is.
     const guess = headBytes(length);

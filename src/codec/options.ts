@@ -21,6 +21,7 @@ import {
   describeFound,
   describeValue,
 } from "../util/option_checks.ts";
+import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
 
 /**
  * The schemas of the options `T`. With `satisfies`, the compiler reports an
@@ -65,6 +66,11 @@ export function wholeNumber(least = 1, most: number = Infinity): z.ZodInt {
 export function text(most: number = Infinity): z.ZodString {
   const error = most === Infinity ? "at least 1" : `1 to ${most}`;
   return z.string().min(1, { error }).max(most, { error });
+}
+
+/** Like {@linkcode text}, for a name or an address that is sent to other hosts. */
+export function utf8Text(most?: number): z.ZodString {
+  return text(most).refine(isUtf8Text, { error: UTF8_TEXT });
 }
 
 /** A function. Unlike `z.function`, the schema does not wrap it. */

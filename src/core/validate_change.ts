@@ -101,9 +101,10 @@ function isWellFormed(step: ConfChangeStep): boolean {
       : storageId === undefined);
 }
 
+/** The decoder of changes accepts only text that survives UTF-8. */
 function isText(text: string | undefined, maxLength: number): boolean {
   return text !== undefined && text.length > 0 && text.length <= maxLength &&
-    text.isWellFormed();
+    text.isWellFormed() && !text.startsWith("\ufeff");
 }
 
 /** Returns true if a step gives a member the address of another member. */

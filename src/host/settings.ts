@@ -23,7 +23,7 @@ import type { Transport } from "../contracts/transport.ts";
 import {
   type OptionShape,
   parseOptions,
-  text,
+  utf8Text,
   wholeNumber,
   type WithDefaults,
   withMethods,
@@ -79,7 +79,7 @@ export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
 const MAX_NAME_LENGTH = 256;
 
 /** A name or an address. */
-export const NAME: z.ZodString = text(MAX_NAME_LENGTH);
+export const NAME: z.ZodString = utf8Text(MAX_NAME_LENGTH);
 
 export const CLOCK: z.ZodType<Clock, Clock> = withMethods<Clock>(
   "now",

@@ -14,6 +14,7 @@ export {
   encodeCbor,
   encodeCborBriefly,
 } from "../codec/cbor.ts";
+export { scanCbor } from "../codec/cbor_scan.ts";
 export { joinBytes } from "../util/bytes.ts";
 export {
   callback,

@@ -163,8 +163,7 @@ export function declinedEntry({ code, message }: RaftError): UnexecutedEntry {
   return {
     type: "declined",
     code: DECLINED_CODES.find((known) => known === code) ?? "machineFailed",
-    // The encoder refuses half a surrogate pair and a leading byte order mark.
-    message: message.trim().slice(0, MAX_MESSAGE_LENGTH).toWellFormed(),
+    message: message.slice(0, MAX_MESSAGE_LENGTH),
   };
 }
 

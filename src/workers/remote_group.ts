@@ -435,7 +435,9 @@ function sumOf(value: unknown): number {
     return value.byteLength;
   }
   if (typeof value !== "object" || value === null) return 0;
-  return Object.values(value).reduce((sum, part) => sum + sumOf(part), 0);
+  const isCollection = value instanceof Map || value instanceof Set;
+  const parts: unknown[] = isCollection ? [...value] : Object.values(value);
+  return parts.reduce<number>((sum, part) => sum + sumOf(part), 0);
 }
 
 /** A session of a group whose member runs in a worker thread. */

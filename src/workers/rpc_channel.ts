@@ -296,6 +296,8 @@ export function copyOf(
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return value.map((part) => copyOf(part, replace));
   if (value instanceof Uint8Array) return new Uint8Array(value);
+  if (value instanceof Map) return new Map(copyOf([...value], replace));
+  if (value instanceof Set) return new Set(copyOf([...value], replace));
   if (Object.getPrototypeOf(value) === Object.prototype) {
     return Object.fromEntries(
       Object.entries(value).map(([name, part]) => [

@@ -28,6 +28,7 @@ import {
   type OptionShape,
   parseOptions,
   text,
+  utf8Text,
   wholeNumber,
 } from "../../src/codec/options.ts";
 import {
@@ -118,12 +119,12 @@ const OPTIONS = z.strictObject(
         {
           group: wholeNumber(0),
           id: wholeNumber(),
-          address: text().optional(),
+          address: utf8Text().optional(),
         } satisfies OptionShape<ForcedGroup>,
       ),
     ),
     asGroup: wholeNumber().optional(),
-    deployment: text(),
+    deployment: utf8Text(),
     others: z.array(text()).optional(),
     skipRevisions: wholeNumber(1, MAX_SKIP).optional(),
     progress: callback<ProgressListener>().optional(),

@@ -24,6 +24,7 @@ import {
   type OptionShape,
   parseOptions,
   text,
+  utf8Text,
   wholeNumber,
 } from "../../src/codec/options.ts";
 import type { Storage } from "../../src/contracts/storage.ts";
@@ -94,10 +95,10 @@ const OPTIONS = z.strictObject(
   {
     file: text(),
     directory: text(),
-    deployment: text(),
+    deployment: utf8Text(),
     group: wholeNumber().optional(),
     id: wholeNumber(),
-    members: z.array(z.object({ id: wholeNumber(), address: z.string() })),
+    members: z.array(z.object({ id: wholeNumber(), address: utf8Text() })),
     sameDeployment: z.boolean().optional(),
     skipRevisions: wholeNumber(1, MAX_SKIP).default(DEFAULT_SKIP),
     progress: callback<ProgressListener>().optional(),

@@ -3,13 +3,16 @@
  * same encoding.
  */
 import { describe, it } from "node:test";
+import { isDeepStrictEqual } from "node:util";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as cborX from "cbor-x";
+import fc from "fast-check";
 import {
   confStateFromArray,
   confStateToArray,
   decodeCbor,
   decodeConfChange,
+  decodeOwnCbor,
   decodeStrictCbor,
   encodeCbor,
   encodeCborBriefly,
@@ -20,6 +23,8 @@ import {
 } from "../../src/codec/cbor.ts";
 import { copyBytes, toHex } from "../../src/util/bytes.ts";
 import { CONF, ENTRIES } from "../../src/testing/suites/transport_samples.ts";
+import { digestOf } from "../../src/codec/value_hash.ts";
+import { plainData } from "../support/plain_data.ts";
 
 const LIMITS = { maxDepth: 2, maxItems: 5 };
 
@@ -104,6 +109,10 @@ describe("encodeCbor()", () => {
     [new Date(1500), "c1fb3ff8000000000000"],
     ["ä", "62c3a4"],
     ["ä".repeat(20), `7828${"c3a4".repeat(20)}`],
+    ["\ud800", "da0062616c42d800"],
+    ["\ufeffa", "da0062616c44feff0061"],
+    [new Set([1]), "d901028101"],
+    [new Map([[1, { a: 2 }]]), "d90103a101a1616102"],
     [{ a: [1, "b"], c: new Uint8Array([7]) }, "a261618201616261634107"],
   ];
 
@@ -112,6 +121,27 @@ describe("encodeCbor()", () => {
       const bytes = encodeCbor(value);
       assertEquals(toHex(bytes), hex);
       assertEquals(decodeCbor(bytes), value);
+    }
+  });
+
+  it("writes any plain data so that it is decoded unchanged and in order", () => {
+    fc.assert(
+      fc.property(plainData, (value) => {
+        const bytes = encodeCbor(value);
+        for (const copy of [decodeCbor(bytes), decodeOwnCbor(bytes)]) {
+          assert(isDeepStrictEqual(copy, value));
+          assertEquals(toHex(encodeCbor(copy)), toHex(bytes));
+          assertEquals(digestOf(copy), digestOf(value));
+        }
+      }),
+      { seed: 1, numRuns: 2_000 },
+    );
+  });
+
+  it("refuses a map or a set that contains itself", () => {
+    const [map, set] = [new Map(), new Set()];
+    for (const value of [map.set(1, map), set.add(set)]) {
+      assertThrows(() => encodeCbor(value), TypeError, "contains itself");
     }
   });
 

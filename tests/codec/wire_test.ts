@@ -320,9 +320,9 @@ describe("CborWriter", () => {
 
   it("names the position of a value that cannot be encoded", () => {
     const error = assertThrows(
-      () => encodeCbor({ items: [1, { price: new Map() }] }),
+      () => encodeCbor({ items: [1, { price: new URL("file:///") }] }),
       TypeError,
     );
-    assertMentions(error.message, "items.1.price", "Map");
+    assertMentions(error.message, "items.1.price", "URL");
   });
 });

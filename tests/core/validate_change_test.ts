@@ -10,6 +10,7 @@ import {
   type ProposedChange,
 } from "../../src/core/mod.ts";
 import { MAX_MEMBERS, validateChange } from "../../src/core/validate_change.ts";
+import { NOT_UTF8 } from "../support/plain_data.ts";
 
 const CONF: ConfState = {
   ...EMPTY_CONF,
@@ -133,6 +134,16 @@ describe("validateChange()", () => {
       }),
       "invalidChange",
     );
+  });
+
+  it("refuses text that could be appended but not be decoded", () => {
+    for (const text of NOT_UTF8) {
+      const steps: readonly ConfChangeStep[] = [
+        { type: "update", id: 2, address: text },
+        { type: "register", id: 1, storageId: text },
+      ];
+      for (const step of steps) assertEquals(verdict([step]), "invalidChange");
+    }
   });
 
   it("refuses a change without any effect", () => {

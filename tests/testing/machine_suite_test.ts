@@ -6,7 +6,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
-import { copyBytes, joinBytes } from "../../src/util/bytes.ts";
+import { copyBytes, joinBytes, toHex } from "../../src/util/bytes.ts";
 import { machineCases } from "../../src/testing/mod.ts";
 import { isSame } from "../../src/util/is_same.ts";
 import type {
@@ -15,6 +15,7 @@ import type {
   SnapshotSource,
 } from "../../src/contracts/state_machine.ts";
 import { Journal } from "../host/support/machines.ts";
+import { plainSamples } from "../support/plain_data.ts";
 
 /** A violation of the contract, written as the end of a test name. */
 type Bug =
@@ -349,6 +350,30 @@ describe("machineCases()", () => {
     }
   });
 
+  it("accepts commands and results with maps, sets and any text", async () => {
+    const cases = machineCases<unknown, unknown, "all", unknown>({
+      create: () => {
+        const blobs = new Blobs();
+        const apply = blobs.apply.bind(blobs);
+        return Object.assign(blobs as Omit<Blobs, "apply" | "command">, {
+          command: { parse: (input: unknown) => input },
+          apply(entries: readonly CommittedCommand<unknown>[]) {
+            apply(
+              entries.map((one) => ({
+                ...one,
+                command: encodeCbor(one.command),
+              })),
+            );
+            return entries.map(({ command }) => structuredClone(command));
+          },
+        });
+      },
+      commands: plainSamples(40),
+      queries: ["all"],
+    });
+    for (const { run } of cases) await run();
+  });
+
   it("accepts a schema that converts commands", async () => {
     const cases = machineCases<unknown, unknown, "all", unknown>({
       create: () => {
@@ -429,6 +454,18 @@ describe("machineCases() with a machine that has open() and close()", () => {
 });
 
 describe("isSame()", () => {
+  it("accepts the decoded copy of a value, and no other value", () => {
+    const values = plainSamples(200);
+    const encoded = values.map(encodeCbor);
+    const texts = encoded.map(toHex);
+    for (const [at, copy] of encoded.map(decodeCbor).entries()) {
+      assertEquals(
+        values.map((value) => isSame(value, copy)),
+        texts.map((text) => text === texts[at]),
+      );
+    }
+  });
+
   it("compares values by content and type", () => {
     const same: [unknown, unknown][] = [
       [1, 1],

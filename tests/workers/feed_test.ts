@@ -1,14 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
-import type { GroupOf } from "../../src/host/raft_group.ts";
-import { WorkerHost } from "../../src/workers/mod.ts";
-import { MemoryStorage } from "../../storage/memory.ts";
 import { FeedReader } from "../host/support/feeds.ts";
 import { Journal } from "../host/support/machines.ts";
 import { lines } from "../host/support/world.ts";
 import { until } from "../support/waiting.ts";
-import { LocalThread, SilentTransport } from "./local_thread.ts";
+import { withWorkerGroup, type WorkerScene } from "./worker_group.ts";
 
 /** A journal whose events are the lengths of the words in a line. */
 class Lengths extends Journal {
@@ -21,45 +18,11 @@ class Lengths extends Journal {
   }
 }
 
-interface Scene {
-  readonly group: GroupOf<() => Lengths>;
-  readonly host: AsyncDisposable;
-  readonly machine: Lengths;
-  readonly thread: LocalThread<undefined>;
-}
+type Scene = WorkerScene<Lengths>;
 
 /** Runs a test with a group in a worker. Its history has 100 entries. */
-async function withWorker(test: (scene: Scene) => Promise<void>) {
-  const address = "127.0.0.1:1";
-  const machine = new Lengths();
-  const machines = { lengths: () => machine };
-  const thread = new LocalThread<undefined>({
-    machines,
-    storage: () => new MemoryStorage(),
-    transport: () => new SilentTransport(),
-  });
-  const host = await WorkerHost.start<typeof machines>({
-    deployment: "workers",
-    address,
-    workers: 1,
-    newWorker: () => thread,
-    transport: new SilentTransport(),
-    tuning: { tickMs: 10 },
-  });
-  try {
-    const group = await host.startGroup({
-      group: 1,
-      id: 1,
-      members: [{ id: 1, address }],
-      machine: "lengths",
-      limits: { maxFeedEntries: 100 },
-    });
-    await group.ready;
-    await test({ group, host, machine, thread });
-  } finally {
-    await host.stop();
-    await thread.ended;
-  }
+function withWorker(test: (scene: Scene) => Promise<void>) {
+  return withWorkerGroup(new Lengths(), { maxFeedEntries: 100 }, test);
 }
 
 /** Returns a reader that has received an event and waits for the next one. */

@@ -33,6 +33,7 @@ import type {
 } from "../../src/contracts/transport.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
 import type { LinkConfig } from "./options.ts";
+import { toUtf8Text } from "../../src/util/utf8_text.ts";
 
 /**
  * Maximum size of a chunk. Larger chunks are split. A smaller `maxFrameBytes`
@@ -309,7 +310,7 @@ export async function receiveSnapshot(
     await writer.write(
       encodeControlFrame(FRAME_KIND.snapshotAck, [
         problem === "",
-        problem.slice(0, 500).toWellFormed(),
+        toUtf8Text(problem, 500),
       ]),
     );
     await channel.end();

@@ -5,6 +5,7 @@
  * @module
  */
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
+import { isUtf8Text } from "../../src/util/utf8_text.ts";
 
 /** A host and a port. */
 export interface HostPort {
@@ -187,7 +188,7 @@ export function checkPeerAddress(address: string): void {
   const url = `http://${address}`;
   // `URL.parse` does not exist in the first releases of Node 20.
   const host = URL.canParse(url) ? new URL(url).hostname : "";
-  if (port > 0 && address.isWellFormed() && !WILDCARDS.has(host)) return;
+  if (port > 0 && isUtf8Text(address) && !WILDCARDS.has(host)) return;
   throw new RangeError(
     `Cannot reach a host at "${address}", expected a "host:port" that other hosts can reach`,
   );

@@ -43,6 +43,7 @@ import {
 import { withDeadline } from "./timing.ts";
 import type { TransportIdentity } from "../../src/contracts/transport.ts";
 import type { LinkConfig } from "./options.ts";
+import { toUtf8Text } from "../../src/util/utf8_text.ts";
 
 /** A connection after a successful handshake. */
 export interface OpenedChannel {
@@ -234,7 +235,7 @@ export function judge(
 export function refuse(objection: Objection): Verdict {
   const frame = encodeControlFrame(FRAME_KIND.refusal, [
     objection.code,
-    objection.message.slice(0, 500).toWellFormed(),
+    toUtf8Text(objection.message, 500),
   ]);
   return { frame, objection };
 }

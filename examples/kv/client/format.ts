@@ -18,6 +18,7 @@ import {
   messageOf,
   parseKvCommand,
   parseKvQuery,
+  scanCbor,
   Slab,
 } from "@balsa/raft/internal";
 import {
@@ -184,11 +185,18 @@ const malformed = part.extend({ if: parts, then: parts, else: parts });
  */
 const operationBuffers = new Slab({ maxBytes: 16 << 10, maxShared: 1 << 10 });
 
-/** Encodes a query or a command. Later changes to it have no effect. */
+/**
+ * Encodes a query or a command. Later changes to it have no effect.
+ *
+ * @throws {Error} If a server could not decode it, and so could not name the
+ *   wrong field.
+ */
 export function encodeOperation(
   operation: KvQuery | KvSingleCommand,
 ): Uint8Array {
-  return operationBuffers.copy(encodeCborBriefly(operation));
+  const bytes = encodeCborBriefly(operation);
+  scanCbor(bytes, OPERATION_LIMITS);
+  return operationBuffers.copy(bytes);
 }
 
 /** Encodes a request. */

@@ -74,8 +74,6 @@ export function firstFrom(bytes: Uint8Array): string | null {
     return firstFrom(start);
   }
   const start = startOf(bytes);
-  // No key starts with a byte order mark, and commands cannot contain such text.
-  if (start.startsWith("\ufeff")) return "\uff00";
   const length = encoder.encode(start).length;
   if (length === bytes.length) return start;
   const characters = [...start];

@@ -28,6 +28,7 @@ import {
 } from "../../util/option_checks.ts";
 import type { ProposeOptions } from "../options.ts";
 import { FORWARD_OPTIONS } from "./pending_call.ts";
+import { isUtf8Text } from "../../util/utf8_text.ts";
 
 /** A new member of a group. */
 export interface NewMember extends MemberAddress {
@@ -142,10 +143,12 @@ export function checkMembershipChange(
 
 /**
  * @param what Start of the error message.
- * @throws {TypeError} If the address is not a text, or empty.
+ * @throws {TypeError} If the address is not well-formed text, or empty.
  */
 export function assertAddress(what: string, address: unknown): void {
-  if (typeof address === "string" && address !== "") return;
+  if (typeof address === "string" && address !== "" && isUtf8Text(address)) {
+    return;
+  }
   throw new TypeError(
     `${what} is ${JSON.stringify(address)}, expected host:port`,
   );

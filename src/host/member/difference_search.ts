@@ -188,10 +188,8 @@ function nextBlock(items: Iterator<Item>): Block {
   while (block.length < BLOCK_ITEMS) {
     const next = items.next();
     if (next.done === true) break;
-    // A machine in plain JavaScript may return a number as the key. A key with
-    // half a surrogate pair, or with a byte order mark at the beginning, cannot
-    // be sent.
-    const key = String(next.value[0]).toWellFormed().replace(/^\ufeff+/, "");
+    // A machine in plain JavaScript may return a number as the key.
+    const key = String(next.value[0]);
     block.push([key, hashValue(next.value)]);
   }
   return block;

@@ -10,10 +10,10 @@ import { parserOf, type Schema } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { describeFound } from "../../util/option_checks.ts";
-import type { TableKey } from "./keys.ts";
 import { withoutPromise } from "./state_view.ts";
 import { FIELDS } from "./store.ts";
 import { Table } from "./table.ts";
+import type { RowMigration } from "./transaction.ts";
 import type { MachineWarning } from "./types.ts";
 import { encodeBriefly } from "./values.ts";
 
@@ -22,12 +22,6 @@ export interface Handler<Context> {
   /** Returns the input for `run`, or throws. */
   readonly parse: (input: unknown) => unknown;
   readonly run: (state: object, input: unknown, context: Context) => unknown;
-}
-
-/** Converts the rows of a table to `version`. */
-export interface RowMigration {
-  readonly version: number;
-  readonly migrate: (row: unknown, key: TableKey) => unknown;
 }
 
 /** What happens at once when the group moves to a version. */

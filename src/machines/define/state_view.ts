@@ -5,7 +5,6 @@
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { encodeKey } from "./keys.ts";
-import type { Release } from "./release.ts";
 import { FIELDS } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
 import type { Transaction } from "./transaction.ts";
@@ -20,7 +19,10 @@ export class StateView {
   readonly tables: Readonly<Record<string, Table>>;
   #transaction: Transaction | undefined;
 
-  constructor({ defaults, tables }: Pick<Release, "defaults" | "tables">) {
+  constructor({ defaults, tables }: {
+    readonly defaults: ReadonlyMap<string, Uint8Array>;
+    readonly tables: readonly string[];
+  }) {
     const state = {};
     for (const [name, initial] of defaults) {
       this.#addField(state, name, initial);

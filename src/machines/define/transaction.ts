@@ -9,7 +9,7 @@ import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { copyBytes, isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import type { StoredValue } from "../tree/records.ts";
-import { type Bounds, decodeKey } from "./keys.ts";
+import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
 import {
   FIELDS,
   putRecord,
@@ -17,8 +17,13 @@ import {
   versionOf,
   type Write,
 } from "./store.ts";
-import type { RowMigration } from "./release.ts";
 import { encodeBriefly } from "./values.ts";
+
+/** Converts the rows of a table to `version`. */
+export interface RowMigration {
+  readonly version: number;
+  readonly migrate: (row: unknown, key: TableKey) => unknown;
+}
 
 /** A row that the handler has read, set or deleted. */
 interface Copy {

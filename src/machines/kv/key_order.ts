@@ -10,6 +10,7 @@
  * @module
  */
 import { KV_LIMITS } from "./limits.ts";
+import { isUtf8Text } from "../../util/utf8_text.ts";
 
 /** Matches the code units that UTF-8 and UTF-16 can order differently. */
 const HIGH_UNITS = /[\ud800-\uffff]/;
@@ -64,17 +65,13 @@ export function utf8Length(text: string): number {
   return bytes;
 }
 
-/** The character U+FEFF. Decoders remove it from the beginning of a text. */
-const BYTE_ORDER_MARK = "\ufeff";
-
 /**
  * Returns true if `key` is well-formed, has 1 to `KV_LIMITS.maxKeyBytes` bytes
  * and does not begin with a byte order mark.
  */
 export function isKvKey(key: string): boolean {
   return key.length > 0 && key.length <= KV_LIMITS.maxKeyBytes &&
-    key.isWellFormed() &&
-    !key.startsWith(BYTE_ORDER_MARK) &&
+    isUtf8Text(key) &&
     (key.length * 3 <= KV_LIMITS.maxKeyBytes ||
       utf8Length(key) <= KV_LIMITS.maxKeyBytes);
 }

@@ -16,6 +16,7 @@ import {
   write,
 } from "../support/world.ts";
 import { tell } from "../support/outcomes.ts";
+import { NOT_UTF8 } from "../../support/plain_data.ts";
 
 const JOINING = { join: true, members: [] } as const;
 
@@ -128,7 +129,9 @@ describe("admit()", () => {
       await world.advance(200);
       controller.abort("enough");
       assertEquals(await world.error(fate), "enough");
-      await assertRejects(() => leader.admit({ address: "" }), TypeError);
+      for (const address of ["", ...NOT_UTF8]) {
+        await assertRejects(() => leader.admit({ address }), TypeError);
+      }
     }));
 });
 

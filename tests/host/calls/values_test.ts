@@ -12,43 +12,13 @@ import fc from "fast-check";
 import * as z from "zod";
 import { RaftError, type RaftGroup } from "../../../mod.ts";
 import { startCustomMember } from "../../../src/member/start_member.ts";
-import type { CommittedCommand, Schema, SnapshotSource } from "../../../mod.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { assertMentions } from "../../support/messages.ts";
+import { plainData, plainSamples } from "../../support/plain_data.ts";
+import { Echo } from "../support/machines.ts";
 
 const RUNS = { seed: 20_261_218, numRuns: 1_000 };
-
-/** A state machine that returns every command as its result. */
-class Echo {
-  readonly command: Schema<unknown>;
-  /** An echo knows every command, also the output of a transforming schema. */
-  readonly checksCommands = true;
-  readonly applied: unknown[] = [];
-
-  constructor(command: Schema<unknown>) {
-    this.command = command;
-  }
-
-  apply(entries: readonly CommittedCommand<unknown>[]): unknown[] {
-    return entries.map(({ command }) => {
-      this.applied.push(command);
-      return command;
-    });
-  }
-
-  query(query: unknown): unknown {
-    return query;
-  }
-
-  snapshot(): SnapshotSource {
-    return { chunks: () => new Blob([]).stream() };
-  }
-
-  restore(): Promise<void> {
-    return Promise.resolve();
-  }
-}
 
 type EchoGroup = RaftGroup<unknown, unknown, unknown, unknown>;
 
@@ -73,8 +43,6 @@ async function withEcho(
     await group.stop();
   }
 }
-
-const anyCommand: Schema<unknown> = { parse: (input) => input };
 
 const anything = fc.anything({
   withBigInt: true,
@@ -105,6 +73,7 @@ const SUSPECTS: readonly unknown[] = [
   new Date(NaN),
   new Map([["a", 1]]),
   new Set([1]),
+  new (class Index extends Map<string, number> {})(),
   new Float32Array(2),
   new ArrayBuffer(3),
   new Error("none"),
@@ -152,7 +121,7 @@ async function arrives(
 
 describe("commands, queries and results", () => {
   it("arrive unchanged, or are refused before they enter the log", () => {
-    const machine = new Echo(anyCommand);
+    const machine = new Echo();
     return withEcho(machine, async (group) => {
       const found = new Set<boolean>();
       for (const value of SUSPECTS) {
@@ -169,21 +138,30 @@ describe("commands, queries and results", () => {
     });
   });
 
+  it("arrive unchanged if they contain maps, sets and text that UTF-8 cannot carry", () => {
+    const machine = new Echo();
+    return withEcho(machine, (group) =>
+      fc.assert(
+        fc.asyncProperty(plainData, (value) => arrives(value, group, machine)),
+        RUNS,
+      ));
+  });
+
   it("are refused with the position of the invalid value", () =>
-    withEcho(new Echo(anyCommand), async (group) => {
-      const command = { items: [{ price: 1 }, { price: new Map() }] };
+    withEcho(new Echo(), async (group) => {
+      const command = { items: [{ price: 1 }, { price: new URL("file:///") }] };
       const error = await assertRejects(
         () => group.propose(command),
         RaftError,
       );
-      assertMentions(error.message, "propose", "items.1.price", "Map");
+      assertMentions(error.message, "propose", "items.1.price", "URL");
     }));
 
   it("are all refused by proposeAll() if one command is invalid", () => {
-    const machine = new Echo(anyCommand);
+    const machine = new Echo();
     return withEcho(machine, async (group) => {
       assertRefused(
-        await assertRejects(() => group.proposeAll([1, new Set(), 2])),
+        await assertRejects(() => group.proposeAll([1, /a/, 2])),
       );
       const values = [5n, { date: new Date(7) }];
       const committed = await group.proposeAll(values);
@@ -193,7 +171,7 @@ describe("commands, queries and results", () => {
   });
 
   it("are neither copied nor checked by read()", () =>
-    withEcho(new Echo(anyCommand), async (group) => {
+    withEcho(new Echo(), async (group) => {
       for (const value of SUSPECTS) {
         const query = [value];
         assert(await group.read(query) === query);
@@ -202,7 +180,7 @@ describe("commands, queries and results", () => {
     }));
 
   it("contain a Uint8Array instead of a Buffer, and a plain object instead of one without a prototype", () =>
-    withEcho(new Echo(anyCommand), async (group) => {
+    withEcho(new Echo(), async (group) => {
       const value = Object.assign(Object.create(null), { a: 1 });
       assertSame((await group.propose(value)).result, { a: 1 });
       const bytes = Buffer.from([1, 2]);
@@ -213,33 +191,44 @@ describe("commands, queries and results", () => {
 describe("values that a schema has changed", () => {
   it("are checked and delivered in their changed form", () => {
     const machine = new Echo(
-      z.string().transform((text) => text === "map" ? new Map() : BigInt(text)),
+      z.string().transform((text) => text === "pattern" ? /a/ : BigInt(text)),
     );
     return withEcho(machine, async (group) => {
       assertEquals((await group.propose("5")).result, 5n);
-      assertRefused(await assertRejects(() => group.propose("map")));
+      assertRefused(await assertRejects(() => group.propose("pattern")));
       assertEquals((await group.propose("6")).result, 6n);
       assertEquals(machine.applied, [5n, 6n]);
     });
   });
 });
 
+describe("results that a session stores", () => {
+  it("are returned unchanged for a retried command", () =>
+    withEcho(new Echo(), async (group) => {
+      const session = group.session("client");
+      for (const [sequence, value] of plainSamples(200).entries()) {
+        await session.propose(value, { sequence });
+        assertSame((await session.propose(value, { sequence })).result, value);
+      }
+    }));
+});
+
 describe("results that a session cannot store", () => {
   it("are returned to the first caller, but a retried command is refused", () => {
-    const machine = new Echo(anyCommand);
+    const machine = new Echo();
     machine.apply = (entries) =>
-      entries.map(({ command }) => new Set([command]));
+      entries.map(({ command }) => new RegExp(`${command}`));
     return withEcho(machine, async (group) => {
       const session = group.session("client");
       const first = await session.propose(1, { sequence: 0 });
-      assertEquals(first.result, new Set([1]));
+      assertEquals(first.result, /1/);
       const error = await assertRejects(
         () => session.propose(1, { sequence: 0 }),
         RaftError,
       );
       assertEquals(error.code, "sessionExpired");
       const next = await session.propose(2, { sequence: 1 });
-      assertEquals(next.result, new Set([2]));
+      assertEquals(next.result, /2/);
     });
   });
 });

@@ -82,6 +82,11 @@ describe("RaftHost.startGroup() refuses", () => {
         { members: [...two, { id: 3, address: "" }] },
         "address has 0 characters",
       ],
+      [
+        "an ill-formed address",
+        { members: [...two, { id: 3, address: "\ud800:1" }] },
+        "expected well-formed text",
+      ],
       ["an empty list of members", { members: [] }, "member 1 is missing from"],
       [
         "commands that are too large for the transport",
@@ -304,6 +309,8 @@ describe("RaftHost.start() refuses", () => {
       ["an empty deployment", { deployment: "" }, RangeError],
       ["an empty address", { address: "" }, RangeError],
       ["a name that is too long", { deployment: "x".repeat(300) }, RangeError],
+      ["an ill-formed deployment", { deployment: "\ud800" }, RangeError],
+      ["a byte order mark in an address", { address: "\ufeffa:1" }, RangeError],
       ["an empty client address", { clientAddress: "" }, RangeError],
       ["a tick of 0 ms", { tuning: { tickMs: 0 } }, RangeError],
       [

@@ -69,6 +69,37 @@ export class SlowJournal extends Journal {
   }
 }
 
+/** A state machine that returns every command as its result. */
+export class Echo {
+  readonly command: Schema<unknown>;
+  /** An echo knows every command, also the output of a transforming schema. */
+  readonly checksCommands = true;
+  readonly applied: unknown[] = [];
+
+  constructor(command: Schema<unknown> = { parse: (input) => input }) {
+    this.command = command;
+  }
+
+  apply(entries: readonly CommittedCommand<unknown>[]): unknown[] {
+    return entries.map(({ command }) => {
+      this.applied.push(command);
+      return command;
+    });
+  }
+
+  query(query: unknown): unknown {
+    return query;
+  }
+
+  snapshot(): SnapshotSource {
+    return { chunks: () => new Blob([]).stream() };
+  }
+
+  restore(): Promise<void> {
+    return Promise.resolve();
+  }
+}
+
 /** Yields one chunk per line. */
 async function* chunksOf(lines: readonly string[]): AsyncIterable<Uint8Array> {
   const encoder = new TextEncoder();

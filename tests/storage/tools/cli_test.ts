@@ -26,6 +26,7 @@ import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
+import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { breathe } from "../wal/steps.ts";
 import { fingerprint, initialMembers, type Site, withSite } from "./support.ts";
 
@@ -280,6 +281,22 @@ describe("balsa dump", () => {
           { client: "shop", sequence: 4 },
         ],
       ]);
+    }));
+
+  it("prints maps and sets as arrays, and keeps ill-formed text", () =>
+    withSite(async (site) => {
+      const directory = site.path("log");
+      const storage = new WalStorage({ directory, flush: "none" });
+      await storage.open({ deployment: "orders" });
+      const data = encodeCbor([new Map([[1n, new Set(["\ud800", "\ufeff"])]])]);
+      await storage.write([{
+        group: 1,
+        create: { id: 1, snapshot: { index: 0, term: 0, conf: CONF } },
+        entries: [{ type: "command", term: 1, index: 1, data }],
+      }]);
+      await storage.close();
+      const { out } = await balsa("dump", directory, "--group", "1");
+      assertEquals(JSON.parse(out).command, [["1n", ["\ud800", "\ufeff"]]]);
     }));
 
   it("prints the requested entries, one per line", () =>

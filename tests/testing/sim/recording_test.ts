@@ -102,7 +102,7 @@ describe("RecordedCore", () => {
     const node = newNode();
     node.campaign();
     settle(node);
-    const address = "\ud800:9001";
+    const address = new URL("file:///") as never; // An address is a string.
     const outcome = node.proposeConfChange({
       transition: "auto",
       steps: [{ type: "update", id: 1, address }],

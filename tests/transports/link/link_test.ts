@@ -30,6 +30,7 @@ import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { ManualClock } from "../../host/support/manual_clock.ts";
 import { microtasks } from "../../host/support/world.ts";
 import { helloOf } from "../tcp/tcp_peer.ts";
+import { NOT_UTF8 } from "../../support/plain_data.ts";
 
 /** Returns a channel that delivers `chunks` and then ends. */
 function channelWith(chunks: Uint8Array[]): ByteChannel {
@@ -114,7 +115,7 @@ describe("checkPeerAddress()", () => {
       checkPeerAddress(address);
     }
     const wrong = ["a", "a:0", "0.0.0.0:1", "0:1", "[::]:1", "[0:0::0]:1"];
-    for (const address of [...wrong, "\ud800:1"]) {
+    for (const address of [...wrong, ...NOT_UTF8]) {
       assertThrows(() => checkPeerAddress(address), RangeError, `"${address}"`);
     }
   });

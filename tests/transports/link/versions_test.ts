@@ -1,9 +1,13 @@
 /** Tests how hosts of different releases agree on a protocol version (H06). */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { parseAccept, type ProtocolRange } from "../../../src/codec/schema.ts";
+import {
+  parseAccept,
+  parseRefusal,
+  type ProtocolRange,
+} from "../../../src/codec/schema.ts";
 import { decodeControl, FRAME_HEADER_BYTES } from "../../../src/codec/wire.ts";
-import { judge } from "../../../transports/link/handshake.ts";
+import { judge, refuse } from "../../../transports/link/handshake.ts";
 
 /** Returns the version that the acceptor chooses, or the code of its refusal. */
 function negotiate(
@@ -39,5 +43,19 @@ describe("version negotiation", () => {
       [negotiate(older, newer), negotiate(newer, older)],
       ["wrongVersion", "wrongVersion"],
     );
+  });
+});
+
+describe("a refusal", () => {
+  it("can be decoded, whatever its message contains", () => {
+    const cases = [
+      ["\ufeffa\ud800", "a\ufffd"],
+      [`${"a".repeat(499)}😀`, `${"a".repeat(499)}\ufffd`],
+    ] as const;
+    for (const [message, expected] of cases) {
+      const { frame } = refuse({ code: "wrongVersion", message });
+      const body = frame.subarray(FRAME_HEADER_BYTES);
+      assertEquals(decodeControl(body, parseRefusal).message, expected);
+    }
   });
 });

@@ -17,8 +17,7 @@ describe("firstFrom()", () => {
       [bytes("\ud7ff", 0xff), "\ue000"],
       [bytes("\u{10ffff}", 0xff), null],
       [new Uint8Array(1024).fill(0xff), null],
-      // No key starts with a byte order mark.
-      [bytes("\ufeffa"), "\uff00"],
+      [bytes("\ufeffa"), "\ufeffa"],
     ];
     for (const [from, expected] of cases) {
       assertEquals(firstFrom(from), expected, `${from}`);

@@ -1,0 +1,20 @@
+/**
+ * The text that survives UTF-8. Names and messages between hosts must be such
+ * text, because a host refuses the CBOR tag with which other text is written.
+ *
+ * @module
+ */
+
+/** Completes the phrase "expected …" for text that {@linkcode isUtf8Text} refuses. */
+export const UTF8_TEXT =
+  "well-formed text without a byte order mark at the start";
+
+/** Decoders remove a byte order mark from the start of a text. */
+export function isUtf8Text(text: string): boolean {
+  return text.charCodeAt(0) !== 0xfeff && text.isWellFormed();
+}
+
+/** Shortens a message, and replaces or removes what UTF-8 would not keep. */
+export function toUtf8Text(message: string, maxLength: number): string {
+  return message.replace(/^\ufeff+/, "").slice(0, maxLength).toWellFormed();
+}
