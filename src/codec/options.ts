@@ -209,7 +209,7 @@ function describeUnknown(
 ): string {
   const found = `there is no option "${z.core.toDotPath([...path, name])}"`;
   const parent = path.filter((key) => typeof key === "string").join(".");
-  const all = optionsOf(schema, []);
+  const all = optionsOf(schema, [], path);
   const siblings = all.filter((one) => one.slice(0, -1).join(".") === parent);
   const nameOf = (option: readonly string[]) => option.at(-1) ?? "";
   const closest = (options: typeof all, spell: typeof nameOf) => {
@@ -238,24 +238,38 @@ function describeUnknown(
     : `${found}, and "${z.core.toDotPath(missing.path)}" is missing`;
 }
 
-/** Returns the paths of all options in a schema, including nested ones. */
+/**
+ * Returns the paths of all options in a schema, including nested ones.
+ *
+ * @param given The path of the caller's option, which supplies the keys of records.
+ */
 function optionsOf(
   schema: z.core.$ZodType,
   path: readonly string[],
+  given: readonly PropertyKey[],
 ): (readonly string[])[] {
+  const within = (part: z.core.$ZodType, ...names: string[]) =>
+    optionsOf(part, [...path, ...names], given);
   if (schema instanceof z.ZodObject) {
     return Object.entries<z.core.$ZodType>(schema.shape).flatMap((
       [name, option],
-    ) => [[...path, name], ...optionsOf(option, [...path, name])]);
+    ) => [[...path, name], ...within(option, name)]);
+  }
+  if (schema instanceof z.ZodRecord) {
+    const key = given[path.length];
+    const isGiven = path.every((name, at) => name === given[at]);
+    return isGiven && typeof key === "string"
+      ? within(schema.valueType, key)
+      : [];
   }
   if (schema instanceof z.ZodPipe) {
-    return [schema.in, schema.out].flatMap((side) => optionsOf(side, path));
+    return [schema.in, schema.out].flatMap((side) => within(side));
   }
   if (schema instanceof z.ZodUnion) {
-    return schema.options.flatMap((option) => optionsOf(option, path));
+    return schema.options.flatMap((option) => within(option));
   }
   const wraps = schema instanceof z.ZodOptional ||
     schema instanceof z.ZodDefault || schema instanceof z.ZodPrefault ||
     schema instanceof z.ZodReadonly || schema instanceof z.ZodArray;
-  return wraps ? optionsOf(schema.unwrap(), path) : [];
+  return wraps ? within(schema.unwrap()) : [];
 }
