@@ -30,7 +30,7 @@ export class CallContext {
       term,
       emit: (event) => this.#emit(event),
       after: (delayMs: number, name: string, input?: unknown) =>
-        this.#after(delayMs, name, input, `${term}-${index}`),
+        this.#after(delayMs, name, input, [term, index]),
       cancel: (id) => this.#cancel(id),
     };
   }
@@ -53,7 +53,12 @@ export class CallContext {
     this.events.push(copyValue(checked, "the event"));
   }
 
-  #after(delayMs: number, name: string, input: unknown, entry: string): string {
+  #after(
+    delayMs: number,
+    name: string,
+    input: unknown,
+    entry: readonly number[],
+  ): string {
     this.#assertRunning("start a timer");
     const dueAt = Math.ceil(Date.now() + Math.max(0, delayMs));
     if (typeof delayMs !== "number" || !Number.isSafeInteger(dueAt)) {
@@ -74,7 +79,7 @@ export class CallContext {
     const raw = copyValue(input, "the input of the timer");
     // A wrong input fails this call, rather than the timer much later.
     inputFor(handler, { name, input });
-    return this.#timers.add(dueAt, `${entry}-${this.#timerCount++}`, name, raw);
+    return this.#timers.add(dueAt, [...entry, this.#timerCount++], name, raw);
   }
 
   #cancel(id: string): boolean {

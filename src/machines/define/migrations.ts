@@ -6,7 +6,7 @@
  *
  * @module
  */
-import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
@@ -98,7 +98,8 @@ export function assertReadable(store: Store, release: Release): void {
 /**
  * Rewrites the next rows of an upgraded store, and records the progress.
  *
- * @param maxBytes The limit of the effect. Half of it is used, as rows may grow.
+ * @param maxBytes The limit of the effect. Half of it is used, which leaves room
+ * for the cursor.
  */
 export function rewriteSome(
   store: Store,
@@ -106,24 +107,35 @@ export function rewriteSome(
   transaction: Transaction,
   maxBytes: number,
 ): void {
-  const { version } = release;
+  const { migrations, version } = release;
   if (store.versions[1] === version) return;
+  // The size of a row is known only after its conversion, which must not write yet.
+  const reader = new Transaction(store, {
+    migrations,
+    version,
+    isReadOnly: true,
+  });
   const meta = transaction.rows(META);
   const [startTable, startKey] = (meta.get(CURSOR_KEY) ?? ["", ""]) as string[];
   let rowsLeft = REWRITE_ROWS;
   let bytesLeft = Math.min(REWRITE_BYTES, maxBytes / 2);
   for (const table of tablesToRewrite(store, release)) {
     if (table < (startTable ?? "")) continue;
-    const rows = transaction.rows(table);
+    const rows = reader.rows(table);
     const from = table === startTable ? startKey ?? "" : "";
     for (const [key, record] of store.tree(table)?.from(from) ?? []) {
-      bytesLeft -= table.length + key.length + record.length;
+      const isOld = rows.migrationsOf(record).length > 0;
+      const row = isOld ? rows.get(key) : undefined;
+      if (isOld) {
+        const { length } = encodeCborBriefly([table, key, version, row]);
+        // Rows that shrink still take time to read.
+        bytesLeft -= Math.max(length, record.length);
+      }
       if (rowsLeft === 0 || bytesLeft < 0 && rowsLeft < REWRITE_ROWS) {
         return meta.set(CURSOR_KEY, [table, key]);
       }
       rowsLeft--;
-      // Reading an old row converts it, and that makes it a write.
-      if (rows.migrationsOf(record).length > 0) rows.get(key);
+      if (isOld) transaction.rows(table).set(key, row);
     }
   }
   meta.delete(CURSOR_KEY);
@@ -164,8 +176,10 @@ function takeStep(
       );
     }
     for (const [name, value] of Object.entries(Object(fields))) {
-      // It comes from a field that was never stored, so the default applies.
-      if (value !== undefined) rows.set(encodeKey(name), value);
+      // Any other `undefined` comes from a field that was never stored, so the
+      // default applies.
+      const wasUndefined = Object.hasOwn(old, name) && old[name] === undefined;
+      if (value !== undefined || wasUndefined) rows.set(encodeKey(name), value);
     }
   }
   for (const table of step?.droppedTables ?? []) {

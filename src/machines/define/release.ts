@@ -97,13 +97,19 @@ const DEFINITION = z.strictObject({
   onWarning: callback<Release["onWarning"]>().optional(),
 });
 
+const CLASS_FORM = {
+  owner:
+    "a class that implements StateMachine. A definition has state, commands and queries",
+  names: ["command", "apply", "query", "snapshot", "restore"],
+};
+
 type Definition = z.output<typeof DEFINITION>;
 
 const ANYTHING: Schema<unknown> = { parse: (input) => input };
 
 /** @throws {TypeError | RangeError} If a part of the definition is wrong. */
 export function releaseOf(given: unknown): Release {
-  const definition = parseOptions(ACTION, DEFINITION, given);
+  const definition = parseOptions(ACTION, DEFINITION, given, CLASS_FORM);
   const { event, onWarning = warnOnConsole, version } = definition;
   const defaults = new Map<string, Uint8Array>();
   const tables: string[] = [];
@@ -202,7 +208,7 @@ function rowMigration(
       // A forgotten `return` would erase every row.
       if (migrated !== undefined || row === undefined) return migrated;
       throw new TypeError(
-        `Cannot migrate a row: migrations[${version}].${table} returned undefined, expected the new row`,
+        `The function migrations[${version}].${table} returned undefined, expected the new row`,
       );
     },
   };

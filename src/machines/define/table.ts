@@ -96,7 +96,10 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
     return this.#rows("read").has(encodeKey(key));
   }
 
-  /** Adds or replaces a row. */
+  /**
+   * Adds or replaces a row. Like a `Map`, the table holds the object itself, but
+   * only until the handler returns. Then it stores a copy.
+   */
   set(key: Readonly<Key>, row: Row): void {
     this.#rows("write").set(encodeKey(key), row);
   }

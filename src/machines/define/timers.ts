@@ -14,6 +14,7 @@ const TIMERS = "$timers";
 /** From the id of a timer whose command has failed to its new `dueAt`. */
 const POSTPONED = "$postponed";
 
+const MAX_ID_LENGTH = 100;
 const FIRST_RETRY_MS = 1_000;
 const LAST_RETRY_MS = 60_000;
 
@@ -29,6 +30,12 @@ export function* scheduleOf(
   }
 }
 
+/** Puts the number of digits in front, as a letter: "a9" comes before "b10". */
+function sortable(whole: number): string {
+  const digits = String(whole);
+  return (9 + digits.length).toString(36) + digits;
+}
+
 /** The timers as one call sees them. */
 export class Timers {
   readonly #transaction: Transaction;
@@ -41,10 +48,16 @@ export class Timers {
    * Adds a timer, and returns its id. The id begins with `dueAt`, so it leads to
    * the row without an index.
    *
-   * @param serial Is different for each timer of the group.
+   * @param serial Whole numbers that increase with each timer of the group, and
+   * so order the timers of one millisecond.
    */
-  add(dueAt: number, serial: string, name: string, input: unknown): string {
-    const id = `${dueAt}-${serial}`;
+  add(
+    dueAt: number,
+    serial: readonly number[],
+    name: string,
+    input: unknown,
+  ): string {
+    const id = `${dueAt}-${serial.map(sortable).join("")}`;
     this.#put(dueAt, id, [name, input, 0]);
     return id;
   }
@@ -82,6 +95,7 @@ export class Timers {
 
   /** Returns `NaN` for a text that is no id. */
   #dueAt(id: string): number {
+    if (id.length > MAX_ID_LENGTH) return NaN;
     const postponed = this.#transaction.rows(POSTPONED).get(encodeKey(id));
     return typeof postponed === "number" ? postponed : Number.parseInt(id);
   }

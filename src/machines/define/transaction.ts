@@ -6,6 +6,7 @@
  * @module
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { messageOf } from "../../contracts/errors.ts";
 import { copyBytes, isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import type { StoredValue } from "../tree/records.ts";
@@ -17,7 +18,7 @@ import {
   versionOf,
   type Write,
 } from "./store.ts";
-import { encodeBriefly } from "./values.ts";
+import { copyValue, encodeBriefly } from "./values.ts";
 
 /** Converts the rows of a table to `version`. */
 export interface RowMigration {
@@ -116,9 +117,9 @@ export class Rows {
     const bytes = record.value;
     const steps = this.migrationsOf(record);
     let value = decodeOwnCbor(bytes);
-    for (const { migrate } of steps) value = migrate(value, decodeKey(key));
+    if (steps.length > 0) value = this.#migrated(key, value, steps);
     // A query may scan any number of rows without holding them.
-    if (!this.#options.isReadOnly) {
+    if (!this.#options.isReadOnly || this.#name === FIELDS) {
       this.#copies.set(key, steps.length > 0 ? { value } : { value, bytes });
     }
     return value;
@@ -190,6 +191,27 @@ export class Rows {
       const bytes = encodeBriefly(copy.value, () => describeRecord(name, key));
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
       writes.push([name, key, this.#options.version, copyBytes(bytes)]);
+    }
+  }
+
+  /** @throws {TypeError} If a migration fails for the row. */
+  #migrated(
+    key: string,
+    old: unknown,
+    steps: readonly RowMigration[],
+  ): unknown {
+    try {
+      // A migration may put the same object, such as a default, into every row.
+      return steps.reduce(
+        (row, { migrate }) =>
+          copyValue(migrate(row, decodeKey(key)), "the new row"),
+        old,
+      );
+    } catch (cause) {
+      const row = describeRecord(this.#name, key);
+      throw new TypeError(`Cannot convert ${row}: ${messageOf(cause)}`, {
+        cause,
+      });
     }
   }
 

@@ -97,7 +97,8 @@ export interface MachineDefinition<
     | Readonly<Record<number, Migration<NoInfer<State>>>>
     | undefined;
   /**
-   * Called on the leader, once for each problem that no caller would notice.
+   * Called once for each problem that no caller would notice, on the member that
+   * ran the handler or the migration.
    *
    * @default {writes to `console.warn`}
    */
@@ -119,9 +120,10 @@ export interface CommandContext<Inputs = unknown, Event = never> {
   /**
    * Starts a timer that runs a command once after `delayMs` milliseconds, and
    * returns its id. The timer is part of the state, so it survives failovers and
-   * restarts. It fires by the wall clock of the member that then leads. If its
-   * command throws, the timer is retried after 1 s, then at intervals that double
-   * up to a minute.
+   * restarts. It fires by the wall clock of the member that then leads. Timers for
+   * the same time fire in the order in which they were started. If its command
+   * throws, the timer is retried after 1 s, then at intervals that double up to a
+   * minute.
    */
   after<Name extends unknown extends Inputs ? string : keyof Inputs>(
     delayMs: number,
@@ -161,7 +163,8 @@ export type ReadonlyState<State> = {
 export interface Migration<State = unknown> {
   /**
    * Gets the stored plain fields as one object, and returns the new ones. It can
-   * also write to the tables, for example to move a field into one.
+   * also write to the tables, for example to move a field into one. The tables
+   * that this migration deletes are still there.
    */
   readonly $fields?: (fields: OldShape, tables: TablesOf<State>) => object;
   /** Returns the new form of a row. */

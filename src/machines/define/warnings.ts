@@ -4,6 +4,7 @@
  * @module
  */
 import { messageOf } from "../../contracts/errors.ts";
+import { noop } from "../../util/tasks.ts";
 import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { FIELDS, type Store, type Write } from "./store.ts";
@@ -81,10 +82,9 @@ export class Warnings {
     const key = `${warning.code} ${subject}`;
     if (this.#reported.has(key)) return;
     this.#reported.add(key);
-    try {
-      this.#release.onWarning(warning);
-    } catch {
-      // A failing logger must not change the outcome of a command.
-    }
+    // A logger that throws or rejects must neither fail a command nor end the process.
+    new Promise((resolve) => resolve(this.#release.onWarning(warning))).catch(
+      noop,
+    );
   }
 }
