@@ -1,0 +1,413 @@
+import { describe, it } from "node:test";
+import {
+  assert,
+  assertEquals,
+  assertInstanceOf,
+  assertThrows,
+} from "@std/assert";
+import * as z from "zod";
+import {
+  type CommandContext,
+  defineMachine,
+  HandlerError,
+  Table,
+} from "../../../mod.ts";
+import { microtasks } from "../../host/support/world.ts";
+import { assertEachMentions, type Fact } from "../../support/messages.ts";
+import { sleep } from "../../support/waiting.ts";
+import { present } from "../../support/present.ts";
+import { accepting, assertCode, Leader, WarningLog } from "./support.ts";
+
+interface State {
+  rows: Table<number, { tags: unknown[] }>;
+  list: unknown[];
+  count: number;
+}
+
+type Script = (state: State, ctx: CommandContext<unknown, unknown>) => unknown;
+
+/** A machine that runs any function as a command or as a query. */
+class Scripted {
+  readonly warnings = new WarningLog();
+  readonly declared: State = { rows: new Table(), list: [], count: 0 };
+  #script: Script = () => {};
+  readonly leader: Leader = new Leader(defineMachine({
+    state: this.declared,
+    event: accepting<unknown>(),
+    commands: {
+      run: {
+        run: (state, _, ctx) =>
+          this.#script(state, ctx as CommandContext<unknown, unknown>),
+      },
+    },
+    // Without the types, which would not let a query write.
+    queries: {
+      run: (state) => this.#script(state as State, undefined as never),
+    },
+    onWarning: this.warnings.onWarning,
+  }));
+
+  get all(): unknown {
+    return this.query(({ count, list, rows }) => [[...rows], list, count]);
+  }
+
+  command(script: Script): unknown {
+    this.#script = script;
+    return this.leader.call("run");
+  }
+
+  query(script: Script): unknown {
+    this.#script = script;
+    return this.leader.ask("run");
+  }
+
+  /** Asserts that a command fails after some writes, and changes nothing. */
+  assertFails(script: Script, code: string | number, ...facts: Fact[]): void {
+    const before = this.all;
+    const error = assertThrows(() =>
+      this.command((state, ctx) => {
+        state.count++;
+        state.rows.set(99, { tags: [] });
+        ctx.emit("lost");
+        ctx.after(0, "run");
+        return script(state, ctx);
+      })
+    );
+    assertCode(error, code, ...facts);
+    assertEquals(this.all, before);
+    assertEquals(this.command((state) => state.rows.has(99)), false);
+    assertEquals(this.leader.events, []);
+    assertEquals(this.leader.runDue(), 0);
+  }
+}
+
+describe("a handler that fails", () => {
+  it("changes nothing, and gives the caller the code and the message", () => {
+    const coded = Object.assign(new Error("Not found"), { code: 404 });
+    for (
+      const [thrown, code, message] of [
+        [new HandlerError("taken", "It is taken"), "taken", "It is taken"],
+        [coded, 404, "Not found"],
+        [new SyntaxError("Bad"), "SyntaxError", "Bad"],
+        ["a text", "Error", "a text"],
+        [null, "Error", "null"],
+        [Object.create(null), "Error", ""],
+        [new Error("x".repeat(5 << 20)), "Error", /^x{10000}$/],
+      ] as const
+    ) {
+      new Scripted().assertFails(
+        () => {
+          throw thrown;
+        },
+        code,
+        message,
+      );
+    }
+  });
+
+  it("is told which row, field, result or event is not plain data", () => {
+    const machine = new Scripted();
+    const url = new URL("https://example.org/");
+    const scripts: Record<string, Script> = {
+      "state.rows[7]: tags.0": (state) => state.rows.set(7, { tags: [url] }),
+      "state.list: 0": (state) => state.list.push(url),
+      "the result: url": () => ({ url }),
+      "the event": (_, ctx) => ctx.emit(url),
+    };
+    for (const [place, script] of Object.entries(scripts)) {
+      machine.assertFails(script, "TypeError", place, "URL");
+    }
+  });
+
+  it("cannot add, delete or replace a part of the state", () => {
+    const machine = new Scripted();
+    machine.assertFails((state) => Object.assign(state, { a: 1 }), "TypeError");
+    machine.assertFails(
+      (state: Partial<State>) => delete state.count,
+      "TypeError",
+    );
+    machine.assertFails(
+      (state) => state.rows = new Table(),
+      "TypeError",
+      "clear()",
+    );
+  });
+
+  it("cannot select rows with a wrong range", () => {
+    const machine = new Scripted();
+    const misspelled = { form: 1, to: 5 };
+    machine.assertFails(
+      ({ rows }) => rows.deleteRange(misspelled),
+      "TypeError",
+      "form",
+    );
+    machine.assertFails(
+      ({ rows }) => rows.deleteRange({ to: undefined }),
+      "TypeError",
+      "clear()",
+    );
+    for (const limit of [-1, 1.5, NaN]) {
+      machine.assertFails(
+        ({ rows }) => [...rows.keys({ limit })],
+        "RangeError",
+      );
+    }
+  });
+
+  it("may not return a promise, whose continuation cannot reach the state", async () => {
+    const machine = new Scripted();
+    machine.assertFails(
+      (state) => Promise.resolve().then(() => state.count++),
+      "TypeError",
+      "synchronous",
+    );
+    await microtasks();
+    assertEquals(machine.all, [[], [], 0]);
+  });
+});
+
+describe("the effect of a handler", () => {
+  it("is refused with tooLarge above the limit, and changes nothing", () => {
+    const machine = new Scripted();
+    machine.leader.maxBytes = 1_000;
+    machine.assertFails(
+      ({ rows }) => rows.set(1, { tags: ["x".repeat(1_000)] }),
+      "tooLarge",
+      1_000,
+      "maxEntryBytes",
+    );
+  });
+
+  it("is small for a range delete and for rows that were only read", () => {
+    const machine = new Scripted();
+    machine.command(({ rows }) => {
+      for (let key = 0; key < 3_000; key++) rows.set(key, { tags: [key] });
+    });
+    machine.leader.maxBytes = 100;
+    assertEquals(machine.command(({ rows }) => [...rows].length), 3_000);
+    const range = { from: 1, to: 2_999 };
+    assertEquals(machine.command(({ rows }) => rows.deleteRange(range)), 2_998);
+    assertEquals(machine.query(({ rows }) => [...rows.keys()]), [0, 2_999]);
+  });
+});
+
+describe("a reference that a handler keeps", () => {
+  it("to the state, a table, an iterator or ctx throws after the handler", () => {
+    const machine = new Scripted();
+    let uses: (() => unknown)[] = [];
+    machine.command((state, ctx) => {
+      const { rows } = state;
+      rows.set(1, { tags: [] });
+      const iterator = rows.values();
+      uses = [
+        () => state.list,
+        () => state.count = 5,
+        () => rows.get(1),
+        () => rows.clear(),
+        () => iterator.next(),
+        () => ctx.emit("late"),
+        () => ctx.after(0, "run"),
+        () => ctx.cancel("1"),
+      ];
+    });
+    for (const use of uses) assertThrows(use, TypeError, "already returned");
+    assertEquals(machine.all, [[[1, { tags: [] }]], [], 0]);
+  });
+
+  it("to ctx throws in a later handler", () => {
+    const machine = new Scripted();
+    let emit: (event: unknown) => void;
+    machine.command((_, ctx) => void ({ emit } = ctx));
+    machine.assertFails(() => emit("late"), "TypeError", "already returned");
+  });
+
+  it("to a row, a field, an event or a result is only a copy", () => {
+    const machine = new Scripted();
+    const kept: unknown[][] = [];
+    const keep = (list: unknown[]) => (kept.push(list), list);
+    const spoil = () => kept.forEach((list) => list.push("spoiled"));
+    machine.command(({ rows }) => rows.set(1, { tags: keep([]) }));
+    machine.query((
+      state,
+    ) => [keep(present(state.rows.get(1)).tags), keep(state.list)]);
+    spoil();
+    const result = machine.command((state, ctx) => {
+      const event: unknown[] = [];
+      ctx.emit(event);
+      event.push("spoiled");
+      keep(state.list);
+      return keep(present(state.rows.get(1)).tags);
+    });
+    machine.command(spoil);
+    assertEquals([result, machine.leader.events], [[], [[]]]);
+    assertEquals(machine.command((state) => state.rows.get(1)), { tags: [] });
+    assertEquals(machine.all, [[[1, { tags: [] }]], [], 0]);
+  });
+
+  it("to stored bytes does not lead into the store", () => {
+    const machine = new Scripted();
+    const bytesIn = ({ rows }: State) => rows.get(1)?.tags as Uint8Array[];
+    for (const length of [4, 4_000]) {
+      const tags = [new Uint8Array(length)];
+      machine.command(({ rows }) => rows.set(1, { tags }));
+      machine.query((state) => bytesIn(state)[0]?.fill(1));
+      machine.assertFails((state) => {
+        bytesIn(state)[0]?.fill(2);
+        throw new HandlerError("undo");
+      }, "undo");
+      assertEquals([machine.query(bytesIn), machine.command(bytesIn)], [
+        tags,
+        tags,
+      ]);
+    }
+  });
+
+  it("to a constant that it stores twice gives two independent rows", () => {
+    const machine = new Scripted();
+    const empty = { tags: [] };
+    machine.command(({ rows }) => [rows.set(1, empty), rows.set(2, empty)]);
+    machine.command(({ rows }) => rows.get(1)?.tags.push("a"));
+    assertEquals(machine.query(({ rows }) => [...rows.values()]), [
+      { tags: ["a"] },
+      { tags: [] },
+    ]);
+    assertEquals(empty, { tags: [] });
+  });
+
+  it("to the definition's state reaches no machine", () => {
+    const machine = new Scripted();
+    machine.declared.list.push("spoiled");
+    machine.assertFails(
+      () => machine.declared.rows.size,
+      "TypeError",
+      "only declares",
+    );
+    assertEquals(machine.all, [[], [], 0]);
+  });
+});
+
+describe("a query", () => {
+  it("cannot write", () => {
+    const machine = new Scripted();
+    machine.command(({ rows }) => rows.set(1, { tags: [] }));
+    const writes: Script[] = [
+      (state) => state.count++,
+      ({ rows }) => rows.set(2, { tags: [] }),
+      ({ rows }) => rows.delete(1),
+      ({ rows }) => rows.deleteRange({ from: 0 }),
+      ({ rows }) => rows.clear(),
+    ];
+    for (const write of writes) {
+      const error = assertThrows(() => machine.query(write));
+      assertCode(error, "TypeError", "in a query");
+    }
+    machine.query((
+      { list, rows },
+    ) => [list.push(1), rows.get(1)?.tags.push(1)]);
+    assertEquals(machine.all, [[[1, { tags: [] }]], [], 0]);
+  });
+
+  it("decodes a field only once, however often it reads the field", () => {
+    const machine = new Scripted();
+    machine.command(({ list }) => list.push({}));
+    assert(machine.query((state) => state.list.includes(state.list[0])));
+  });
+});
+
+describe("the input of a handler", () => {
+  const doubled = z.int().transform((value) => 2 * value);
+  const newMachine = defineMachine({
+    state: { last: 0 },
+    event: doubled,
+    commands: {
+      set: {
+        input: doubled,
+        run(state, value, ctx) {
+          ctx.emit(value);
+          return state.last = value;
+        },
+      },
+      later: { run: (_state, _input, ctx) => ctx.after(0, "set", 5) },
+      half: { run: (_state, _input, ctx) => ctx.emit(0.5) },
+    },
+    queries: {
+      plus: { input: doubled, run: (state, value) => state.last + value },
+    },
+    onWarning: () => {},
+  });
+
+  it("is transformed once, in a command, a timer, a query and an event", () => {
+    const leader = new Leader(newMachine);
+    const { command } = leader.machine;
+    assert("parse" in command);
+    const call = { name: "set", input: 1 };
+    assertEquals(command.parse(call), call);
+    assertEquals(leader.call("set", 1), 2);
+    leader.call("later");
+    leader.runAllDue();
+    assertEquals(leader.ask("plus", 100), 210);
+    assertEquals(leader.events, [4, 20]);
+  });
+
+  it("is refused with invalidCommand, without an effect", () => {
+    const leader = new Leader(newMachine);
+    for (
+      const [call, fact] of [
+        [() => leader.call("set", "1"), "set"],
+        [() => leader.call("later", { timeoutMs: 1 }), "second argument"],
+        [() => leader.ask("plus"), "plus"],
+        [() => leader.ask("toString"), "no query"],
+      ] as const
+    ) assertCode(assertThrows(call), "invalidCommand", fact);
+    assertEquals(leader.log, []);
+  });
+
+  it("fails its call if it leads to an event that the schema refuses", () => {
+    const error = assertThrows(() => new Leader(newMachine).call("half"));
+    assertCode(error, "TypeError", "Cannot emit");
+  });
+});
+
+describe("a warning", () => {
+  it("names a growing plain field and Table, once", () => {
+    const machine = new Scripted();
+    const grow: Script = ({ list }) => list.push("x".repeat(5_000));
+    machine.command(({ rows }) => rows.set(1, { tags: ["x".repeat(20_000)] }));
+    machine.command(grow);
+    assertEquals(machine.warnings.all, []);
+    machine.command(grow);
+    machine.command(grow);
+    assertEachMentions(machine.warnings.texts, [
+      "largeField",
+      "state.list",
+      "Table",
+    ]);
+  });
+
+  it("has the stack of a bug, but is not given for a refusal", () => {
+    const machine = new Scripted();
+    machine.assertFails(() => {
+      throw new HandlerError("taken");
+    }, "taken");
+    assertEquals(machine.warnings.all, []);
+    machine.assertFails(({ rows }) => rows.get(NaN), "TypeError");
+    assertEachMentions(machine.warnings.texts, ["handlerBug", "run"]);
+    assertInstanceOf(machine.warnings.all[0]?.cause, TypeError);
+  });
+
+  it("changes no result if onWarning throws or rejects", async () => {
+    const fail = () => {
+      throw new Error("The logger is down");
+    };
+    for (const onWarning of [fail, () => Promise.resolve().then(fail)]) {
+      const leader = new Leader(defineMachine({
+        state: { text: "" },
+        commands: { grow: { run: (state) => state.text = "x".repeat(9_000) } },
+        onWarning,
+      }));
+      assertEquals(leader.call("grow"), "x".repeat(9_000));
+      // An unhandled rejection would fail the test in the next task.
+      await sleep(0);
+    }
+  });
+});

@@ -1,0 +1,379 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import { defineMachine, type Migration, Table } from "../../../mod.ts";
+import { assertEachMentions } from "../../support/messages.ts";
+import { present } from "../../support/present.ts";
+import {
+  accepting,
+  assertCode,
+  Leader,
+  WarningLog,
+  withWallClock,
+} from "./support.ts";
+
+type Fields = Record<string, unknown>;
+
+interface Setup {
+  readonly fields?: Fields;
+  readonly version?: number;
+  readonly migrations?: Record<number, Migration<{ jobs: Jobs; old: Jobs }>>;
+  readonly warnings?: WarningLog;
+}
+
+type Jobs = Table<number, Fields>;
+
+/** A release that stores any rows and fields. */
+function release({ fields, warnings = new WarningLog(), ...rest }: Setup = {}) {
+  const jobs: Jobs = new Table();
+  return defineMachine({
+    ...rest,
+    state: { ...fields, jobs, old: jobs },
+    commands: {
+      assign: {
+        input: accepting<Fields>(),
+        run: (state, values) => void Object.assign(state, values),
+      },
+      fill: {
+        input: accepting<["jobs" | "old", number]>(),
+        run(state, [table, count]) {
+          for (let id = 0; id < count; id++) state[table].set(id, { body: id });
+        },
+      },
+      change: {
+        input: accepting<[number, Fields]>(),
+        run: ({ jobs }, [id, values]) =>
+          Object.assign(present(jobs.get(id)), values),
+      },
+      tag: {
+        input: accepting<number>(),
+        run: ({ jobs }, id) =>
+          (present(jobs.get(id)).tags as number[]).push(id),
+      },
+      later: {
+        input: accepting<Fields>(),
+        run: (_, values, ctx) => ctx.after(0, "change", [0, values]),
+      },
+    },
+    queries: {
+      job: ({ jobs }, id: number) => jobs.get(id),
+      jobs: ({ jobs }) => [...jobs.values()],
+      old: ({ old }) => [...old.values()],
+      fields: ({ jobs: _jobs, old: _old, ...fields }) => fields,
+    },
+    onWarning: warnings.onWarning,
+  });
+}
+
+/** Returns a leader of version 1 with jobs such as `{ body: 0 }`. */
+function leaderWith(jobCount: number, fields: Fields = {}): Leader {
+  const leader = new Leader(release({ fields }));
+  leader.call("fill", ["jobs", jobCount]);
+  return leader;
+}
+
+/** Neither step gives the same result if it runs twice or out of order. */
+const TO_2: Migration = { jobs: ({ body }, id) => ({ text: `${body}/${id}` }) };
+const TO_3: Migration = { jobs: ({ text }) => ({ lines: [text] }) };
+const second = release({ version: 2, migrations: { 2: TO_2 } });
+const third = release({ version: 3, migrations: { 2: TO_2, 3: TO_3 } });
+
+function jobsOf3(count: number): Fields[] {
+  return Array.from({ length: count }, (_, id) => ({ lines: [`${id}/${id}`] }));
+}
+
+function versionsOf({ machine }: Leader): number[] {
+  return [machine.versions.stored, machine.versions.oldest];
+}
+
+describe("a release with the same version", () => {
+  it("reads a new field as its default, which its first command stores", async () => {
+    const leader = leaderWith(0, { a: 1 });
+    await leader.restart(release({ fields: { a: 2, b: 2 } }));
+    assertEquals(leader.ask("fields"), { a: 1, b: 2 });
+    leader.call("assign", { a: undefined });
+    await leader.restart(release({ fields: { a: 3, b: 3 } }));
+    assertEquals(leader.ask("fields"), { a: undefined, b: 2 });
+  });
+
+  it("stores its defaults even if its first call is declined", async () => {
+    const leader = new Leader(release({ fields: { a: 1 } }));
+    assertCode(assertThrows(() => leader.call("other")), "unknownCommand");
+    leader.call("assign", {});
+    await leader.restart(release({ fields: { a: 2 } }));
+    assertEquals(leader.ask("fields"), { a: 1 });
+  });
+
+  it("warns about a renamed field and a renamed table, and keeps their data", async () => {
+    const leader = leaderWith(1, { done: 89 });
+    const warnings = new WarningLog();
+    await leader.restart(defineMachine({
+      state: { completed: 0, tasks: new Table() },
+      commands: { finish: { run: (state) => ++state.completed } },
+      onWarning: warnings.onWarning,
+    }));
+    assertEquals(leader.call("finish"), 1);
+    assertEachMentions(
+      warnings.texts,
+      ["undeclaredData", "field done"],
+      ["undeclaredData", "table jobs"],
+    );
+    await leader.restart(release({ fields: { done: 0 } }));
+    assertEquals(leader.ask("fields"), { done: 89 });
+    assertEquals(leader.ask("jobs"), [{ body: 0 }]);
+  });
+
+  it("keeps a property that it does not know when it changes a row in place", async () => {
+    const leader = leaderWith(1);
+    leader.call("change", [0, { priority: 7 }]);
+    await leader.restart(defineMachine({
+      state: { jobs: new Table<number, { body: number }>() },
+      commands: { bump: { run: ({ jobs }) => present(jobs.get(0)).body++ } },
+    }));
+    leader.call("bump");
+    await leader.restart(release());
+    assertEquals(leader.ask("job", 0), { body: 1, priority: 7 });
+  });
+});
+
+describe("a migration of rows", () => {
+  it("does not run in a new group", () => {
+    const leader = new Leader(third);
+    leader.call("fill", ["jobs", 1]);
+    assertEquals(leader.ask("jobs"), [{ body: 0 }]);
+    assertEquals([versionsOf(leader), leader.runDue()], [[3, 3], 0]);
+  });
+
+  it("runs for queries before the version is raised, which leaves a rollback possible", async () => {
+    const leader = leaderWith(2);
+    await leader.restart(third);
+    assertEquals(leader.ask("jobs"), jobsOf3(2));
+    assertEquals(versionsOf(leader), [1, 1]);
+    await leader.restart(release());
+    assertEquals(leader.call("change", [1, {}]), { body: 1 });
+  });
+
+  it("runs once for a row that a command changes", async () => {
+    const leader = leaderWith(2);
+    await leader.restart(second);
+    leader.call("change", [0, { isDone: true }]);
+    assertEquals(versionsOf(leader), [2, 1]);
+    leader.runAllDue();
+    assertEquals(leader.ask("jobs"), [
+      { text: "0/0", isDone: true },
+      { text: "1/1" },
+    ]);
+  });
+
+  it("makes an older release refuse queries and commands, and fire no timer", async () => {
+    const leader = leaderWith(1);
+    await leader.restart(second);
+    leader.call("later", {});
+    await leader.restart(release());
+    assertCode(assertThrows(() => leader.ask("jobs")), "outdated", 1, 2);
+    assertCode(assertThrows(() => leader.call("assign", {})), "outdated");
+    assertEquals(leader.runDue(), 0);
+  });
+
+  it("can be deleted after the rewrite, which continues across tables and restarts", async () => {
+    const leader = leaderWith(700);
+    leader.call("fill", ["old", 700]);
+    const both = ({ jobs }: Migration) => ({ jobs, old: jobs });
+    const migrations = { 2: both(TO_2), 3: both(TO_3) };
+    let rounds = 0;
+    do await leader.restart(release({ version: 3, migrations })); while (
+      leader.runDue() > 0 && ++rounds < 10
+    );
+    assertEquals([rounds, versionsOf(leader)], [4, [3, 3]]);
+    await leader.restart(release({ version: 3 }));
+    assertEquals(leader.ask("jobs"), jobsOf3(700));
+    assertEquals(leader.ask("old"), jobsOf3(700));
+  });
+
+  it("starts the rewrite again if the version is raised during it", async () => {
+    const leader = leaderWith(700);
+    await leader.restart(second);
+    leader.runDue();
+    leader.runDue();
+    await leader.restart(third);
+    leader.runDue();
+    assertEquals(versionsOf(leader), [3, 1]);
+    assertEquals(leader.ask("jobs"), jobsOf3(700));
+    leader.runAllDue();
+    await leader.restart(release({ version: 3 }));
+    assertEquals(leader.ask("jobs"), jobsOf3(700));
+  });
+
+  it("stays within the size of an entry, however much the rows grow", async () => {
+    const leader = leaderWith(40);
+    const textOf = (id: number) => "x".repeat(id % 7 === 0 ? 9_000 : 1_000);
+    const jobs = (_: unknown, id: number) => ({ text: textOf(id) });
+    await leader.restart(release({ version: 2, migrations: { 2: { jobs } } }));
+    leader.maxBytes = 10_000;
+    leader.runAllDue();
+    await leader.restart(release({ version: 2 }));
+    assertEquals(leader.ask("job", 35), { text: textOf(35) });
+  });
+
+  it("gives each row its own copy of a constant", async () => {
+    const leader = leaderWith(2);
+    const defaults = { tags: [] };
+    const jobs = (job: Fields) => ({ ...defaults, ...job });
+    await leader.restart(release({ version: 2, migrations: { 2: { jobs } } }));
+    leader.call("tag", 0);
+    assertEquals(leader.ask("job", 1), { tags: [], body: 1 });
+  });
+
+  it("runs before the command of a timer from the previous release", async () => {
+    const leader = leaderWith(1);
+    leader.call("later", { isDone: true });
+    await leader.restart(second);
+    leader.runAllDue();
+    assertEquals(leader.ask("job", 0), { text: "0/0", isDone: true });
+  });
+
+  it("deletes a table with null, whose name can then be used again", async () => {
+    const leader = leaderWith(3);
+    const migrations = { 2: TO_2, 3: { jobs: null } };
+    await leader.restart(release({ version: 3, migrations }));
+    assertEquals(leader.ask("jobs"), []);
+    leader.call("fill", ["jobs", 1]);
+    assertEquals(leader.ask("jobs"), [{ body: 0 }]);
+    assertEquals(versionsOf(leader), [3, 3]);
+  });
+});
+
+describe("a migration of fields", () => {
+  it("renames and deletes fields over several versions, before and after the raise", async () => {
+    const leader = leaderWith(0, { done: 89, gone: 1 });
+    const warnings = new WarningLog();
+    await leader.restart(release({
+      fields: { total: 0, fresh: "default" },
+      version: 3,
+      migrations: {
+        2: { $fields: ({ done, never }) => ({ sum: done + 1, fresh: never }) },
+        3: { $fields: ({ sum, ...rest }) => ({ ...rest, total: 2 * sum }) },
+      },
+      warnings,
+    }));
+    assertEquals(leader.ask("fields"), { total: 180, fresh: "default" });
+    leader.runAllDue();
+    assertEquals(leader.ask("fields"), { total: 180, fresh: "default" });
+    assertEquals([versionsOf(leader), warnings.all], [[3, 3], []]);
+  });
+
+  it("keeps a field that a command has set to undefined", async () => {
+    const fields = { owner: "root" };
+    const leader = leaderWith(0, fields);
+    leader.call("assign", { owner: undefined });
+    const migrations = { 2: { $fields: (old: Fields) => old } };
+    await leader.restart(release({ fields, version: 2, migrations }));
+    leader.runAllDue();
+    assertEquals(leader.ask("fields"), { owner: undefined });
+  });
+
+  it("follows the effects of an old leader until the raise", () => {
+    const leader = leaderWith(0, { done: 1 });
+    const upgraded = new Leader(release({
+      fields: { total: 0 },
+      version: 2,
+      migrations: { 2: { $fields: ({ done }) => ({ total: done }) } },
+    }));
+    for (const done of [2, 3]) {
+      leader.call("assign", { done });
+      upgraded.log.push(...leader.log.slice(upgraded.log.length));
+      upgraded.apply();
+      assertEquals(upgraded.ask("fields"), { total: done });
+    }
+  });
+
+  it("moves a field into a table, whose rows only later migrations convert", async () => {
+    const leader = leaderWith(1, { queue: ["1/1"] });
+    await leader.restart(release({
+      version: 3,
+      migrations: {
+        2: {
+          ...TO_2,
+          $fields({ queue: [text] }, { jobs }) {
+            jobs.set(jobs.size, { text });
+            return {};
+          },
+        },
+        3: TO_3,
+      },
+    }));
+    leader.runAllDue();
+    assertEquals(leader.ask("jobs"), jobsOf3(2));
+  });
+});
+
+describe("a migration that fails", () => {
+  const fail = () => {
+    throw new Error("Oops");
+  };
+  const broken: Record<string, [Setup, string]> = {
+    "is missing": [{ version: 3, migrations: { 3: TO_3 } }, "migrations[2]"],
+    "throws for the fields": [
+      { version: 2, migrations: { 2: { $fields: fail } } },
+      "Oops",
+    ],
+    "returns no fields": [
+      { version: 2, migrations: { 2: { $fields: () => undefined as never } } },
+      "$fields returned undefined",
+    ],
+  };
+  for (const [name, [setup, fact]] of Object.entries(broken)) {
+    it(`refuses all calls and changes nothing if it ${name}`, () =>
+      withWallClock(async (clock) => {
+        const leader = leaderWith(1);
+        leader.call("later", {});
+        const checksum = leader.machine.checksum();
+        const warnings = new WarningLog();
+        await leader.restart(release({ ...setup, warnings }));
+        for (
+          const call of [
+            () => leader.runDue(),
+            () => leader.ask("jobs"),
+            () => leader.call("assign", {}),
+          ]
+        ) assertCode(assertThrows(call), "machineFailed", fact);
+        assertEachMentions(warnings.texts, ["migrationFailed", fact]);
+        assertEquals(leader.machine.checksum(), checksum);
+        assertEquals(leader.runDue(), 0);
+        clock.now += 60_000;
+        assertThrows(() => leader.runDue());
+      }));
+  }
+
+  const badRows = { "throws": fail, "returns nothing": () => {} };
+  for (const [name, bad] of Object.entries(badRows)) {
+    it(`names the row for which it ${name}, and a corrected release finishes the rewrite`, async () => {
+      const leader = leaderWith(3);
+      const warnings = new WarningLog();
+      const jobs = (job: Fields, id: number) =>
+        id === 1 ? bad() : TO_2.jobs?.(job, id);
+      const migrations = { 2: { jobs } };
+      await leader.restart(release({ version: 2, migrations, warnings }));
+      const error = assertThrows(() => leader.runAllDue());
+      assertCode(error, "machineFailed", "state.jobs[1]");
+      assertEachMentions(warnings.texts, ["migrationFailed", "state.jobs[1]"]);
+      assertEquals([versionsOf(leader), leader.runDue()], [[2, 1], 0]);
+      assertEquals(leader.call("change", [2, {}]), { text: "2/2" });
+      const refusal = assertThrows(() => leader.call("change", [1, {}]));
+      assertCode(refusal, "TypeError", "state.jobs[1]");
+      await leader.restart(third);
+      leader.runAllDue();
+      assertEquals(leader.ask("jobs"), jobsOf3(3));
+    });
+  }
+
+  it("is missing if it was deleted before the rewrite had ended", async () => {
+    const leader = leaderWith(1);
+    await leader.restart(second);
+    leader.call("later", {});
+    await leader.restart(release({ version: 2 }));
+    const error = assertThrows(() => leader.ask("jobs"));
+    assertCode(error, "machineFailed", "migrations[2]");
+    const due = leader.machine.dueCommands(0)?.commands;
+    assert(due?.every(({ name }) => name === "$migrate"));
+  });
+});

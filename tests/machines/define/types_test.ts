@@ -1,0 +1,249 @@
+/**
+ * The type checker runs most of these tests. A function that no test calls
+ * contains code that must not compile.
+ *
+ * @module
+ */
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import * as z from "zod";
+import {
+  type DefinedMachine,
+  defineMachine,
+  type GroupOf,
+  type LogIndex,
+  Table,
+} from "../../../mod.ts";
+import { present } from "../../support/present.ts";
+import { assertCode, withTrio } from "./support.ts";
+
+type IsSame<One, Other> = (<T>() => T extends One ? 1 : 2) extends
+  <T>() => T extends Other ? 1 : 2 ? true
+  : false;
+
+/** `typeOf(value).is<T>(true)` compiles only if the value has exactly type `T`. */
+function typeOf<Found>(
+  _value: Found,
+): { is<Expected>(isSame: IsSame<Found, Expected>): void } {
+  return { is() {} };
+}
+
+/** A Standard Schema of no library, which turns a text into its length. */
+const LENGTH: {
+  readonly "~standard": {
+    readonly version: 1;
+    readonly vendor: string;
+    readonly types?: { readonly input: string; readonly output: number };
+    validate(
+      input: unknown,
+    ): { value: number } | { issues: { message: string }[] };
+  };
+} = {
+  "~standard": {
+    version: 1,
+    vendor: "tests",
+    validate: (input) =>
+      typeof input === "string"
+        ? { value: input.length }
+        : { issues: [{ message: "not a text" }] },
+  },
+};
+
+const FLAG = {
+  parse(input: unknown): boolean {
+    if (typeof input === "boolean") return input;
+    throw new TypeError("not a flag");
+  },
+};
+
+interface Job {
+  body: string;
+  tags: string[];
+}
+
+const newQueue = defineMachine({
+  state: {
+    jobs: new Table<number, Job>(),
+    byOwner: new Table<[owner: string, id: number], true>(),
+    done: 0,
+    names: [] as string[],
+  },
+  event: z.object({ type: z.enum(["added", "done"]), id: z.int() }),
+  commands: {
+    add: {
+      input: z.object({ body: z.string().default("empty") }),
+      run(state, input, ctx) {
+        typeOf(input).is<{ body: string }>(true);
+        state.jobs.set(ctx.index, { ...input, tags: [] });
+        ctx.emit({ type: "added", id: ctx.index });
+        return ctx.index;
+      },
+    },
+    claim: { run: (state) => state.jobs.first()?.[1] ?? null },
+    ack: {
+      input: z.int(),
+      run(state, id) {
+        if (!state.jobs.delete(id)) return "lost";
+        return "ok";
+      },
+    },
+    measure: { input: LENGTH, run: (_, length) => ({ length }) },
+    flip: { input: FLAG, run: (_, flag) => !flag },
+    reset: {
+      run(state) {
+        state.done = 0;
+      },
+    },
+  },
+  queries: {
+    job: (state, id: number) => state.jobs.get(id),
+    size: (state) => state.jobs.size,
+    plus: (state, more: number = 3) => state.done + more,
+    index: (_state, _input, at) => at.index,
+    measure: { input: LENGTH, run: (_, length) => [length] },
+  },
+});
+
+describe("the calls of a defined machine", () => {
+  it("have their own types of input and result", () =>
+    withTrio(newQueue, async ({ follower, world }) => {
+      const { commands, queries } = follower;
+      const results = await world.value((async () =>
+        [
+          await commands.add({}) > 0,
+          await commands.claim(),
+          await commands.ack(0),
+          await commands.reset(),
+          await queries.job(0),
+          await queries.size(),
+          await queries.plus(),
+        ] as const)());
+      typeOf(results).is<
+        readonly [
+          boolean,
+          Job | null,
+          "ok" | "lost",
+          void,
+          Readonly<Job> | undefined,
+          number,
+          number,
+        ]
+      >(true);
+      const job = { body: "empty", tags: [] };
+      assertEquals(results, [true, job, "lost", undefined, undefined, 1, 3]);
+      const feed = follower.watch({ after: 0 });
+      for await (const { event } of feed) {
+        typeOf(event).is<{ type: "added" | "done"; id: number }>(true);
+        assertEquals(event.type, "added");
+        break;
+      }
+    }));
+
+  it("take any Standard Schema, and any object with parse", () =>
+    withTrio(newQueue, async ({ follower: { commands, queries }, world }) => {
+      const results = await world.value(Promise.all([
+        commands.measure("abc"),
+        queries.measure("ab"),
+        commands.flip(true),
+      ]));
+      typeOf(results).is<[{ length: number }, number[], boolean]>(true);
+      assertEquals(results, [{ length: 3 }, [2], false]);
+      // @ts-expect-error: the caller passes the schema's input, not its output
+      const notText = await world.error(commands.measure(3));
+      assertCode(notText, "invalidCommand", "not a text");
+      // @ts-expect-error: not a boolean
+      const notFlag = await world.error(commands.flip("yes"));
+      assertCode(notFlag, "invalidCommand", "not a flag");
+    }));
+});
+
+export const newCounter: () => DefinedMachine<
+  { add(amount: number): number },
+  { total(): number }
+> = defineMachine({
+  state: { total: 0 },
+  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+  queries: { total: (state) => state.total },
+});
+
+function _calls(
+  { commands, queries }: GroupOf<typeof newQueue>,
+  counter: GroupOf<typeof newCounter>,
+): void {
+  typeOf(commands.add({})).is<Promise<LogIndex>>(true);
+  typeOf(queries.index()).is<Promise<LogIndex>>(true);
+  typeOf(counter.commands.add(1)).is<Promise<number>>(true);
+  commands.claim(undefined, { timeoutMs: 1 });
+  queries.size(undefined, { consistency: "stale" });
+  // @ts-expect-error: no such command
+  commands.size();
+  // @ts-expect-error: no such query
+  queries.claim();
+  // @ts-expect-error: the input is missing
+  commands.ack();
+  // @ts-expect-error: wrong input
+  commands.add({ body: 1 });
+  // @ts-expect-error: wrong input
+  queries.job("1");
+  // @ts-expect-error: wrong input
+  counter.commands.add("1");
+  // @ts-expect-error: options in place of the input
+  commands.claim({ timeoutMs: 1 });
+  // @ts-expect-error: options in place of the input
+  queries.size({ consistency: "stale" });
+  // @ts-expect-error: an option of queries
+  commands.ack(1, { consistency: "stale" });
+}
+
+function _handlers(): void {
+  defineMachine({
+    state: { rows: new Table<[string, number], Job>(), names: [""], done: 0 },
+    event: z.literal("done"),
+    commands: {
+      measure: { input: LENGTH, run() {} },
+      all: {
+        run({ rows }, _, ctx) {
+          typeOf(rows.last()).is<[[string, number], Job] | undefined>(true);
+          rows.count({ prefix: ["a"], from: ["a", 1] });
+          ctx.after(1, "all");
+          ctx.after(1, "measure", "text");
+          // @ts-expect-error: wrong key
+          rows.get(["a"]);
+          // @ts-expect-error: wrong prefix
+          rows.count({ prefix: [1] });
+          // @ts-expect-error: wrong row
+          rows.set(["a", 1], { body: "" });
+          // @ts-expect-error: wrong event
+          ctx.emit("added");
+          // @ts-expect-error: no such command
+          ctx.after(1, "other");
+          // @ts-expect-error: the input is missing
+          ctx.after(1, "measure");
+          // @ts-expect-error: a timer takes the schema's input, not its output
+          ctx.after(1, "measure", 4);
+        },
+      },
+    },
+    queries: {
+      write(state) {
+        // @ts-expect-error: a write in a query
+        state.done++;
+        // @ts-expect-error: a write in a query
+        state.names.push("a");
+        // @ts-expect-error: a write in a query
+        state.rows.clear();
+        // @ts-expect-error: a write in a query
+        present(state.rows.get(["a", 1])).body = "";
+      },
+    },
+  });
+  defineMachine({
+    state: {},
+    // @ts-expect-error: the machine has no events
+    commands: { emit: { run: (_state, _input, ctx) => ctx.emit(1) } },
+  });
+  // @ts-expect-error: an async command
+  defineMachine({ state: {}, commands: { wait: { async run() {} } } });
+  // @ts-expect-error: an async query
+  defineMachine({ state: {}, commands: {}, queries: { async wait() {} } });
+}
