@@ -18,6 +18,7 @@ import { REPLICATION_MUTANTS } from "./replication.ts";
 import { RUNNER_MUTANTS } from "./runner.ts";
 import { SERVICES } from "./services.ts";
 import { SESSIONS } from "./sessions.ts";
+import { TABLES } from "./tables.ts";
 import { TIME } from "./time.ts";
 
 /** All mutants. Their ids are unique. */
@@ -33,6 +34,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RUNNER_MUTANTS,
   ...EFFECTS,
   ...FEED_BUGS,
+  ...TABLES,
   ...CALLS,
   ...HOSTS,
   ...LINKS,

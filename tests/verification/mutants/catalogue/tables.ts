@@ -1,0 +1,114 @@
+/**
+ * Bugs in the machine of `defineMachine`, and in the forks of its trees.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const TREE = "src/machines/tree/record_tree.ts";
+const DEFINE = "src/machines/define";
+const TREE_TESTS = ["tests/machines/tree/fork_test.ts"];
+const MODEL_TESTS = ["tests/machines/define/model_test.ts"];
+const TIMER_TESTS = ["tests/machines/define/timers_test.ts"];
+const MIGRATION_TESTS = ["tests/machines/define/migrations_test.ts"];
+
+/** All mutants of this file. */
+export const TABLES: readonly Mutant[] = [
+  {
+    id: "tree-writes-into-its-fork",
+    hazard: "H68",
+    what: "a tree keeps changing the nodes that it shares with a fork",
+    tests: TREE_TESTS,
+    patches: [{
+      file: TREE,
+      find: `fork.#generation = ++this.#generation;`,
+      replace: `fork.#generation = this.#generation + 1;`,
+    }],
+  },
+  {
+    id: "page-copies-share-free-space",
+    hazard: "H68",
+    what: "two copies of a page append their records at the same position",
+    tests: TREE_TESTS,
+    patches: [{ file: TREE, find: `this.#end = this.#length;`, replace: `` }],
+  },
+  {
+    id: "rebase-forgets-an-effect",
+    hazard: "–",
+    what: "a rebased fork lacks the first effect that is not applied yet",
+    tests: MODEL_TESTS,
+    patches: [{
+      file: `${DEFINE}/fork.ts`,
+      find: `index > lastIndex`,
+      replace: `index > lastIndex + 1`,
+    }],
+  },
+  {
+    id: "range-delete-spares-copies",
+    hazard: "–",
+    what: "a row that a handler has changed survives its range delete",
+    tests: MODEL_TESTS,
+    patches: [{
+      file: `${DEFINE}/transaction.ts`,
+      find: `if (key >= from && key < to)`,
+      replace: `if (key > from && key < to)`,
+    }],
+  },
+  {
+    id: "range-delete-keeps-the-hash",
+    hazard: "–",
+    what: "the checksum still contains the rows of a deleted range",
+    tests: MODEL_TESTS,
+    patches: [{
+      file: `${DEFINE}/store.ts`,
+      find: `tree.hashOf(key, to)`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "timer-ignores-the-clock",
+    hazard: "–",
+    what: "a leader fires a timer that only an earlier leader found due",
+    tests: TIMER_TESTS,
+    patches: [{
+      file: `${DEFINE}/timers.ts`,
+      find: `!(dueAt <= now)`,
+      replace: `Number.isNaN(dueAt + now)`,
+    }],
+  },
+  {
+    id: "failed-timer-keeps-its-writes",
+    hazard: "–",
+    what: "the writes of a timer's command are stored although it has thrown",
+    tests: TIMER_TESTS,
+    patches: [{
+      file: `${DEFINE}/fork.ts`,
+      find: `[NO_VALUE, retry.writes(), []]`,
+      replace: `[NO_VALUE, [...transaction.writes(), ...retry.writes()], []]`,
+    }],
+  },
+  {
+    id: "raise-keeps-the-cursor",
+    hazard: "–",
+    what:
+      "the rewrite for a new version skips the rows of the previous rewrite",
+    tests: MIGRATION_TESTS,
+    patches: [{
+      file: `${DEFINE}/migrations.ts`,
+      find: `oldest : version]);
+    meta.delete(CURSOR_KEY);`,
+      replace: `oldest : version]);`,
+    }],
+  },
+  {
+    id: "row-migrates-twice",
+    hazard: "–",
+    what: "a migration also converts the rows that its own version has written",
+    tests: MIGRATION_TESTS,
+    patches: [{
+      file: `${DEFINE}/transaction.ts`,
+      find: `version > written`,
+      replace: `version >= written`,
+    }],
+  },
+];
