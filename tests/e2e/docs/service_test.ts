@@ -2,8 +2,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
-import { isRaftError } from "@balsa/raft";
-import { KvMachine } from "@balsa/raft/machines/kv";
+import { defineMachine, isRaftError } from "@balsa/raft";
 import { startMember } from "@balsa/raft/member";
 import { assert, assertEquals, assertExists } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
@@ -103,9 +102,9 @@ describe("the program in docs/service.md", () => {
     await write(2, "/greeting", "hello");
     assertEquals(await ask(3, "/greeting"), [200, "hello"]);
     assertEquals((await ask(1, "/missing"))[0], 404);
-    const [status, text] = await ask(1, "/large", {
+    const [status, text] = await ask(1, `/${"long".repeat(300)}`, {
       method: "PUT",
-      body: "x".repeat(2 << 20),
+      body: "x",
     });
     assertEquals(status, 400);
     assertEquals(JSON.parse(text).outcome, "notAppended");
@@ -140,7 +139,8 @@ describe("the program in docs/service.md", () => {
       id: 1,
       members: raftAddresses(),
       directory: `${directory}/data-1`,
-      machine: new KvMachine(),
+      // A member needs no handlers to store the effects of the others.
+      machine: defineMachine({ state: {}, commands: {} })(),
       tcp: { secret: [SECRET] },
     });
     try {
