@@ -1,33 +1,17 @@
 import { describe, it } from "node:test";
-import type { GroupOptions } from "@balsa/raft";
-import { startMember } from "@balsa/raft/member";
-import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+import { startTestCluster, type TestClusterOptions } from "@balsa/raft/testing";
 import { assert, assertEquals, assertExists } from "@std/assert";
 import type { Hono } from "hono";
 import { appFor } from "../../examples/job_queue/app.ts";
 import { newQueue } from "../../examples/job_queue/machine.ts";
 
-type Limits = GroupOptions<unknown, unknown, unknown, unknown>["limits"];
-
-async function startService(limits: Limits = {}) {
-  const network = new MemoryNetwork();
-  const start = (id: number) =>
-    startMember({
-      id,
-      members: ["a:1", "b:1", "c:1"],
-      limits,
-      machine: newQueue(),
-      storage: new MemoryStorage(),
-      transport: network.transport(),
-    });
-  const members = await Promise.all([start(1), start(2), start(3)]);
+async function startService(options?: TestClusterOptions) {
+  const cluster = await startTestCluster(newQueue, options);
   return {
-    members,
-    one: appFor(members[0]),
-    two: appFor(members[1]),
-    async [Symbol.asyncDispose]() {
-      await Promise.all(members.map((member) => member.stop()));
-    },
+    cluster,
+    one: appFor(cluster.member(1)),
+    two: appFor(cluster.member(2)),
+    [Symbol.asyncDispose]: () => cluster.stop(),
   };
 }
 
@@ -89,13 +73,18 @@ describe("the job queue", () => {
 
   it("retries a job after its timeout, and then makes it a dead letter", async () => {
     await using service = await startService();
-    const { one, two } = service;
+    const { cluster, one, two } = service;
     const start = String((await ask(one, "/stats")).json.index);
     await ask(one, "/jobs", { body: "hard", maxAttempts: 2 });
-    const options = { visibilityMs: 1, waitMs: 60_000 };
+    const options = { visibilityMs: 5_000, waitMs: 60_000 };
 
     const { json: first } = await ask(one, "/claims", options);
-    const { json: { token, ...job } } = await ask(two, "/claims", options);
+    const waiting = ask(two, "/claims", options);
+    await cluster.advance(4_999);
+    assertEquals((await ask(one, "/stats")).json.claimed, 1);
+    await cluster.advance(1);
+    const { json: { token, ...job } } = await waiting;
+    await cluster.advance(5_000);
 
     const messages = await (await openFeed(two, start))(5);
     assertEquals(
@@ -108,14 +97,26 @@ describe("the job queue", () => {
     assertEquals((await ask(one, `/dead?after=${job.id}`)).json, []);
   });
 
+  it("cancels the timer of an acknowledged job", async () => {
+    await using service = await startService();
+    const { cluster, one } = service;
+    await ask(one, "/jobs", { body: "easy" });
+    await ask(one, "/acks", (await ask(one, "/claims", {})).json);
+
+    await cluster.advance(0);
+
+    const due = cluster.machine(1).dueCommands?.(0, 1, 0, []);
+    assertEquals(due, { commands: [] });
+  });
+
   it("resumes the feed on another member", async () => {
     await using service = await startService();
-    const { members, one, two } = service;
+    const { cluster, one, two } = service;
     const [stats] = await (await openFeed(one))(1);
     assertEquals(stats?.type, "stats");
     const { json: a } = await ask(one, "/jobs", { body: "a" });
     const [first] = await (await openFeed(one, stats?.id))(1);
-    await members[0].stop();
+    await cluster.stop(1);
 
     const read = await openFeed(two, first?.id);
     const { json: b } = await ask(two, "/jobs", { body: "b" });
@@ -125,7 +126,7 @@ describe("the job queue", () => {
   });
 
   it("sends the current numbers after a gap or a wrong cursor", async () => {
-    await using service = await startService({ maxFeedEntries: 1 });
+    await using service = await startService({ limits: { maxFeedEntries: 1 } });
     for (const body of ["a", "b"]) await ask(service.one, "/jobs", { body });
 
     for (const lastId of ["0", "no cursor"]) {
@@ -136,7 +137,7 @@ describe("the job queue", () => {
 
   it("responds with 400 to a wrong request, and with 503 once it has stopped", async () => {
     await using service = await startService();
-    const { members, one } = service;
+    const { cluster, one } = service;
     const broken = await one.request("/jobs", { method: "POST", body: "{" });
     assertEquals(broken.status, 400);
     assertEquals((await ask(one, "/jobs", { body: 7 })).status, 400);
@@ -144,7 +145,7 @@ describe("the job queue", () => {
     assertEquals((await ask(one, "/dead?after=x")).status, 400);
     const waiting = ask(one, "/claims", { waitMs: 60_000 });
 
-    await members[0].stop();
+    await cluster.stop(1);
 
     assertEquals((await waiting).status, 503);
   });
