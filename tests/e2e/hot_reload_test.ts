@@ -67,22 +67,21 @@ describe("bun --hot", () => {
 
   it("reloads the program in docs/service.md, which keeps its data", async () => {
     const cwd = temporaryDirectory();
-    // One bundle, so that the three entry points share their classes.
-    const library = ["mod.ts", "src/member/mod.ts", "src/machines/kv/mod.ts"]
-      .map((
-        path,
-      ) => JSON.stringify(Deno.realPathSync(path)));
+    // One bundle, so that the entry points share their classes.
+    const library = ["mod.ts", "src/member/mod.ts"]
+      .map((path) => JSON.stringify(Deno.realPathSync(path)));
     await Deno.writeTextFile(
       `${cwd}/library.ts`,
-      `export { isRaftError } from ${library[0]};
+      `export * from ${library[0]};
       export { startMember } from ${library[1]};
-      export { KvMachine } from ${library[2]};`,
+      export * as z from "zod";`,
     );
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, `${cwd}/library.ts`);
     await Deno.writeTextFile(`${cwd}/secret`, "x".repeat(40));
     const text = await Deno.readTextFile("docs/service.md");
     const program = (/```ts ignore\n(.*?)```/s.exec(text)?.[1] ?? "")
-      .replaceAll(/@balsa\/raft[^"]*/g, "balsa");
+      .replaceAll(/@balsa\/raft[^"]*/g, "balsa")
+      .replace('* as z from "zod"', '{ z } from "balsa"');
     const save = (version: string) =>
       Deno.writeTextFile(
         `${cwd}/service.ts`,

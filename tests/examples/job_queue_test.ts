@@ -1,17 +1,19 @@
-import { describe, it } from "node:test";
+import { afterEach, describe, it } from "node:test";
 import { startTestCluster, type TestClusterOptions } from "@balsa/raft/testing";
 import { assert, assertEquals, assertExists } from "@std/assert";
 import type { Hono } from "hono";
 import { appFor } from "../../examples/job_queue/app.ts";
 import { newQueue } from "../../examples/job_queue/machine.ts";
 
+const running: { stop(): Promise<void> }[] = [];
+
 async function startService(options?: TestClusterOptions) {
   const cluster = await startTestCluster(newQueue, options);
+  running.push(cluster);
   return {
     cluster,
     one: appFor(cluster.member(1)),
     two: appFor(cluster.member(2)),
-    [Symbol.asyncDispose]: () => cluster.stop(),
   };
 }
 
@@ -42,9 +44,10 @@ async function openFeed(app: Hono, lastId?: string) {
 }
 
 describe("the job queue", () => {
+  afterEach(() => running.pop()?.stop());
+
   it("hands out the oldest job, and accepts only its token, once", async () => {
-    await using service = await startService();
-    const { one, two } = service;
+    const { one, two } = await startService();
     const { json: { id } } = await ask(one, "/jobs", { body: "first" });
     await ask(one, "/jobs", { body: "second" });
 
@@ -59,8 +62,7 @@ describe("the job queue", () => {
   });
 
   it("gives each waiting worker another job, and 204 if none comes", async () => {
-    await using service = await startService();
-    const { one, two } = service;
+    const { one, two } = await startService();
     assertEquals((await ask(one, "/claims", { waitMs: 20 })).status, 204);
     const waiting = [one, two, two]
       .map((app) => ask(app, "/claims", { waitMs: 60_000 }));
@@ -72,8 +74,7 @@ describe("the job queue", () => {
   });
 
   it("retries a job after its timeout, and then makes it a dead letter", async () => {
-    await using service = await startService();
-    const { cluster, one, two } = service;
+    const { cluster, one, two } = await startService();
     const start = String((await ask(one, "/stats")).json.index);
     await ask(one, "/jobs", { body: "hard", maxAttempts: 2 });
     const options = { visibilityMs: 5_000, waitMs: 60_000 };
@@ -98,8 +99,7 @@ describe("the job queue", () => {
   });
 
   it("cancels the timer of an acknowledged job", async () => {
-    await using service = await startService();
-    const { cluster, one } = service;
+    const { cluster, one } = await startService();
     await ask(one, "/jobs", { body: "easy" });
     await ask(one, "/acks", (await ask(one, "/claims", {})).json);
 
@@ -110,8 +110,7 @@ describe("the job queue", () => {
   });
 
   it("resumes the feed on another member", async () => {
-    await using service = await startService();
-    const { cluster, one, two } = service;
+    const { cluster, one, two } = await startService();
     const [stats] = await (await openFeed(one))(1);
     assertEquals(stats?.type, "stats");
     const { json: a } = await ask(one, "/jobs", { body: "a" });
@@ -126,18 +125,17 @@ describe("the job queue", () => {
   });
 
   it("sends the current numbers after a gap or a wrong cursor", async () => {
-    await using service = await startService({ limits: { maxFeedEntries: 1 } });
-    for (const body of ["a", "b"]) await ask(service.one, "/jobs", { body });
+    const { one } = await startService({ limits: { maxFeedEntries: 1 } });
+    for (const body of ["a", "b"]) await ask(one, "/jobs", { body });
 
     for (const lastId of ["0", "no cursor"]) {
-      const [message] = await (await openFeed(service.one, lastId))(1);
+      const [message] = await (await openFeed(one, lastId))(1);
       assertEquals([message?.type, message?.data.ready], ["stats", 2]);
     }
   });
 
   it("responds with 400 to a wrong request, and with 503 once it has stopped", async () => {
-    await using service = await startService();
-    const { cluster, one } = service;
+    const { cluster, one } = await startService();
     const broken = await one.request("/jobs", { method: "POST", body: "{" });
     assertEquals(broken.status, 400);
     assertEquals((await ask(one, "/jobs", { body: 7 })).status, 400);
