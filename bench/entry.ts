@@ -9,6 +9,7 @@
 import { join } from "node:path";
 import process from "node:process";
 import * as z from "zod";
+import type { Served } from "./member_process.ts";
 
 const count = z.int().min(0);
 const seconds = z.number().positive();
@@ -48,6 +49,12 @@ const medium = z.enum([
 ]);
 const receiving = z.object({ medium, seconds });
 const sending = z.object({ medium, port: count });
+
+const place = z.object({
+  id: count,
+  members: z.array(z.string()),
+  directory: z.string(),
+});
 
 const FILE = "journal";
 
@@ -111,9 +118,30 @@ async function main(command: string, options: unknown): Promise<void> {
       const port = await startNullLeader(path, followers, setup);
       return tell("ready", port);
     }
+    case "sampleMember": {
+      const { FORMS, SAMPLES, startSample } = await import(
+        "./sample_machines.ts"
+      );
+      const setup = z
+        .object({ place, sample: z.enum(SAMPLES), form: z.enum(FORMS) })
+        .parse(options);
+      return await serve(() => startSample(setup.place, setup));
+    }
+    case "largeMember": {
+      const { KEYS, startLarge } = await import("./large_machine.ts");
+      const setup = z
+        .object({ place, keys: z.enum(KEYS), version: z.literal([1, 2]) })
+        .parse(options);
+      return await serve(() => startLarge(setup.place, setup));
+    }
     default:
       throw new Error(`Cannot run a benchmark: unknown command "${command}"`);
   }
+}
+
+async function serve(start: () => Promise<Served>): Promise<void> {
+  const { serveMember } = await import("./member_process.ts");
+  await serveMember(start, (result) => tell("reply", result));
 }
 
 /** Prints a line that the parent process waits for. */

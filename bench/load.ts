@@ -187,7 +187,7 @@ const CLOCK_TICK_MS = 10;
 /**
  * Returns the processor time of all given processes. Only Linux provides it.
  */
-function processorMs(pids: readonly number[]): number | null {
+export function processorMs(pids: readonly number[]): number | null {
   if (process.platform !== "linux") return null;
   let ticks = 0;
   for (const pid of pids) {

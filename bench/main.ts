@@ -1,12 +1,7 @@
 /**
  * `deno task bench` measures the key-value server and the parts of the library.
  * Each result is compared with a baseline from the same run.
- *
- * ```text
- * deno task bench [--runtime deno|bun|node|exe] [--quick] [--only PART,…]
- *                 [--compare etcd] [--clients N,…] [--rounds N] [--seconds N]
- *                 [--data DIR] [--json FILE] [--earlier DIR]
- * ```
+ * `deno task bench --help` lists the options.
  *
  * @module
  */
@@ -22,6 +17,7 @@ import { measureClient } from "./client.ts";
 import { saveFigures } from "./figures.ts";
 import { measureFrames } from "./frames.ts";
 import { describeMachine } from "./machine.ts";
+import { measureMachines } from "./machines.ts";
 import { measureEndurance, measureFailover, measureMemory } from "./members.ts";
 import { measureOpenings } from "./openings.ts";
 import {
@@ -31,14 +27,17 @@ import {
   type Runtime,
   RUNTIMES,
 } from "./processes.ts";
+import { measureRows } from "./rows.ts";
 import { measureRuntimes } from "./runtimes.ts";
 import { type Context, measureServers, measureSlowDisks } from "./servers.ts";
 import { formatTable, type Table, tableSchema } from "./stats.ts";
 import { measureVersions } from "./versions.ts";
+import { messageOf } from "../src/contracts/errors.ts";
 
 const PARTS = [
   ...["core", "hosts", "storage", "frames"] as const,
   ...["http", "client", "memory", "failover", "runtimes"] as const,
+  ...["machines", "rows"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
 const MORE = ["slow", "endurance"] as const;
@@ -66,12 +65,27 @@ const MEASURE: Readonly<Record<Part, Measure>> = {
   memory: (context) => measureMemory(context),
   failover: (context) => measureFailover(context),
   runtimes: measureRuntimes,
+  machines: async (context) => [await measureMachines(context)],
+  rows: measureRows,
   slow: measureSlowDisks,
   endurance: measureEndurance,
 };
 
+const USAGE = `\
+Usage: deno task bench [--runtime ${
+  RUNTIMES.join("|")
+}] [--quick] [--only PART,…]
+                       [--compare etcd] [--clients N,…] [--rounds N] [--seconds N]
+                       [--data DIR] [--json FILE] [--earlier DIR]
+
+Parts: ${PARTS.join(", ")}
+Only with --only: ${MORE.join(", ")}
+
+bench/RESULTS.md describes the parts and the options.`;
+
 const list = z.string().transform((text) => text.split(","));
 const settings = z.object({
+  help: z.boolean().default(false),
   runtime: z.enum(RUNTIMES).default("deno"),
   quick: z.boolean().default(false),
   compare: z.literal("etcd").optional(),
@@ -93,9 +107,11 @@ async function measureInChild(
   return [tableSchema.parse(await runBench(runtime, command, options))];
 }
 
-async function main(): Promise<void> {
+/** @throws {TypeError} If an option is unknown or has a wrong value. */
+function readSettings(): z.infer<typeof settings> {
   const { values } = parseArgs({
     options: {
+      help: { type: "boolean", short: "h" },
       runtime: { type: "string" },
       quick: { type: "boolean" },
       compare: { type: "string" },
@@ -108,8 +124,22 @@ async function main(): Promise<void> {
       earlier: { type: "string" },
     },
   });
-  const { compare, data, earlier, json, only, quick, ...given } = settings
-    .parse(values);
+  const { data, error } = settings.safeParse(values);
+  if (error !== undefined) throw new TypeError(z.prettifyError(error));
+  return data;
+}
+
+async function main(): Promise<void> {
+  let given: z.infer<typeof settings>;
+  try {
+    given = readSettings();
+  } catch (error) {
+    console.error(`${messageOf(error)}\n\n${USAGE}`);
+    process.exitCode = 2;
+    return;
+  }
+  const { compare, data, earlier, help, json, only, quick } = given;
+  if (help) return console.log(USAGE);
   const withEtcd = compare !== undefined;
   const etcd = withEtcd ? spawnSync("etcd", ["--version"]) : undefined;
   if (etcd !== undefined && etcd.status !== 0) {

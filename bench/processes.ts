@@ -55,7 +55,7 @@ export function prepareRuntime(name: RuntimeName, directory: string): Runtime {
     name,
     version: run(command, ["--version"]).trim().replace(/^v/, ""),
     programs: {
-      bench: [command, bench],
+      bench: [command, "--expose-gc", bench],
       kv: name === "exe" ? [executable] : [command, kv],
     },
   };
@@ -85,13 +85,14 @@ export function prefixed(
 
 /** Returns the runtime of this process. */
 export function denoRuntime(): Runtime {
-  const sources = (
-    name: ProgramName,
-  ) => [process.execPath, "run", "-A", SOURCES[name]];
+  const deno = [process.execPath, "run", "-A"];
   return {
     name: "deno",
     version: process.versions["deno"] ?? "unknown",
-    programs: { bench: sources("bench"), kv: sources("kv") },
+    programs: {
+      bench: [...deno, "--v8-flags=--expose-gc", SOURCES.bench],
+      kv: [...deno, SOURCES.kv],
+    },
   };
 }
 
@@ -113,7 +114,8 @@ export class Child {
   constructor(name: string, [file = "", ...args]: readonly string[]) {
     this.#name = name;
     const child = spawn(file, args, { cwd: ROOT });
-    child.stdin.end();
+    // If the process has ended, `line` reports it.
+    child.stdin.on("error", () => {});
     this.#process = child;
     children.add(child);
     this.#exited = new Promise((resolve) => {
@@ -144,6 +146,12 @@ export class Child {
       if (done) return this.#fail(`it ended without a line "${word}"`);
       if (value.startsWith(`${word} `)) return value.slice(word.length + 1);
     }
+  }
+
+  /** Sends a line of JSON to the process, and returns its reply. */
+  async ask(request: unknown): Promise<unknown> {
+    this.#process.stdin?.write(`${JSON.stringify(request)}\n`);
+    return JSON.parse(await this.line("reply"));
   }
 
   /** Stops the process with SIGTERM, and after 5 s with SIGKILL. */

@@ -24,6 +24,7 @@ import {
   formatRatio,
   type Spread,
   spread,
+  spreadIfKnown,
   type Table,
 } from "./stats.ts";
 import {
@@ -266,13 +267,11 @@ export async function sendLoad(
 }
 
 function summarize(rounds: readonly LoadFigures[]): Figures {
-  const cpu = rounds.map((round) => round.serverCpuUs);
-  const known = cpu.filter((figure) => figure !== null);
   return {
     perSecond: spread(rounds.map((round) => round.perSecond)),
     p50Ms: spread(rounds.map((round) => round.p50Ms)),
     p99Ms: spread(rounds.map((round) => round.p99Ms)),
-    serverCpuUs: known.length === cpu.length ? spread(known) : null,
+    serverCpuUs: spreadIfKnown(rounds.map((round) => round.serverCpuUs)),
     failures: rounds.reduce((sum, round) => sum + round.failures, 0),
   };
 }

@@ -52,6 +52,14 @@ export function spread(figures: readonly number[]): Spread {
   };
 }
 
+/** Like {@linkcode spread}, but returns `null` if a value is unknown. */
+export function spreadIfKnown(
+  figures: readonly (number | null)[],
+): Spread | null {
+  const known = figures.filter((figure) => figure !== null);
+  return known.length === figures.length ? spread(known) : null;
+}
+
 /**
  * Returns the smallest value such that at least `percent` percent of all values
  * are less than or equal to it.

@@ -1,0 +1,94 @@
+/**
+ * The process of one member with a write-ahead log and TCP. It gets one request
+ * per line on standard input, see `member_cluster.ts`.
+ *
+ * @module
+ */
+import process from "node:process";
+import { createInterface } from "node:readline";
+import type { GroupStatus, RaftGroup } from "@balsa/raft";
+import * as z from "zod";
+
+/** The options of `startMember` that differ between the processes. */
+export interface Place {
+  readonly id: number;
+  readonly members: readonly string[];
+  readonly directory: string;
+}
+
+/** What a member does on request, by name. Inputs and results are JSON. */
+export type Actions = Readonly<Record<string, (input: unknown) => unknown>>;
+
+/** A running member, and the requests that its benchmark adds. */
+export interface Served {
+  readonly member: Pick<
+    RaftGroup<never, unknown, never, unknown>,
+    "ready" | "snapshot" | "status" | "stop"
+  >;
+  readonly actions: Actions;
+}
+
+const REQUEST = z.object({ action: z.string(), input: z.unknown().optional() });
+
+/** Starts a member, and answers requests until standard input ends. */
+export async function serveMember(
+  start: () => Promise<Served>,
+  reply: (result: unknown) => void,
+): Promise<void> {
+  // This comes first, so that it also measures the start.
+  const takePause = watchPauses();
+  const { actions, member } = await start();
+  process.once("SIGTERM", () => member.stop().then(() => process.exit(0)));
+  const all: Actions = {
+    ready: () => member.ready,
+    status: (): GroupStatus => member.status(),
+    snapshot: () => member.snapshot({ timeoutMs: 120_000 }),
+    pause: takePause,
+    memory: usedBytes,
+    ...actions,
+  };
+  for await (const line of createInterface({ input: process.stdin })) {
+    const { action, input } = REQUEST.parse(JSON.parse(line));
+    const run = all[action];
+    if (run === undefined) throw new Error(`There is no action "${action}"`);
+    reply(await run(input) ?? null);
+  }
+  process.exit(0);
+}
+
+/** Short enough to measure a pause, and too long to cost processor time. */
+const PROBE_MS = 5;
+
+/**
+ * Returns a function that tells the longest time between two runs of a timer
+ * since its last call, in milliseconds.
+ */
+function watchPauses(): () => number {
+  let last = performance.now();
+  let longest = 0;
+  const probe = () => {
+    const now = performance.now();
+    longest = Math.max(longest, now - last);
+    last = now;
+  };
+  setInterval(probe, PROBE_MS);
+  return () => {
+    probe();
+    const result = longest;
+    longest = 0;
+    return result;
+  };
+}
+
+/** Returns the size of all reachable objects and buffers. */
+function usedBytes(): number {
+  const collect: unknown = Reflect.get(globalThis, "gc");
+  if (typeof collect !== "function") {
+    throw new Error("Cannot measure the memory: --expose-gc is missing");
+  }
+  // A collection may free its buffers only when the next one begins.
+  collect();
+  collect();
+  const { external, heapUsed } = process.memoryUsage();
+  return heapUsed + external;
+}
