@@ -25,8 +25,16 @@ const MAX_SLICE_COUNT = 256;
  * earlier slices says little about new commands.
  */
 const FIRST_SLICE_COUNT = 64;
+/**
+ * A slice of effects ends when it has this many bytes. An effect can contain
+ * thousands of writes, so the number of entries says little about the duration.
+ */
+const EFFECT_SLICE_BYTES = 128 << 10;
 
-type Runner<R> = Pick<MachineRunner<unknown, R, unknown, unknown>, "apply">;
+type Runner<R> = Pick<
+  MachineRunner<unknown, R, unknown, unknown>,
+  "apply" | "canFork"
+>;
 
 /**
  * The queue of committed entries that the machine has not applied yet. It
@@ -130,7 +138,8 @@ export class Applier<R> {
     );
     const first = this.#batches[0] ?? [];
     const from = this.#taken;
-    const through = Math.min(first.length, from + maxCount);
+    const end = Math.min(first.length, from + maxCount);
+    const through = this.#runner.canFork ? endOfEffects(first, from, end) : end;
     if (through === first.length) {
       this.#batches.shift();
       this.#taken = 0;
@@ -148,4 +157,18 @@ export class Applier<R> {
       this.#sliceCount = Math.min(MAX_SLICE_COUNT, this.#sliceCount * 2);
     }
   }
+}
+
+/** Returns where a slice of effects ends: after `from`, and at `end` at the latest. */
+function endOfEffects(
+  entries: readonly Entry[],
+  from: number,
+  end: number,
+): number {
+  let at = from;
+  for (let bytes = 0; at < end && bytes < EFFECT_SLICE_BYTES; at++) {
+    const entry = entries[at];
+    if (entry?.type === "command") bytes += entry.data.length;
+  }
+  return at;
 }

@@ -22,13 +22,14 @@ function step(applier: Applier<null>): void {
 
 describe("Applier", () => {
   /** @param costOf Returns how long a slice of this length takes, in ms. */
-  function applier(costOf: (length: number) => number) {
+  function applier(costOf: (length: number) => number, canFork = false) {
     const clock = new ManualClock();
     /** The indexes of the applied entries. */
     const applied: number[] = [];
     /** The lengths of the slices. */
     const slices: number[] = [];
     const made = new Applier<null>({
+      canFork,
       apply: (slice) => {
         applied.push(...slice.map(({ index }) => index));
         slices.push(slice.length);
@@ -62,6 +63,18 @@ describe("Applier", () => {
     quick.push(entries(400));
     while (quick.hasWork) step(quick);
     assertEquals(slices, [64, 128, 208]);
+  });
+
+  it("applies large effects in small slices, but at least one at a time", () => {
+    const { applier: made, slices } = applier(() => 0, true);
+    made.push([50, 50, 50, 50, 500, 500, 1, 1].map((kib, at) => ({
+      type: "command",
+      index: at + 1,
+      term: 1,
+      data: new Uint8Array(kib << 10),
+    })));
+    while (made.hasWork) step(made);
+    assertEquals(slices, [3, 2, 1, 2]);
   });
 
   it("applies every entry once and in order, for all batch and slice sizes", () => {
