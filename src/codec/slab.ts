@@ -28,7 +28,7 @@ const NO_SLAB = new Uint8Array(0);
  * views of the encoder's buffer. This buffer also holds frames of many
  * megabytes, and a single entry would keep the whole buffer in memory.
  *
- * A single array in use keeps its whole slab in memory. So use slabs only for
+ * A single array in use keeps its whole slab in memory. So large slabs suit only
  * arrays that are dropped in order, such as the entries of the log.
  *
  * The first slab is tiny, because a host may have thousands of groups with only
@@ -47,16 +47,21 @@ export class Slab {
 
   /** Returns a copy of `bytes`. */
   copy(bytes: Uint8Array): Uint8Array {
-    if (bytes.length > this.#sizes.maxShared) {
-      return copyBytes(bytes);
-    }
-    if (this.#used + bytes.length > this.#slab.length) {
-      this.#slab = new Uint8Array(this.#nextBytes(bytes.length));
+    if (bytes.length > this.#sizes.maxShared) return copyBytes(bytes);
+    const copy = this.allocate(bytes.length);
+    copy.set(bytes);
+    return copy;
+  }
+
+  /** Returns `length` zeros, which the caller overwrites. */
+  allocate(length: number): Uint8Array {
+    if (length > this.#sizes.maxShared) return new Uint8Array(length);
+    if (this.#used + length > this.#slab.length) {
+      this.#slab = new Uint8Array(this.#nextBytes(length));
       this.#used = 0;
     }
     const from = this.#used;
-    this.#used += bytes.length;
-    this.#slab.set(bytes, from);
+    this.#used += length;
     return this.#slab.subarray(from, this.#used);
   }
 

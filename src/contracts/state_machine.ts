@@ -183,8 +183,8 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
   /**
    * True if the machine never changes the byte fields of a command, and copies
    * the bytes that it keeps. The commands that `apply` gets may then share their
-   * bytes with the log. This saves memory and a copy of each command. Default:
-   * `false`.
+   * bytes with the log. This saves memory and a copy of each command. The requests
+   * that a fork gets are always its own. Default: `false`.
    */
   readonly copiesBytes?: boolean | undefined;
   /**

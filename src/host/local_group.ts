@@ -445,11 +445,16 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       limits: settings.sessions,
       isAnnounced: false,
       runner: member.runner,
-      status: () => member.status(),
+      status: () => member.progress(),
       encode: (command) => this.#encode(command),
       hold: (bytes, prepare) => member.proposals.hold(bytes, prepare),
-      propose: async (data, options) =>
-        await this.#proposeEntry(data, options, { isRetryable: true }),
+      propose: (data, options) => {
+        try {
+          return this.#proposeEntry(data, options, { isRetryable: true });
+        } catch (error) {
+          return Promise.reject(error);
+        }
+      },
       catchUp: (wait) => this.#catchUp(wait),
     };
   }

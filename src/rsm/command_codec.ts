@@ -146,7 +146,29 @@ export class CommandCodec<C> {
         `the schema refuses its own output (${refusal}), expected a schema that accepts it, because members check the log with the same schema. Transform the input before you propose it, or set \`checksCommands\` of the machine`,
       );
     }
-    return session === undefined ? data : withSession(data, session);
+    return session === undefined ? data : this.withSession(data, session);
+  }
+
+  /**
+   * Adds a session to an encoded command that has none. This lets a caller send
+   * the same bytes again, even if the command object has changed since.
+   *
+   * @throws {RaftError} `invalidCommand` with outcome `notAppended`, if the
+   * session is malformed.
+   */
+  withSession(
+    data: Uint8Array,
+    session: SessionRef,
+  ): Uint8Array {
+    assertSession(session);
+    const start = encodeCborBriefly(sessionToTuple(session));
+    // Both arrays have fewer than 24 items, so their head is a single byte that
+    // contains the length.
+    const entry = this.#encoded.allocate(start.length + data.length - 1);
+    entry.set(start);
+    entry[0] = (start[0] ?? 0) + 1;
+    entry.set(data.subarray(1), start.length);
+    return entry;
   }
 
   /**
@@ -194,11 +216,10 @@ export class CommandCodec<C> {
    * @throws {NotPlainError} If the effect is not plain data.
    */
   encodeExecuted(
-    { digest, session }: ExecutedRequest,
+    request: ExecutedRequest,
     effects: readonly [] | readonly [effect: C],
   ): Uint8Array {
-    const tuple = session === undefined ? null : sessionToTuple(session);
-    return this.#encoded.copy(encodeCborBriefly([tuple, digest, effects]));
+    return this.#encoded.copy(encodeExecutedBriefly(request, effects));
   }
 
   /**
@@ -214,12 +235,34 @@ export class CommandCodec<C> {
    * @throws {Error} If the entry is malformed.
    */
   decode(data: Uint8Array): DecodedEntry {
-    const { buffer, byteOffset, length } = withoutRequestHeader(data);
-    // The parts of a `Buffer` would be `Buffer`s too.
-    const bytes = new Uint8Array(buffer, byteOffset, length);
-    const array = this.#isSharing ? decodeCbor(bytes) : decodeOwnCbor(bytes);
-    return partsOf(array);
+    return this.#isSharing
+      ? partsOf(decodeCbor(contentOf(data)))
+      : this.decodeOwn(data);
   }
+
+  /** Like {@linkcode decode}, but never shares memory with `data`. */
+  decodeOwn(data: Uint8Array): DecodedEntry {
+    return partsOf(decodeOwnCbor(contentOf(data)));
+  }
+}
+
+/** Returns the CBOR of an entry. The parts of a `Buffer` would be `Buffer`s too. */
+function contentOf(data: Uint8Array): Uint8Array {
+  const { buffer, byteOffset, length } = withoutRequestHeader(data);
+  return new Uint8Array(buffer, byteOffset, length);
+}
+
+/** Returns how many bytes of the entry for a request are not its effect. */
+export function bytesBesideEffect(request: ExecutedRequest): number {
+  return encodeExecutedBriefly(request, []).length;
+}
+
+function encodeExecutedBriefly(
+  { digest, session }: ExecutedRequest,
+  effects: readonly unknown[],
+): Uint8Array {
+  const tuple = session === undefined ? null : sessionToTuple(session);
+  return encodeCborBriefly([tuple, digest, effects]);
 }
 
 /**
@@ -296,28 +339,6 @@ export function isForwardable(data: Uint8Array, from: MemberId): boolean {
   } catch {
     return false;
   }
-}
-
-/**
- * Adds a session to an encoded command that has none. This lets a caller send
- * the same bytes again, even if the command object has changed since.
- *
- * @throws {RaftError} `invalidCommand` with outcome `notAppended`, if the
- * session is malformed.
- */
-export function withSession(
-  data: Uint8Array,
-  session: SessionRef,
-): Uint8Array {
-  assertSession(session);
-  const start = encodeCborBriefly(sessionToTuple(session));
-  // Both arrays have fewer than 24 items, so their head is a single byte that
-  // contains the length.
-  const entry = new Uint8Array(start.length + data.length - 1);
-  entry.set(start);
-  entry[0] = (start[0] ?? 0) + 1;
-  entry.set(data.subarray(1), start.length);
-  return entry;
 }
 
 /**

@@ -266,6 +266,11 @@ export class MachineRunner<C, R, Q, A> {
     return this.#codec.encode(command, session);
   }
 
+  /** See {@linkcode CommandCodec.withSession}. */
+  withSession(data: Uint8Array, session: SessionRef): Uint8Array {
+    return this.#codec.withSession(data, session);
+  }
+
   /** See {@linkcode CommandCodec.screen}. */
   screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
     return this.#codec.screen(entries);

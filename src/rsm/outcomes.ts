@@ -283,13 +283,13 @@ function outcomeWithoutMachine<R>(
 }
 
 /**
- * Encodes a result to store it. The bytes have their own buffer.
+ * Encodes a result to store it. The next call of an encoder overwrites the bytes.
  * Returns `null` if the result is too large or not plain data.
  */
 function encodeResult(result: unknown): Uint8Array | null {
   try {
     const encoded = encodeCborBriefly(result, MAX_RESULT_BYTES);
-    return encoded.length > MAX_RESULT_BYTES ? null : copyBytes(encoded);
+    return encoded.length > MAX_RESULT_BYTES ? null : encoded;
   } catch {
     return null;
   }

@@ -101,6 +101,14 @@ export class Sessions {
   #commandCount = 0;
   /** Marks the records that no fork shares. */
   #owner = Symbol();
+  /**
+   * The key that was last moved to the end of `#active`, or added there. Most
+   * commands come from the same client as the previous one, and moving an entry
+   * of a `Map` is slow.
+   */
+  #newestKey: string | undefined;
+  /** The last anchored client. Building and hashing its key is slow as well. */
+  #lastAnchored = { client: "", nonce: -1, key: "" };
 
   /** Creates an empty table, or one with the content of a snapshot. */
   constructor(
@@ -155,9 +163,12 @@ export class Sessions {
    */
   admit(ref: SessionRef, index: LogIndex, digest: number): Admission {
     const { sequence } = ref;
-    const key = keyOf(ref);
+    const key = this.#keyOf(ref);
     const active = this.#active.get(key);
-    if (active !== undefined) this.#active.push(key, active);
+    if (active !== undefined && key !== this.#newestKey) {
+      this.#active.push(key, active);
+      this.#newestKey = key;
+    }
     const first = commandOf(active, sequence);
     if (first !== undefined) {
       return first.digest === digest
@@ -170,7 +181,9 @@ export class Sessions {
 
     const record = this.#activate(known);
     const at = positionOf(record.commands, sequence);
-    record.commands.splice(at, 0, { sequence, digest, index });
+    const command = { sequence, digest, index };
+    if (at === record.commands.length) record.commands.push(command);
+    else record.commands.splice(at, 0, command);
     record.lastIndex = index;
     this.#commandCount += 1;
     const dropped: LogIndex[] = [];
@@ -181,7 +194,7 @@ export class Sessions {
 
   /** Returns true if {@linkcode admit} would say `apply`. Changes nothing. */
   isNew(ref: SessionRef, index: LogIndex): boolean {
-    const key = keyOf(ref);
+    const key = this.#keyOf(ref);
     const known = this.#active.get(key) ?? this.#inactiveRecord(key);
     return commandOf(known, ref.sequence) === undefined &&
       this.#refusal(ref, index, known) === undefined;
@@ -189,7 +202,7 @@ export class Sessions {
 
   /** Returns the index at which a command was applied, if the table lists it. */
   firstIndexOf(ref: SessionRef): LogIndex | undefined {
-    return commandOf(this.#active.get(keyOf(ref)), ref.sequence)?.index;
+    return commandOf(this.#active.get(this.#keyOf(ref)), ref.sequence)?.index;
   }
 
   /** Changes the limits. Returns the indexes of the commands that it drops. */
@@ -264,6 +277,15 @@ export class Sessions {
     return undefined;
   }
 
+  #keyOf({ afterIndex, client, nonce }: SessionRef): string {
+    if (afterIndex === null) return client;
+    const last = this.#lastAnchored;
+    if (last.nonce === nonce && last.client === client) return last.key;
+    const key = client + SEPARATOR + nonce;
+    this.#lastAnchored = { client, nonce, key };
+    return key;
+  }
+
   #inactiveRecord(key: string): ClientRecord {
     return this.#retiredLike(key).get(key) ?? this.#newRecord(key);
   }
@@ -293,6 +315,7 @@ export class Sessions {
     this.#retiredLike(key).delete(key);
     // `set` leaves an active client in its place.
     this.#active.set(key, record);
+    if (active === undefined) this.#newestKey = key;
     return record;
   }
 
@@ -353,10 +376,6 @@ export class Sessions {
       isCleared: false,
     });
   }
-}
-
-function keyOf({ afterIndex, client, nonce }: SessionRef): string {
-  return afterIndex === null ? client : client + SEPARATOR + nonce;
 }
 
 function isAnchored(key: string): boolean {

@@ -13,6 +13,7 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { MachineFork } from "../contracts/state_machine.ts";
 import type { EntryId, Term } from "../core/types.ts";
 import {
+  bytesBesideEffect,
   type CommandCodec,
   type ExecutedRequest,
   inPlaceOf,
@@ -74,7 +75,7 @@ export class Speculation<C> {
     const { first: { index, term }, maxEntryBytes } = place;
     let bytes = 0;
     return requests.map((data, position) => {
-      const { command, control, session } = this.#codec.decode(data);
+      const { command, control, session } = this.#codec.decodeOwn(data);
       if (control !== undefined) {
         this.#follow(control);
         return data;
@@ -95,21 +96,20 @@ export class Speculation<C> {
   #executeOne(
     command: C,
     request: ExecutedRequest,
-    entry: EntryId,
+    { index, term }: EntryId,
     { maxEntryBytes, refusal }: ChunkPlace,
   ): Uint8Array {
     if (refusal !== undefined) return decline(refusal);
     const { digest, session } = request;
-    const withoutEffect = this.#codec.encodeExecuted(request, []);
     const isNew = session === undefined ||
-      this.#sessions.isNew(session, entry.index);
-    const maxBytes = Math.max(0, maxEntryBytes - withoutEffect.length);
-    let data = withoutEffect;
+      this.#sessions.isNew(session, index);
+    const maxBytes = Math.max(0, maxEntryBytes - bytesBesideEffect(request));
+    let data: Uint8Array;
     try {
-      if (isNew) {
-        const effect = this.#fork.execute(command, { ...entry, maxBytes });
-        data = this.#codec.encodeExecuted(request, [effect]);
-      }
+      data = this.#codec.encodeExecuted(
+        request,
+        isNew ? [this.#fork.execute(command, { index, term, maxBytes })] : [],
+      );
     } catch (error) {
       // Only with a `RaftError` does the fork promise that it is unchanged.
       if (isRaftError(error)) return decline(error);
@@ -122,7 +122,7 @@ export class Speculation<C> {
       );
     }
     if (session !== undefined) {
-      this.#sessions.admit(session, entry.index, digest);
+      this.#sessions.admit(session, index, digest);
     }
     return data;
   }

@@ -7,6 +7,7 @@
  *
  * @module
  */
+import { Slab, type SlabSizes } from "../codec/slab.ts";
 import type { LogIndex } from "../core/types.ts";
 import { FifoMap } from "./fifo_map.ts";
 
@@ -20,10 +21,14 @@ interface Box {
 
 const EMPTY = new Uint8Array(0);
 
+/** The slabs are tiny, because the result of an idle client may outlast the others. */
+const RESULT_SLABS: SlabSizes = { maxBytes: 512, maxShared: 128 };
+
 /** Encoded results by the index of their command, with a limited total size. */
 export class StoredResults {
   /** Oldest first. */
   readonly #results = new FifoMap<LogIndex, Box>();
+  readonly #slab = new Slab(RESULT_SLABS);
   #bytes = 0;
   #maxBytes: number;
 
@@ -47,12 +52,12 @@ export class StoredResults {
   }
 
   /**
-   * Stores a result, and removes the oldest ones to make room. Ignores a result
-   * that is already stored, or that is larger than the limit.
+   * Stores a copy of a result, and removes the oldest ones to make room. Ignores
+   * a result that is already stored, or that is larger than the limit.
    */
   add(index: LogIndex, result: Uint8Array): void {
     if (result.length > this.#maxBytes || this.#results.has(index)) return;
-    this.#results.push(index, { bytes: result });
+    this.#results.push(index, { bytes: this.#slab.copy(result) });
     this.#bytes += result.length;
     this.#shrink();
   }

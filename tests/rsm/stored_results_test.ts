@@ -307,8 +307,9 @@ describe("StoredResults", () => {
   it("keeps no reference to a removed result", async () => {
     const results = new StoredResults(COUNT * SIZE);
     const stored = Array.from({ length: 300 }, (_, index) => {
-      const bytes = new Uint8Array(SIZE);
-      results.add(index, bytes);
+      results.add(index, new Uint8Array(SIZE));
+      const bytes = results.get(index);
+      assert(bytes !== undefined);
       return new WeakRef(bytes);
     });
     await assertAlive(stored, COUNT);

@@ -11,7 +11,6 @@ import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { describeFound, type OptionTable } from "../../util/option_checks.ts";
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
 import type { SessionRef } from "../../rsm/session_ref.ts";
-import { withSession } from "../../rsm/command_codec.ts";
 import type { SessionLimits } from "../../rsm/limits.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
@@ -153,7 +152,7 @@ export interface SessionContext<C, R> {
   isAnnounced: boolean;
   readonly runner: Pick<
     MachineRunner<C, R, unknown, unknown>,
-    "resultEntry" | "sessionLimits"
+    "resultEntry" | "sessionLimits" | "withSession"
   >;
   /** Returns the current progress of the member. */
   readonly status: () => Pick<GroupStatus, "commitIndex" | "ready">;
@@ -238,12 +237,14 @@ export class MemberSession<C, R> implements Session<C, R> {
       await this.#keepResult(session, this.#wait(options, deadline));
       return committed;
     }
-    const sequence = await hold(
-      encoded.length,
-      () => this.#prepare(options, deadline),
-    );
+    const { commitIndex, ready } = status();
+    const free = ready ? this.#takeSequence() : undefined;
+    const sequence = free ??
+      await hold(encoded.length, () => this.#prepare(options, deadline));
     try {
-      const afterIndex = status().commitIndex;
+      const afterIndex = free === undefined
+        ? status().commitIndex
+        : commitIndex;
       const session = { client, nonce: this.#nonce, sequence, afterIndex };
       return await this.#send(encoded, session, options, deadline);
     } finally {
@@ -338,16 +339,17 @@ export class MemberSession<C, R> implements Session<C, R> {
     options: SessionProposeOptions,
     deadline: number,
   ): Promise<Committed<R>> {
-    const { isAnnounced, limits, propose } = this.#context;
-    const entry = withSession(command, session);
+    const { isAnnounced, limits, propose, runner } = this.#context;
+    const entry = runner.withSession(command, session);
     // Each proposal may use only the time that is left.
     const wait = () => this.#wait(options, deadline);
     // Do not wait until the limits are committed. The log gets the limits
     // before the command anyway, and later commands could overtake this command
     // during the wait.
     if (limits !== undefined && !isAnnounced) this.#announce(limits, wait());
+    const { forward, signal, timeoutMs } = wait();
     const { onAppended } = options;
-    return propose(entry, { ...wait(), onAppended });
+    return propose(entry, { forward, signal, timeoutMs, onAppended });
   }
 
   /**

@@ -52,7 +52,7 @@ import type { ReceivedRequests } from "./received_requests.ts";
 import { registerMembers } from "./registration.ts";
 import { GracefulShutdown, windUp } from "./shutdown.ts";
 import { StateChecks } from "./state_checks.ts";
-import { describeMember } from "./status.ts";
+import { describeMember, isReady } from "./status.ts";
 import { removalReason, stopReasonOf } from "./stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
 import type { VerdictRecord } from "./verdict.ts";
@@ -198,8 +198,26 @@ export class Member<C, R, Q, A> implements Participant {
     return isOutdated(status.versions) ? { ...status, ready: false } : status;
   }
 
+  /** The part of {@linkcode status} that a session needs for every command. */
+  progress(): Pick<GroupStatus, "commitIndex" | "ready"> {
+    const sources = { checks: this.checks, freshness: this.#freshness };
+    const ready = isReady(this.context, sources, this.#updateFreshness()) &&
+      !isOutdated(this.runner.versions);
+    return { commitIndex: this.core.commitIndex, ready };
+  }
+
   /** Like {@linkcode status}, but an outdated member is ready if it has caught up. */
   #describe(): GroupStatus {
+    return describeMember(this.context, {
+      checks: this.checks,
+      freshness: this.#freshness,
+      gate: this.#gate,
+      snapshots: this.snapshots,
+    }, this.#updateFreshness());
+  }
+
+  /** Returns the current time. */
+  #updateFreshness(): number {
     // The clock may have stood still while the host was suspended. Check this
     // first. Otherwise, the state would seem more recent than it is.
     this.context.engine.clocksAgree();
@@ -207,12 +225,7 @@ export class Member<C, R, Q, A> implements Participant {
     const { appliedIndex } = this.runner;
     this.#freshness.applied(appliedIndex);
     this.#freshness.led(this.core, appliedIndex, now);
-    return describeMember(this.context, {
-      checks: this.checks,
-      freshness: this.#freshness,
-      gate: this.#gate,
-      snapshots: this.snapshots,
-    }, now);
+    return now;
   }
 
   /** Returns an iterable of all events from now on. */

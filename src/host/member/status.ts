@@ -20,32 +20,40 @@ export interface StatusSources {
   readonly snapshots: Snapshots;
 }
 
+/** See `ready` of `GroupStatus`. */
+export function isReady(
+  { announcer, core, electionMs, runner: { appliedIndex } }: MemberContext,
+  { checks, freshness }: Pick<StatusSources, "checks" | "freshness">,
+  now: number,
+): boolean {
+  if (announcer.stopped !== null || checks.isSuspect) return false;
+  // Under load, a healthy member is always a few entries behind.
+  const isRecent = (freshness.staleMs(now) ?? Infinity) < electionMs;
+  return core.role === "leader"
+    // Once a leader has applied an entry of its own term, it has also applied
+    // everything that earlier leaders had committed.
+    ? core.termAt(appliedIndex) === core.term &&
+      (isRecent || appliedIndex >= core.commitIndex)
+    : core.liveLeader !== null &&
+      (isRecent || freshness.caughtUp(appliedIndex));
+}
+
 /** Builds a status object that never changes. */
 export function describeMember(
   context: MemberContext,
   { checks, freshness, gate, snapshots }: StatusSources,
   now: number,
 ): GroupStatus {
-  const { announcer: { snapshotProblem, stopped }, electionMs } = context;
+  const { snapshotProblem, stopped } = context.announcer;
   // While a snapshot is being restored, the core has a higher applied index.
   const { appliedIndex, features, versions } = context.runner;
   const core = context.core.status();
-  const leader = context.core.liveLeader;
-  const staleMs = freshness.staleMs(now);
-  // Under load, a healthy member is always a few entries behind.
-  const isRecent = (staleMs ?? Infinity) < electionMs;
-  const ready = core.role === "leader"
-    // Once a leader has applied an entry of its own term, it has also applied
-    // everything that earlier leaders had committed.
-    ? context.core.termAt(appliedIndex) === core.term &&
-      (isRecent || appliedIndex >= core.commitIndex)
-    : leader !== null && (isRecent || freshness.caughtUp(appliedIndex));
   return {
     group: context.group,
     id: core.id,
     role: core.role,
     term: core.term,
-    leader,
+    leader: context.core.liveLeader,
     firstIndex: core.firstIndex,
     snapshotIndex: snapshots.index,
     snapshotBytes: snapshots.bytes,
@@ -60,8 +68,8 @@ export function describeMember(
     transferTarget: core.transferTarget,
     quiesced: core.quiesced,
     members: describeMembers(context, core, gate, now),
-    staleMs,
-    ready: ready && stopped === null && !checks.isSuspect,
+    staleMs: freshness.staleMs(now),
+    ready: isReady(context, { checks, freshness }, now),
     features,
     versions,
     stopped,

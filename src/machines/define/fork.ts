@@ -38,6 +38,8 @@ export interface ForkSource {
   readonly store: Store;
   /** Index of the last effect in `store`. */
   readonly lastIndex: LogIndex;
+  /** Calls `work` once `store` contains `index`. Replaces the previous request. */
+  whenApplied(index: LogIndex, work: () => void): void;
   /** Called if a migration has failed, and would fail again. */
   migrationFailed(error: RaftError): void;
 }
@@ -51,6 +53,11 @@ const NO_VALUE: Reply = { value: undefined };
  * many writes, the fork starts again from the store, which frees the copies.
  */
 const REBASE_WRITES = 1_024;
+/**
+ * After this many writes, the fork also starts again when the store has caught up.
+ * That replays nothing, and an idle leader then keeps few copies.
+ */
+const IDLE_REBASE_WRITES = 256;
 
 /** See `fork` of `StateMachine`. */
 export class Fork implements MachineFork<unknown> {
@@ -62,7 +69,9 @@ export class Fork implements MachineFork<unknown> {
   /** The effects since the last rebase. Some of them are applied already. */
   #recent: { readonly index: LogIndex; readonly writes: readonly Write[] }[] =
     [];
-  #writesUntilRebase = REBASE_WRITES;
+  /** Number of effects and writes in `#recent`. */
+  #recentCount = 0;
+  #rebaseCount = REBASE_WRITES;
 
   constructor(source: ForkSource) {
     this.#source = source;
@@ -81,8 +90,11 @@ export class Fork implements MachineFork<unknown> {
     this.#source.warnings.checkWrites(writes);
     this.#upgrade = [];
     this.#recent.push({ index: place.index, writes });
-    this.#writesUntilRebase -= 1 + writes.length;
-    if (this.#writesUntilRebase <= 0) this.#rebase();
+    this.#recentCount += 1 + writes.length;
+    if (this.#recentCount >= this.#rebaseCount) this.#rebase();
+    if (this.#recentCount >= IDLE_REBASE_WRITES) {
+      this.#source.whenApplied(place.index, this.#rebase);
+    }
     return effect;
   }
 
@@ -207,15 +219,16 @@ export class Fork implements MachineFork<unknown> {
     );
   }
 
-  #rebase(): void {
+  readonly #rebase = (): void => {
     const { lastIndex, store: applied } = this.#source;
     const store = this.#store = applied.fork();
     this.#recent = this.#recent.filter(({ index }) => index > lastIndex);
-    // The more writes are replayed now, the longer the next rebase waits.
-    this.#writesUntilRebase = REBASE_WRITES;
+    this.#recentCount = 0;
     for (const { writes } of this.#recent) {
       for (const write of writes) store.write(write);
-      this.#writesUntilRebase += 4 * (1 + writes.length);
+      this.#recentCount += 1 + writes.length;
     }
-  }
+    // The more writes were replayed now, the longer the next rebase waits.
+    this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
+  };
 }

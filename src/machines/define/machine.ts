@@ -37,7 +37,7 @@ import { StateView, withoutPromise } from "./state_view.ts";
 import { Store, versionOf } from "./store.ts";
 import { scheduleOf } from "./timers.ts";
 import { describeRecord, Transaction } from "./transaction.ts";
-import { copyValue } from "./values.ts";
+import { containsBytes, copyValue } from "./values.ts";
 import { Warnings } from "./warnings.ts";
 
 /** Largest number of timers that are proposed at the same time. */
@@ -49,12 +49,15 @@ const MIGRATION_RETRY_MS = 60_000;
 export class TableMachine
   implements StateMachine<unknown, Reply, unknown, Reply, unknown> {
   readonly command: Schema<unknown> = { parse: parseCall };
+  readonly copiesBytes = true;
   readonly names: CallNames;
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
   /** What queries read while the group still has an older version. */
   #upgraded: Store | undefined;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
+  /** See `whenApplied` of {@linkcode ForkSource}. */
+  #waiting: { readonly index: LogIndex; readonly work: () => void } | undefined;
 
   constructor(release: Release) {
     this.names = {
@@ -68,6 +71,7 @@ export class TableMachine
       warnings,
       store: new Store(),
       lastIndex: 0,
+      whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
         this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
         warnings.migrationFailed(error);
@@ -87,12 +91,20 @@ export class TableMachine
   apply(entries: readonly CommittedCommand<unknown>[]): Reply[] {
     const own = this.#own;
     this.#upgraded = undefined;
-    return entries.map(({ command, index }) => {
+    const replies = entries.map(({ command, index }) => {
       const [reply, writes] = effectOf(command);
       for (const write of writes) own.store.write(write);
       own.lastIndex = index;
-      return reply;
+      return containsBytes(reply)
+        ? copyValue(reply, "the result") as Reply
+        : reply;
     });
+    const waiting = this.#waiting;
+    if (waiting !== undefined && waiting.index <= own.lastIndex) {
+      this.#waiting = undefined;
+      waiting.work();
+    }
+    return replies;
   }
 
   eventsOf(command: unknown): readonly unknown[] {

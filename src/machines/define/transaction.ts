@@ -6,8 +6,9 @@
  * @module
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { Slab } from "../../codec/slab.ts";
 import { messageOf } from "../../contracts/errors.ts";
-import { copyBytes, isSameBytes } from "../../util/bytes.ts";
+import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import type { StoredValue } from "../tree/records.ts";
 import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
@@ -36,6 +37,8 @@ interface Copy {
 const DELETED: Copy = { value: undefined };
 const NO_RECORDS = new RecordTree();
 const PLACEHOLDER = new Uint8Array(0);
+/** The values of writes. They are dropped soon after their effect is applied. */
+const WRITTEN = new Slab({ maxBytes: 8 << 10, maxShared: 1 << 10 });
 
 /** How a transaction treats the records of its store. */
 export interface TransactionOptions {
@@ -190,7 +193,7 @@ export class Rows {
       }
       const bytes = encodeBriefly(copy.value, () => describeRecord(name, key));
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
-      writes.push([name, key, this.#options.version, copyBytes(bytes)]);
+      writes.push([name, key, this.#options.version, WRITTEN.copy(bytes)]);
     }
   }
 

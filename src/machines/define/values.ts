@@ -41,3 +41,11 @@ export function copyValue(value: unknown, name: string): unknown {
   }
   return decodeOwnCbor(encodeBriefly(value, () => name));
 }
+
+/** Returns true if decoded data has byte fields, which may be views of its source. */
+export function containsBytes(value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  if (value instanceof Uint8Array) return true;
+  const isCollection = value instanceof Map || value instanceof Set;
+  return (isCollection ? [...value] : Object.values(value)).some(containsBytes);
+}

@@ -30,6 +30,11 @@ const MAX_PAGE_BYTES = 8 << 10;
 const MAX_FREE_BYTES = 3 << 10;
 const MIN_BUFFER_BYTES = 128;
 /**
+ * Minimum length of the buffer of a page whose values are replaced. With less, a
+ * single counter would need a new buffer after every few writes.
+ */
+const MIN_REWRITTEN_BYTES = 512;
+/**
  * Length of the first buffer of a page for ascending keys, of which more will
  * probably follow.
  */
@@ -180,7 +185,9 @@ class Page {
     if (before !== undefined) this.#remove(index);
     this.#usedBytes += length;
     if (!hasRoom && isAscending) this.#move(LONG_BUFFER_BYTES);
-    else if (!hasRoom || before !== undefined && this.#isWasteful) this.#move();
+    else if (before !== undefined && (!hasRoom || this.#isWasteful)) {
+      this.#move(Math.max(MIN_REWRITTEN_BYTES, this.#usualRoom));
+    } else if (!hasRoom) this.#move();
     const at = this.#length;
     writeRecord(this.#view, this.#bytes, at, sortKey, value, data);
     if (isLong(value)) {
@@ -272,13 +279,16 @@ class Page {
   get #isWasteful(): boolean {
     const bytes = 2 * this.#usedBytes;
     return this.#length >
-      Math.max(MIN_BUFFER_BYTES, bytes + Math.min(bytes, MAX_FREE_BYTES));
+      Math.max(MIN_REWRITTEN_BYTES, bytes + Math.min(bytes, MAX_FREE_BYTES));
+  }
+
+  /** The length of a buffer for the records in use and some more. */
+  get #usualRoom(): number {
+    return this.#usedBytes + Math.min(this.#usedBytes, MAX_FREE_BYTES);
   }
 
   /** Copies the records in use to a new buffer of this length. */
-  #move(
-    room = this.#usedBytes + Math.min(this.#usedBytes, MAX_FREE_BYTES),
-  ): void {
+  #move(room = this.#usualRoom): void {
     const source = this.#bytes;
     const target = new Uint8Array(Math.max(MIN_BUFFER_BYTES, room));
     const oldValues = this.#longValues;

@@ -10,6 +10,7 @@ import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 
 const codec = new CommandCodec<string>({ command: { parse: String } });
+const withSession = codec.withSession.bind(codec);
 
 /** Returns a context whose proposals succeed immediately. */
 function contextWith(
@@ -24,6 +25,7 @@ function contextWith(
     runner: {
       sessionLimits,
       resultEntry: () => undefined,
+      withSession,
     },
     status: () => ({ commitIndex: 1, ready: true }),
     encode: (command) => codec.encode(command),
@@ -44,6 +46,7 @@ describe("MemberSession.propose()", () => {
       limits,
       runner: {
         sessionLimits: limits,
+        withSession,
         resultEntry: (session) => ({
           session,
           type: "result",

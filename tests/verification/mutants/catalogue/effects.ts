@@ -65,7 +65,7 @@ export const EFFECTS: readonly Mutant[] = [
     tests,
     patches: [{
       file: SPECULATION,
-      find: `this.#sessions.admit(session, entry.index, digest);`,
+      find: `this.#sessions.admit(session, index, digest);`,
       replace: ``,
     }],
   },

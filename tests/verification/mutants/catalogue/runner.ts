@@ -80,8 +80,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/rsm/command_codec_test.ts"],
     patches: [{
       file: CODEC,
-      find: `: decodeOwnCbor(bytes);`,
-      replace: `: decodeCbor(bytes);`,
+      find: `decodeOwnCbor(contentOf(data))`,
+      replace: `decodeCbor(contentOf(data))`,
     }],
   },
   {

@@ -47,7 +47,7 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what: "the client that was added first retires, even if it is active",
     patches: [{
       file: TABLE,
-      find: `if (active !== undefined) this.#active.push(key, active);`,
+      find: `this.#active.push(key, active);`,
       replace: ``,
     }],
   },
