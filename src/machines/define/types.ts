@@ -295,28 +295,34 @@ export type Checked<Handlers> = NoInfer<
 >;
 
 /**
- * The handlers as their callers see them.
+ * The handlers as their callers see them. The condition here, in `CallOf` and in
+ * `ReplyOf` is always true. It makes the compiler write out the result in a user's
+ * declarations, which could not import these internal names.
  *
  * @internal
  */
-export type SignaturesOf<Handlers> = {
-  [Name in keyof Handlers]: (
-    input: Handlers[Name] extends { readonly input: infer Parser }
-      ? InputOf<Parser>
-      : Handlers[Name] extends (...args: infer Args) => unknown
-        ? Args extends [] | [unknown] ? undefined
-        : [Args[1]] extends [never] ? undefined
-        : Args[1]
-      : undefined,
-  ) => ResultOf<Handlers[Name]>;
-};
+export type SignaturesOf<Handlers> = Handlers extends unknown ? {
+    [Name in keyof Handlers]: (
+      input: Handlers[Name] extends { readonly input: infer Parser }
+        ? InputOf<Parser>
+        : Handlers[Name] extends (...args: infer Args) => unknown
+          ? Args extends [] | [unknown] ? undefined
+          : [Args[1]] extends [never] ? undefined
+          : Args[1]
+        : undefined,
+    ) => ResultOf<Handlers[Name]>;
+  }
+  : never;
 
 /** @internal */
-export type CallOf<Signatures> = {
-  [Name in keyof Signatures]: Signatures[Name] extends
-    (...args: infer Args) => infer Result ? NamedCall<Name, Args[0], Result>
-    : never;
-}[keyof Signatures];
+export type CallOf<Signatures> = Signatures extends unknown ? {
+    [Name in keyof Signatures]: Signatures[Name] extends
+      (...args: infer Args) => infer Result ? NamedCall<Name, Args[0], Result>
+      : never;
+  }[keyof Signatures]
+  : never;
 
 /** @internal */
-export type ReplyOf<Signatures> = Reply<ResultOf<Signatures[keyof Signatures]>>;
+export type ReplyOf<Signatures> = Signatures extends unknown
+  ? Reply<ResultOf<Signatures[keyof Signatures]>>
+  : never;

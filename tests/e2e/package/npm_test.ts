@@ -61,6 +61,14 @@ function run(command: string, ...args: string[]): string {
   return stdout;
 }
 
+/** Compiles a program with the strict checks of tsc. */
+function compile(file: string, program: string, ...flags: string[]): void {
+  writeFileSync(join(project, file), program);
+  const target = ["--target", "esnext", "--module", "nodenext"];
+  const checks = ["--strict", "--skipLibCheck"];
+  run("node_modules/.bin/tsc", ...target, ...checks, ...flags, file);
+}
+
 before(() => {
   project = temporaryDirectory();
   writeFileSync(join(project, "package.json"), "{}");
@@ -99,10 +107,7 @@ describe("The npm packages", () => {
       `import * as _${at} from "${name}";\n`
     );
     const counter = readFileSync("examples/counter.ts", "utf8");
-    writeFileSync(join(project, "counter.mts"), imports.join("") + counter);
-    const target = ["--target", "esnext", "--module", "nodenext"];
-    const checks = ["--strict", "--skipLibCheck", "--noEmit"];
-    run("node_modules/.bin/tsc", ...target, ...checks, "counter.mts");
+    compile("counter.mts", imports.join("") + counter, "--noEmit");
   });
 
   it("export the types that the declarations of a program must name", () => {
@@ -115,10 +120,67 @@ describe("The npm packages", () => {
       export const admission = { ...await group.admit({ address: "a:1" }) };
       export const { manifest } = await group.backup();
     `;
-    writeFileSync(join(project, "library.mts"), program);
-    const target = ["--target", "esnext", "--module", "nodenext"];
-    const checks = ["--strict", "--skipLibCheck", "--declaration"];
-    run("node_modules/.bin/tsc", ...target, ...checks, "library.mts");
+    compile("library.mts", program, "--declaration");
+  });
+
+  it("infer the types of a machine, also from the declarations of a library", () => {
+    const library = `
+      import { defineMachine, Table } from "@balsa/raft";
+      import { startMember } from "@balsa/raft/member";
+      import * as z from "zod";
+      export const newJobs = defineMachine({
+        state: { jobs: new Table<number, { body: string }>() },
+        event: z.object({ id: z.int() }),
+        commands: {
+          add: {
+            input: z.object({ body: z.string().default("") }),
+            run(state, job, ctx) {
+              state.jobs.set(ctx.index, job);
+              ctx.emit({ id: ctx.index });
+              ctx.after(1, "drop", ctx.index);
+              // @ts-expect-error The input is a number.
+              ctx.after(1, "drop", "a");
+              return ctx.index;
+            },
+          },
+          drop: { input: z.int(), run: (state, id) => state.jobs.delete(id) },
+        },
+        queries: { body: (state, id: number) => state.jobs.get(id)?.body },
+      });
+      export const member = await startMember({
+        id: 1,
+        members: ["a:1"],
+        directory: "data",
+        machine: newJobs(),
+      });
+    `;
+    const user = `
+      import type { GroupOf } from "@balsa/raft";
+      import { member, newJobs } from "./types/jobs.mjs";
+      const group: GroupOf<typeof newJobs> = member;
+      const id: number = await member.commands.add({});
+      const body: string | undefined = await group.queries.body(id);
+      for await (const { event } of member.watch()) {
+        event.id.toFixed();
+        // @ts-expect-error Events have no such field.
+        event.body;
+      }
+      // @ts-expect-error The result is a boolean.
+      const dropped: number = await member.commands.drop(id);
+      // @ts-expect-error The input is a number.
+      await group.queries.body("a");
+      // @ts-expect-error There is no such command.
+      await group.commands.claim();
+    `;
+    compile(
+      "jobs.mts",
+      library,
+      "--declaration",
+      "--emitDeclarationOnly",
+      "--outDir",
+      "types",
+    );
+    compile("user.mts", user, "--noEmit");
   });
 
   it("declare that they have no side effects, and contain no source maps", () => {
