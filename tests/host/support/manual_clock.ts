@@ -19,7 +19,7 @@ interface Timer {
 export class ManualClock implements Clock {
   #now = 0;
   #lastId = 0;
-  #timers: Timer[] = [];
+  readonly #timers = new Map<number, Timer>();
   #scheduled: (() => void)[] = [];
 
   /** Milliseconds that `wallNow()` is ahead of `now()`. A test may set it. */
@@ -41,12 +41,16 @@ export class ManualClock implements Clock {
 
   setTimer(callback: () => void, delayMs: number): number {
     const id = ++this.#lastId;
-    this.#timers.push({ id, at: this.#now + Math.max(delayMs, 0), callback });
+    this.#timers.set(id, {
+      id,
+      at: this.#now + Math.max(delayMs, 0),
+      callback,
+    });
     return id;
   }
 
   clearTimer(id: number): void {
-    this.#timers = this.#timers.filter((timer) => timer.id !== id);
+    this.#timers.delete(id);
   }
 
   schedule(callback: () => void): void {
@@ -54,7 +58,7 @@ export class ManualClock implements Clock {
   }
 
   get timerCount(): number {
-    return this.#timers.length;
+    return this.#timers.size;
   }
 
   get scheduledCount(): number {
@@ -81,7 +85,9 @@ export class ManualClock implements Clock {
    * Fires the next timer that is due by `limit`. Returns true if there was one.
    */
   fireNext(limit: number): boolean {
-    const [next] = this.#timers.filter((timer) => timer.at <= limit).sort(
+    const [next] = [...this.#timers.values()].filter((timer) =>
+      timer.at <= limit
+    ).sort(
       (a, b) => a.at - b.at || a.id - b.id,
     );
     if (next === undefined) {
