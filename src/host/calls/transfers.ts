@@ -159,6 +159,8 @@ export class Transfers {
         if (core.role === "leader") this.#beginLater(transfer, now);
         continue;
       }
+      // The target has won in this turn, and `leaderChanged` is still to come.
+      if (transfer.to === core.leader) continue;
       // The leader gives up after one election timeout. It does not notify the
       // follower that sent the request, so a follower waits twice as long.
       transfer.giveUpAt ??= now + 2 * this.#context.electionMs;

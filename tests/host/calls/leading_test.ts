@@ -7,7 +7,9 @@ import { isolate, tell } from "../support/outcomes.ts";
 import {
   followerOf,
   memberAt,
+  microtasks,
   type TestGroup,
+  TICK_MS,
   watch,
   withGroup,
   withWorld,
@@ -159,6 +161,23 @@ describe("RaftGroup.transferLeadership()", () => {
       assertEquals(tell(error)[0], "unreachable");
       assertEquals((await world.value(leader.propose("a"))).result, 1);
     }));
+
+  it("resolves on the target if it wins the election in a turn with a tick", async () => {
+    for (let ticksAt = 0; ticksAt < 10; ticksAt++) {
+      await withGroup(3, async ({ world, follower }) => {
+        const { clock, network } = world;
+        const transfer = watch(follower.transferLeadership(follower.id));
+        for (let step = 0; step <= ticksAt; step++) {
+          clock.runScheduled();
+          await microtasks();
+          network.deliver();
+        }
+        const end = clock.now() + TICK_MS;
+        while (clock.fireNext(end));
+        await world.value(transfer);
+      });
+    }
+  });
 
   it("does not delay writes if the target has been silent for an election timeout", () =>
     withGroup(3, async ({ world, leader, follower }) => {
