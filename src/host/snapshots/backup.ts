@@ -9,6 +9,7 @@ import {
   type BackupManifest,
 } from "../../codec/backup_format.ts";
 import { setChunks } from "../../codec/backup_set.ts";
+import { joinBytes } from "../../util/bytes.ts";
 import type { Clock } from "../../util/clock.ts";
 import { paced } from "./chunk_streams.ts";
 import type { Capture } from "./taker.ts";
@@ -48,6 +49,12 @@ export interface GroupBackup {
  */
 const SLICE_BYTES = 64 << 10;
 
+/**
+ * Smallest size of a chunk, except for the last one. `writeFile` of Bun 1.4 writes
+ * a chunk twice if it is smaller than a memory page and more data follows at once.
+ */
+const MIN_CHUNK_BYTES = 64 << 10;
+
 /** Where and when a backup is taken. */
 export interface BackupContext {
   readonly deployment: string;
@@ -74,7 +81,7 @@ export function backupOf(
     try {
       const sliceBytes = SLICE_BYTES;
       const pace = { clock, signal, sliceBytes, inBackground: true };
-      yield* backupChunks(manifest, paced(source.chunks(), pace));
+      yield* coalesced(backupChunks(manifest, paced(source.chunks(), pace)));
     } finally {
       release();
     }
@@ -114,10 +121,26 @@ export function combineBackups(given: readonly GroupBackup[]): GroupBackup {
   const release = () => backups.forEach((backup) => backup.release());
   async function* chunks(): AsyncGenerator<Uint8Array, void, undefined> {
     try {
-      yield* setChunks(backups);
+      yield* coalesced(setChunks(backups));
     } finally {
       release();
     }
   }
   return { manifest: first.manifest, chunks, release };
+}
+
+/** Joins small chunks, see {@linkcode MIN_CHUNK_BYTES}. */
+async function* coalesced(
+  chunks: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  const parts: Uint8Array[] = [];
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    parts.push(chunk);
+    bytes += chunk.length;
+    if (bytes < MIN_CHUNK_BYTES) continue;
+    yield parts.length === 1 ? chunk : joinBytes(parts);
+    parts.length = bytes = 0;
+  }
+  if (bytes > 0) yield joinBytes(parts);
 }
