@@ -477,6 +477,7 @@ export class MachineRunner<C, R, Q, A> {
       index,
       changedIndex: hasDisk ? this.#changedIndex : index,
       eventIndex: this.#eventIndex,
+      hasEffects: this.canFork,
       computedBy: this.computedBy,
       features: this.#features,
       sessions: this.#sessions.fork(),
@@ -680,6 +681,10 @@ export class MachineRunner<C, R, Q, A> {
       const restored = await readSessions(reader);
       this.#assertOpen();
       this.#assertKnown(restored.features);
+      // The reverse is allowed, so that a class can gain `fork` through a backup.
+      if (restored.hasEffects && !this.canFork) {
+        throw otherKindOfMachine("Cannot restore the snapshot", "effects");
+      }
       if (restored.index !== meta.index) {
         throw new RaftError(
           "corrupt",
@@ -763,12 +768,8 @@ export class MachineRunner<C, R, Q, A> {
   /** Checks that the machine gets neither a request as an effect, nor the reverse. */
   #assertForm({ executed }: DecodedEntry, step: Step): void {
     if (this.canFork !== (executed !== undefined)) {
-      throw new RaftError(
-        "unsupportedFormat",
-        this.canFork
-          ? "The entry is a command, but this machine has the method fork and applies only effects"
-          : "The entry is an effect, but this machine lacks the method fork and applies only commands",
-      );
+      const found = this.canFork ? "commands" : "effects";
+      throw otherKindOfMachine("Cannot read the log", found);
     }
     // Later effects build on this one, so it cannot be left out or made up.
     if (executed?.hasEffect === (step.type !== "apply")) {
@@ -845,6 +846,24 @@ export class MachineRunner<C, R, Q, A> {
       next += 1;
     }
   }
+}
+
+/** @param found What the machine that wrote the data replicates. */
+function otherKindOfMachine(
+  action: string,
+  found: "commands" | "effects",
+): RaftError {
+  const kinds = {
+    commands: "a class that lacks the method fork",
+    effects: "defineMachine() or a class with the method fork",
+  };
+  const own = found === "commands" ? kinds.effects : kinds.commands;
+  return new RaftError(
+    "unsupportedFormat",
+    `${action}: its machine came from ${
+      kinds[found]
+    }, and this one comes from ${own}. Start the member with the machine that wrote its data`,
+  );
 }
 
 function isThenable<A>(value: unknown): value is PromiseLike<A> {

@@ -4,7 +4,7 @@
  *
  * ```text
  * ["balsa.sessions", 1, index, index of the machine's last change,
- *     index of the last entry with events,
+ *     index of the last entry with events, whether the log has effects,
  *     [member that has computed the state…], [active feature…], [limit…],
  *     highest forgotten index, highest forgotten sequence]
  * [1, [[key, low-water mark, last index, cleared, number of commands]…]]
@@ -49,6 +49,7 @@ const header = z.tuple([
   count,
   count,
   count,
+  z.boolean(),
   z.array(count),
   z.array(z.string()),
   z.array(count).transform(limitsFromArray),
@@ -76,6 +77,8 @@ export interface SessionSection {
   readonly changedIndex: LogIndex;
   /** The last entry with events. A feed after this index has no gap. */
   readonly eventIndex: LogIndex;
+  /** True if the machine that wrote the snapshot has the method `fork`. */
+  readonly hasEffects: boolean;
   /** See `computedBy` of `MachineRunner`. */
   readonly computedBy: readonly MemberId[];
   /** The features that the group has activated. */
@@ -97,6 +100,7 @@ export function* sessionFrames(
     section.index,
     section.changedIndex,
     section.eventIndex,
+    section.hasEffects,
     section.computedBy,
     section.features,
     limitsToArray(sessions.limits),
@@ -161,7 +165,7 @@ export async function readSessions(
   const [, , index, changedIndex, eventIndex, ...rest] = parseHeader(
     await reader.next(),
   );
-  const [computedBy, features, limits, ...marks] = rest;
+  const [hasEffects, computedBy, features, limits, ...marks] = rest;
   const forgotten = { index: marks[0], sequence: marks[1] };
   const clients: z.infer<typeof clientRow>[] = [];
   const commands: AppliedCommand[] = [];
@@ -198,6 +202,7 @@ export async function readSessions(
           index,
           changedIndex,
           eventIndex,
+          hasEffects,
           computedBy,
           features,
           sessions,

@@ -249,7 +249,7 @@ describe("a machine with the method fork", () => {
       const plain = await world.restart(follower.id, new Journal());
       const { code, message } = await world.value(plain.closed);
       assertEquals(code, "unsupportedFormat");
-      assertStringIncludes(message, "lacks the method fork");
+      assertStringIncludes(message, "came from defineMachine()");
     }));
 
   it("refuses a log with commands of a machine without the method", () =>
@@ -259,6 +259,6 @@ describe("a machine with the method fork", () => {
       const forking = await world.restart(1, new NumberedJournal());
       const { code, message } = await world.value(forking.closed);
       assertEquals(code, "unsupportedFormat");
-      assertStringIncludes(message, "applies only effects");
+      assertStringIncludes(message, "came from a class that lacks");
     }));
 });
