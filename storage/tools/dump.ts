@@ -22,6 +22,7 @@ import {
 import { decodeEntry } from "../../src/rsm/command_codec.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
+import { describeEffect } from "../../src/machines/define/describe_effect.ts";
 import { errorCode } from "../common/errors.ts";
 import { MAX_LOOKS, openReadOnly } from "./data_directory.ts";
 
@@ -60,7 +61,12 @@ export interface DumpedEntry {
    * JSON lacks, such as a `bigint` or a `Date`, appear as strings.
    */
   readonly command?: unknown;
-  /** In place of `command`: its effect, if the leader has executed it. */
+  /**
+   * In place of `command`: its effect, if the leader has executed it. For a machine
+   * of `defineMachine`, this is `{ result, error, writes, events }`. Each write has
+   * a `table` and the `type` `set`, `delete` or `deleteRange`. Plain fields are
+   * the rows of the table `$fields`.
+   */
   readonly effect?: unknown;
   /** The client and the sequence number, if a session proposed the command. */
   readonly session?: { readonly client: string; readonly sequence: number };
@@ -162,7 +168,9 @@ function describeEntry(entry: Entry, group: GroupId): DumpedEntry {
     if (executed === undefined) {
       return { ...head, ...from, command: toJson(command) };
     }
-    const effect = executed.hasEffect ? { effect: toJson(command) } : {};
+    const effect = executed.hasEffect
+      ? { effect: toJson(describeEffect(command)) }
+      : {};
     return { ...head, ...from, ...effect };
   } catch {
     // A dump is most needed when the log contains something unexpected.

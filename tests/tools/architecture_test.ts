@@ -82,7 +82,14 @@ const walls: Readonly<Record<string, Wall>> = {
   "storage/wal": { code: fileStorage, types: ["core"] },
   "storage/kv": { code: fileStorage, types: ["core"] },
   "storage/tools": {
-    code: [...fileStorage, "core", "rsm", "storage/wal", "transports/node"],
+    code: [
+      ...fileStorage,
+      "core",
+      "machines",
+      "rsm",
+      "storage/wal",
+      "transports/node",
+    ],
   },
   "transports/memory": { code: [...common, "npm:zod"], types: ["core"] },
   "transports/link": { code: [...common, "node:", "npm:zod"], types: ["core"] },

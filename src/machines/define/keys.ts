@@ -110,7 +110,9 @@ export function decodeKey(sortKey: string): TableKey {
       parts.push(decodeNumber(sortKey, at));
       at += NUMBER_LENGTH;
     } else {
-      const end = sortKey.indexOf("\0", at);
+      // The bound of a prefix has no terminator.
+      const found = sortKey.indexOf("\0", at);
+      const end = found < 0 ? sortKey.length : found;
       const text = sortKey.slice(at + 1, end);
       parts.push(text.replaceAll("\x01a", "\0").replaceAll("\x01b", "\x01"));
       at = end + 1;
