@@ -102,7 +102,7 @@ export function hostAddress(
   }
   if (!moved && first !== undefined && !first.join) {
     throw new RangeError(
-      "Cannot start a member: the option `members` is missing, and the storage has no data yet. List the addresses of all members, or set `join` and `address` to join a running group",
+      "Cannot start a member: the option `members` is missing, and the storage contains no address yet. List the addresses of all members, or set `join` and `address` to join a running group",
     );
   }
   throw new RangeError(
