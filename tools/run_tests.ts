@@ -30,7 +30,7 @@ const SLOW_TIERS = /^tests\/(?:e2e|verification)\//;
 const DENO_ONLY: readonly RegExp[] = [
   // These tests use the API or the command line of Deno.
   /^tests\/tools\/(?!std_assert)/,
-  /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/)/,
+  /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|machine\/threads_test)/,
   /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:dashboard|waiting_client))_test/,
   /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,
   // These long searches find errors in logic that is the same on every runtime.

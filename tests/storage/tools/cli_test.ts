@@ -12,7 +12,7 @@ import { join } from "node:path";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { dump, repair, runTool } from "@balsa/raft/tools";
+import { dump, repair } from "@balsa/raft/tools";
 import {
   CONF,
   ENTRY_COUNT,
@@ -27,40 +27,9 @@ import {
   tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { balsa, balsaOn } from "./command_line.ts";
 import { breathe } from "../wal/steps.ts";
 import { fingerprint, initialMembers, type Site, withSite } from "./support.ts";
-
-/** The exit code and output of a command. */
-interface Ran {
-  readonly code: number;
-  readonly out: string;
-  readonly err: string;
-}
-
-function balsa(...args: string[]): Promise<Ran> {
-  return balsaOn(undefined, args);
-}
-
-/**
- * Runs a command. `bar` receives the text of the progress bar, as a terminal
- * would.
- */
-async function balsaOn(
-  bar: ((text: string) => void) | undefined,
-  args: readonly string[],
-): Promise<Ran> {
-  const out: string[] = [];
-  const err: string[] = [];
-  const code = await runTool(args, {
-    bar,
-    out: (line) => {
-      out.push(line);
-      return Promise.resolve();
-    },
-    err: (line) => void err.push(line),
-  });
-  return { code, out: out.join("\n"), err: err.join("\n") };
-}
 
 async function logOn(site: Site): Promise<string> {
   const directory = site.path("log");

@@ -4,8 +4,7 @@
  */
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { Miniflare } from "miniflare";
-import { bundleWorker } from "../../bundle_worker.ts";
+import { bundleWorker, withDurableObject } from "../../bundle_worker.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 let folder = "";
@@ -18,39 +17,20 @@ before(async () => {
   );
 });
 
-/** Calls `action` with a workerd process that stores its data in `folder`. */
-async function withWorker<T>(
-  action: (get: (path: string) => Promise<unknown>) => Promise<T>,
-): Promise<T> {
-  const miniflare = new Miniflare({
-    modules: true,
-    script: worker,
-    compatibilityDate: "2026-01-01",
-    durableObjects: { MEMBER: { className: "Member", useSQLite: true } },
-    durableObjectsPersist: `${folder}/objects`,
-  });
-  try {
-    return await action(async (path) => {
-      const response = await miniflare.dispatchFetch(`http://edge${path}`);
-      const text = await response.text();
-      assert(response.ok, text);
-      return JSON.parse(text);
-    });
-  } finally {
-    await miniflare.dispose();
-  }
-}
-
 describe("KvStorage in a Durable Object", () => {
   it("fulfils the storage contract", async () => {
-    const results = await withWorker((get) => get("/suite"));
+    const results = await withDurableObject(
+      worker,
+      folder,
+      (get) => get("/suite"),
+    );
     assert(Array.isArray(results) && results.length > 25, "no suite ran");
     assertEquals(results.filter(([, result]) => result !== "ok"), []);
   });
 
   it("keeps the data of a member when the worker restarts", async () => {
     for (const round of [1, 2]) {
-      await withWorker(async (get) => {
+      await withDurableObject(worker, folder, async (get) => {
         const before = await get("/serve?key=colour");
         const wanted = round === 1 ? undefined : `shade ${round - 1}`;
         assertEquals(Reflect.get(Object(before), "value"), wanted);

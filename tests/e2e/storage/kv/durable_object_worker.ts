@@ -23,13 +23,6 @@ interface ObjectState {
   readonly storage: DurableObjectStorage;
 }
 
-interface Environment {
-  readonly MEMBER: {
-    idFromName(name: string): unknown;
-    get(id: unknown): { fetch(request: Request): Promise<Response> };
-  };
-}
-
 /** A storage under test that keeps its data in its own table. */
 class TableUnderTest implements StorageUnderTest {
   readonly #storage: DurableObjectStorage;
@@ -143,12 +136,4 @@ export class Member {
   }
 }
 
-/** Passes every request to the same object. */
-const worker = {
-  fetch(request: Request, environment: Environment): Promise<Response> {
-    const { MEMBER } = environment;
-    return MEMBER.get(MEMBER.idFromName("one")).fetch(request);
-  },
-};
-
-export default worker;
+export { default } from "../../one_object.ts";

@@ -1,0 +1,113 @@
+/**
+ * What the tests and `service.ts` tell each other: one line of JSON for each
+ * message, on the standard input and output of the service.
+ *
+ * @module
+ */
+import type { FeedItem, GroupEvent, GroupStatus } from "../../../mod.ts";
+import type { ServerMemberOptions } from "../../../src/member/mod.ts";
+import type { Claimed, QueueEvent } from "./queue.ts";
+
+/** A line of the bank's ledger. */
+export interface Booking {
+  /** The log index of its command. */
+  readonly index: number;
+  /** Chosen by the caller, and different for each call. */
+  readonly ref: string;
+  readonly amount: number;
+  /** The release whose handler has run. */
+  readonly by: string;
+}
+
+/** The input of the commands that book. */
+export type Order = Pick<Booking, "amount" | "ref">;
+
+/** The plain fields of the bank, and the number of its bookings. */
+export interface Summary {
+  readonly count: number;
+  readonly total: number;
+  readonly limit: number;
+  /** Only the release `counting` has this field. */
+  readonly payCount?: number;
+}
+
+/**
+ * The commands of all releases. `releases.ts` compiles only if the compiler infers
+ * these types for each command.
+ */
+export interface Commands {
+  pay(order: Order): Promise<Booking>;
+  refund(order: Order): Promise<Booking>;
+  /** Books a random amount, or throws after it has done so. */
+  gamble(order: Order): Promise<Booking>;
+  /** Adds this many bookings of 1. */
+  fill(count: number): Promise<void>;
+  /** Changes nothing, but causes a state check. */
+  touch(): Promise<void>;
+  add(tags: Set<string> | string[]): Promise<number>;
+  claim(visibleInMs: number): Promise<Claimed | null>;
+}
+
+/** The queries of all releases. */
+export interface Queries {
+  ledger(): Promise<Booking[]>;
+  summary(): Promise<Summary>;
+  tags(): Promise<Map<number, Set<string>>>;
+}
+
+/** The calls of the service that are not in its machine. */
+export interface Operations {
+  status(): Promise<GroupStatus>;
+  snapshot(): Promise<number>;
+  lead(): Promise<void>;
+  backup(file: string): Promise<void>;
+  /** Sends the change feed until the member stops. */
+  watch(after: number | string): Promise<void>;
+}
+
+/** All calls. */
+export interface Api extends Commands, Queries, Operations {}
+
+/** The name of a program that a member can run. */
+export type Release =
+  | "first"
+  | "refunding"
+  | "counting"
+  | "migrating"
+  | "migrated"
+  | "queue";
+
+/** The options of `startMember` that the tests choose. */
+export type StartOptions = Pick<
+  ServerMemberOptions<unknown, unknown, unknown, unknown>,
+  "deployment" | "directory" | "id" | "members" | "recovery"
+>;
+
+/** Identifies a command, so that its caller can retry it on any member. */
+export interface Attempt {
+  readonly client: string;
+  readonly sequence: number;
+}
+
+/** A message to the service. */
+export interface Request {
+  readonly id: number;
+  readonly name: keyof Api;
+  readonly input: unknown;
+  readonly attempt?: Attempt | undefined;
+}
+
+/** An error as JSON. */
+export interface Failure {
+  readonly name: string;
+  readonly code: string;
+  readonly message: string;
+}
+
+/** A message from the service. */
+export type Output<Event = QueueEvent> =
+  | { readonly type: "result"; readonly id: number; readonly value: unknown }
+  | { readonly type: "error"; readonly id: number; readonly error: Failure }
+  | { readonly type: "event"; readonly event: GroupEvent }
+  | { readonly type: "item"; readonly item: FeedItem<Event> }
+  | { readonly type: "warning"; readonly code: string };
