@@ -47,7 +47,7 @@ async function run(
 ): Promise<string[]> {
   const outcomes = await outcomesOf({
     once: { client, sequence: 1 },
-    operations: commands.map(encodeOperation),
+    operations: commands.map(encodeCbor),
   });
   return outcomes.map((one) =>
     one?.type === "refused" ? one.code : `${one?.type}`
