@@ -3,7 +3,6 @@
  * same encoding.
  */
 import { describe, it } from "node:test";
-import { isDeepStrictEqual } from "node:util";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as cborX from "cbor-x";
 import fc from "fast-check";
@@ -24,7 +23,7 @@ import {
 import { copyBytes, toHex } from "../../src/util/bytes.ts";
 import { CONF, ENTRIES } from "../../src/testing/suites/transport_samples.ts";
 import { digestOf } from "../../src/codec/value_hash.ts";
-import { plainData } from "../support/plain_data.ts";
+import { assertSameData, plainData } from "../support/plain_data.ts";
 
 const LIMITS = { maxDepth: 2, maxItems: 5 };
 
@@ -129,7 +128,7 @@ describe("encodeCbor()", () => {
       fc.property(plainData, (value) => {
         const bytes = encodeCbor(value);
         for (const copy of [decodeCbor(bytes), decodeOwnCbor(bytes)]) {
-          assert(isDeepStrictEqual(copy, value));
+          assertSameData(copy, value);
           assertEquals(toHex(encodeCbor(copy)), toHex(bytes));
           assertEquals(digestOf(copy), digestOf(value));
         }

@@ -3,6 +3,8 @@
  *
  * @module
  */
+import { inspect } from "node:util";
+import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 
 /** Text that UTF-8 cannot carry. */
@@ -57,4 +59,19 @@ export const plainData: fc.Arbitrary<unknown> = fc.letrec((tie) => {
 /** Returns the same `count` values in every run. */
 export function plainSamples(count: number): unknown[] {
   return fc.sample(plainData, { seed: 1, numRuns: count });
+}
+
+const WHOLE = {
+  depth: null,
+  maxArrayLength: null,
+  maxStringLength: null,
+  breakLength: Infinity,
+};
+
+/**
+ * Compares content, types and order. `isDeepStrictEqual` ignores the order, and on
+ * Bun it confuses the keys of a map that look alike.
+ */
+export function assertSameData(actual: unknown, expected: unknown): void {
+  assertEquals(inspect(actual, WHOLE), inspect(expected, WHOLE));
 }

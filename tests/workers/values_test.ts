@@ -1,9 +1,8 @@
 import { describe, it } from "node:test";
-import { isDeepStrictEqual } from "node:util";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { Echo } from "../host/support/machines.ts";
-import { plainSamples } from "../support/plain_data.ts";
+import { assertSameData, plainSamples } from "../support/plain_data.ts";
 import { withWorkerGroup } from "./worker_group.ts";
 
 describe("commands for a group in a worker", () => {
@@ -11,7 +10,7 @@ describe("commands for a group in a worker", () => {
     withWorkerGroup(new Echo(), {}, async ({ group }) => {
       const values = plainSamples(300);
       const committed = await group.proposeAll(values);
-      assert(isDeepStrictEqual(committed.map(({ result }) => result), values));
+      assertSameData(committed.map(({ result }) => result), values);
     }));
 
   it("keep the bytes that a map or a set had at the time of the call", () =>
@@ -20,9 +19,7 @@ describe("commands for a group in a worker", () => {
       const wrap = (part: Uint8Array) => new Map([[1, new Set([part])]]);
       const proposed = group.propose(wrap(bytes));
       bytes[0] = 1;
-      assert(
-        isDeepStrictEqual((await proposed).result, wrap(new Uint8Array(1))),
-      );
+      assertSameData((await proposed).result, wrap(new Uint8Array(1)));
     }));
 
   it("count with the content of their maps and sets while they wait", () =>

@@ -6,7 +6,6 @@
  */
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import { inspect, isDeepStrictEqual } from "node:util";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import fc from "fast-check";
 import * as z from "zod";
@@ -15,7 +14,11 @@ import { startCustomMember } from "../../../src/member/start_member.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { assertMentions } from "../../support/messages.ts";
-import { plainData, plainSamples } from "../../support/plain_data.ts";
+import {
+  assertSameData,
+  plainData,
+  plainSamples,
+} from "../../support/plain_data.ts";
 import { Echo } from "../support/machines.ts";
 
 const RUNS = { seed: 20_261_218, numRuns: 1_000 };
@@ -109,8 +112,8 @@ async function arrives(
   try {
     const { result } = await group.propose(value);
     assertEquals(applied.length, count + 1);
-    assertSame(applied.at(-1), value);
-    assertSame(result, value);
+    assertSameData(applied.at(-1), value);
+    assertSameData(result, value);
     return true;
   } catch (error) {
     assertRefused(error);
@@ -165,8 +168,8 @@ describe("commands, queries and results", () => {
       );
       const values = [5n, { date: new Date(7) }];
       const committed = await group.proposeAll(values);
-      assertSame(committed.map(({ result }) => result), values);
-      assertSame(machine.applied, values);
+      assertSameData(committed.map(({ result }) => result), values);
+      assertSameData(machine.applied, values);
     });
   });
 
@@ -175,16 +178,19 @@ describe("commands, queries and results", () => {
       for (const value of SUSPECTS) {
         const query = [value];
         assert(await group.read(query) === query);
-        assertSame(query, [value]);
+        assertSameData(query, [value]);
       }
     }));
 
   it("contain a Uint8Array instead of a Buffer, and a plain object instead of one without a prototype", () =>
     withEcho(new Echo(), async (group) => {
       const value = Object.assign(Object.create(null), { a: 1 });
-      assertSame((await group.propose(value)).result, { a: 1 });
+      assertSameData((await group.propose(value)).result, { a: 1 });
       const bytes = Buffer.from([1, 2]);
-      assertSame((await group.propose(bytes)).result, new Uint8Array([1, 2]));
+      assertSameData(
+        (await group.propose(bytes)).result,
+        new Uint8Array([1, 2]),
+      );
     }));
 });
 
@@ -208,7 +214,10 @@ describe("results that a session stores", () => {
       const session = group.session("client");
       for (const [sequence, value] of plainSamples(200).entries()) {
         await session.propose(value, { sequence });
-        assertSame((await session.propose(value, { sequence })).result, value);
+        assertSameData(
+          (await session.propose(value, { sequence })).result,
+          value,
+        );
       }
     }));
 });
@@ -237,11 +246,4 @@ function assertRefused(error: unknown): void {
   if (!(error instanceof RaftError)) throw error;
   assertEquals(error.code, "invalidCommand");
   assertEquals(error.outcome, "notAppended");
-}
-
-function assertSame(actual: unknown, expected: unknown): void {
-  assert(
-    isDeepStrictEqual(actual, expected),
-    `${inspect(actual)} is not ${inspect(expected)}`,
-  );
 }
