@@ -142,6 +142,11 @@ export class TableMachine
     return view.run(this.#beginRead(), () => read(view.state));
   }
 
+  /** For the simulator: replaces `onWarning` of this machine. */
+  divertWarnings(listener: Release["onWarning"]): void {
+    this.#own.warnings.listener = listener;
+  }
+
   dueCommands(now: number): DueCommands<NamedCall> | undefined {
     const { own, stored, oldest } = this.versions;
     if (stored === 0 || stored > own) return undefined;

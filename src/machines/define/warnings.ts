@@ -12,13 +12,22 @@ import type { MachineWarning } from "./types.ts";
 
 const LARGE_FIELD_BYTES = 8 << 10;
 
+/** Returns true for an error that looks like a bug rather than a refusal. */
+export function isBug(error: unknown): error is Error {
+  return error instanceof TypeError || error instanceof RangeError ||
+    error instanceof ReferenceError;
+}
+
 /** Reports each problem once. Subjects are names in the code, so they are few. */
 export class Warnings {
+  /** Gets the warnings. */
+  listener: Release["onWarning"];
   readonly #release: Release;
   readonly #reported = new Set<string>();
 
   constructor(release: Release) {
     this.#release = release;
+    this.listener = release.onWarning;
   }
 
   /** Reports the plain fields that are too large to be rewritten cheaply. */
@@ -56,11 +65,9 @@ export class Warnings {
     }
   }
 
-  /** Reports an error that looks like a bug rather than a refusal. */
+  /** Reports an error of a handler if it looks like a bug. */
   handlerThrew(name: string, cause: unknown): void {
-    const isBug = cause instanceof TypeError || cause instanceof RangeError ||
-      cause instanceof ReferenceError;
-    if (!isBug) return;
+    if (!isBug(cause)) return;
     const message = `The handler of ${name} failed: ${cause.message}`;
     this.#report(name, { code: "handlerBug", message, cause });
   }
@@ -83,7 +90,7 @@ export class Warnings {
     if (this.#reported.has(key)) return;
     this.#reported.add(key);
     // A logger that throws or rejects must neither fail a command nor end the process.
-    new Promise((resolve) => resolve(this.#release.onWarning(warning))).catch(
+    new Promise((resolve) => resolve(this.listener(warning))).catch(
       noop,
     );
   }

@@ -77,22 +77,22 @@ export async function runLiveness(
   await quiesceWithoutOne(world);
   await converge(world, "after quiescing, without a write");
   await awaitCalls(world);
+  await awaitDefinedMachines(world);
   for (const { changes } of groups) changes.check();
   for (const reader of world.readers) reader.check();
 }
 
 /**
- * Ends all faults of a host and gives it the last release, unless the host is dead
+ * Ends all faults of a host and gives it the final release, unless the host is dead
  * for good.
  */
 function restore(world: Simulation, host: SimHost): void {
   // The process of this host may still run if it has not read the damaged data
   // yet. Stop it.
   if (host.isDownForGood) return world.crash(host);
-  const isBehind = world.groups.some(({ releases }) =>
-    releases.isBehind(host.id)
-  );
-  if (isBehind) world.crash(host);
+  if (world.groups.some(({ releases }) => releases.needsRestart(host.id))) {
+    world.crash(host);
+  }
   host.disk.mend();
   host.disk.heal();
   for (const { machine } of host.members.values()) machine?.heal();
@@ -667,6 +667,39 @@ async function awaitCalls(world: Simulation): Promise<void> {
       return `some calls have not ended: ${members.join(", ")}`;
     },
   });
+}
+
+/**
+ * Waits until the leaders have fired all due timers and finished their
+ * migrations. Then compares the snapshots, whichever releases wrote the states.
+ */
+async function awaitDefinedMachines(world: Simulation): Promise<void> {
+  const groups = world.groups.filter(({ members }) =>
+    members.some(({ machine }) => machine?.handlers.isDefined)
+  );
+  const busy = () =>
+    groups.filter((group) =>
+      !hasConverged(group) || group.leader()?.machine?.handlers.isBusy !== false
+    );
+  await until(world, () => busy().length === 0, {
+    describe: () =>
+      `timers or migrations are still due: ${busy().map(describe).join("; ")}`,
+  });
+  for (const group of groups) {
+    const members = group.settledMembers()
+      .filter(({ id }) => !group.oracle.committed.isWitness(id));
+    const digests = await Promise.all(
+      members.map(({ machine }) => machine?.snapshotDigest()),
+    );
+    const other = members[digests.findIndex((one) => one !== digests[0])];
+    if (other === undefined) continue;
+    fail(
+      "stateMachineSafety",
+      `At the end, the snapshots of member ${
+        members[0]?.id
+      } and of member ${other.id} have different bytes`,
+    );
+  }
 }
 
 function patienceMs(world: Simulation): number {

@@ -6,6 +6,8 @@
 import * as z from "zod";
 import { describeFound } from "../../util/option_checks.ts";
 import { messageOf } from "../../contracts/errors.ts";
+import type { StateMachine } from "../../contracts/state_machine.ts";
+import type { MachineWarning } from "../../machines/define/types.ts";
 import { resolveConfig } from "../../core/config.ts";
 import { InvariantError } from "../../core/invariant.ts";
 import { checkMachine } from "../../host/settings.ts";
@@ -21,7 +23,14 @@ import {
   type FailureKind,
   Violation,
 } from "./base/violation.ts";
-import type { AnyWorkload, Workload } from "./base/workload.ts";
+import type {
+  AnyMachine,
+  AnyWorkload,
+  MachineDisk,
+  MachineOwner,
+  Operation,
+  Workload,
+} from "./base/workload.ts";
 import { runLiveness } from "./liveness.ts";
 import { drawOptions } from "./options/draw_options.ts";
 import {
@@ -31,6 +40,7 @@ import {
 } from "./options/options.ts";
 import { overridden } from "./options/overrides.ts";
 import { Simulation } from "./simulation.ts";
+import { BANK_ENTRY_BYTES, bankWorkload } from "./workloads/bank_workload.ts";
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import {
   drawRegisterShares,
@@ -42,10 +52,61 @@ import type { TraceLine } from "./world/world.ts";
 /**
  * Options of {@linkcode simulate}. `machine` is the state machine under test,
  * and `next` draws the operations of its clients. Without these two options,
- * the clients read and write lists in a built-in state machine.
+ * the clients use a built-in state machine.
+ *
+ * @typeParam Machine The machine under test
+ * @typeParam Upgrade Its next release
  */
-export interface SimulateOptions<Command, Result, Query, Answer>
-  extends Partial<Workload<Command, Result, Query, Answer>> {
+export interface SimulateOptions<
+  Command,
+  Result,
+  Query,
+  Answer,
+  Machine = unknown,
+  Upgrade = never,
+> extends Pick<Workload<Command, Result, Query, Answer>, "releaseCount"> {
+  /**
+   * Creates a state machine for each start of each member, and a few without an
+   * owner that get no commands. Pass the result of `defineMachine`, or a function
+   * such as `() => new MyMachine()`.
+   */
+  readonly machine?: (
+    disk: MachineDisk,
+    owner?: MachineOwner,
+  ) => StateMachine<Command, Result, Query, Answer, unknown> & Machine;
+  /** Draws the next operation of a client, see {@linkcode Workload}. */
+  readonly next?: (
+    random: SimRandom,
+    serial: number,
+    seen: readonly (Result | Answer | PartsOf<Upgrade>[1 | 3])[],
+  ) => Operation<
+    NoInfer<Command> | PartsOf<Upgrade>[0] | KeepLiterals<Command>,
+    NoInfer<Query> | PartsOf<Upgrade>[2] | KeepLiterals<Query>
+  >;
+  /** Checks the history of a group at the end, see {@linkcode Workload}. */
+  readonly checkHistory?: Workload<
+    Command | PartsOf<Upgrade>[0],
+    Result | PartsOf<Upgrade>[1],
+    Query | PartsOf<Upgrade>[2],
+    Answer | PartsOf<Upgrade>[3]
+  >["checkHistory"];
+  /**
+   * Creates the next release of `machine`. While faults happen, members restart
+   * with either release. Afterwards, all run this one or, in some runs in which
+   * it has not raised the version, the old one.
+   */
+  readonly upgrade?:
+    | ((disk: MachineDisk, owner?: MachineOwner) => Upgrade)
+    | undefined;
+  /**
+   * Checks the state of a member whenever it has applied entries or restored a
+   * snapshot. If the function throws or returns `false`, the run fails with the
+   * check `invariant`. It gets the read-only state of a defined machine, in the
+   * shape of the member's release, or else the machine itself.
+   */
+  readonly invariant?:
+    | ((state: NoInfer<StateOf<Machine | Upgrade>>) => boolean | void)
+    | undefined;
   /**
    * An integer of at least 0. It determines all options that `overrides` does
    * not contain.
@@ -63,6 +124,31 @@ export interface SimulateOptions<Command, Result, Query, Answer>
   /** Called after each event. If it throws, the run fails with this error. */
   readonly onEvent?: ((line: TraceLine) => void) | undefined;
 }
+
+/**
+ * What the invariant of a machine gets.
+ *
+ * @internal
+ */
+export type StateOf<Machine> = Machine extends
+  { inspect(read: (state: infer State) => unknown): unknown } ? State
+  : Machine;
+
+/**
+ * Is `never` once `T` is inferred. Until then, it keeps the compiler from widening
+ * the literals that a `next` without parameters returns.
+ *
+ * @internal
+ */
+export type KeepLiterals<T> = unknown extends T ? Literals : never;
+
+/** @internal */
+export type Literals = "" | 0 | { readonly [key: string]: Literals };
+
+/** @internal */
+export type PartsOf<Machine> = Machine extends
+  StateMachine<infer C, infer R, infer Q, infer A, unknown> ? [C, R, Q, A]
+  : never;
 
 /** Why a run failed. */
 export interface SimFailure {
@@ -102,6 +188,11 @@ export interface SimResult {
   readonly unknownCount: number;
   /** The coverage marks that the run reached. */
   readonly marks: MarkCounts;
+  /**
+   * The distinct warnings of a defined machine, whose `onWarning` is not called.
+   * A bug in a handler or a migration is a failure instead.
+   */
+  readonly warnings: readonly MachineWarning[];
 }
 
 const LIVENESS_CHECKS: ReadonlySet<CheckName> = new Set<CheckName>([
@@ -110,7 +201,14 @@ const LIVENESS_CHECKS: ReadonlySet<CheckName> = new Set<CheckName>([
   "preference",
 ]);
 
-type AnyOptions = SimulateOptions<unknown, unknown, unknown, unknown>;
+type AnyOptions = SimulateOptions<
+  unknown,
+  unknown,
+  unknown,
+  unknown,
+  unknown,
+  AnyMachine
+>;
 
 const OPTIONS = z.strictObject(
   {
@@ -120,6 +218,10 @@ const OPTIONS = z.strictObject(
     machine: plainFunction<AnyOptions["machine"]>(
       "a function that returns a new state machine",
     ).optional(),
+    upgrade: plainFunction<AnyOptions["upgrade"]>(
+      "a function that returns a new state machine",
+    ).optional(),
+    invariant: plainFunction<AnyOptions["invariant"]>().optional(),
     next: plainFunction<AnyOptions["next"]>().optional(),
     checkHistory: plainFunction<AnyOptions["checkHistory"]>().optional(),
     hooks: z.custom<SimHooks>().optional(),
@@ -138,6 +240,25 @@ const OPTIONS = z.strictObject(
  * @throws {TypeError} If an option does not exist or has the wrong type, if the
  * machine lacks a method, or if only one of `machine` and `next` is given.
  *
+ * @example A machine with an invariant
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { simulate } from "@balsa/raft/testing";
+ * import { assertEquals } from "@std/assert";
+ *
+ * const newDice = defineMachine({
+ *   state: { last: 1 },
+ *   commands: { roll: { run: (state) => state.last = Math.random() * 7 | 0 } },
+ * });
+ * const { failure } = await simulate({
+ *   seed: 1,
+ *   machine: newDice,
+ *   next: () => ({ type: "command", command: { name: "roll" } }),
+ *   invariant: ({ last }) => last >= 1 && last <= 6,
+ * });
+ * assertEquals(failure?.check, "invariant");
+ * ```
+ *
  * @example The same seed gives the same run
  * ```ts
  * import { simulate } from "@balsa/raft/testing";
@@ -149,10 +270,17 @@ const OPTIONS = z.strictObject(
  * assertEquals(again.hash, first.hash);
  * ```
  */
-export async function simulate<Command, Result, Query, Answer>(
-  options: SimulateOptions<Command, Result, Query, Answer>,
+export async function simulate<
+  Command,
+  Result,
+  Query,
+  Answer,
+  Machine = unknown,
+  Upgrade = never,
+>(
+  given: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
 ): Promise<SimResult> {
-  checkSimulateOptions(options);
+  const options = parseSimulateOptions(given);
   const { seed } = options;
   const drawn = optionsOf(options);
   for (const flags of [{}, ...drawn.flags.flat()]) {
@@ -182,20 +310,23 @@ export async function simulate<Command, Result, Query, Answer>(
     okCount: sum(clients, (some) => some.count("ok")),
     unknownCount: sum(clients, (some) => some.count("unknown")),
     marks: simulation.marks.counts(),
+    warnings: [...simulation.warnings.values()],
   };
 }
 
 /** Returns the options of a run: the randomly chosen ones and the overrides. */
-export function optionsOf<Command, Result, Query, Answer>(
-  { machine, overrides = {}, parts, seed }: Pick<
-    SimulateOptions<Command, Result, Query, Answer>,
-    "machine" | "overrides" | "parts" | "seed"
-  >,
+export function optionsOf(
+  { machine, overrides = {}, parts, seed }:
+    & Pick<AnyOptions, "overrides" | "parts" | "seed">
+    & { readonly machine?: unknown },
 ): SimOptions {
   const drawn = drawOptions(seed);
   const { core, faults, host, limits } = drawn;
+  const isBank = overrides?.host?.definedMachine ?? host.definedMachine;
+  const maxEntryBytes = Math.max(core.maxEntryBytes ?? 0, BANK_ENTRY_BYTES);
   return overridden({
     ...drawn,
+    core: isBank ? { ...core, maxEntryBytes } : core,
     host: { ...host, realParts: host.realParts && parts !== undefined },
     // The commands of the caller's machine may be larger than the smallest
     // limits.
@@ -218,8 +349,9 @@ function sum<T>(items: readonly T[], count: (item: T) => number): number {
 }
 
 /** Checks all options except the content of `overrides`. */
-function checkSimulateOptions(options: object): void {
-  const { machine, next } = parseOptions("Cannot simulate", OPTIONS, options);
+function parseSimulateOptions(given: object): z.output<typeof OPTIONS> {
+  const options = parseOptions("Cannot simulate", OPTIONS, given);
+  const { invariant, machine, next, releaseCount, upgrade } = options;
   if ((machine === undefined) !== (next === undefined)) {
     throw new TypeError(
       `Cannot simulate: ${
@@ -227,9 +359,20 @@ function checkSimulateOptions(options: object): void {
       } is missing, expected both machine and next`,
     );
   }
-  if (machine !== undefined) {
-    checkMachine("Cannot start a simulation", machine(new Map()));
+  if (machine === undefined && (invariant ?? upgrade) !== undefined) {
+    throw new TypeError(
+      "Cannot simulate: machine is missing, expected it with invariant or upgrade",
+    );
   }
+  if (upgrade !== undefined && releaseCount !== undefined) {
+    throw new TypeError(
+      "Cannot simulate: found upgrade and releaseCount, expected one of them",
+    );
+  }
+  for (const create of [machine, upgrade]) {
+    if (create) checkMachine("Cannot start a simulation", create(new Map()));
+  }
+  return options;
 }
 
 /** A function, and not the class or the instance that is easily passed for it. */
@@ -253,21 +396,23 @@ function describeKind(value: unknown): string {
   return name === "Object" ? "an object" : `an instance of ${name}`;
 }
 
-function workloadOf<Command, Result, Query, Answer>(
-  { checkHistory, machine, next, releaseCount }: SimulateOptions<
-    Command,
-    Result,
-    Query,
-    Answer
-  >,
+function workloadOf(
+  options: z.output<typeof OPTIONS>,
   { host, seed }: SimOptions,
 ): AnyWorkload {
+  const { checkHistory, invariant, machine, next, upgrade } = options;
   if (machine !== undefined && next !== undefined) {
-    const workload = { machine, next, checkHistory, releaseCount };
-    // The cast is safe, because the simulation passes commands and queries only
-    // to the workload that created them.
-    return workload as AnyWorkload;
+    return {
+      // A machine without an owner parses the commands of both releases.
+      machine: (disk, owner) =>
+        (owner?.release === 1 ? machine : upgrade ?? machine)(disk, owner),
+      releaseCount: upgrade === undefined ? options.releaseCount : 2,
+      next,
+      invariant,
+      ...checkHistory && { checkHistory },
+    };
   }
+  if (host.definedMachine) return bankWorkload(host.releaseCount);
   const random = new SimRandom(seed).fork("workload");
   const shares = drawRegisterShares(random, host.durableMachine);
   const workload = registerWorkload(shares);

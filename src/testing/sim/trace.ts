@@ -41,8 +41,15 @@ export interface Replay {
  *
  * @param write Called with each line, without a line break.
  */
-export async function recordTrace<Command, Result, Query, Answer>(
-  options: SimulateOptions<Command, Result, Query, Answer>,
+export async function recordTrace<
+  Command,
+  Result,
+  Query,
+  Answer,
+  Machine = unknown,
+  Upgrade = never,
+>(
+  options: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
   write: (line: string) => void,
 ): Promise<SimResult> {
   const header = { version: TRACE_VERSION, options: optionsOf(options) };
@@ -71,10 +78,17 @@ export async function recordTrace<Command, Result, Query, Answer>(
  * @param options Machine and hooks of the recorded run.
  * @throws {TypeError} If the first line is not a header of this version.
  */
-export async function replayTrace<Command, Result, Query, Answer>(
+export async function replayTrace<
+  Command,
+  Result,
+  Query,
+  Answer,
+  Machine = unknown,
+  Upgrade = never,
+>(
   lines: readonly string[],
   options: Omit<
-    SimulateOptions<Command, Result, Query, Answer>,
+    SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
     "seed" | "overrides"
   > = {},
 ): Promise<Replay> {

@@ -18,7 +18,7 @@ import type { SimArguments } from "./arguments.ts";
 
 /** The result of one seed, as a worker reports it. */
 export type SeedReport =
-  & Omit<SimResult, "elapsedMs" | "failure" | "options">
+  & Omit<SimResult, "elapsedMs" | "failure" | "options" | "warnings">
   & {
     readonly failure:
       | Pick<SimFailure, "check" | "kind" | "message">
@@ -32,7 +32,7 @@ export const MARKED_CAMPAIGN_SEEDS = 2_000;
 
 /** Returns the part of a result that a campaign needs. */
 export function reportOf(
-  { elapsedMs: _, options: __, failure, ...report }: SimResult,
+  { elapsedMs: _, options: __, warnings: ___, failure, ...report }: SimResult,
 ): SeedReport {
   if (failure === undefined) return { ...report, failure };
   const { check, kind, message } = failure;

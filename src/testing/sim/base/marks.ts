@@ -139,6 +139,8 @@ const OTHER_MARKS = [
   "requestDeferred",
   "requestDeclined",
   "forkedAgain",
+  "effectRepeated",
+  "rolledBack",
   "handedToOlderRelease",
   "handedOverByOutdated",
   "versionRaised",

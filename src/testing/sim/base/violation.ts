@@ -44,6 +44,8 @@ export type CheckName =
   | "exactlyOnce"
   | "sessionAgreement"
   | "changeFeed"
+  | "invariant"
+  | "handlerBug"
   | "lostDisk"
   | "bootstrap"
   | "stateVerdict"
@@ -59,8 +61,8 @@ export class Violation extends Error {
   readonly check: CheckName;
 
   /** Creates a violation of `check`. */
-  constructor(check: CheckName, message: string) {
-    super(message);
+  constructor(check: CheckName, message: string, options?: ErrorOptions) {
+    super(message, options);
     this.name = "Violation";
     this.check = check;
   }

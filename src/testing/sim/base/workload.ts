@@ -79,10 +79,11 @@ export interface Workload<Command, Result, Query, Answer> {
   machine(
     disk: MachineDisk,
     owner?: MachineOwner,
-  ): StateMachine<Command, Result, Query, Answer>;
+  ): StateMachine<Command, Result, Query, Answer, unknown>;
   /**
    * Number of releases of the machine. While faults happen, restarts upgrade and
-   * roll back the members. Afterwards, all run the last release. Default: 1.
+   * roll back the members. Afterwards, all run the last release or, in some runs
+   * in which no newer `versions.own` has written, the first one. Default: 1.
    */
   readonly releaseCount?: number | undefined;
   /**
@@ -107,5 +108,17 @@ export interface Workload<Command, Result, Query, Answer> {
   ): void | Promise<void>;
 }
 
+/** A machine with any types. */
+export type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
+
 /** A workload with any types. */
-export type AnyWorkload = Workload<unknown, unknown, unknown, unknown>;
+export interface AnyWorkload
+  extends Workload<unknown, unknown, unknown, unknown> {
+  /** See `SimulateOptions`. */
+  readonly invariant?: ((state: unknown) => unknown) | undefined;
+  /**
+   * True if the machine's handlers depend only on the state, the request, the
+   * clocks and the random numbers. The simulator then verifies each effect.
+   */
+  readonly isRepeatable?: boolean | undefined;
+}

@@ -50,6 +50,7 @@ interface First<T> {
 /** Identifies one run of a member's machine. Each restart creates a new one. */
 export interface Reporter {
   readonly id: MemberId;
+  readonly release: number;
   /**
    * Where the machine's state came from, as part of an error message. Empty at
    * the first start.
@@ -87,10 +88,10 @@ export class MachineChecks {
     this.#committed = committed;
   }
 
-  started(id: MemberId): Reporter {
+  started(id: MemberId, release: number = 1): Reporter {
     const circumstance = this.#started.has(id) ? " after a restart" : "";
     this.#started.add(id);
-    return { id, circumstance, comparedAt: new Set() };
+    return { id, release, circumstance, comparedAt: new Set() };
   }
 
   /**
@@ -139,8 +140,8 @@ export class MachineChecks {
   }
 
   /**
-   * Compares an answer with the first answer that any member gave to an equal
-   * query at the same applied index.
+   * Compares an answer with the first answer that a member of the same release
+   * gave to an equal query at the same applied index.
    */
   queried(
     from: Reporter,
@@ -155,7 +156,8 @@ export class MachineChecks {
       return; // Functions cannot be compared.
     }
     const first = this.#answers.find((one) =>
-      one.readAt === readAt && isSame(one.query, query)
+      one.readAt === readAt && one.from.release === from.release &&
+      isSame(one.query, query)
     );
     if (first === undefined) {
       this.#answers.push({ from, value, query, readAt });

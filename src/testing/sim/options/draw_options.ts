@@ -68,6 +68,7 @@ export function drawOptions(seed: number): SimOptions {
     host: {
       ...drawHost(random),
       forkingMachine: new SimRandom(seed).fork("effects").chance(400),
+      definedMachine: new SimRandom(seed).fork("bank").chance(200),
       releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
     },
     clock: {
@@ -222,7 +223,7 @@ function drawDisk(random: SimRandom): DiskOptions {
 
 function drawHost(
   random: SimRandom,
-): Omit<HostOptions, "forkingMachine" | "releaseCount"> {
+): Omit<HostOptions, "definedMachine" | "forkingMachine" | "releaseCount"> {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),

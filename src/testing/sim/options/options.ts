@@ -134,8 +134,13 @@ export interface HostOptions {
    */
   readonly forkingMachine: boolean;
   /**
-   * With `forkingMachine`, the number of releases of the built-in state machine.
-   * Each has its own version, and restarts upgrade and roll back the members.
+   * Whether the built-in state machine is a bank from `defineMachine`. Then
+   * `durableMachine` and `forkingMachine` have no effect.
+   */
+  readonly definedMachine: boolean;
+  /**
+   * With `forkingMachine` or `definedMachine`, the number of releases of the
+   * built-in state machine. Restarts upgrade and roll back the members.
    */
   readonly releaseCount: number;
   /**

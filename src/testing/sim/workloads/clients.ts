@@ -28,8 +28,8 @@ interface Request extends HistoryEntry<unknown, unknown, unknown, unknown> {
    */
   readonly minIndex: LogIndex;
   isOver: boolean;
-  /** Whether the member got the effect of the command from a snapshot. */
-  isCovered: boolean;
+  /** See `isServed` of a {@linkcode Reply}. */
+  isServed: boolean;
   outcome: Outcome;
   returnedAt: number;
   result?: unknown;
@@ -43,9 +43,8 @@ export interface Probe {
   /** False if the workload has no operation of the wanted type. */
   readonly isSent: boolean;
   /**
-   * Returns true if the operation has succeeded. Also returns true if the
-   * member got the effect of a command from a snapshot, which contains no
-   * results.
+   * Returns true if the operation has succeeded, or if the group has served it
+   * without a result.
    */
   readonly isOk: () => boolean;
 }
@@ -149,7 +148,7 @@ export class SimClients {
     const [request] = this.#perform(this.#prober, member, [operation]);
     return {
       isSent: true,
-      isOk: () => request?.outcome === "ok" || request?.isCovered === true,
+      isOk: () => request?.outcome === "ok" || request?.isServed === true,
     };
   }
 
@@ -228,7 +227,7 @@ export class SimClients {
       invokedAt,
       minIndex: this.seenIndex,
       isOver: false,
-      isCovered: false,
+      isServed: false,
       outcome: "unknown",
       returnedAt: Infinity,
     }));
@@ -286,7 +285,7 @@ export class SimClients {
         count.isUnknown = true;
       }
       const committed = reply.outcome === "ok" ? reply.value[at] : undefined;
-      request.isCovered = reply.outcome !== "ok" && reply.isCovered === true;
+      request.isServed = reply.outcome !== "ok" && reply.isServed === true;
       if (committed !== undefined) {
         this.#checkWrite(member, commands[at], committed);
       }
@@ -333,6 +332,7 @@ export class SimClients {
         else marks.hit(isLeader ? "leaseRefused" : "leaseElsewhere");
       }
     }
+    request.isServed = reply.outcome !== "ok" && reply.isServed === true;
     const value = reply.outcome === "ok" ? reply.value : undefined;
     this.#end(client, request, reply.outcome, {
       result: value,
@@ -397,7 +397,7 @@ export class SimClients {
         client.open = undefined;
       }
       mayBeThere ||= reply.outcome === "unknown";
-      request.isCovered = reply.isCovered === true;
+      request.isServed = reply.isServed === true;
       const isOver = isReused || isExpired || this.#isStopped ||
         sequence === undefined || sent >= sendCount;
       if (isOver) {

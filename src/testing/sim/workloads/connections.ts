@@ -18,11 +18,15 @@ export type Reply<T> =
     readonly outcome: "notAppended" | "unknown";
     readonly error?: unknown;
     /**
-     * True if the member installed a snapshot that includes the command. It
-     * then knows no result, because snapshots do not contain results.
+     * True if the call shows that the group works, although it has no result:
+     * the machine has declined it, or the member has installed a snapshot that
+     * includes the command.
      */
-    readonly isCovered?: boolean;
+    readonly isServed?: boolean;
   };
+
+/** The schemas of a defined machine refuse a call with these codes. */
+const DECLINED: readonly string[] = ["invalidCommand", "unknownCommand"];
 
 interface Call {
   readonly member: MemberId;
@@ -94,7 +98,8 @@ export class Connections {
               isEarly;
             if (isCovered) marks.hit("writeCoveredBySnapshot");
             const outcome = error.outcome ?? "notAppended";
-            return end({ outcome, error, isCovered });
+            const isServed = isCovered || DECLINED.includes(error.code);
+            return end({ outcome, error, isServed });
           }
           if (controller.signal.aborted) marks.hit("callAborted");
           else time.fail(error);

@@ -9,6 +9,7 @@ import type { RawNode } from "../../../core/raw_node.ts";
 import type { RawNodeOptions } from "../../../core/raft.ts";
 import type { Ready, RestoredState } from "../../../core/ready.ts";
 import type { GroupId, MemberId } from "../../../core/types.ts";
+import type { MachineWarning } from "../../../machines/define/types.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import type { CheckName } from "../base/violation.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
@@ -72,6 +73,8 @@ export interface RunContext {
   readonly time: VirtualTime;
   readonly network: SimNetwork;
   readonly wiring: HostNetwork;
+  /** The distinct warnings of the defined machines. */
+  readonly warnings: Map<string, MachineWarning>;
   /** Whether the phase with faults is over. */
   readonly isCalm: boolean;
   /** The nominal length of an election timeout. */

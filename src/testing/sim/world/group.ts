@@ -54,6 +54,7 @@ import type { SimOptions } from "../options/options.ts";
 import type { Packet, SimNetwork } from "../platform/network.ts";
 import { addressOf } from "../platform/wiring.ts";
 import type { GroupContext } from "./context.ts";
+import { Executions, Handlers } from "./handlers.ts";
 import type { Cluster, MemberOptions, MemberProgram } from "./host.ts";
 import { WatchedMachine } from "./machine.ts";
 import { SimMember } from "./member.ts";
@@ -99,6 +100,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly writes: WriteCounts;
   readonly states: WrongStates;
   readonly releases: Releases;
+  readonly executions: Executions = new Executions();
   /** In the order in which the members were added. */
   readonly members: SimMember[] = [];
   /**
@@ -116,6 +118,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly #messages: MessageChecks;
   /** Draws the size of the feed's history for each start of a member. */
   readonly #feedRandom: SimRandom;
+  readonly #handlerRandom: SimRandom;
   /** The newest configuration that any member has applied. */
   #newestConf: ConfState = EMPTY_CONF;
 
@@ -153,7 +156,8 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.states = new WrongStates(this, own);
     this.#feedRandom = new SimRandom(options.seed).fork(`history ${group}`);
     const forReleases = new SimRandom(options.seed).fork(`releases ${group}`);
-    this.releases = new Releases(world, forReleases);
+    this.releases = new Releases(world, this.executions, forReleases);
+    this.#handlerRandom = new SimRandom(options.seed).fork(`handlers ${group}`);
   }
 
   listen(listener: GroupListener): void {
@@ -467,7 +471,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   optionsOf(member: SimMember): MemberOptions {
-    const { options, workload } = this.world;
+    const { options } = this.world;
     const own = options.flags[member.id - 1] ?? [];
     const flags = own[(member.life >> 1) % Math.max(1, own.length)];
     const { leaseReads, snapshots } = options.protocol;
@@ -477,21 +481,20 @@ export class SimGroup implements GroupContext, MemberProgram {
       ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
       : this.conf.addresses;
     const isInitialMember = this.conf.voters.includes(member.id);
-    const machine = workload.machine(member.machineDisk, {
-      group: this.group,
-      id: member.id,
-      release: this.releases.install(member.id),
-    });
+    const handlers = this.#install(member);
     member.config = { ...options.core, ...flags };
     // The clients apply `forwardProposals` to their calls.
     const { forwardProposals: _, maxEntryBytes, maxPendingReads, ...tuning } =
       member.config;
     const { snapshotBytes, ...pending } = options.limits;
-    member.machine = new WatchedMachine(machine, this, {
+    member.machine = new WatchedMachine(handlers, this, {
       member,
       process: member.host.process,
       random: this.random.fork("machine"),
-      flaw: this.states.flawOf(member, machine.appliedIndex !== undefined),
+      flaw: this.states.flawOf(
+        member,
+        handlers.machine.appliedIndex !== undefined,
+      ),
     });
     return {
       group: this.group,
@@ -519,6 +522,16 @@ export class SimGroup implements GroupContext, MemberProgram {
       recovery: { recheck: this.states.recheckOf(member.id) },
       sessions: this.sessions?.limits,
     };
+  }
+
+  /** Creates the machine for a start of a member. */
+  #install({ host: { clock }, id, machineDisk }: SimMember): Handlers {
+    const { executions, group, releases, world } = this;
+    const release = releases.install(id);
+    const machine = world.workload.machine(machineDisk, { group, id, release });
+    if (release === 1) releases.firstVersion = machine.versions?.own ?? 0;
+    const random = this.#handlerRandom;
+    return new Handlers(machine, { world, executions, clock, random, release });
   }
 
   #add(id: MemberId): SimMember {

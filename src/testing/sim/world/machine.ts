@@ -24,6 +24,7 @@ import { isOutdated } from "../../../rsm/versions.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { finish32, mix32 } from "../base/trace_hash.ts";
 import { fail } from "../base/violation.ts";
+import type { AnyMachine } from "../base/workload.ts";
 import {
   describeEntry,
   type EntryEffect,
@@ -36,8 +37,7 @@ import type { MemberView } from "../checks/member_view.ts";
 import type { SimProcess } from "../platform/process.ts";
 import type { GroupContext } from "./context.ts";
 import type { Flaw } from "./flaw.ts";
-
-export type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
+import type { Handlers } from "./handlers.ts";
 
 /** Where a machine runs. */
 export interface MachinePlace {
@@ -73,6 +73,7 @@ export class WatchedMachine
     stalledMs: number,
     features: readonly string[],
   ) => DueCommands<unknown> | undefined;
+  readonly handlers: Handlers;
   readonly #machine: AnyMachine;
   readonly #group: GroupContext;
   readonly #member: MemberView;
@@ -102,18 +103,21 @@ export class WatchedMachine
   isHanging = false;
 
   constructor(
-    machine: AnyMachine,
+    handlers: Handlers,
     group: GroupContext,
     { flaw, member, process, random }: MachinePlace,
   ) {
+    const { machine } = handlers;
+    this.handlers = handlers;
     this.#machine = machine;
     this.copiesBytes = machine.copiesBytes;
     this.#group = group;
     this.#member = member;
     this.#process = process;
     this.#random = random;
-    this.#isSplit = random.chance(500);
-    this.#reporter = group.machines.started(member.id);
+    this.#isSplit = random.chance(500) ||
+      group.world.workload.isRepeatable === true;
+    this.#reporter = group.machines.started(member.id, handlers.release);
     // The host stops differently with and without `close`, so test both ways.
     if (machine.close !== undefined || machine.appliedIndex !== undefined) {
       this.close = () => {
@@ -231,8 +235,8 @@ export class WatchedMachine
     const compared = (answer: unknown): unknown => {
       const { machines } = this.#group;
       // During a replay, the state of the machine is newer than `readAt`, so
-      // the answer cannot be compared.
-      if (!isReplaying) {
+      // the answer cannot be compared. A defined query may read the clock.
+      if (!isReplaying && !this.handlers.isDefined) {
         this.#look(() => machines.queried(reporter, { query, readAt }, answer));
       }
       // The history keeps the answer, and later commands may change the object.
@@ -252,6 +256,11 @@ export class WatchedMachine
       chunks: () => withFlaw(this.#made(source.chunks())),
       release: () => source.release?.(),
     };
+  }
+
+  /** Returns a digest of the bytes of a snapshot. */
+  snapshotDigest(): Promise<number> {
+    return digestOf(this.#machine);
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
@@ -371,6 +380,10 @@ export class WatchedMachine
     entries: readonly CommittedCommand<unknown>[],
   ): unknown[] | Promise<unknown[]> {
     const { stored = 0 } = this.versions ?? {};
+    const [first] = entries;
+    if (first !== undefined && this.#group.world.workload.isRepeatable) {
+      this.#look(() => this.handlers.repeat(first));
+    }
     const results = this.#work(this.#machine.apply(entries));
     if (stored > 0 && (this.versions?.stored ?? 0) > stored) {
       this.#group.world.marks.hit("versionRaised");
@@ -435,6 +448,12 @@ export class WatchedMachine
       this.#look(() =>
         this.#group.machines.stateAt(from, { index, entry }, digest)
       );
+    this.#look(() =>
+      this.handlers.checkInvariant(() => {
+        const place = this.handlers.describe(index, entry);
+        return `member ${from.id}${from.circumstance}, at entry ${place}`;
+      })
+    );
     const checksum = this.#machine.checksum?.() ?? 0;
     if (checksum !== 0) {
       return compare({ type: "checksum", value: checksum });

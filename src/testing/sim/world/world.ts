@@ -6,6 +6,7 @@
  */
 import type { Message } from "../../../core/message.ts";
 import type { GroupId, MemberId } from "../../../core/types.ts";
+import type { MachineWarning } from "../../../machines/define/types.ts";
 import { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import { hashBytes, TraceHash } from "../base/trace_hash.ts";
@@ -103,6 +104,7 @@ export class World implements Cluster {
   readonly groups: SimGroup[] = [];
   readonly network: SimNetwork;
   readonly wiring: HostNetwork;
+  readonly warnings: Map<string, MachineWarning> = new Map();
   isCalm = false;
   /** Workloads and faults fork their random numbers from this stream. */
   readonly random: SimRandom;
@@ -213,7 +215,7 @@ export class World implements Cluster {
     const { clock, groups, members } = this.options;
     const ticks = STEP_ALLOWANCE_TICKS + timeMs / clock.tickMs;
     const requestCount = this.groups.reduce(
-      (sum, group) => sum + group.requestCount,
+      (sum, group) => sum + group.requestCount + group.executions.firingCount,
       0,
     );
     return MAX_STEPS * members * (groups * ticks + requestCount);

@@ -9,6 +9,9 @@ const EXECUTOR = "src/host/member/executor.ts";
 const SPECULATION = "src/rsm/speculation.ts";
 const UPGRADES = "src/host/member/upgrades.ts";
 const upgradeTests = ["tests/host/member/upgrades_test.ts"];
+const FORK = "src/machines/define/fork.ts";
+const PROPOSALS = "src/host/calls/proposals.ts";
+const bankTests = ["tests/verification/simulator/bank_test.ts"];
 const tests = ["tests/host/member/executor_test.ts"];
 
 /** All mutants of this file. */
@@ -17,7 +20,7 @@ export const EFFECTS: readonly Mutant[] = [
     id: "fork-before-the-log-is-applied",
     hazard: "§3.5",
     what: "a leader forks a machine that lacks entries of its log",
-    tests,
+    tests: bankTests,
     patches: [{
       file: EXECUTOR,
       find: `return !this.#hasFork && appliedIndex < this.#core.lastIndex;`,
@@ -28,7 +31,7 @@ export const EFFECTS: readonly Mutant[] = [
     id: "fork-of-an-earlier-term",
     hazard: "§3.5",
     what: "a leader uses the fork of an earlier leadership",
-    tests,
+    tests: bankTests,
     patches: [{
       file: EXECUTOR,
       find: `return role === "leader" && this.#speculation?.term === term;`,
@@ -39,7 +42,7 @@ export const EFFECTS: readonly Mutant[] = [
     id: "fork-kept-after-a-refusal",
     hazard: "§3.5",
     what: "a fork keeps effects that the core has not appended",
-    tests,
+    tests: bankTests,
     patches: [{
       file: EXECUTOR,
       find: `if (isRefused || !speculation.isInSync)`,
@@ -62,7 +65,7 @@ export const EFFECTS: readonly Mutant[] = [
     id: "sessions-not-forked",
     hazard: "H103",
     what: "a leader does not record the requests that it executes",
-    tests,
+    tests: bankTests,
     patches: [{
       file: SPECULATION,
       find: `this.#sessions.admit(session, index, digest);`,
@@ -78,6 +81,62 @@ export const EFFECTS: readonly Mutant[] = [
       file: SPECULATION,
       find: `this.#sessions.clear(control.client);`,
       replace: `{}`,
+    }],
+  },
+  {
+    id: "refusal-bypasses-the-log",
+    hazard: "§6.4",
+    what: "a leader reports a refusal before the writes that caused it commit",
+    tests,
+    patches: [{
+      file: PROPOSALS,
+      find: `export class Proposals`,
+      replace: `import { decodeEntry } from "../../rsm/command_codec.ts";
+export class Proposals`,
+    }, {
+      file: PROPOSALS,
+      find: `this.#place(chunk, "queued", outcome);`,
+      replace: `this.#place(chunk, "queued", outcome);
+        entries.forEach((entry, at) => {
+          const { control } = decodeEntry(entry);
+          const proposal = chunk[at];
+          if (control?.type !== "declined" || proposal === undefined) return;
+          this.#refuse(proposal, declined(control.code, control.message));
+        });`,
+    }],
+  },
+  {
+    id: "rebase-loses-an-effect",
+    hazard: "§3.5",
+    what:
+      "a fork that starts again from the store forgets its oldest pending effect",
+    tests: bankTests,
+    patches: [{
+      file: FORK,
+      find: `index > lastIndex)`,
+      replace: `index > lastIndex + 1)`,
+    }],
+  },
+  {
+    id: "postponed-timer-not-deleted",
+    hazard: "§3.5",
+    what: "a timer that has failed once stays in the state after it has fired",
+    tests: bankTests,
+    patches: [{
+      file: "src/machines/define/timers.ts",
+      find: `    this.remove(id);`,
+      replace: `    if (id.startsWith(\`\${dueAt}-\`)) this.remove(id);`,
+    }],
+  },
+  {
+    id: "migrated-row-migrated-again",
+    hazard: "§3.5",
+    what: "a row that the new version has written is converted once more",
+    tests: bankTests,
+    patches: [{
+      file: "src/machines/define/transaction.ts",
+      find: `version > written &&`,
+      replace: `version >= written &&`,
     }],
   },
   {

@@ -1,0 +1,72 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
+import { CALM_NETWORK } from "../../../src/testing/sim/liveness.ts";
+import { reachMarks } from "./bench.ts";
+
+/** Many requests, changes of the leader and restarts, in a short time. */
+function busyBank(releaseCount: number): SimOverrides {
+  return {
+    ticks: 400,
+    members: 3,
+    groups: 1,
+    host: { definedMachine: true, releaseCount },
+    clients: { count: 4, thinkMs: 300, batchCount: 3 },
+    sessions: { clientPermille: 700 },
+    faults: { kinds: ["bounce", "crash", "partition"], gapMs: 1_500 },
+    protocol: { kinds: ["transfer"], gapMs: 500 },
+  };
+}
+
+describe("The simulated bank", () => {
+  // The mutants of the leader's rules rely on this test to find them.
+  it("has only effects that follow from the state before their entry", async () => {
+    for (let seed = 1; seed <= 8; seed++) {
+      const { failure } = await simulate({ seed, overrides: busyBank(1) });
+      assertEquals(failure, undefined, `seed ${seed}`);
+    }
+  });
+
+  it("has correct effects if one leader makes thousands of writes", async () => {
+    const { failure, committedCount } = await simulate({
+      seed: 1,
+      overrides: {
+        ...busyBank(1),
+        ticks: 160,
+        clock: { jitterMs: 0 },
+        limits: { maxPendingCount: 1_000, maxPendingBytes: 1 << 20 },
+        core: {
+          maxUncommittedBytes: 1 << 20,
+          maxInflightCount: 256,
+          maxTailBytes: 1 << 20,
+        },
+        clients: { count: 8, thinkMs: 20, batchCount: 8 },
+        host: { definedMachine: true, releaseCount: 1, applyMs: 0, turnMs: 1 },
+        disk: { minFlushMs: 1, spreadMs: 5, loadMs: 0 },
+        network: CALM_NETWORK,
+        sessions: { clientPermille: 0 },
+        faults: { kinds: [] },
+        protocol: { kinds: [] },
+      },
+    });
+    assertEquals(failure, undefined);
+    assert(committedCount > 500, `${committedCount} entries`);
+  });
+
+  it("has equal snapshots after an upgrade and after a rollback", async () => {
+    await reachMarks(
+      12,
+      ["effectRepeated", "requestDeclined", "rolledBack"],
+      (seed) => simulate({ seed, overrides: busyBank(2) }),
+    );
+  });
+
+  it("refuses calls on an old member after a migration, until its upgrade", async () => {
+    const faults = { kinds: ["bounce", "crash"], gapMs: 500 } as const;
+    await reachMarks(
+      20,
+      ["versionRaised", "readRefusedByOutdated", "writeRefusedByOutdated"],
+      (seed) => simulate({ seed, overrides: { ...busyBank(3), faults } }),
+    );
+  });
+});
