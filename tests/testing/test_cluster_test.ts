@@ -1,4 +1,4 @@
-import { describe, it } from "node:test";
+import { afterEach, describe, it } from "node:test";
 import {
   assert,
   assertEquals,
@@ -36,10 +36,16 @@ const newAlarm = defineMachine({
 });
 
 describe("startTestCluster", () => {
+  // Node 20 has no `await using`.
+  let running: AsyncDisposable | undefined;
+  const start: typeof startTestCluster = async (newMachine, options) =>
+    running = await startTestCluster(newMachine, options);
+  afterEach(() => running?.[Symbol.asyncDispose]());
+
   it("shows handlers a clock that moves only when it is advanced", async () => {
     const now = new Date("2030-01-01T00:00:00Z");
     const real = [Date, Date.now, performance.now];
-    await using cluster = await startTestCluster(newAlarm, { now });
+    const cluster = await start(newAlarm, { now });
     assertEquals(await cluster.member(1).commands.date(), now);
     await Promise.all([cluster.advance(2), cluster.advance(3)]);
     assertEquals(cluster.now, now.getTime() + 5);
@@ -48,7 +54,7 @@ describe("startTestCluster", () => {
   });
 
   it("fires timers in order and at their own time, on all members", async () => {
-    await using cluster = await startTestCluster(newAlarm, { now: 0 });
+    const cluster = await start(newAlarm, { now: 0 });
     await cluster.member(1).commands.set({ inMs: MINUTE, repeats: true });
     await cluster.member(2).commands.set({ inMs: 1.5 * MINUTE });
     await cluster.advance(MINUTE - 1);
@@ -63,7 +69,7 @@ describe("startTestCluster", () => {
 
   it("skips a century between two timers", async () => {
     const century = 36_525 * 24 * 60 * MINUTE;
-    await using cluster = await startTestCluster(newAlarm, { now: 0, size: 1 });
+    const cluster = await start(newAlarm, { now: 0, size: 1 });
     await cluster.member(1).commands.set({ inMs: century });
     await cluster.advance(2 * century);
     assertEquals(await cluster.member(1).queries.rings(), [century]);
@@ -71,7 +77,7 @@ describe("startTestCluster", () => {
 
   for (const fault of ["stop", "crash"] as const) {
     it(`keeps timers and data across a ${fault} of the leader`, async () => {
-      await using cluster = await startTestCluster(newAlarm, { now: 0 });
+      const cluster = await start(newAlarm, { now: 0 });
       const first = await cluster.leader();
       await first.commands.set({ inMs: MINUTE });
       await cluster[fault](first.id);
@@ -84,7 +90,7 @@ describe("startTestCluster", () => {
   }
 
   it("ignores a leader that is cut off", async () => {
-    await using cluster = await startTestCluster(newAlarm, { now: 0 });
+    const cluster = await start(newAlarm, { now: 0 });
     const { commands, id } = await cluster.leader();
     await commands.set({ inMs: MINUTE });
     const others = [1, 2, 3].filter((other) => other !== id);
@@ -100,7 +106,7 @@ describe("startTestCluster", () => {
   });
 
   it("fires a timer late if the cluster was down at its time", async () => {
-    await using cluster = await startTestCluster(newAlarm, { now: 0 });
+    const cluster = await start(newAlarm, { now: 0 });
     await cluster.member(1).commands.set({ inMs: MINUTE });
     await cluster.stop();
     await cluster.advance(5 * MINUTE);
@@ -115,7 +121,7 @@ describe("startTestCluster", () => {
       commands: {},
       queries: { count: (state) => state.rings.length },
     });
-    await using cluster = await startTestCluster(newAlarm, { size: 1 });
+    const cluster = await start(newAlarm, { size: 1 });
     await cluster.member(1).commands.ring({ inMs: 0, repeats: false });
     const upgraded = await cluster.restart(1, newCounter);
     assertEquals(await upgraded.queries.count(), 1);
@@ -123,7 +129,7 @@ describe("startTestCluster", () => {
   });
 
   it("moves the time that dueCommands of a class gets", async () => {
-    await using cluster = await startTestCluster(() => new KvMachine(), {
+    const cluster = await start(() => new KvMachine(), {
       size: 1,
     });
     const member = cluster.member(1);
@@ -147,7 +153,7 @@ describe("startTestCluster", () => {
       state: {},
       commands: { loop: { run: (_, __, ctx) => ctx.after(0, "loop") } },
     });
-    await using cluster = await startTestCluster(newLoop, {
+    const cluster = await start(newLoop, {
       size: 1,
       limits: { timeoutMs: 1_000 },
     });
@@ -167,7 +173,7 @@ describe("startTestCluster", () => {
       TypeError,
       "newMachine",
     );
-    await using cluster = await startTestCluster(newAlarm, { size: 1 });
+    const cluster = await start(newAlarm, { size: 1 });
     assertThrows(() => cluster.member(0), RangeError, "expected 1 to 1");
     await assertRejects(() => cluster.advance(-1), RangeError, "ms");
   });
