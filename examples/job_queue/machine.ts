@@ -47,7 +47,6 @@ export const newQueue: () => DefinedMachine<
     add(job: { body: string; maxAttempts?: number | undefined }): number;
     claim(options: { visibilityMs?: number | undefined }): Claim | null;
     ack(claim: { id: number; token: string }): void;
-    expire(id: number): void;
   },
   { stats(): Stats; deadLetters(after?: number): Job[] },
   QueueEvent

@@ -128,9 +128,7 @@ export interface CommandContext<Inputs = unknown, Event = never> {
   after<Name extends unknown extends Inputs ? string : keyof Inputs>(
     delayMs: number,
     command: Name,
-    ...input: undefined extends InputAt<Inputs, Name>
-      ? [input?: InputAt<Inputs, Name>]
-      : [input: InputAt<Inputs, Name>]
+    ...input: ArgumentsFor<InputAt<Inputs, Name>>
   ): string;
   /** Cancels a timer. Returns false if it has fired or was cancelled before. */
   cancel(timer: string): boolean;
@@ -202,14 +200,15 @@ export interface MachineWarning {
  * where the compiler may not infer it, as in the exports of a JSR package:
  * `() => DefinedMachine<{ add(amount: number): number }, { total(): number }>`.
  *
- * @typeParam Commands The signature of each command
- * @typeParam Queries The signature of each query
+ * @typeParam Commands The signatures of the commands that callers use. You can
+ * leave out the others, such as those that only timers run.
+ * @typeParam Queries The signatures of the queries that callers use
  */
 export interface DefinedMachine<
-  Commands,
-  Queries,
-  Event = never,
-  State = unknown,
+  out Commands,
+  out Queries,
+  out Event = never,
+  out State = unknown,
 > extends
   StateMachine<
     CallOf<Commands>,
@@ -303,26 +302,39 @@ export type Checked<Handlers> = NoInfer<
  */
 export type SignaturesOf<Handlers> = Handlers extends unknown ? {
     [Name in keyof Handlers]: (
-      input: Handlers[Name] extends { readonly input: infer Parser }
-        ? InputOf<Parser>
-        : Handlers[Name] extends (...args: infer Args) => unknown
-          ? Args extends [] | [unknown] ? undefined
-          : [Args[1]] extends [never] ? undefined
-          : Args[1]
-        : undefined,
+      ...args: ArgumentsFor<CallerInput<Handlers[Name]>>
     ) => ResultOf<Handlers[Name]>;
   }
   : never;
 
 /** @internal */
-export type CallOf<Signatures> = Signatures extends unknown ? {
-    [Name in keyof Signatures]: Signatures[Name] extends
-      (...args: infer Args) => infer Result ? NamedCall<Name, Args[0], Result>
+export type CallerInput<Handler> = Handler extends
+  { readonly input: infer Parser } ? InputOf<Parser>
+  : Handler extends (...args: infer Args) => unknown
+    ? Args extends [] | [unknown] ? undefined
+    : [Args[1]] extends [never] ? undefined
+    : Args[1]
+  : undefined;
+
+/** @internal */
+export type ArgumentsFor<Input> = undefined extends Input ? [input?: Input]
+  : [input: Input];
+
+/**
+ * Because of `infer`, here and in `ReplyOf`, the compiler accepts the `out`
+ * modifiers of {@linkcode DefinedMachine}. It then compares two such types by their
+ * signatures.
+ *
+ * @internal
+ */
+export type CallOf<Signatures> = Signatures extends infer All ? {
+    [Name in keyof All]: All[Name] extends (...args: infer Args) => infer Result
+      ? NamedCall<Name, Args[0], Result>
       : never;
-  }[keyof Signatures]
+  }[keyof All]
   : never;
 
 /** @internal */
-export type ReplyOf<Signatures> = Signatures extends unknown
-  ? Reply<ResultOf<Signatures[keyof Signatures]>>
+export type ReplyOf<Signatures> = Signatures extends infer All
+  ? Reply<ResultOf<All[keyof All]>>
   : never;

@@ -40,7 +40,6 @@ export type Queue = DefinedMachine<
   {
     add(tags: Set<string> | string[]): number;
     claim(visibleInMs: number): Claimed | null;
-    expire(id: number): void;
     ack(claim: Claim): void;
     touch(): void;
   },

@@ -162,9 +162,36 @@ export const newCounter: () => DefinedMachine<
   { total(): number }
 > = defineMachine({
   state: { total: 0 },
-  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+  commands: {
+    add: { input: z.int(), run: (state, n) => state.total += n },
+    unlisted: { input: z.string(), run: (_, text) => text },
+  },
   queries: { total: (state) => state.total },
 });
+
+type None = Record<never, never>;
+
+function _writtenOut(): void {
+  type Event = { type: string; id: number };
+  type Some<Commands, Queries = None> = () => DefinedMachine<
+    Commands,
+    Queries,
+    Event
+  >;
+  const _some: Some<{ reset(): void }, { size(): number }> = newQueue;
+  // @ts-expect-error: no such command
+  const _name: Some<{ size(): number }> = newQueue;
+  // @ts-expect-error: the input is missing
+  const _noInput: Some<{ ack(): string }> = newQueue;
+  // @ts-expect-error: wrong input
+  const _input: Some<{ ack(id: string): string }> = newQueue;
+  // @ts-expect-error: wrong result
+  const _result: Some<{ claim(): Job }> = newQueue;
+  // @ts-expect-error: wrong answer
+  const _answer: Some<None, { size(): string }> = newQueue;
+  // @ts-expect-error: wrong event
+  const _event: () => DefinedMachine<None, None, string> = newQueue;
+}
 
 function _calls(
   { commands, queries }: GroupOf<typeof newQueue>,
@@ -177,6 +204,8 @@ function _calls(
   queries.size(undefined, { consistency: "stale" });
   // @ts-expect-error: no such command
   commands.size();
+  // @ts-expect-error: the written-out type leaves it out
+  counter.commands.unlisted("text");
   // @ts-expect-error: no such query
   queries.claim();
   // @ts-expect-error: the input is missing
