@@ -177,7 +177,7 @@ export interface MachineWarning {
   /**
    * - `largeField`: a plain field has grown beyond 8 KiB.
    * - `undeclaredData`: the group stores a field or table that this release does
-   *   not declare, usually after a rename without a migration or a rollback.
+   *   not declare, usually after a rename or a rollback.
    * - `handlerBug`: a handler threw a `TypeError`, a `RangeError` or a
    *   `ReferenceError`. `cause` has the stack, which the caller does not get.
    * - `timerFailed`: the command of a timer failed and will be retried.

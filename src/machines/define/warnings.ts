@@ -48,20 +48,24 @@ export class Warnings {
   /** Reports the stored fields and tables that the release does not know. */
   checkDeclared(store: Store): void {
     const { defaults, tables } = this.#release;
-    const report = (kind: string, name: string) =>
+    const report = (kind: string, name: string, advice: string) =>
       this.#report(`${kind} ${name}`, {
         code: "undeclaredData",
         message:
-          `The group stores the ${kind} ${name}, which this release does not declare. Its data is kept. To rename or delete it, add a migration`,
+          `The group stores the ${kind} ${name}, which this release does not declare. Its data is kept. ${advice}`,
       });
     for (const [key] of store.tree(FIELDS)?.from("") ?? []) {
       const name = String(decodeKey(key));
-      if (!defaults.has(name)) report("field", name);
+      if (defaults.has(name)) continue;
+      report("field", name, `To rename or delete it, migrate ${FIELDS}`);
     }
     for (const name of store.names) {
-      if (!name.startsWith("$") && !tables.includes(name)) {
-        report("table", name);
-      }
+      if (name.startsWith("$") || tables.includes(name)) continue;
+      report(
+        "table",
+        name,
+        `To delete it, add the migration { ${name}: null }. To rename it, declare both tables and move the rows with a command`,
+      );
     }
   }
 
@@ -90,8 +94,6 @@ export class Warnings {
     if (this.#reported.has(key)) return;
     this.#reported.add(key);
     // A logger that throws or rejects must neither fail a command nor end the process.
-    new Promise((resolve) => resolve(this.listener(warning))).catch(
-      noop,
-    );
+    new Promise((resolve) => resolve(this.listener(warning))).catch(noop);
   }
 }

@@ -114,8 +114,8 @@ describe("a release with the same version", () => {
     assertEquals(leader.call("finish"), 1);
     assertEachMentions(
       warnings.texts,
-      ["undeclaredData", "field done"],
-      ["undeclaredData", "table jobs"],
+      ["undeclaredData", "field done", "migrate $fields"],
+      ["undeclaredData", "table jobs", "{ jobs: null }", "move the rows"],
     );
     await leader.restart(release({ fields: { done: 0 } }));
     assertEquals(leader.ask("fields"), { done: 89 });
