@@ -64,7 +64,7 @@ export interface SimulateOptions<
   Answer,
   Machine = unknown,
   Upgrade = never,
-> extends Pick<Workload<Command, Result, Query, Answer>, "releaseCount"> {
+> {
   /**
    * Creates a state machine for each start of each member, and a few without an
    * owner that get no commands. Pass the result of `defineMachine`, or a function
@@ -227,7 +227,6 @@ const OPTIONS = z.strictObject(
     hooks: z.custom<SimHooks>().optional(),
     parts: z.custom<SimParts>().optional(),
     onEvent: plainFunction<AnyOptions["onEvent"]>().optional(),
-    releaseCount: wholeNumber().optional(),
   } satisfies OptionShape<AnyOptions>,
 );
 
@@ -351,7 +350,7 @@ function sum<T>(items: readonly T[], count: (item: T) => number): number {
 /** Checks all options except the content of `overrides`. */
 function parseSimulateOptions(given: object): z.output<typeof OPTIONS> {
   const options = parseOptions("Cannot simulate", OPTIONS, given);
-  const { invariant, machine, next, releaseCount, upgrade } = options;
+  const { invariant, machine, next, upgrade } = options;
   if ((machine === undefined) !== (next === undefined)) {
     throw new TypeError(
       `Cannot simulate: ${
@@ -362,11 +361,6 @@ function parseSimulateOptions(given: object): z.output<typeof OPTIONS> {
   if (machine === undefined && (invariant ?? upgrade) !== undefined) {
     throw new TypeError(
       "Cannot simulate: machine is missing, expected it with invariant or upgrade",
-    );
-  }
-  if (upgrade !== undefined && releaseCount !== undefined) {
-    throw new TypeError(
-      "Cannot simulate: found upgrade and releaseCount, expected one of them",
     );
   }
   for (const create of [machine, upgrade]) {
@@ -406,18 +400,19 @@ function workloadOf(
       // A machine without an owner parses the commands of both releases.
       machine: (disk, owner) =>
         (owner?.release === 1 ? machine : upgrade ?? machine)(disk, owner),
-      releaseCount: upgrade === undefined ? options.releaseCount : 2,
+      releaseCount: upgrade === undefined ? 1 : 2,
       next,
       invariant,
       ...checkHistory && { checkHistory },
     };
   }
-  if (host.definedMachine) return bankWorkload(host.releaseCount);
+  const { releaseCount } = host;
+  if (host.definedMachine) return bankWorkload(releaseCount);
   const random = new SimRandom(seed).fork("workload");
   const shares = drawRegisterShares(random, host.durableMachine);
   const workload = registerWorkload(shares);
   return (host.forkingMachine
-    ? { ...workload, ...forkingRegisters(shares, host.releaseCount) }
+    ? { ...workload, ...forkingRegisters(shares, releaseCount), releaseCount }
     : workload) as AnyWorkload;
 }
 

@@ -235,23 +235,17 @@ describe("simulate() with an upgrade", () => {
     assertMatch(message, /release 2 .*Cannot migrate the state to version 2/);
   });
 
-  it("refuses an upgrade without a machine, or with releaseCount", async () => {
-    const upgrade = newFirst;
+  it("refuses an upgrade without a machine", async () => {
     await assertRejects(
-      () => simulate({ seed: 1, upgrade }),
+      () => simulate({ seed: 1, upgrade: newFirst }),
       TypeError,
       "machine is missing",
-    );
-    await assertRejects(
-      () => simulate({ seed: 1, ...storing(Date), upgrade, releaseCount: 3 }),
-      TypeError,
-      "expected one of them",
     );
   });
 });
 
 /** Only the compiler checks this function. */
-export function wrongTypes(): void {
+function _wrongTypes(): void {
   const { machine, next } = storing(Date);
   // @ts-expect-error: the state has no such field
   simulate({ seed: 1, machine, next, invariant: (state) => state.other > 0 });

@@ -81,12 +81,6 @@ export interface Workload<Command, Result, Query, Answer> {
     owner?: MachineOwner,
   ): StateMachine<Command, Result, Query, Answer, unknown>;
   /**
-   * Number of releases of the machine. While faults happen, restarts upgrade and
-   * roll back the members. Afterwards, all run the last release or, in some runs
-   * in which no newer `versions.own` has written, the first one. Default: 1.
-   */
-  readonly releaseCount?: number | undefined;
-  /**
    * Draws the next operation of a client.
    *
    * @param serial Number of earlier calls for the clients of this group.
@@ -114,6 +108,12 @@ export type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
 /** A workload with any types. */
 export interface AnyWorkload
   extends Workload<unknown, unknown, unknown, unknown> {
+  /**
+   * Number of releases of the machine. While faults happen, restarts upgrade and
+   * roll back the members. Afterwards, all run the last release or, in some runs
+   * in which no newer `versions.own` has written, the first one. Default: 1.
+   */
+  readonly releaseCount?: number | undefined;
   /** See `SimulateOptions`. */
   readonly invariant?: ((state: unknown) => unknown) | undefined;
   /**

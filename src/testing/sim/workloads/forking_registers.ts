@@ -53,10 +53,9 @@ export function forkingRegisters(
   releaseCount: number,
 ): Pick<
   Workload<RegisterCommand, RegisterResult, RegisterQuery, RegisterList>,
-  "machine" | "releaseCount"
+  "machine"
 > {
   return {
-    releaseCount,
     machine(disk, owner) {
       const own = isDurable ? disk : undefined;
       return releaseCount === 1
