@@ -20,6 +20,7 @@ const UNDEFINED = 0xf7;
 const FLOAT64 = 0xfb;
 const TWO_POW_32 = 0x1_0000_0000;
 const MAX_HEAD_BYTES = 9;
+
 /**
  * Registered tags. `map` marks a CBOR map as a `Map`, and `set` marks an array
  * as a `Set`.

@@ -34,7 +34,7 @@ export function captureMachine(
     if (isSnapshotSource(source)) return source;
     throw new TypeError(
       `The machine returned ${
-        source instanceof Promise ? "a promise" : describeFound(source)
+        describeFound(source)
       } as its snapshot, expected an object with the method chunks`,
     );
   });

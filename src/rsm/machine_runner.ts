@@ -343,7 +343,7 @@ export class MachineRunner<C, R, Q, A> {
       if (typeof fork?.execute !== "function") {
         throw new TypeError(
           `The machine returned ${
-            fork instanceof Promise ? "a promise" : describeFound(fork)
+            describeFound(fork)
           } from fork, expected an object with the method execute`,
         );
       }
@@ -421,7 +421,7 @@ export class MachineRunner<C, R, Q, A> {
       if (due === undefined || isDueCommands<C>(due)) return due;
       throw new TypeError(
         `The machine returned ${
-          due instanceof Promise ? "a promise" : describeFound(due)
+          describeFound(due)
         } from dueCommands, expected an object with the list commands`,
       );
     } catch (cause) {
@@ -580,7 +580,7 @@ export class MachineRunner<C, R, Q, A> {
     if (Array.isArray(events)) return events;
     throw new TypeError(
       `The machine returned ${
-        events instanceof Promise ? "a promise" : describeFound(events)
+        describeFound(events)
       } from eventsOf, expected an array`,
     );
   }

@@ -145,6 +145,7 @@ export function describeFound(value: unknown): string {
   if (typeof value === "function") return "a function";
   if (typeof value === "bigint") return `${value} (a bigint)`;
   if (Array.isArray(value)) return "an array";
+  if (value instanceof Promise) return "a promise";
   return typeof value === "object" && value !== null
     ? "an object"
     : String(value);

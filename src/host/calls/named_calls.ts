@@ -106,7 +106,8 @@ function methodsOf<Call, Options>(
   return Object.freeze(Object.fromEntries(methods));
 }
 
-function valueOf(reply: unknown): unknown {
+/** @throws {HandlerError} If the reply has an error. */
+export function valueOf(reply: unknown): unknown {
   const { error, value } = reply as Reply; // See `names` of `StateMachine`.
   if (error === undefined) return value;
   throw new HandlerError(error.code, error.message);

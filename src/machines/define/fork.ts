@@ -22,7 +22,7 @@ import {
 import { CallContext } from "./command_context.ts";
 import { migrationFailed, rewriteSome, upgrade } from "./migrations.ts";
 import type { Handler, Release } from "./release.ts";
-import type { StateView } from "./state_view.ts";
+import { type StateView, withoutPromise } from "./state_view.ts";
 import type { Store, Write } from "./store.ts";
 import { Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
@@ -188,10 +188,7 @@ export class Fork implements MachineFork<unknown> {
     const context = new CallContext(release, new Timers(transaction), place);
     try {
       return view.run(transaction, (): Effect => {
-        const result = view.run(
-          transaction,
-          () => run(view.state, input, context.ctx),
-        );
+        const result = withoutPromise(run(view.state, input, context.ctx));
         const value = copyValue(result, "the result");
         return [{ value }, transaction.writes(), context.events];
       });

@@ -69,7 +69,7 @@ export interface Bounds {
 /** Contains every sort key. */
 export const ALL: Bounds = { from: "", to: "u" };
 
-export const RANGE_OPTIONS: OptionTable<KeyRange> = {
+const RANGE_OPTIONS: OptionTable<KeyRange> = {
   from: null,
   after: null,
   to: null,

@@ -4,19 +4,17 @@
  * @module
  */
 import { assertEquals, assertInstanceOf } from "@std/assert";
-import {
-  type GroupOf,
-  HandlerError,
-  type MachineWarning,
-} from "../../../mod.ts";
+import type { GroupOf, MachineWarning } from "../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import type { NamedCall, Reply } from "../../../src/contracts/named_calls.ts";
 import type {
   MachineFork,
   StateMachine,
 } from "../../../src/contracts/state_machine.ts";
+import { valueOf } from "../../../src/host/calls/named_calls.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
 import { TableMachine } from "../../../src/machines/define/machine.ts";
+import { copyValue } from "../../../src/machines/define/values.ts";
 import { joinBytes } from "../../../src/util/bytes.ts";
 import {
   memberAt,
@@ -79,7 +77,9 @@ export class Leader {
   execute(call: NamedCall): void {
     const { log, maxBytes } = this;
     const place = { index: log.length + 1, term: 1, maxBytes };
-    log.push(encodeCbor(this.#fork.execute(copyOf(call), place)));
+    log.push(
+      encodeCbor(this.#fork.execute(copyValue(call, "the call"), place)),
+    );
   }
 
   /** Applies the log except for its last `lag` effects. */
@@ -129,15 +129,6 @@ export class Leader {
     await this.#machine.restore(streamOf(bytes));
     this.#fork = this.#machine.fork();
   }
-}
-
-function copyOf(value: unknown): unknown {
-  return decodeOwnCbor(encodeCbor(value));
-}
-
-function valueOf({ error, value }: Reply): unknown {
-  if (error === undefined) return value;
-  throw new HandlerError(error.code, error.message);
 }
 
 /** Asserts the code of a `RaftError` or `HandlerError`, and its message. */

@@ -8,9 +8,8 @@ import { encodeCborBriefly } from "../../../codec/cbor.ts";
 import { describePlace, NotPlainError } from "../../../codec/cbor_writer.ts";
 import { digestOf } from "../../../codec/value_hash.ts";
 import { messageOf } from "../../../contracts/errors.ts";
-import type { Schema } from "../../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
-import { CommandCodec } from "../../../rsm/command_codec.ts";
+import { CommandCodec, decodeEntry } from "../../../rsm/command_codec.ts";
 import { describeBoth, describeData } from "../../../util/describe_data.ts";
 import { isSame } from "../../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
@@ -245,17 +244,12 @@ function checkPlain({ id }: Reporter, entry: Entry, result: unknown): void {
   }
 }
 
-/** A schema for commands that were already parsed. */
-export const PARSED: Schema<unknown> = { parse: (input) => input };
-
-const codec = new CommandCodec({ command: PARSED });
-
 export function describeEntry(
   index: LogIndex,
   entry: Entry | undefined,
 ): string {
   if (entry?.type !== "command") return `${index}`;
-  return `${index} ${describeData(codec.decode(entry.data).command)}`;
+  return `${index} ${describeData(decodeEntry(entry.data).command)}`;
 }
 
 /** Counters for all equal commands. */
@@ -323,7 +317,7 @@ export class WriteCounts {
    */
   parse(command: unknown): unknown {
     try {
-      return codec.decode(this.#parser.encode(command)).command;
+      return this.#parser.decodeOwn(this.#parser.encode(command)).command;
     } catch (cause) {
       const reason = messageOf(cause).replace("Cannot propose a command: ", "");
       throw new TypeError(

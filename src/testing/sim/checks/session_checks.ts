@@ -9,7 +9,7 @@ import { encodeCborBriefly } from "../../../codec/cbor.ts";
 import { digestOf } from "../../../codec/value_hash.ts";
 import { isRaftError } from "../../../contracts/errors.ts";
 import type { Entry, LogIndex, MemberId } from "../../../core/types.ts";
-import { CommandCodec } from "../../../rsm/command_codec.ts";
+import { decodeEntry } from "../../../rsm/command_codec.ts";
 import { parseLimits, type SessionLimits } from "../../../rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../rsm/outcomes.ts";
 import type { SessionRef } from "../../../rsm/session_ref.ts";
@@ -63,11 +63,6 @@ export class SessionChecks {
    */
   isDurable: boolean;
   readonly limits: SessionLimits;
-  readonly #codec: CommandCodec<unknown> = new CommandCodec({
-    command: {
-      parse: (input) => input,
-    },
-  });
   /** Uses the default limits until an entry of the log sets new ones. */
   readonly #model: SessionModel = new SessionModel(parseLimits({}));
   /** The expected outcome of each numbered command, by index. */
@@ -174,7 +169,7 @@ export class SessionChecks {
     }
     this.#appliedIndex = index;
     if (entry.type !== "command") return undefined;
-    const { command, control, executed, session: ref } = this.#codec.decode(
+    const { command, control, executed, session: ref } = decodeEntry(
       entry.data,
     );
     if (control !== undefined) this.#controlIndexes.add(index);

@@ -28,7 +28,6 @@ import type { AnyMachine } from "../base/workload.ts";
 import {
   describeEntry,
   type EntryEffect,
-  PARSED,
   type Reporter,
   type StateDigest,
   type TrackedQuery,
@@ -56,7 +55,7 @@ export type AnyRunner = Pick<
 export class WatchedMachine
   implements StateMachine<unknown, unknown, TrackedQuery, unknown> {
   /** The clients and `dueCommands` have already parsed the commands. */
-  readonly command: Schema<unknown> = PARSED;
+  readonly command: Schema<unknown> = { parse: (parsed) => parsed };
   readonly copiesBytes: boolean | undefined;
   readonly skipRevisions?: (
     count: number,
