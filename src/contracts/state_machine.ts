@@ -48,7 +48,8 @@ export interface MachineFork<Command> {
    * To decline a request, leave the fork unchanged and throw a `RaftError` with
    * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge` or
    * `unsupported`. The caller gets this code and message, and a session can use
-   * the sequence again. Any other error fails the call with `machineFailed`. No error stops the member.
+   * the sequence again. Any other error fails the call with `machineFailed`. No
+   * error stops the member.
    *
    * @param request As returned by the schema of the member that proposed it,
    * which may run another release.
@@ -123,10 +124,10 @@ export interface SnapshotSource {
  * last call is `close`.
  *
  * **Concurrent calls.** While the promise of an `apply`, `skipRevisions` or
- * `restore` is pending, the host calls no other method, but it still validates
- * commands. The promise of a `query` may still be pending when the next `apply`
- * begins. So a query must read its data before its first `await`. The chunks of
- * several snapshots may be read at the same time and during all other calls.
+ * `restore` is pending, the host calls only `eventsOf` and the schema. The promise
+ * of a `query` may still be pending when the next `apply` begins. So a query must
+ * read its data before its first `await`. The chunks of several snapshots may be
+ * read at the same time and during all other calls.
  *
  * **Ownership of bytes.** The machine owns the commands that `apply` gets,
  * including their byte fields. It may keep and change these bytes, but must not

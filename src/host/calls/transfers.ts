@@ -106,10 +106,10 @@ export class Transfers {
 
   /**
    * Returns the voter that is best prepared to lead: reachable, with the
-   * right release (see `Upgrades`), and with the longest log. If several logs have this length, the choice depends on the
-   * group, so that the groups of a stopping host go to different hosts. Returns
-   * `undefined` if no other voter can take over, or if this member is not the
-   * leader.
+   * right release (see `Upgrades`), and with the longest log. If several logs have
+   * this length, the choice depends on the group, so that the groups of a stopping
+   * host go to different hosts. Returns `undefined` if no other voter can take
+   * over, or if this member is not the leader.
    *
    * @param except A voter that must not be chosen.
    */
