@@ -51,6 +51,7 @@ import {
   type CommandOptions,
   commandsOf,
   type Methods,
+  ownedBy,
   queriesOf,
 } from "./calls/named_calls.ts";
 import type { ProposalWait } from "./calls/proposal.ts";
@@ -198,7 +199,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
     this.#sessions ??= this.#newSessionContext();
-    return new MemberSession(clientNameIn(given), this.#sessions);
+    const client = clientNameIn(given);
+    return ownedBy(this, new MemberSession(client, this.#sessions));
   }
 
   async clearClient(

@@ -21,6 +21,7 @@ import {
   type CommandOptions,
   commandsOf,
   type Methods,
+  ownedBy,
   queriesOf,
 } from "../host/calls/named_calls.ts";
 import { AppendNotices } from "../host/calls/proposal.ts";
@@ -178,7 +179,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
-    return new RemoteSession(clientNameIn(given), this);
+    return ownedBy(this, new RemoteSession<C, R>(clientNameIn(given), this));
   }
 
   clearClient(client: string, options?: ProposeOptions): Promise<void> {

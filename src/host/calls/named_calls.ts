@@ -21,8 +21,9 @@ import {
 /** Options of a method of `member.commands`. */
 export interface CommandOptions extends SessionProposeOptions {
   /**
-   * A session from `member.session(client)`. Together with `sequence`, it lets
-   * the caller retry a command after a timeout or a crash, on any member.
+   * A session from `session(client)` of the same member. Together with `sequence`,
+   * it lets the caller retry a command after a timeout or a crash, also in a
+   * session with the same name on another member.
    *
    * @default {a session of this member, which retries until the deadline}
    */
@@ -57,6 +58,15 @@ const COMMAND_OPTIONS: OptionTable<CommandOptions> = {
   session: null,
 };
 
+/** The member that opened each session. A session proposes through that member. */
+const owners = new WeakMap<object, Group>();
+
+/** Allows a new session as the option `session` of a member's commands. */
+export function ownedBy<S extends object>(group: Group, session: S): S {
+  owners.set(session, group);
+  return session;
+}
+
 /** Returns `commands` of a group. */
 export function commandsOf<C>(
   group: Group,
@@ -72,9 +82,9 @@ export function commandsOf<C>(
       if (session === undefined && "sequence" in options) {
         throw new TypeError(`${action}: sequence requires the option session`);
       }
-      if (session !== undefined && typeof session?.propose !== "function") {
+      if (session !== undefined && owners.get(session) !== group) {
         throw new TypeError(
-          `${action}: session is not a session, expected the result of member.session(client)`,
+          `${action}: session is not a session of this member, expected the result of member.session(client)`,
         );
       }
       const chosen: Session<NamedCall, unknown> = session ??

@@ -40,7 +40,8 @@ export async function useQueue(
   const refusal = await commands.ack(first).catch((error) =>
     error instanceof HandlerError && [error.code, error.message]
   );
-  await commands.ack({ id, token: second.token });
+  const numbered = { session: member.session("worker"), sequence: id };
+  await commands.ack({ id, token: second.token }, numbered);
   await see("done");
   await feed.return?.();
   const claimedTags = [...second.tags];

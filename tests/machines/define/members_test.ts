@@ -124,7 +124,7 @@ describe("member.commands", () => {
     }));
 
   it("refuses wrong options before it proposes anything", () =>
-    withTrio(newLedger, async ({ leader, world }) => {
+    withTrio(newLedger, async ({ follower, leader, world }) => {
       const session = leader.session("ada");
       const mistakes: [options: unknown, fact: string][] = [
         [{ sequence: 1 }, "session"],
@@ -132,6 +132,8 @@ describe("member.commands", () => {
         [{ session, sequence: undefined }, "sequence"],
         [{ session: "ada", sequence: 1 }, "member.session"],
         [{ session: null }, "member.session"],
+        // That member might belong to another group, which would get the command.
+        [{ session: follower.session("ada"), sequence: 1 }, "this member"],
         [{ afterIndex: 1 }, "sequence"],
         [{ timeout: 5 }, "timeoutMs"],
         [{ consistency: "stale" }, "consistency"],
