@@ -70,9 +70,17 @@ export interface TreeCapture {
   entries(from?: string): Iterable<KeyEntry>;
 }
 
+/** The time between two captures or forks of a tree. */
+interface Generation {
+  /** Is the same for all generations of one tree, and differs for a fork. */
+  readonly tree: symbol;
+  /** Is higher than in all earlier generations, also those before a fork. */
+  readonly number: number;
+}
+
 /** A leaf of the tree: the records of neighbouring keys in one buffer. */
 class Page {
-  readonly generation: number;
+  readonly generation: Generation;
   /**
    * The buffer. Written bytes never change, because captures and the history
    * still read them.
@@ -91,7 +99,7 @@ class Page {
   /** The long values, by the positions of their records. Most pages have none. */
   #longValues: Map<number, Uint8Array<ArrayBuffer>> | undefined;
 
-  constructor(generation: number) {
+  constructor(generation: Generation) {
     this.generation = generation;
   }
 
@@ -101,12 +109,13 @@ class Page {
   }
 
   /** Returns this page if it has the generation, and otherwise a copy. */
-  own(generation: number): Page {
+  own(generation: Generation): Page {
     if (this.generation === generation) return this;
     const copy = new Page(generation);
-    // Only the first copy may write to the free space of the buffer.
-    copy.#end = this.#end;
-    this.#end = this.#length;
+    // The free space of the buffer stays with its tree. If a fork took it, the
+    // tree would need a new buffer, with new free space, for its next write.
+    const isSameTree = generation.tree === this.generation.tree;
+    copy.#end = isSameTree ? this.#end : this.#length;
     copy.#view = this.#view;
     copy.#bytes = this.#bytes;
     copy.#length = this.#length;
@@ -325,7 +334,7 @@ class Page {
 
 /** An inner node of the tree. */
 class Branch {
-  readonly generation: number;
+  readonly generation: Generation;
   /**
    * The lower bound of each child. The first one has no effect, because the
    * first child also accepts all lower keys.
@@ -335,7 +344,7 @@ class Branch {
   #size: number;
 
   constructor(
-    generation: number,
+    generation: Generation,
     lows: string[],
     children: (Page | Branch)[],
   ) {
@@ -356,7 +365,7 @@ class Branch {
   }
 
   /** Returns this branch if it has the generation, and otherwise a copy. */
-  own(generation: number): Branch {
+  own(generation: Generation): Branch {
     return this.generation === generation
       ? this
       : new Branch(generation, this.#lows.slice(), this.#children.slice());
@@ -478,7 +487,7 @@ class Branch {
       const low = this.#lows[index] ?? "";
       const end = this.#lows[index + 1];
       assertHolds(
-        child.generation <= this.generation,
+        child.generation.number <= this.generation.number,
         "a child is not newer than its branch",
       );
       for (const key of child.check()) {
@@ -517,9 +526,9 @@ class Branch {
 
 /** An ordered map from sort keys to stored values. */
 export class RecordTree {
-  /** Higher than the generation of every node that another tree or capture uses. */
-  #generation = 0;
-  #root = new Branch(0, [""], [new Page(0)]);
+  /** No other tree and no capture uses a node of this generation. */
+  #generation: Generation = { tree: Symbol(), number: 0 };
+  #root = new Branch(this.#generation, [""], [new Page(this.#generation)]);
 
   /** Number of keys. */
   get size(): number {
@@ -592,7 +601,7 @@ export class RecordTree {
 
   /** Captures the current content. O(1). */
   capture(): TreeCapture {
-    this.#generation += 1;
+    this.#generation = after(this.#generation);
     const root = this.#root;
     return { size: root.size, entries: (from = "") => root.entries(from) };
   }
@@ -600,7 +609,8 @@ export class RecordTree {
   /** Returns an independent tree with the same content. O(1). */
   fork(): RecordTree {
     const fork = new RecordTree();
-    fork.#generation = ++this.#generation;
+    this.#generation = after(this.#generation);
+    fork.#generation = { ...fork.#generation, number: this.#generation.number };
     fork.#root = this.#root;
     return fork;
   }
@@ -617,6 +627,10 @@ export class RecordTree {
       last = key;
     }
   }
+}
+
+function after({ number, tree }: Generation): Generation {
+  return { tree, number: number + 1 };
 }
 
 function assertHolds(condition: boolean, what: string): void {

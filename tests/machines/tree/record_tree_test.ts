@@ -238,6 +238,17 @@ describe("RecordTree", () => {
     assertLess(bytesOf(tree, "b99"), 1_000);
   });
 
+  it("keeps the free space of a page when a fork writes to it first", () => {
+    const tree = new RecordTree();
+    put(tree, "a", plain(1, new Uint8Array(10)));
+    const buffer = tree.get("a")?.value.buffer;
+    const fork = tree.fork();
+    put(fork, "b", plain(2, Uint8Array.of(2)));
+    put(tree, "c", plain(3, Uint8Array.of(3)));
+    assert(tree.get("c")?.value.buffer === buffer);
+    assertEquals(fork.get("b")?.value, Uint8Array.of(2));
+  });
+
   it("does not copy long values when other keys change", () => {
     const tree = new RecordTree();
     put(tree, "b", plain(1, new Uint8Array(1_000)));

@@ -21,8 +21,9 @@ export const TABLES: readonly Mutant[] = [
     tests: TREE_TESTS,
     patches: [{
       file: TREE,
-      find: `fork.#generation = ++this.#generation;`,
-      replace: `fork.#generation = this.#generation + 1;`,
+      find: `this.#generation = after(this.#generation);
+    fork.#generation`,
+      replace: `fork.#generation`,
     }],
   },
   {
@@ -30,7 +31,11 @@ export const TABLES: readonly Mutant[] = [
     hazard: "H68",
     what: "two copies of a page append their records at the same position",
     tests: TREE_TESTS,
-    patches: [{ file: TREE, find: `this.#end = this.#length;`, replace: `` }],
+    patches: [{
+      file: TREE,
+      find: `isSameTree ? this.#end : this.#length`,
+      replace: `this.#end`,
+    }],
   },
   {
     id: "rebase-forgets-an-effect",
