@@ -390,11 +390,11 @@ export class LocalHost implements RaftHost {
         moved: this.#options.recovery.moved,
       });
       const verdict = await this.#tombstones.verdictOn(settings, !found);
-      const { storage } = this.#engine;
+      const { clock, storage } = this.#engine;
       const stored = await withUncommitted(storage, initial);
       await runner.open();
       checkMachineIndex(machine, initial);
-      const restored = await restoreGroup(runner, storage, stored);
+      const restored = await restoreGroup(runner, storage, stored, clock);
       const parts = { stored, runner, restored, verdict };
       const member = this.#member(settings, parts);
       // Create the data last: a failed start must leave no group behind.

@@ -15,6 +15,7 @@ import type {
   SnapshotMeta,
 } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { MemberContext } from "../member/context.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
@@ -248,12 +249,15 @@ export async function restoreGroup(
   runner: MemberContext["runner"],
   storage: Pick<Storage, "read" | "snapshotReader">,
   stored: StoredGroup,
+  clock: Clock,
 ): Promise<Restored> {
   const { group, snapshot } = stored;
   const { index } = snapshot;
+  // A start cannot be aborted, but other groups of the host may be running.
+  const pace = { clock, signal: new AbortController().signal };
   const snapshotBytes = index === 0
     ? 0
-    : await restoreStored(runner, storage, { group, index });
+    : await restoreStored(runner, storage, { group, index }, pace);
   return {
     snapshot,
     snapshotBytes,
@@ -265,8 +269,8 @@ export async function restoreGroup(
  * Restores a machine from the stored snapshot of its group.
  *
  * @param pace Limits the speed, so that turns can run in between, and reports
- * the progress. Without `pace`, the machine reads as fast as it can. If
- * `pace.signal` aborts, the call rejects, even if the machine never finishes.
+ * the progress if it has an `announcer`. If `pace.signal` aborts,
+ * the call rejects, even if the machine never finishes.
  * @returns The size of the snapshot's data in bytes.
  * @throws {RaftError} `corrupt` if the stored snapshot has another index.
  */
@@ -274,7 +278,7 @@ async function restoreStored(
   runner: MemberContext["runner"],
   storage: Pick<Storage, "snapshotReader">,
   { group, index }: { readonly group: GroupId; readonly index: LogIndex },
-  pace?: PaceOptions & Pick<MemberContext, "announcer">,
+  pace: PaceOptions & Partial<Pick<MemberContext, "announcer">>,
 ): Promise<number> {
   const reader = await storage.snapshotReader(group);
   try {
@@ -287,17 +291,15 @@ async function restoreStored(
       );
     }
     const { bytes: total, meta } = reader;
-    const chunks = reader.chunks();
+    const chunks = paced(reader.chunks(), pace);
     // Only witnesses have empty snapshots, because they store no state.
     if (total === 0) runner.skipTo(index);
-    else if (pace === undefined) await runner.restore(meta, chunks);
     else {
       const start = { kind: "restoring", index, id: null } as const;
-      const source = measured(
-        paced(chunks, pace),
-        { ...start, bytes: 0, total },
-        pace,
-      );
+      const { announcer, clock } = pace;
+      const source = announcer === undefined
+        ? chunks
+        : measured(chunks, { ...start, bytes: 0, total }, { announcer, clock });
       await unlessAborted(runner.restore(meta, source), pace.signal);
     }
     return total;
