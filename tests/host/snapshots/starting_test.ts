@@ -1,10 +1,12 @@
 import { describe, it } from "node:test";
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import type { ConfState, Entry, MemberId } from "../../../src/core/types.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
+import { restoreGroup } from "../../../src/host/snapshots/snapshots.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { Journal } from "../support/machines.ts";
 import { tell } from "../support/outcomes.ts";
@@ -26,13 +28,14 @@ async function prepare(
   storage: Storage,
   conf: ConfState,
   storedConf?: { readonly index: number; readonly conf: ConfState },
+  padding = "",
 ): Promise<void> {
   const runner = new MachineRunner(new Journal());
   const entries: Entry[] = Array.from({ length: 10 }, (_, at) => ({
     type: "command",
     term: 1,
     index: at + 1,
-    data: runner.encode(`line ${at}`),
+    data: runner.encode(`line ${at}${padding}`),
   }));
   await runner.apply(entries);
   await storage.open({ deployment: "tests" });
@@ -124,4 +127,24 @@ describe("a member with a stored snapshot", () => {
         assertEquals(tell(error)[0], "corrupt");
       }
     }));
+});
+
+describe("restoreGroup()", () => {
+  it("lets other work run while it restores a large snapshot", async () => {
+    const storage = new MemoryStorage();
+    await prepare(storage, confOf(HOME), undefined, "x".repeat(50_000));
+    const [stored] = (await storage.open({ deployment: "tests" })).groups;
+    assert(stored !== undefined);
+    const clock = systemClock();
+    let hasRun = false;
+    clock.schedule(() => hasRun = true);
+    await restoreGroup(
+      new MachineRunner(new Journal()),
+      storage,
+      stored,
+      clock,
+    );
+    assert(hasRun);
+    await storage.close();
+  });
 });
