@@ -459,6 +459,9 @@ function headBytes(bytes: number): number {
 
 /** Describes an object that is not plain data, as in "an instance of URL". */
 function describeObject(value: object): string {
+  if (Symbol.iterator in value && "next" in value) {
+    return "an iterator (spread it into an array)";
+  }
   const name: unknown = Reflect.get(value, "constructor")?.name;
   return typeof name === "string" && name !== ""
     ? `an instance of ${name}`

@@ -77,6 +77,11 @@ export interface MachineVersions {
   readonly stored: number;
   /** The version of the oldest data that is not migrated yet. */
   readonly oldest: number;
+  /**
+   * Why this release cannot use the state, such as a missing migration. The member
+   * is then not ready, which stops a rolling upgrade, and hands over if it leads.
+   */
+  readonly problem?: string | undefined;
 }
 
 /** A captured state that can be streamed. */

@@ -29,7 +29,11 @@ export function readVersions(
       "Cannot use the machine's versions: it lacks the method fork, expected both or neither. A machine without fork uses the option `features`",
     );
   }
-  const read = (name: keyof MachineVersions, min: number, max = Infinity) => {
+  const read = (
+    name: "own" | "stored" | "oldest",
+    min: number,
+    max = Infinity,
+  ) => {
     const value = versions?.[name] ?? NaN;
     if (Number.isSafeInteger(value) && value >= min && value <= max) {
       return value;
@@ -47,6 +51,7 @@ export function readVersions(
     own: read("own", before?.own ?? 1, before?.own),
     stored: read("stored", 0),
     oldest: read("oldest", 0),
+    ...versions?.problem !== undefined && { problem: String(versions.problem) },
   };
 }
 
@@ -65,6 +70,11 @@ export function outdatedError(
     `Cannot ${action}: the member runs version ${versions?.own} of the machine, but the state has version ${versions?.stored}. Upgrade the member`,
     options,
   );
+}
+
+/** Returns true if the release cannot serve calls from the state. */
+export function isUnfit(versions: MachineVersions | null): boolean {
+  return isOutdated(versions) || versions?.problem !== undefined;
 }
 
 /** Returns true if the state is newer than the release. */

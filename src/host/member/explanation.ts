@@ -145,6 +145,11 @@ function describeVersions(
   ) =>
     `member ${id} runs version ${version} of the machine, but the state has version ${stored}: it refuses reads and writes until you upgrade it`
   );
+  if (versions.problem !== undefined) {
+    reasons.push(
+      `the release of member ${self} cannot use the state: roll it back or correct it (${versions.problem})`,
+    );
+  }
   const newest = Math.max(...known.map(({ version }) => version));
   const older = known.filter(({ role, version }) =>
     role === "voter" && version >= stored && version < newest

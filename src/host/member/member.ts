@@ -25,7 +25,7 @@ import type {
   SnapshotMeta,
 } from "../../core/types.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
-import { isOutdated } from "../../rsm/versions.ts";
+import { isUnfit } from "../../rsm/versions.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
 import { Calls } from "../calls/calls.ts";
@@ -195,18 +195,18 @@ export class Member<C, R, Q, A> implements Participant {
   /** Returns the current status of the member. */
   status(): GroupStatus {
     const status = this.#describe();
-    return isOutdated(status.versions) ? { ...status, ready: false } : status;
+    return isUnfit(status.versions) ? { ...status, ready: false } : status;
   }
 
   /** The part of {@linkcode status} that a session needs for every command. */
   progress(): Pick<GroupStatus, "commitIndex" | "ready"> {
     const sources = { checks: this.checks, freshness: this.#freshness };
     const ready = isReady(this.context, sources, this.#updateFreshness()) &&
-      !isOutdated(this.runner.versions);
+      !isUnfit(this.runner.versions);
     return { commitIndex: this.core.commitIndex, ready };
   }
 
-  /** Like {@linkcode status}, but an outdated member is ready if it has caught up. */
+  /** Like {@linkcode status}, but ready does not depend on the release. */
   #describe(): GroupStatus {
     return describeMember(this.context, {
       checks: this.checks,

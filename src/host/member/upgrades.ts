@@ -13,6 +13,7 @@ import type { MachineVersions } from "../../contracts/state_machine.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { jointVote } from "../../core/tracker.ts";
 import type { MemberId, Term } from "../../core/types.ts";
+import { isUnfit } from "../../rsm/versions.ts";
 import type { Peers } from "./peers.ts";
 
 /**
@@ -65,8 +66,8 @@ export class Upgrades {
     const { core, electionTicks, runner } = this.#options;
     const { versions } = runner;
     if (versions === null || core.role !== "leader") return false;
-    const { own, stored } = versions;
-    if (own === Math.max(stored, 1)) return false;
+    const { own, problem, stored } = versions;
+    if (own === Math.max(stored, 1) && problem === undefined) return false;
     const { heardAt, ticks } = this.#current;
     const isUnheard = (id: MemberId) => id !== core.id && !heardAt.has(id);
     if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;
@@ -75,6 +76,8 @@ export class Upgrades {
     if (own < stored) return heirs.length > 0;
     const isPatient = this.#spentTicks < PATIENCE_TIMEOUTS * electionTicks;
     if (heirs.length > 0 && isPatient) return true;
+    // The others may have the same problem, so the handovers must end.
+    if (problem !== undefined) return false;
     // A leader that is cut off hears no older voter either. Its effect could
     // still commit when the network heals.
     const { voters, votersOutgoing } = core.conf;
@@ -177,10 +180,11 @@ export class Upgrades {
   }
 
   /** Returns the live voters that should lead instead of this member. */
-  #heirs({ own, stored }: MachineVersions): MemberId[] {
-    const rank = own < stored ? Infinity : own;
+  #heirs(versions: MachineVersions): MemberId[] {
+    const rank = isUnfit(versions) ? Infinity : versions.own;
     return this.#eligible.filter((id) =>
-      this.#responds(id) && this.rankOf(id) < rank &&
+      id !== this.#options.core.id && this.#responds(id) &&
+      this.rankOf(id) < rank &&
       !this.#options.core.status().progress.some((one) =>
         one.id === id && one.lostLog
       )

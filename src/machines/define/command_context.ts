@@ -6,7 +6,6 @@
 import { describeRefusal } from "../../contracts/state_machine.ts";
 import type { EntryId } from "../../core/types.ts";
 import { describeFound } from "../../util/option_checks.ts";
-import { inputFor } from "./calls.ts";
 import type { Release } from "./release.ts";
 import type { Timers } from "./timers.ts";
 import type { CommandContext } from "./types.ts";
@@ -78,7 +77,16 @@ export class CallContext {
     }
     const raw = copyValue(input, "the input of the timer");
     // A wrong input fails this call, rather than the timer much later.
-    inputFor(handler, { name, input });
+    try {
+      handler.parse(input);
+    } catch (cause) {
+      throw new TypeError(
+        `Cannot start a timer: ${name} refuses its input (${
+          describeRefusal(cause)
+        })`,
+        { cause },
+      );
+    }
     return this.#timers.add(dueAt, [...entry, this.#timerCount++], name, raw);
   }
 

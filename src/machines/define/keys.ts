@@ -40,7 +40,10 @@ export type KeyStart<Key> = Key extends readonly [...infer Start, unknown]
 export interface KeyRange<Key = TableKey> {
   /** The lowest key, inclusive. */
   readonly from?: KeyStart<Key> | undefined;
-  /** The lowest key, exclusive. Pass the last key of a page to get the next. */
+  /**
+   * Continues after this key, exclusive: above it, or below it with `reverse`. Pass
+   * the last key of a page to get the next one.
+   */
   readonly after?: KeyStart<Key> | undefined;
   /** The highest key, exclusive. */
   readonly to?: KeyStart<Key> | undefined;
@@ -128,7 +131,7 @@ export function successor(sortKey: string): string {
 
 /** @throws {TypeError | RangeError} If an option is unknown or not a key. */
 export function boundsOf(
-  range: KeyRange<unknown>,
+  range: Scan<unknown>,
   options: OptionTable<KeyRange> = RANGE_OPTIONS,
 ): Bounds {
   checkOptions("Cannot select rows", range, options);
@@ -138,7 +141,11 @@ export function boundsOf(
     if (high < to) to = high;
   };
   if (range.from !== undefined) narrow(encodeKey(range.from), to);
-  if (range.after !== undefined) narrow(successor(encodeKey(range.after)), to);
+  if (range.after !== undefined) {
+    const key = encodeKey(range.after);
+    if (range.reverse === true) narrow(from, key);
+    else narrow(successor(key), to);
+  }
   if (range.to !== undefined) narrow(from, encodeKey(range.to));
   if (range.prefix !== undefined) {
     const key = encodeKey(range.prefix);

@@ -5,7 +5,7 @@
  * @module
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
-import { RaftError } from "../../contracts/errors.ts";
+import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type {
   CallNames,
   NamedCall,
@@ -30,7 +30,7 @@ import {
   replyFor,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
-import { assertReadable, upgrade } from "./migrations.ts";
+import { assertReadable, lacksFields, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { readSnapshot, snapshotOf } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
@@ -54,6 +54,11 @@ export class TableMachine
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
   /** What queries read while the group still has an older version. */
   #upgraded: Store | undefined;
+  /**
+   * True if the latest attempt to upgrade the state has succeeded. The upgrade is
+   * then not tried again after each effect, because it may take long.
+   */
+  #canUpgrade = false;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
   /** See `whenApplied` of {@linkcode ForkSource}. */
@@ -74,6 +79,7 @@ export class TableMachine
       whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
         this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
+        this.#canUpgrade = false;
         warnings.migrationFailed(error);
       },
     };
@@ -81,7 +87,9 @@ export class TableMachine
 
   get versions(): MachineVersions {
     const [stored, oldest] = this.#own.store.versions;
-    return { own: this.#own.release.version, stored, oldest };
+    const versions = { own: this.#own.release.version, stored, oldest };
+    const problem = stored > versions.own ? undefined : this.#findProblem();
+    return problem === undefined ? versions : { ...versions, problem };
   }
 
   fork(): MachineFork<unknown> {
@@ -148,17 +156,18 @@ export class TableMachine
   }
 
   dueCommands(now: number): DueCommands<NamedCall> | undefined {
-    const { own, stored, oldest } = this.versions;
+    const { release, store } = this.#own;
+    const own = release.version;
+    const [stored, oldest] = store.versions;
     if (stored === 0 || stored > own) return undefined;
     const wallNow = Date.now();
     const commands: NamedCall[] = [];
     let wakeAt = Infinity;
-    if (oldest < own) {
+    if (oldest < own || lacksFields(store, release)) {
       if (this.#migrateAt <= wallNow) commands.push({ name: MIGRATE });
       else wakeAt = this.#migrateAt;
     }
     // Timers wait for the upgrade, and for a release that has all migrations.
-    const { release, store } = this.#own;
     const canRun = stored === own && oldest >= own - release.steps.size;
     for (const [dueAt, id] of canRun ? scheduleOf(store) : []) {
       if (dueAt > wallNow) wakeAt = Math.min(wakeAt, dueAt);
@@ -196,15 +205,35 @@ export class TableMachine
     this.#upgraded = undefined;
   }
 
-  /** @throws {RaftError} If the release cannot interpret the state. */
+  /** Finds a broken migration at the start, while a rollback costs nothing. */
+  #findProblem(): string | undefined {
+    try {
+      assertReadable(this.#own.store, this.#own.release);
+      if (this.#canUpgrade) return undefined;
+      this.#readableStore();
+      // A query runs the migration again, with the clock of its own time.
+      this.#upgraded = undefined;
+      return undefined;
+    } catch (error) {
+      return messageOf(error);
+    }
+  }
+
   #beginRead(): Transaction {
+    const { migrations, version } = this.#own.release;
+    const options = { migrations, version, isReadOnly: true };
+    return new Transaction(this.#readableStore(), options);
+  }
+
+  /** @throws {RaftError} If the release cannot interpret the state. */
+  #readableStore(): Store {
     const { release, store, view } = this.#own;
-    const { migrations, version } = release;
     assertReadable(store, release);
     const [stored] = store.versions;
-    const current = stored === 0 || stored === version
-      ? store
-      : this.#upgraded ??= upgrade(store, release, view).store;
-    return new Transaction(current, { migrations, version, isReadOnly: true });
+    if (stored === 0 || stored === release.version) return store;
+    this.#canUpgrade = false;
+    this.#upgraded ??= upgrade(store, release, view).store;
+    this.#canUpgrade = true;
+    return this.#upgraded;
   }
 }

@@ -10,8 +10,8 @@ import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
-import type { Release, VersionStep } from "./release.ts";
-import type { StateView } from "./state_view.ts";
+import type { Release } from "./release.ts";
+import { type StateView, withoutPromise } from "./state_view.ts";
 import { FIELDS, META, type Store, VERSIONS_KEY, type Write } from "./store.ts";
 import { Transaction } from "./transaction.ts";
 
@@ -40,7 +40,7 @@ export function upgrade(
   release: Release,
   view: StateView,
 ): Upgraded {
-  const { migrations, steps, version } = release;
+  const { migrations, version } = release;
   const [stored, oldest] = original.versions;
   assertReadable(original, release);
   const store = original.fork();
@@ -58,7 +58,7 @@ export function upgrade(
     }
   };
   for (let next = stored + 1; stored > 0 && next <= version; next++) {
-    commit(next, (transaction) => takeStep(steps.get(next), transaction, view));
+    commit(next, (transaction) => takeStep(next, release, transaction, view));
   }
   commit(version, (transaction) => {
     const fields = transaction.rows(FIELDS);
@@ -73,6 +73,15 @@ export function upgrade(
     meta.delete(CURSOR_KEY);
   });
   return { store, writes };
+}
+
+/** Returns true if the release declares a field that the store lacks. */
+export function lacksFields(store: Store, { defaults }: Release): boolean {
+  const fields = store.tree(FIELDS);
+  for (const name of defaults.keys()) {
+    if (fields?.get(encodeKey(name)) === undefined) return true;
+  }
+  return false;
 }
 
 /** @throws {RaftError} If the release cannot interpret all data of the store. */
@@ -156,35 +165,68 @@ export function migrationFailed(
 }
 
 function takeStep(
-  step: VersionStep | undefined,
+  version: number,
+  release: Release,
   transaction: Transaction,
   view: StateView,
 ): void {
-  if (step?.migrateFields !== undefined) {
-    const { migrateFields } = step;
+  const { droppedTables = [], migrateFields } = release.steps.get(version) ??
+    {};
+  if (migrateFields !== undefined) {
     const rows = transaction.rows(FIELDS);
-    const old: Record<string, unknown> = {};
+    const old = new Map<string, unknown>();
     for (let key; (key = rows.first(ALL)) !== undefined; rows.delete(key)) {
-      old[String(decodeKey(key))] = rows.get(key);
+      old.set(String(decodeKey(key)), rows.get(key));
     }
-    const fields = view.run(transaction, () => migrateFields(old, view.tables));
-    if (Object(fields) !== fields || Array.isArray(fields)) {
-      throw new TypeError(
-        `The function ${FIELDS} returned ${
-          describeFound(fields)
-        }, expected an object with the new fields`,
-      );
+    const fields = withoutPromise(
+      migrateFields(Object.fromEntries(old), view.tables),
+    );
+    const mistake = mistakeIn(fields, old, release, version);
+    if (mistake !== undefined) {
+      throw new TypeError(`The function ${FIELDS} ${mistake}`);
     }
     for (const [name, value] of Object.entries(Object(fields))) {
-      // Any other `undefined` comes from a field that was never stored, so the
-      // default applies.
-      const wasUndefined = Object.hasOwn(old, name) && old[name] === undefined;
-      if (value !== undefined || wasUndefined) rows.set(encodeKey(name), value);
+      rows.set(encodeKey(name), value);
     }
   }
-  for (const table of step?.droppedTables ?? []) {
-    transaction.rows(table).deleteRange(ALL);
+  for (const table of droppedTables) transaction.rows(table).deleteRange(ALL);
+}
+
+/**
+ * Describes what is wrong with the result of a migration of the fields. The old
+ * values are gone afterwards, so a doubtful result is refused.
+ */
+function mistakeIn(
+  result: unknown,
+  old: ReadonlyMap<string, unknown>,
+  release: Release,
+  version: number,
+): string | undefined {
+  if (Object(result) !== result || Array.isArray(result)) {
+    return `returned ${
+      describeFound(result)
+    }, expected an object with the new fields`;
   }
+  const fields = new Map(Object.entries(Object(result)));
+  for (const name of old.keys()) {
+    if (fields.has(name) || !release.defaults.has(name)) continue;
+    return `did not return ${name}, which this release still declares. Pass on the other fields, as in ({ a, ...rest }) => ({ ...rest, b: a })`;
+  }
+  for (const [name, value] of fields) {
+    // Only a field whose old value was stored as such can yield these on purpose.
+    const isMissing = (value === undefined || Number.isNaN(value)) &&
+      ![...old.values()].includes(value);
+    if (isMissing) {
+      return `returned ${value} for ${name}, and the stored fields are: ${
+        [...old.keys()].join(", ")
+      }. If a field may be missing, give it a default, as in ({ a = 0, ...rest })`;
+    }
+    const isUnknown = !old.has(name) && !release.defaults.has(name);
+    if (isUnknown && version === release.version) {
+      return `returned ${name}, which is not a field of the state`;
+    }
+  }
+  return undefined;
 }
 
 /** Returns the tables that may have old rows, in ascending order. */

@@ -168,6 +168,11 @@ function migrationsOf(
   let version = definition.version;
   const given = Object.entries(definition.migrations).reverse();
   for (const [key, { [FIELDS]: migrateFields, ...byTable }] of given) {
+    if (Number(key) > definition.version) {
+      throw new RangeError(
+        `${ACTION}: it has migrations[${key}] and version ${definition.version}. Set version: ${key}`,
+      );
+    }
     if (key !== String(version) || version === 1) {
       throw new RangeError(
         `${ACTION}: it has migrations[${key}] and version ${definition.version}, expected migrations without gaps that start at 2 or later and end at the version`,
@@ -224,7 +229,9 @@ function refuseInput(input: unknown): undefined {
 }
 
 function refuseEvent(): never {
-  throw new TypeError("The machine has no option event");
+  throw new TypeError(
+    "The machine has no events. Add their schema to its definition as `event`",
+  );
 }
 
 function warnOnConsole({ cause, message }: MachineWarning): void {

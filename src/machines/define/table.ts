@@ -28,6 +28,8 @@ const accesses = new WeakMap<object, RowAccess>();
 export function boundTable(access: RowAccess): Table {
   const table = new Table();
   accesses.set(table, access);
+  // Otherwise `table[key] = row` would succeed, and store nothing.
+  Object.freeze(table);
   return table;
 }
 

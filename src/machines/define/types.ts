@@ -27,7 +27,7 @@ export interface MachineDefinition<
   /**
    * The parts of the state: {@linkcode Table}s, and plain fields with their
    * initial values. A release can add parts freely. An initial value applies only
-   * until the group has stored the field, which the release's first command does.
+   * until the group has stored the field, which happens as soon as the release leads.
    *
    * Fields and rows are plain data: `null`, `undefined`, booleans, numbers,
    * bigints, strings, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s and plain
@@ -160,8 +160,10 @@ export type ReadonlyState<State> = {
  */
 export interface Migration<State = unknown> {
   /**
-   * Gets the stored plain fields as one object, and returns the new ones. It can
-   * also write to the tables, for example to move a field into one. The tables
+   * Gets the stored plain fields as one object, and returns all new ones. It can
+   * also write to the tables, for example to move a field into one. The migration
+   * fails if the result lacks a stored field that the release still declares, or
+   * has an unknown field, `undefined` or `NaN`. The tables
    * that this migration deletes are still there.
    */
   readonly $fields?: (fields: OldShape, tables: TablesOf<State>) => object;
@@ -178,8 +180,8 @@ export interface MachineWarning {
    * - `largeField`: a plain field has grown beyond 8 KiB.
    * - `undeclaredData`: the group stores a field or table that this release does
    *   not declare, usually after a rename or a rollback.
-   * - `handlerBug`: a handler threw a `TypeError`, a `RangeError` or a
-   *   `ReferenceError`. `cause` has the stack, which the caller does not get.
+   * - `handlerBug`: a handler threw an error of the runtime, such as a
+   *   `TypeError`. `cause` has the stack, which the caller does not get.
    * - `timerFailed`: the command of a timer failed and will be retried.
    * - `migrationFailed`: a migration threw or is missing.
    */

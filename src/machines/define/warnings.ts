@@ -11,11 +11,15 @@ import { FIELDS, type Store, type Write } from "./store.ts";
 import type { MachineWarning } from "./types.ts";
 
 const LARGE_FIELD_BYTES = 8 << 10;
+/** A handler's bugs are reported only this often, as messages may contain input. */
+const MAX_BUGS = 5;
+
+/** The errors that the runtime throws. */
+const BUGS = [RangeError, ReferenceError, SyntaxError, TypeError, URIError];
 
 /** Returns true for an error that looks like a bug rather than a refusal. */
 export function isBug(error: unknown): error is Error {
-  return error instanceof TypeError || error instanceof RangeError ||
-    error instanceof ReferenceError;
+  return BUGS.some((kind) => error instanceof kind);
 }
 
 /** Reports each problem once. Subjects are names in the code, so they are few. */
@@ -24,6 +28,8 @@ export class Warnings {
   listener: Release["onWarning"];
   readonly #release: Release;
   readonly #reported = new Set<string>();
+  /** By the name of the handler. */
+  readonly #bugCounts = new Map<string, number>();
 
   constructor(release: Release) {
     this.#release = release;
@@ -52,12 +58,16 @@ export class Warnings {
       this.#report(`${kind} ${name}`, {
         code: "undeclaredData",
         message:
-          `The group stores the ${kind} ${name}, which this release does not declare. Its data is kept. ${advice}`,
+          `The group stores the ${kind} ${name}, which this release does not declare as a ${kind}. Its data is kept. ${advice}`,
       });
     for (const [key] of store.tree(FIELDS)?.from("") ?? []) {
       const name = String(decodeKey(key));
       if (defaults.has(name)) continue;
-      report("field", name, `To rename or delete it, migrate ${FIELDS}`);
+      report(
+        "field",
+        name,
+        `To rename or delete it, or to move it into a table, migrate ${FIELDS}`,
+      );
     }
     for (const name of store.names) {
       if (name.startsWith("$") || tables.includes(name)) continue;
@@ -73,7 +83,10 @@ export class Warnings {
   handlerThrew(name: string, cause: unknown): void {
     if (!isBug(cause)) return;
     const message = `The handler of ${name} failed: ${cause.message}`;
-    this.#report(name, { code: "handlerBug", message, cause });
+    const count = this.#bugCounts.get(name) ?? 0;
+    if (count === MAX_BUGS) return;
+    const isNew = this.#report(message, { code: "handlerBug", message, cause });
+    if (isNew) this.#bugCounts.set(name, count + 1);
   }
 
   timerFailed(name: string, cause: unknown): void {
@@ -89,11 +102,13 @@ export class Warnings {
     this.#report("", { code: "migrationFailed", message, cause });
   }
 
-  #report(subject: string, warning: MachineWarning): void {
+  /** Returns false if the problem was reported before. */
+  #report(subject: string, warning: MachineWarning): boolean {
     const key = `${warning.code} ${subject}`;
-    if (this.#reported.has(key)) return;
+    if (this.#reported.has(key)) return false;
     this.#reported.add(key);
     // A logger that throws or rejects must neither fail a command nor end the process.
     new Promise((resolve) => resolve(this.listener(warning))).catch(noop);
+    return true;
   }
 }

@@ -291,6 +291,7 @@ export async function simulate<
   try {
     await simulation.runFaults();
     await runLiveness(simulation, simulation.random.fork("liveness"));
+    for (const { executions } of simulation.groups) executions.assertAccepted();
     for (const clients of simulation.clients) {
       await workload.checkHistory?.(clients.history());
     }

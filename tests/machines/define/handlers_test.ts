@@ -166,6 +166,37 @@ describe("a handler that fails", () => {
   });
 });
 
+describe("a table", () => {
+  it("continues after the last key of a page, in both directions", () => {
+    const pages = new Scripted().command(({ rows }) => {
+      for (let id = 1; id <= 6; id++) rows.set(id, { tags: [] });
+      return [
+        [...rows.keys({ after: 2, limit: 2 })],
+        [...rows.keys({ after: 5, limit: 2, reverse: true })],
+      ];
+    });
+    assertEquals(pages, [[3, 4], [4, 3]]);
+  });
+
+  it("refuses an assignment, and names an iterator in a result", () => {
+    const machine = new Scripted();
+    const failure = (script: Script) =>
+      assertThrows(() => machine.command(script));
+    assertCode(
+      failure(({ rows }) => Object.assign(rows, [1]).size),
+      "TypeError",
+    );
+    assertCode(failure(({ rows }) => rows.keys()), "TypeError", "an iterator");
+  });
+
+  it("keeps half a surrogate pair in a row", () => {
+    const machine = new Scripted();
+    const tags = ["a😀".slice(0, 2)];
+    machine.command(({ rows }) => rows.set(1, { tags }));
+    assertEquals(machine.command(({ rows }) => rows.get(1)), { tags });
+  });
+});
+
 describe("the effect of a handler", () => {
   it("is refused with tooLarge above the limit, and changes nothing", () => {
     const machine = new Scripted();
@@ -393,6 +424,18 @@ describe("a warning", () => {
     machine.assertFails(({ rows }) => rows.get(NaN), "TypeError");
     assertEachMentions(machine.warnings.texts, ["handlerBug", "run"]);
     assertInstanceOf(machine.warnings.all[0]?.cause, TypeError);
+  });
+
+  it("names the first five different bugs of a handler", () => {
+    const machine = new Scripted();
+    for (const bug of "aabcdefg") {
+      assertThrows(() =>
+        machine.command(() => {
+          throw new SyntaxError(bug);
+        })
+      );
+    }
+    assertEquals(machine.warnings.all.length, 5);
   });
 
   it("changes no result if onWarning throws or rejects", async () => {

@@ -1,7 +1,8 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { defineMachine, type Migration, Table } from "../../../mod.ts";
-import { assertEachMentions } from "../../support/messages.ts";
+import { startTestCluster } from "../../../src/testing/mod.ts";
+import { assertEachMentions, assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import {
   accepting,
@@ -242,6 +243,45 @@ describe("a migration of rows", () => {
   });
 });
 
+describe("a release that cannot migrate the state", () => {
+  it("is not ready, says why, and leaves the leadership to the others", async () => {
+    const broken = { 3: { $fields: () => [] } };
+    for (const setup of [{ version: 3 }, { version: 3, migrations: broken }]) {
+      const cluster = await startTestCluster(second);
+      try {
+        await cluster.member(2).commands.fill(["jobs", 1]);
+        const member = await cluster.restart(1, release(setup));
+        const { reasons, serving } = member.explain();
+        assertEquals([member.status().ready, serving], [false, false]);
+        assertMentions(reasons.join(), "cannot use the state", "version 3");
+        await cluster.member(2).transferLeadership(1);
+        await cluster.member(2).commands.fill(["jobs", 2]);
+        assertEquals((await cluster.restart(1, second)).status().ready, true);
+      } finally {
+        await cluster.stop();
+      }
+    }
+  });
+
+  it("hands over even if it has the group's version", async () => {
+    const failing = { 2: { jobs: () => undefined } };
+    const cluster = await startTestCluster(release());
+    try {
+      await cluster.member(2).commands.fill(["jobs", 1]);
+      // The rewrite fails, so the group keeps a row of version 1.
+      const stuck = release({ version: 2, migrations: failing });
+      for (const id of [1, 2, 3]) await cluster.restart(id, stuck);
+      await cluster.member(2).commands.assign({});
+      const member = await cluster.restart(1, release({ version: 2 }));
+      assertMentions(member.status().versions?.problem ?? "", "migrations[2]");
+      await cluster.member(2).transferLeadership(1);
+      await cluster.member(2).commands.assign({});
+    } finally {
+      await cluster.stop();
+    }
+  });
+});
+
 describe("a migration of fields", () => {
   it("renames and deletes fields over several versions, before and after the raise", async () => {
     const leader = leaderWith(0, { done: 89, gone: 1 });
@@ -250,7 +290,7 @@ describe("a migration of fields", () => {
       fields: { total: 0, fresh: "default" },
       version: 3,
       migrations: {
-        2: { $fields: ({ done, never }) => ({ sum: done + 1, fresh: never }) },
+        2: { $fields: ({ done, never = 1 }) => ({ sum: done + never }) },
         3: { $fields: ({ sum, ...rest }) => ({ ...rest, total: 2 * sum }) },
       },
       warnings,
@@ -259,6 +299,37 @@ describe("a migration of fields", () => {
     leader.runAllDue();
     assertEquals(leader.ask("fields"), { total: 180, fresh: "default" });
     assertEquals([versionsOf(leader), warnings.all], [[3, 3], []]);
+  });
+
+  it("is refused if it would lose or invent a field", async () => {
+    const mistakes: [NonNullable<Migration["$fields"]>, string][] = [
+      [({ done }) => ({ total: done }), "did not return kept"],
+      [({ don, ...rest }) => ({ ...rest, total: don }), "undefined for total"],
+      [({ fee, ...rest }) => ({ ...rest, total: 2 * fee }), "NaN for total"],
+      [({ done, ...rest }) => ({ ...rest, totl: done }), "totl, which is not"],
+    ];
+    for (const [$fields, fact] of mistakes) {
+      const leader = leaderWith(0, { done: 89, kept: 1 });
+      const fields = { total: 0, kept: 0 };
+      const migrations = { 2: { $fields } };
+      await leader.restart(release({ fields, version: 2, migrations }));
+      assertMentions(leader.machine.versions.problem ?? "", fact);
+      const error = assertThrows(() => leader.call("assign", {}));
+      assertCode(error, "machineFailed", fact);
+      assertEquals(versionsOf(leader), [1, 1]);
+    }
+  });
+
+  it("gets a field of the previous release, even if no command has run", async () => {
+    const leader = leaderWith(0);
+    await leader.restart(release({ fields: { fee: 5 } }));
+    leader.runAllDue();
+    await leader.restart(release({
+      fields: { cents: 0 },
+      version: 2,
+      migrations: { 2: { $fields: ({ fee }) => ({ cents: 100 * fee }) } },
+    }));
+    assertEquals(leader.ask("fields"), { cents: 500 });
   });
 
   it("keeps a field that a command has set to undefined", async () => {

@@ -81,7 +81,14 @@ class ListTable {
 
   *entries(scan: Scan = {}): Generator<Entry, void> {
     const { limit = Infinity, reverse } = scan;
-    let rest: KeyRange = scan;
+    // A reverse scan continues below `after`.
+    const { after, to = after } = scan;
+    const end = after !== undefined && compareKeys(after, to ?? after) < 0
+      ? after
+      : to;
+    let rest: KeyRange = reverse
+      ? { ...scan, after: undefined, to: end }
+      : scan;
     for (let count = 0; count < limit; count++) {
       const entry = reverse ? this.last(rest) : this.first(rest);
       if (entry === undefined) return;

@@ -146,7 +146,7 @@ describe("a timer", () => {
       assertCode(error, "RangeError", "delay");
     }
     const error = assertThrows(() => start(leader, 0, 7));
-    assertCode(error, "invalidCommand", "ring");
+    assertCode(error, "TypeError", "ring refuses its input");
     assertCode(assertThrows(() => leader.call("cancel")), "TypeError", "id");
     assertNoTimerRows(leader);
   });

@@ -64,15 +64,30 @@ describe("simulate() with a defined machine", () => {
     assertEquals(real(), before);
   });
 
-  it("replays a run in which the runtime words an error differently", async () => {
-    const throwing = (message: string) =>
-      storing(() => {
-        throw new SyntaxError(message);
-      });
+  it("replays a run whose handlers draw random numbers", async () => {
+    const drawing = storing(() => "x".repeat(500 * Math.random()));
     const lines: string[] = [];
-    await recordTrace({ seed: 1, ...throwing("") }, (line) => lines.push(line));
-    const { difference } = await replayTrace(lines, throwing("?".repeat(500)));
-    assertEquals(difference, undefined);
+    await recordTrace({ seed: 1, ...drawing }, (line) => lines.push(line));
+    assertEquals((await replayTrace(lines, drawing)).difference, undefined);
+  });
+
+  it("fails a run in which a handler throws an error of the runtime", async () => {
+    const parsing = storing(() => JSON.parse("{"));
+    const { failure } = await simulate({ seed: 1, ...parsing });
+    assertEquals(failure?.check, "handlerBug");
+  });
+
+  it("fails a run in which the machine refuses every command", async () => {
+    const command = { name: "store", input: 5 };
+    const { failure } = await simulate<unknown, unknown, unknown, unknown>({
+      seed: 1,
+      ...storing(() => null),
+      next: () => ({ type: "command", command }),
+    });
+    assertMatch(
+      failure?.message ?? "",
+      /refused all commands.*no input schema/,
+    );
   });
 
   it("finds a bug with the invariant, names its place, and shrinks the run", async () => {

@@ -11,12 +11,12 @@ import type {
   MachineFork,
 } from "../../../contracts/state_machine.ts";
 import type { Entry, EntryId, LogIndex } from "../../../core/types.ts";
-import { effectOf, FIRE } from "../../../machines/define/calls.ts";
+import { FIRE } from "../../../machines/define/calls.ts";
 import { TableMachine } from "../../../machines/define/machine.ts";
 import { withoutPromise } from "../../../machines/define/state_view.ts";
 import type { MachineWarning } from "../../../machines/define/types.ts";
 import { isBug } from "../../../machines/define/warnings.ts";
-import { isOutdated } from "../../../rsm/versions.ts";
+import { isUnfit } from "../../../rsm/versions.ts";
 import { describeBoth, describeData } from "../../../util/describe_data.ts";
 import { isSame } from "../../../util/is_same.ts";
 import { seededRandom } from "../../../util/random.ts";
@@ -31,8 +31,8 @@ import type { RunContext } from "./context.ts";
 /** What a correct wall clock shows at the start of a run: 1 January 2030. */
 const EPOCH_MS = 1_893_456_000_000;
 
-/** Runtimes word these errors differently. `isBug` covers their other errors. */
-const RUNTIME_ERRORS: readonly unknown[] = ["SyntaxError", "URIError"];
+/** Fewer refusals in a row can be chance. */
+const MIN_REFUSALS = 10;
 
 /** Everything that one call of a handler can see besides the state. */
 interface Circumstances {
@@ -56,6 +56,10 @@ export class Executions {
   version = 0;
   /** Number of different times at which timers have fired. */
   firingCount = 0;
+  /** Number of requests that have reached a handler. */
+  acceptedCount = 0;
+  /** Why the requests before the first accepted one were declined. */
+  readonly refusals: string[] = [];
   readonly #byEntry = new Map<string, Execution>();
   #firedAt: number | undefined;
 
@@ -67,6 +71,16 @@ export class Executions {
     if (Object(request).name !== FIRE || wallNow === this.#firedAt) return;
     this.#firedAt = wallNow;
     this.firingCount++;
+  }
+
+  /** Fails a run whose commands have reached no handler, and so tested nothing. */
+  assertAccepted(): void {
+    if (this.acceptedCount > 0 || this.refusals.length < MIN_REFUSALS) return;
+    throw new TypeError(
+      `The machine has refused all commands of the option next: ${
+        this.refusals[0]
+      }`,
+    );
   }
 
   at({ index, term }: EntryId): Execution | undefined {
@@ -163,7 +177,7 @@ export class Handlers {
   checkInvariant(describe: () => string): void {
     const { invariant } = this.#parts.world.workload;
     if (invariant === undefined) return;
-    if (isOutdated(this.#own.versions ?? null)) return;
+    if (isUnfit(this.#own.versions ?? null)) return;
     const { inspect }: { inspect?: (read: typeof invariant) => unknown } =
       Object(this.machine);
     let cause: unknown = "it returned false";
@@ -225,7 +239,13 @@ export class Handlers {
         this.#call = { ...call, random: seededRandom(seed) };
         try {
           const effect = fork.execute(request, place);
-          return this.isDefined ? withoutRuntimeText(effect) : effect;
+          executions.acceptedCount++;
+          return effect;
+        } catch (error) {
+          if (executions.acceptedCount === 0) {
+            executions.refusals.push(messageOf(error));
+          }
+          throw error;
         } finally {
           this.#call = undefined;
         }
@@ -244,13 +264,4 @@ export class Handlers {
     const key = message.replace(/\b\d+\b/g, "0");
     if (!warnings.has(key)) warnings.set(key, { code, message, cause });
   }
-}
-
-/** The size of an effect influences the run, so it must not depend on the runtime. */
-function withoutRuntimeText(effect: unknown): unknown {
-  const [{ error }, ...rest] = effectOf(effect);
-  if (error === undefined || !RUNTIME_ERRORS.includes(error.code)) {
-    return effect;
-  }
-  return [{ error: { code: error.code, message: error.code } }, ...rest];
 }
