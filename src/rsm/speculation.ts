@@ -25,8 +25,8 @@ import {
 } from "./control_entries.ts";
 import type { Sessions } from "./sessions.ts";
 
-/** Where the leader will append a chunk of requests. */
-export interface ChunkPlace {
+/** The entries that the leader will append in one piece. */
+export interface Chunk {
   /** The entry of the first request. */
   readonly first: EntryId;
   /**
@@ -34,8 +34,10 @@ export interface ChunkPlace {
    * size together, its remaining requests are deferred.
    */
   readonly maxEntryBytes: number;
-  /** If set, every request is declined with this error. */
-  readonly refusal?: RaftError | undefined;
+  /** One entry for each request so far. */
+  readonly entries: Uint8Array[];
+  /** Total size of the entries that count toward `maxEntryBytes`. */
+  bytes: number;
 }
 
 /** The machine and the session table as they will be at the end of the log. */
@@ -68,36 +70,37 @@ export class Speculation<C> {
   }
 
   /**
-   * Returns the entries to append in place of `requests`. If they are not
-   * appended at `place`, this object must not be used again.
+   * Adds the entry for a request to a chunk. If the chunk is not appended at its
+   * place, this object must not be used again.
+   *
+   * @param refusal If set, the request is declined with this error.
    */
-  execute(requests: readonly Uint8Array[], place: ChunkPlace): Uint8Array[] {
-    const { first: { index, term }, maxEntryBytes } = place;
-    let bytes = 0;
-    return requests.map((data, position) => {
-      const { command, control, session } = this.#codec.decodeOwn(data);
-      if (control !== undefined) {
-        this.#follow(control);
-        return data;
-      }
-      const entry = this.#isInSync && bytes < maxEntryBytes
-        ? this.#executeOne(
-          command as C, // The proposer's schema has checked it.
-          { session, digest: digestOf(command) },
-          { index: index + position, term },
-          place,
-        )
-        : encodeControlEntry({ type: "deferred" });
-      bytes += entry.length;
-      return inPlaceOf(data, entry);
-    });
+  execute(data: Uint8Array, chunk: Chunk, refusal?: RaftError): void {
+    const { entries, first: { index, term }, maxEntryBytes } = chunk;
+    const { command, control, session } = this.#codec.decodeOwn(data);
+    if (control !== undefined) {
+      this.#follow(control);
+      return void entries.push(data);
+    }
+    const entry = this.#isInSync && chunk.bytes < maxEntryBytes
+      ? this.#executeOne(
+        command as C, // The proposer's schema has checked it.
+        { session, digest: digestOf(command) },
+        { index: index + entries.length, term },
+        maxEntryBytes,
+        refusal,
+      )
+      : encodeControlEntry({ type: "deferred" });
+    chunk.bytes += entry.length;
+    entries.push(inPlaceOf(data, entry));
   }
 
   #executeOne(
     command: C,
     request: ExecutedRequest,
     { index, term }: EntryId,
-    { maxEntryBytes, refusal }: ChunkPlace,
+    maxEntryBytes: number,
+    refusal: RaftError | undefined,
   ): Uint8Array {
     if (refusal !== undefined) return decline(refusal);
     const { digest, session } = request;

@@ -96,6 +96,11 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
     this.resendMs = wait.isRetryable === true ? RESEND_MS : Infinity;
   }
 
+  /** False if the proposal must stay with the previous one of its batch. */
+  get beginsCall(): boolean {
+    return this.atomicBatch === null || this.atomicBatch[0] === this;
+  }
+
   /** True if the command is certainly in no log. */
   get isNotAppended(): boolean {
     return this.stage === "queued" && !this.hasCopies;

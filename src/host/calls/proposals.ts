@@ -203,9 +203,7 @@ export class Proposals<R> {
     for (const [position, proposal] of queue.entries()) {
       if (proposal.isSettled) continue;
       // Never split an atomic batch.
-      const isFirst = proposal.atomicBatch === null ||
-        proposal.atomicBatch[0] === proposal;
-      const mayCut = isFirst && !this.#blocked;
+      const mayCut = proposal.beginsCall && !this.#blocked;
       const isLast = chunk.length >= freeCount;
       if (mayCut && (isLast || isFull(chunk, bytes, proposal, limits))) {
         this.#submit(chunk);
@@ -361,7 +359,7 @@ export class Proposals<R> {
   get #freeCount(): number {
     const { core, engine: { pipeline }, executor } = this.#context;
     if (core.role !== "leader") return Infinity;
-    if (executor.isWaiting) return 0;
+    if (executor.isWaiting || executor.isPaused) return 0;
     const load = this.#appended.size + this.#appended.bytes / BYTES_PER_COMMAND;
     return pipeline.maxCommands - load;
   }
@@ -386,7 +384,7 @@ export class Proposals<R> {
 
   #submit(chunk: readonly Proposal<R>[]): void {
     const { core, engine: { pipeline }, executor } = this.#context;
-    if (executor.isWaiting) {
+    if (executor.isWaiting || executor.isPaused) {
       return this.#queueInOrder(takeBack(chunk, "queued"));
     }
     const requestId = this.newRequestId();
@@ -396,8 +394,9 @@ export class Proposals<R> {
     if (core.role !== "leader" && first !== undefined) {
       commands[0] = withRequestHeader(first, { member: core.id, requestId });
     }
-    const [outcome, entries] = executor.submit(
+    const [outcome, entries] = executor.submitSome(
       commands,
+      (count) => chunk[count]?.beginsCall ?? true,
       (entries) => [core.propose(entries, requestId), entries] as const,
     );
     switch (outcome.type) {
@@ -406,7 +405,10 @@ export class Proposals<R> {
         if (write !== this.#write) this.#writeBytes = 0;
         this.#write = write;
         this.#writeBytes += writeCost(entries);
-        this.#place(chunk, "queued", outcome);
+        this.#place(chunk.slice(0, entries.length), "queued", outcome);
+        if (entries.length < chunk.length) {
+          this.#queueInOrder(chunk.slice(entries.length));
+        }
         return;
       }
       case "forwarded":

@@ -84,7 +84,13 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
       electionTicks,
       isAlive: (id) => this.isAlive(id),
     });
-    this.executor = new Executor(core, runner, this.upgrades, maxEntryBytes);
+    this.executor = new Executor(
+      core,
+      runner,
+      this.upgrades,
+      maxEntryBytes,
+      engine.clock,
+    );
     this.machineWatch = new MachineWatch(
       runner,
       this.applier,

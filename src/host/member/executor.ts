@@ -9,15 +9,24 @@
  * 1. The leader forks only when it has applied its whole log.
  * 2. A fork is used in one term only.
  * 3. If the core refuses executed requests, the fork is dropped.
+ * 4. If the log grows while a chunk is partly executed, the fork is dropped.
+ *
+ * Requests run in slices of time, between which the leader sends its heartbeats.
+ * Otherwise, many slow requests would cost it the leadership before their effects
+ * commit, and then every later leader too.
  *
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
-import type { Speculation } from "../../rsm/speculation.ts";
+import type { Chunk, Speculation } from "../../rsm/speculation.ts";
 import { outdatedError } from "../../rsm/versions.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { Upgrades } from "./upgrades.ts";
+
+/** A slice ends with the request during which it exceeds this many milliseconds. */
+export const SLICE_MS = 10;
 
 type Runner = Pick<
   MachineRunner<unknown, unknown, unknown, unknown>,
@@ -30,14 +39,22 @@ export class Executor {
   readonly #runner: Runner;
   readonly #upgrades: Pick<Upgrades, "isHolding">;
   readonly #maxEntryBytes: number;
+  readonly #clock: Pick<Clock, "now">;
   #speculation: Speculation<unknown> | undefined;
+  /** The chunk of {@linkcode submitAll} that the next slice continues. */
+  #paused: Chunk | undefined;
+  /** `undefined` until the first request of the slice. */
+  #sliceEndsAt: number | undefined;
+  #isSliceOver = false;
 
   constructor(
     core: RawNode,
     runner: Runner,
     upgrades: Pick<Upgrades, "isHolding">,
     maxEntryBytes: number,
+    clock: Pick<Clock, "now">,
   ) {
+    this.#clock = clock;
     this.#upgrades = upgrades;
     this.#core = core;
     this.#runner = runner;
@@ -50,41 +67,66 @@ export class Executor {
   }
 
   /**
-   * True if requests must wait until the machine has applied more entries, or
-   * until it is clear which release leads.
+   * True if requests must wait until the machine has applied more entries, until
+   * it is clear which release leads, or for the next slice.
    */
   get isWaiting(): boolean {
     if (!this.isActive) return false;
+    if (this.#isSliceOver) return true;
     const { appliedIndex, pending } = this.#runner;
     if (pending !== undefined || this.#upgrades.isHolding) return true;
     return !this.#hasFork && appliedIndex < this.#core.lastIndex;
   }
 
+  /** True while a chunk is partly executed. No other chunk may begin then. */
+  get isPaused(): boolean {
+    return this.#paused !== undefined && this.#hasFork;
+  }
+
+  /** Begins a new slice of time. */
+  renew(): void {
+    this.#sliceEndsAt = undefined;
+    this.#isSliceOver = false;
+  }
+
   /**
-   * Calls `append` with the entries for `requests`, and returns its result. Only
-   * allowed while {@linkcode isWaiting} is false.
+   * Calls `append` with the entries for the first of `requests`, at least one, and
+   * returns its result. Only allowed while {@linkcode isWaiting} and
+   * {@linkcode isPaused} are false.
    *
+   * @param mayEnd Returns true if the entries may end after so many requests.
    * @param append Passes the entries to the core, which may refuse them.
    */
-  submit<T>(
+  submitSome<T>(
     requests: readonly Uint8Array[],
+    mayEnd: (count: number) => boolean,
     append: (entries: readonly Uint8Array[]) => T,
   ): T {
     if (!this.isActive) return append(requests);
-    const { lastIndex, term } = this.#core;
-    this.dropOutdated();
-    const speculation = this.#speculation ??= this.#runner.fork(term);
-    const result = append(speculation.execute(requests, {
-      first: { index: lastIndex + 1, term },
-      maxEntryBytes: this.#maxEntryBytes,
-      refusal: this.#runner.checks?.isSuspect ? suspectLeader() : outdatedError(
-        "execute the command on the leader",
-        this.#runner.versions,
-      ),
-    }));
-    const isRefused = this.#core.lastIndex === lastIndex;
-    if (isRefused || !speculation.isInSync) this.drop();
-    return result;
+    return this.#append(this.#execute(requests, mayEnd), append);
+  }
+
+  /**
+   * Calls `append` with the entries for all `requests`. If the slice ends first,
+   * returns false, and the next call must pass the same requests. Only allowed
+   * while {@linkcode isWaiting} is false.
+   */
+  submitAll(
+    requests: readonly Uint8Array[],
+    append: (entries: readonly Uint8Array[]) => void,
+  ): boolean {
+    if (!this.isActive) {
+      append(requests);
+      return true;
+    }
+    const wasPaused = this.isPaused;
+    const chunk = this.#execute(requests, () => true);
+    const isComplete = chunk.entries.length === requests.length;
+    this.#paused = isComplete ? undefined : chunk;
+    if (isComplete) this.#append(chunk, append);
+    // The leader's own requests have waited, so they come before the next chunk.
+    if (wasPaused) this.#isSliceOver = true;
+    return isComplete;
   }
 
   /** Drops the fork of an earlier leadership. */
@@ -95,10 +137,54 @@ export class Executor {
   /** Drops the fork, if there is one. */
   drop(): void {
     this.#speculation = undefined;
+    this.#paused = undefined;
+  }
+
+  /** Executes requests until the slice is over and the chunk may end. */
+  #execute(
+    requests: readonly Uint8Array[],
+    mayEnd: (count: number) => boolean,
+  ): Chunk {
+    const { lastIndex, term } = this.#core;
+    this.dropOutdated();
+    const speculation = this.#speculation ??= this.#runner.fork(term);
+    const chunk = this.#paused ?? {
+      first: { index: lastIndex + 1, term },
+      maxEntryBytes: this.#maxEntryBytes,
+      entries: [],
+      bytes: 0,
+    };
+    const refusal = this.#runner.checks?.isSuspect
+      ? suspectLeader()
+      : outdatedError(
+        "execute the command on the leader",
+        this.#runner.versions,
+      );
+    const endsAt = this.#sliceEndsAt ??= this.#clock.now() + SLICE_MS;
+    for (const request of requests.slice(chunk.entries.length)) {
+      speculation.execute(request, chunk, refusal);
+      if (this.#clock.now() >= endsAt) this.#isSliceOver = true;
+      if (this.#isSliceOver && mayEnd(chunk.entries.length)) break;
+    }
+    return chunk;
+  }
+
+  #append<T>(
+    { entries, first }: Chunk,
+    append: (entries: readonly Uint8Array[]) => T,
+  ): T {
+    const result = append(entries);
+    const isRefused = this.#core.lastIndex < first.index;
+    if (isRefused || !this.#speculation?.isInSync) this.drop();
+    return result;
   }
 
   get #hasFork(): boolean {
-    const { role, term } = this.#core;
+    const { lastIndex, role, term } = this.#core;
+    if (this.#paused !== undefined) {
+      const isDisplaced = this.#paused.first.index <= lastIndex;
+      if (isDisplaced || this.#runner.checks?.isSuspect) return false;
+    }
     return role === "leader" && this.#speculation?.term === term;
   }
 }

@@ -54,19 +54,22 @@ export class ForwardedProposals {
   release(): void {
     const { core, executor } = this.#context;
     while (this.canRelease) {
-      const message = this.#held.shift();
+      const [message] = this.#held;
       if (message === undefined) return;
-      this.#count -= message.commands.length;
-      this.#bytes -= bytesOf(message);
       // The core refuses a proposal for another term. Executing it first would
       // cost the fork.
       if ((message.leaderTerm ?? core.term) !== core.term) this.#step(message);
       else {
-        executor.submit(
+        // The sender expects its commands in one piece of the log.
+        const isDone = executor.submitAll(
           message.commands,
           (commands) => this.#step({ ...message, commands }),
         );
+        if (!isDone) return;
       }
+      this.#held.shift();
+      this.#count -= message.commands.length;
+      this.#bytes -= bytesOf(message);
     }
   }
 

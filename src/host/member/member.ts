@@ -329,8 +329,11 @@ export class Member<C, R, Q, A> implements Participant {
     }
     proposals.report();
     this.context.upgrades.look();
+    // Forwarded and own requests get a slice each, so neither starves the other.
     this.#forwarded.release();
+    this.context.executor.renew();
     if (proposals.canFlush) proposals.flush();
+    this.context.executor.renew();
     if (reads.canFlush) reads.flush(now);
     for (let count = 0; count < MAX_READYS_PER_TURN; count++) {
       if (!core.hasReady()) break;
@@ -344,9 +347,9 @@ export class Member<C, R, Q, A> implements Participant {
     if (core.removal !== null) {
       return this.#finish(removalReason(this.group, core.removal));
     }
-    if (core.hasReady() || proposals.canFlush || reads.canFlush) {
-      this.context.wake();
-    }
+    const mayContinue = core.hasReady() || proposals.canFlush ||
+      reads.canFlush || this.#forwarded.canRelease;
+    if (mayContinue) this.context.wake();
   }
 
   applySlice(now: number): void {

@@ -31,7 +31,9 @@ function forkOf(runner: Runner) {
   const fork = runner.fork(1);
   return (index: number, request: Uint8Array): CommandEntry => {
     const place = { first: { index, term: 1 }, maxEntryBytes: 1 << 20 };
-    const [data] = fork.execute([request], place);
+    const entries: Uint8Array[] = [];
+    fork.execute(request, { ...place, entries, bytes: 0 });
+    const [data] = entries;
     assert(data !== undefined);
     return commandEntry(index, data);
   };

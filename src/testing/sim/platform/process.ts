@@ -46,6 +46,7 @@ export class SimProcess implements Clock {
    * earlier.
    */
   #lastTurnAt = 0;
+  #extraMs = 0;
   isOver = false;
   /**
    * Callbacks that arrived while the process was paused; `undefined` while it
@@ -68,7 +69,17 @@ export class SimProcess implements Clock {
 
   now(): number {
     const { clock, time } = this.#parts;
-    return clock.mono(time.now);
+    const extraMs = this.#extraMs;
+    this.#extraMs = 0;
+    return clock.mono(time.now) + extraMs;
+  }
+
+  /**
+   * Lets the code that is running seem to take `ms` milliseconds. Simulated time
+   * passes only between events, so only the next reading of the clock shows them.
+   */
+  seemBusy(ms: number): void {
+    this.#extraMs = ms;
   }
 
   wallNow(): number {

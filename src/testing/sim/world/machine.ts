@@ -16,6 +16,7 @@ import {
   type StateMachine,
 } from "../../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../../core/types.ts";
+import { SLICE_MS } from "../../../host/member/executor.ts";
 import type {
   ApplyOutcome,
   MachineRunner,
@@ -37,6 +38,9 @@ import type { SimProcess } from "../platform/process.ts";
 import type { GroupContext } from "./context.ts";
 import type { Flaw } from "./flaw.ts";
 import type { Handlers } from "./handlers.ts";
+
+/** One in this many requests takes the rest of the leader's slice of time. */
+const SLOW_EVERY = 5;
 
 /** Where a machine runs. */
 export interface MachinePlace {
@@ -319,8 +323,9 @@ export class WatchedMachine
     if (term === this.#forkedIn) marks.hit("forkedAgain");
     this.#forkedIn = term;
     return {
-      execute(request, entry) {
+      execute: (request, entry) => {
         marks.hit("requestExecuted");
+        if (entry.index % SLOW_EVERY === 0) this.#process.seemBusy(SLICE_MS);
         return fork.execute(request, entry);
       },
     };

@@ -126,8 +126,8 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/calls/batches_test.ts"],
     patches: [{
       file: PROPOSALS,
-      find: `const mayCut = isFirst && !this.#blocked;`,
-      replace: `const mayCut = isFirst || !this.#blocked;`,
+      find: `const mayCut = proposal.beginsCall && !this.#blocked;`,
+      replace: `const mayCut = proposal.beginsCall || !this.#blocked;`,
     }],
   },
   {

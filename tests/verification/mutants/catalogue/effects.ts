@@ -12,6 +12,7 @@ const upgradeTests = ["tests/host/member/upgrades_test.ts"];
 const FORK = "src/machines/define/fork.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";
 const bankTests = ["tests/verification/simulator/bank_test.ts"];
+const slowTests = ["tests/machines/define/slow_handlers_test.ts"];
 const tests = ["tests/host/member/executor_test.ts"];
 
 /** All mutants of this file. */
@@ -45,8 +46,30 @@ export const EFFECTS: readonly Mutant[] = [
     tests: bankTests,
     patches: [{
       file: EXECUTOR,
-      find: `if (isRefused || !speculation.isInSync)`,
-      replace: `if (!speculation.isInSync)`,
+      find: `if (isRefused || !this.#speculation?.isInSync)`,
+      replace: `if (!this.#speculation?.isInSync)`,
+    }],
+  },
+  {
+    id: "paused-chunk-kept-after-another-entry",
+    hazard: "§3.5",
+    what: "a leader appends effects at other indexes than their handlers saw",
+    tests: slowTests,
+    patches: [{
+      file: EXECUTOR,
+      find: `this.#paused.first.index <= lastIndex`,
+      replace: `lastIndex < 0`,
+    }],
+  },
+  {
+    id: "requests-without-slices",
+    hazard: "§3.4",
+    what: "a leader sends no heartbeat until it has executed a whole chunk",
+    tests: slowTests,
+    patches: [{
+      file: EXECUTOR,
+      find: `this.#clock.now() >= endsAt`,
+      replace: `endsAt < 0`,
     }],
   },
   {
@@ -95,8 +118,8 @@ export const EFFECTS: readonly Mutant[] = [
 export class Proposals`,
     }, {
       file: PROPOSALS,
-      find: `this.#place(chunk, "queued", outcome);`,
-      replace: `this.#place(chunk, "queued", outcome);
+      find: `this.#place(chunk.slice(0, entries.length), "queued", outcome);`,
+      replace: `this.#place(chunk.slice(0, entries.length), "queued", outcome);
         entries.forEach((entry, at) => {
           const { control } = decodeEntry(entry);
           const proposal = chunk[at];
@@ -146,7 +169,7 @@ export class Proposals`,
     tests,
     patches: [{
       file: SPECULATION,
-      find: `this.#isInSync && bytes < maxEntryBytes`,
+      find: `this.#isInSync && chunk.bytes < maxEntryBytes`,
       replace: `this.#isInSync`,
     }],
   },

@@ -1,0 +1,144 @@
+/** Many slow requests at once must not keep a leader from its other work. */
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import * as z from "zod";
+import { defineMachine, type GroupOf } from "../../../mod.ts";
+import { memberAt, type World } from "../../host/support/world.ts";
+import { withTrio } from "./support.ts";
+
+const COUNT = 40;
+const HANDLER_MS = 6;
+
+/** Runs a test with a machine whose command `work` takes time. */
+function withSlowTrio(
+  test: (
+    scene: Record<"leader" | "follower", Member> & {
+      world: World;
+      runs: Runs;
+    },
+  ) => Promise<void>,
+): Promise<void> {
+  const runs = new Runs();
+  return withTrio(slowMachine(runs), async ({ trio, ...scene }) => {
+    runs.world = scene.world;
+    await test({ ...scene, runs });
+    await trio.assertEqualStates();
+  });
+}
+
+/** Counts how many handlers run before the event loop gets control again. */
+class Runs {
+  world: World | undefined;
+  longest = 0;
+  /** Called once, in the next handler. */
+  onNext: (() => void) | undefined;
+  #current = 0;
+
+  add(): void {
+    if (this.#current === 0) queueMicrotask(() => this.#current = 0);
+    this.longest = Math.max(this.longest, ++this.#current);
+    this.world?.clock.skip(HANDLER_MS);
+    this.onNext?.();
+    this.onNext = undefined;
+  }
+}
+
+function slowMachine(runs: Runs) {
+  return defineMachine({
+    state: { count: 0 },
+    commands: {
+      work: {
+        run(state, _, { index }) {
+          runs.add();
+          return { count: ++state.count, index };
+        },
+      },
+      start: {
+        input: z.int(),
+        run(_, count, ctx) {
+          while (count-- > 0) ctx.after(0, "work");
+        },
+      },
+    },
+    queries: { count: (state) => state.count },
+  });
+}
+
+type Member = GroupOf<ReturnType<typeof slowMachine>>;
+
+/** Returns the count of each call, and asserts that it saw its own index. */
+function workOn(member: Member, count = COUNT): Promise<number[]> {
+  return Promise.all(Array.from({ length: count }, async () => {
+    const { index, result } = await member.propose({ name: "work" });
+    const { count, index: seen } = Object(result.value);
+    assertEquals(seen, index);
+    return count;
+  }));
+}
+
+function upTo(count: number): number[] {
+  return Array.from({ length: count }, (_, at) => at + 1);
+}
+
+describe("a leader with slow handlers", () => {
+  for (const role of ["leader", "follower"] as const) {
+    it(`takes breaks between the calls on the ${role}, and keeps their order`, () =>
+      withSlowTrio(async ({ runs, world, [role]: member }) => {
+        assertEquals(await world.value(workOn(member)), upTo(COUNT));
+        assertEquals(runs.longest, 2);
+      }));
+  }
+
+  it("takes breaks between timers that are due at once", () =>
+    withSlowTrio(async ({ leader, runs, world }) => {
+      await world.value(leader.commands.start(COUNT));
+      await world.settle();
+      assertEquals(await world.value(leader.queries.count()), COUNT);
+      assertEquals(runs.longest, 2);
+    }));
+
+  it("keeps the commands of a batch together", () =>
+    withSlowTrio(async ({ follower, leader, world }) => {
+      const batch = Array.from(
+        { length: 9 },
+        () => ({ name: "work" } as const),
+      );
+      const [own, , forwarded] = await world.value(Promise.all([
+        leader.proposeAll(batch),
+        workOn(leader, 9),
+        follower.proposeAll(batch),
+      ]));
+      for (const results of [own, forwarded]) {
+        const first = results[0]?.index ?? 0;
+        assertEquals(results.map(({ index }) => index - first + 1), upTo(9));
+      }
+      assertEquals(await world.value(leader.queries.count()), 27);
+    }));
+
+  it("runs its own calls between two forwarded messages", () =>
+    withSlowTrio(async ({ follower, leader, runs, world }) => {
+      const own = Promise.withResolvers<number[]>();
+      runs.onNext = () => own.resolve(workOn(leader, 1));
+      const batch = Array.from(
+        { length: 9 },
+        () => ({ name: "work" } as const),
+      );
+      const first = follower.proposeAll(batch);
+      world.clock.runScheduled();
+      await world.value(Promise.all([first, follower.proposeAll(batch)]));
+      assertEquals(await world.value(own.promise), [10]);
+    }));
+
+  it("executes forwarded calls again if a membership change takes their place", () =>
+    withSlowTrio(async ({ follower, leader, runs, world }) => {
+      const change = Promise.withResolvers<unknown>();
+      runs.onNext = () =>
+        change.resolve(
+          leader.changeMembership({
+            add: [{ ...memberAt(4), role: "learner" }],
+          }),
+        );
+      assertEquals(await world.value(workOn(follower)), upTo(COUNT));
+      await world.value(change.promise);
+    }));
+});
