@@ -295,6 +295,10 @@ class Cluster<NewMachine extends () => unknown>
       ...options,
       id,
       members: Array.from({ length: size }, (_, at) => addressOf(at + 1)),
+      // A handler may call its member, whose deadlines are in real time.
+      clock: Object.assign(systemClock(), {
+        now: performance.now.bind(performance),
+      }),
       machine,
       storage,
       transport: this.network.transport(),

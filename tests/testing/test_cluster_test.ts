@@ -67,6 +67,25 @@ describe("startTestCluster", () => {
     }
   });
 
+  it("measures the deadline of a call from a handler in real time", async () => {
+    const call = Promise.withResolvers<unknown>();
+    let work = () => {};
+    const newCaller = defineMachine({
+      state: {},
+      commands: { work: { run: () => work() } },
+      queries: { nothing: () => null },
+    });
+    const cluster = await start(newCaller, { size: 1 });
+    const { commands, queries } = cluster.member(1);
+    work = () =>
+      call.resolve(queries.nothing(undefined, { minIndex: 99, timeoutMs: 1 }));
+    await cluster.advance(1_000 * MINUTE);
+    await Promise.all([
+      assertRejects(() => call.promise, RaftError, "deadline"),
+      commands.work(),
+    ]);
+  });
+
   it("skips a century between two timers", async () => {
     const century = 36_525 * 24 * 60 * MINUTE;
     const cluster = await start(newAlarm, { now: 0, size: 1 });
