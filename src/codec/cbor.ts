@@ -6,7 +6,12 @@
  */
 import { addExtension, Decoder } from "cbor-x/decode";
 import { type CborLimits, scanCbor } from "./cbor_scan.ts";
-import { CborWriter, LONG_BIGINT_TAG, RAW_TEXT_TAG } from "./cbor_writer.ts";
+import {
+  CborWriter,
+  LONG_BIGINT_TAG,
+  MAX_DEPTH,
+  RAW_TEXT_TAG,
+} from "./cbor_writer.ts";
 import { parseConfChange, parseConfState } from "./schema.ts";
 import { copyBytes, toHex } from "../util/bytes.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
@@ -91,23 +96,28 @@ export function encodeCbor(value: unknown): Uint8Array {
  *
  * @param maxBytes If the result is much longer than this, the function stops
  * early with a `RangeError`. It may return a slightly longer result.
+ * @param maxDepth Largest nesting of arrays and objects.
  * @throws {NotPlainError} Like {@linkcode encodeCbor}.
  */
 export function encodeCborBriefly(
   value: unknown,
   maxBytes: number = Infinity,
+  maxDepth: number = MAX_DEPTH,
 ): Uint8Array {
   const writer = scratch;
   // Above 0 if this call is nested: `value` may have getters that call this
   // function.
   const start = writer.length;
   const outerMaxBytes = writer.maxBytes;
+  const outerMaxDepth = writer.maxDepth;
   writer.maxBytes = start + maxBytes;
+  writer.maxDepth = maxDepth;
   try {
     writer.value(value);
     return writer.writtenSince(start);
   } finally {
     writer.maxBytes = outerMaxBytes;
+    writer.maxDepth = outerMaxDepth;
     writer.truncate(start);
     if (start === 0 && writer.capacity > MAX_KEPT_BYTES) {
       scratch = new CborWriter(8_192);

@@ -7,7 +7,7 @@
 import { isUtf8Text } from "../util/utf8_text.ts";
 
 /** Maximum nesting of arrays and objects, including the outermost one. */
-const MAX_DEPTH = 256;
+export const MAX_DEPTH = 256;
 
 const UINT = 0x00;
 const NEGATIVE = 0x20;
@@ -87,6 +87,8 @@ export class CborWriter {
    * `RangeError` as soon as it needs a larger buffer.
    */
   maxBytes: number = Infinity;
+  /** Largest nesting of a value, see {@linkcode MAX_DEPTH}. */
+  maxDepth: number = MAX_DEPTH;
   /** The bytes in `[0, #length)` are written. */
   #buffer: Uint8Array;
   #length = 0;
@@ -251,10 +253,10 @@ export class CborWriter {
   }
 
   #object(value: object, depth: number): void {
-    if (depth === MAX_DEPTH) {
+    if (depth === this.maxDepth) {
       throw this.#notPlain(
         0,
-        `nested more than ${MAX_DEPTH} levels deep, or it contains itself`,
+        `nested more than ${this.maxDepth} levels deep, or it contains itself`,
       );
     }
     const prototype: unknown = Object.getPrototypeOf(value);

@@ -319,9 +319,8 @@ export function isRaftError<Code extends RaftErrorCode = RaftErrorCode>(
 
 /** Returns the message of any thrown value. */
 export function messageOf(thrown: unknown): string {
-  if (thrown instanceof Error) return thrown.message;
   try {
-    return String(thrown);
+    return String(thrown instanceof Error ? thrown.message : thrown);
   } catch {
     // `String` throws for some values, for example an object without a
     // prototype.

@@ -3,13 +3,14 @@
  *
  * @module
  */
+import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
 import type { EntryId } from "../../core/types.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import type { Release } from "./release.ts";
 import type { Timers } from "./timers.ts";
 import type { CommandContext } from "./types.ts";
-import { copyValue } from "./values.ts";
+import { copyValue, encodeBriefly } from "./values.ts";
 
 /** Collects the events and timers of one call of a handler. */
 export class CallContext {
@@ -18,10 +19,17 @@ export class CallContext {
   readonly ctx: CommandContext<unknown, unknown>;
   readonly #release: Release;
   readonly #timers: Timers;
+  readonly #maxInputBytes: number;
   #timerCount = 0;
   #isOver = false;
 
-  constructor(release: Release, timers: Timers, { index, term }: EntryId) {
+  constructor(
+    release: Release,
+    timers: Timers,
+    { index, maxBytes, term }: EntryId & { readonly maxBytes: number },
+  ) {
+    // The effect that postpones a failed timer contains its input, and must fit.
+    this.#maxInputBytes = Math.floor(maxBytes / 2);
     this.#release = release;
     this.#timers = timers;
     this.ctx = {
@@ -75,7 +83,13 @@ export class CallContext {
         }, expected the name of a command`,
       );
     }
-    const raw = copyValue(input, "the input of the timer");
+    const bytes = encodeBriefly(input, () => "the input of the timer");
+    if (bytes.length > this.#maxInputBytes) {
+      throw new RangeError(
+        `Cannot start a timer: its input has ${bytes.length} bytes, expected at most ${this.#maxInputBytes} (half of maxEntryBytes). Keep the data in a table, and pass its key`,
+      );
+    }
+    const raw = decodeOwnCbor(bytes);
     // A wrong input fails this call, rather than the timer much later.
     try {
       handler.parse(input);

@@ -11,6 +11,7 @@ import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { MachineFork } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
+import { describeFound } from "../../util/option_checks.ts";
 import {
   type Effect,
   FIRE,
@@ -81,7 +82,7 @@ export class Fork implements MachineFork<unknown> {
     const call = parseCall(request);
     const store = this.#store ??= this.#upgraded();
     const effect = call.name === FIRE
-      ? this.#fire(store, String(call.input), place)
+      ? this.#fire(store, call.input, place)
       : call.name === MIGRATE
       ? this.#migrate(store, place)
       : this.#call(store, call, place);
@@ -127,7 +128,15 @@ export class Fork implements MachineFork<unknown> {
     return this.#complete(effect, call.name, place);
   }
 
-  #fire(store: Store, id: string, place: Place): Effect {
+  #fire(store: Store, id: unknown, place: Place): Effect {
+    if (typeof id !== "string") {
+      throw new RaftError(
+        "invalidCommand",
+        `Cannot fire a timer: the id is ${
+          describeFound(id)
+        }, expected a string`,
+      );
+    }
     const now = Date.now();
     const transaction = this.#begin(store);
     const timer = new Timers(transaction).takeDue(id, now);

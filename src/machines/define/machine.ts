@@ -104,7 +104,7 @@ export class TableMachine
       for (const write of writes) own.store.write(write);
       own.lastIndex = index;
       return containsBytes(reply)
-        ? copyValue(reply, "the result") as Reply
+        ? { value: copyValue(reply.value, "the result") }
         : reply;
     });
     const waiting = this.#waiting;

@@ -21,6 +21,8 @@ const CURSOR_KEY = encodeKey("cursor");
 /** One step of the rewrite takes a few milliseconds with these limits. */
 const REWRITE_ROWS = 500;
 const REWRITE_BYTES = 128 << 10;
+/** Ends a step earlier if the migration is slow, so that the leader stays one. */
+const REWRITE_MS = 20;
 
 /** A store in the version of a release, and the writes that led to it. */
 export interface Upgraded {
@@ -126,6 +128,7 @@ export function rewriteSome(
   });
   const meta = transaction.rows(META);
   const [startTable, startKey] = (meta.get(CURSOR_KEY) ?? ["", ""]) as string[];
+  const endsAt = Date.now() + REWRITE_MS;
   let rowsLeft = REWRITE_ROWS;
   let bytesLeft = Math.min(REWRITE_BYTES, maxBytes / 2);
   for (const table of tablesToRewrite(store, release)) {
@@ -140,7 +143,8 @@ export function rewriteSome(
         // Rows that shrink still take time to read.
         bytesLeft -= Math.max(length, record.length);
       }
-      if (rowsLeft === 0 || bytesLeft < 0 && rowsLeft < REWRITE_ROWS) {
+      const isSpent = rowsLeft === 0 || bytesLeft < 0 || Date.now() >= endsAt;
+      if (isSpent && rowsLeft < REWRITE_ROWS) {
         return meta.set(CURSOR_KEY, [table, key]);
       }
       rowsLeft--;

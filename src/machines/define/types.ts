@@ -145,7 +145,8 @@ export type ReadonlyState<State> = {
  * Converts the state from the previous version. Under the name of a table, a
  * function converts one row, and `null` deletes the whole table. Rows are
  * converted when they are read, and rewritten in the background, so a large table
- * causes no pause.
+ * causes no pause. Until a row is rewritten, each query converts it anew, so derive
+ * a new id from the row's key rather than from random numbers.
  *
  * @example
  * ```ts

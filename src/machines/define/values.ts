@@ -6,6 +6,9 @@
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { NotPlainError } from "../../codec/cbor_writer.ts";
 
+/** Below the encoder's own limit, because effects and entries wrap the values. */
+const MAX_VALUE_DEPTH = 200;
+
 /**
  * Encodes plain data. The next call of an encoder overwrites the result.
  *
@@ -17,7 +20,7 @@ export function encodeBriefly(
   nameOf: () => string,
 ): Uint8Array {
   try {
-    return encodeCborBriefly(value);
+    return encodeCborBriefly(value, Infinity, MAX_VALUE_DEPTH);
   } catch (cause) {
     if (!(cause instanceof NotPlainError)) throw cause;
     const { path, what } = cause;

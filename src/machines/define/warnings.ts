@@ -82,7 +82,7 @@ export class Warnings {
   /** Reports an error of a handler if it looks like a bug. */
   handlerThrew(name: string, cause: unknown): void {
     if (!isBug(cause)) return;
-    const message = `The handler of ${name} failed: ${cause.message}`;
+    const message = `The handler of ${name} failed: ${messageOf(cause)}`;
     const count = this.#bugCounts.get(name) ?? 0;
     if (count === MAX_BUGS) return;
     const isNew = this.#report(message, { code: "handlerBug", message, cause });

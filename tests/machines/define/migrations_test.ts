@@ -175,20 +175,34 @@ describe("a migration of rows", () => {
     assertEquals(leader.runDue(), 0);
   });
 
-  it("can be deleted after the rewrite, which continues across tables and restarts", async () => {
-    const leader = leaderWith(700);
-    leader.call("fill", ["old", 700]);
-    const both = ({ jobs }: Migration) => ({ jobs, old: jobs });
-    const migrations = { 2: both(TO_2), 3: both(TO_3) };
-    let rounds = 0;
-    do await leader.restart(release({ version: 3, migrations })); while (
-      leader.runDue() > 0 && ++rounds < 10
-    );
-    assertEquals([rounds, versionsOf(leader)], [4, [3, 3]]);
-    await leader.restart(release({ version: 3 }));
-    assertEquals(leader.ask("jobs"), jobsOf3(700));
-    assertEquals(leader.ask("old"), jobsOf3(700));
-  });
+  it("can be deleted after the rewrite, which continues across tables and restarts", () =>
+    withWallClock(async () => {
+      const leader = leaderWith(700);
+      leader.call("fill", ["old", 700]);
+      const both = ({ jobs }: Migration) => ({ jobs, old: jobs });
+      const migrations = { 2: both(TO_2), 3: both(TO_3) };
+      let rounds = 0;
+      do await leader.restart(release({ version: 3, migrations })); while (
+        leader.runDue() > 0 && ++rounds < 10
+      );
+      assertEquals([rounds, versionsOf(leader)], [4, [3, 3]]);
+      await leader.restart(release({ version: 3 }));
+      assertEquals(leader.ask("jobs"), jobsOf3(700));
+      assertEquals(leader.ask("old"), jobsOf3(700));
+    }));
+
+  it("is applied to fewer rows in each step if it is slow", () =>
+    withWallClock(async (clock) => {
+      const leader = leaderWith(100);
+      const jobs = (job: Fields) => ({ ...job, at: clock.now += 50 });
+      await leader.restart(
+        release({ version: 2, migrations: { 2: { jobs } } }),
+      );
+      for (let before = clock.now; leader.runDue() > 0; before = clock.now) {
+        assert(clock.now - before <= 100);
+      }
+      assertEquals(versionsOf(leader), [2, 2]);
+    }));
 
   it("starts the rewrite again if the version is raised during it", async () => {
     const leader = leaderWith(700);

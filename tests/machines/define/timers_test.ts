@@ -179,6 +179,32 @@ describe("a timer whose command fails", () => {
       assertNoTimerRows(leader);
     }));
 
+  it("can be postponed with the largest input that a timer accepts", () =>
+    withWallClock(() => {
+      const leader = new Leader(defineMachine({
+        state: {},
+        commands: {
+          start: {
+            input: z.int(),
+            run: (_, length, ctx) => ctx.after(0, "fail", "x".repeat(length)),
+          },
+          fail: {
+            input: z.string(),
+            run() {
+              throw new HandlerError("no");
+            },
+          },
+        },
+        onWarning: new WarningLog().onWarning,
+      }));
+      leader.call("start", 1);
+      leader.maxBytes = 2_000;
+      const error = assertThrows(() => leader.call("start", 998));
+      assertCode(error, "RangeError", "1001 bytes", "maxEntryBytes");
+      leader.call("start", 997);
+      assertEquals([leader.runDue(), leader.runDue()], [2, 0]);
+    }));
+
   it("is kept by an old leader that lacks the command, and fires on a new one", () =>
     withWallClock(async (clock) => {
       const leader = new Leader(alarms());
