@@ -68,7 +68,6 @@ describe("startTestCluster", () => {
   });
 
   it("measures the deadline of a call from a handler in real time", async () => {
-    const call = Promise.withResolvers<unknown>();
     let work = () => {};
     const newCaller = defineMachine({
       state: {},
@@ -77,11 +76,13 @@ describe("startTestCluster", () => {
     });
     const cluster = await start(newCaller, { size: 1 });
     const { commands, queries } = cluster.member(1);
-    work = () =>
-      call.resolve(queries.nothing(undefined, { minIndex: 99, timeoutMs: 1 }));
+    const call = new Promise((resolve) =>
+      work = () =>
+        resolve(queries.nothing(undefined, { minIndex: 99, timeoutMs: 1 }))
+    );
     await cluster.advance(1_000 * MINUTE);
     await Promise.all([
-      assertRejects(() => call.promise, RaftError, "deadline"),
+      assertRejects(() => call, RaftError, "deadline"),
       commands.work(),
     ]);
   });

@@ -30,16 +30,20 @@ function withSlowTrio(
 class Runs {
   world: World | undefined;
   longest = 0;
-  /** Called once, in the next handler. */
-  onNext: (() => void) | undefined;
+  #onNext: (() => void) | undefined;
   #current = 0;
+
+  /** Starts a call from within the next handler. */
+  inNext<T>(call: () => Promise<T>): Promise<T> {
+    return new Promise((resolve) => this.#onNext = () => resolve(call()));
+  }
 
   add(): void {
     if (this.#current === 0) queueMicrotask(() => this.#current = 0);
     this.longest = Math.max(this.longest, ++this.#current);
     this.world?.clock.skip(HANDLER_MS);
-    this.onNext?.();
-    this.onNext = undefined;
+    this.#onNext?.();
+    this.#onNext = undefined;
   }
 }
 
@@ -117,8 +121,7 @@ describe("a leader with slow handlers", () => {
 
   it("runs its own calls between two forwarded messages", () =>
     withSlowTrio(async ({ follower, leader, runs, world }) => {
-      const own = Promise.withResolvers<number[]>();
-      runs.onNext = () => own.resolve(workOn(leader, 1));
+      const own = runs.inNext(() => workOn(leader, 1));
       const batch = Array.from(
         { length: 9 },
         () => ({ name: "work" } as const),
@@ -126,19 +129,15 @@ describe("a leader with slow handlers", () => {
       const first = follower.proposeAll(batch);
       world.clock.runScheduled();
       await world.value(Promise.all([first, follower.proposeAll(batch)]));
-      assertEquals(await world.value(own.promise), [10]);
+      assertEquals(await world.value(own), [10]);
     }));
 
   it("executes forwarded calls again if a membership change takes their place", () =>
     withSlowTrio(async ({ follower, leader, runs, world }) => {
-      const change = Promise.withResolvers<unknown>();
-      runs.onNext = () =>
-        change.resolve(
-          leader.changeMembership({
-            add: [{ ...memberAt(4), role: "learner" }],
-          }),
-        );
+      const change = runs.inNext(() =>
+        leader.changeMembership({ add: [{ ...memberAt(4), role: "learner" }] })
+      );
       assertEquals(await world.value(workOn(follower)), upTo(COUNT));
-      await world.value(change.promise);
+      await world.value(change);
     }));
 });
