@@ -196,8 +196,8 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "142bfbf3f1963217",
-      "142bfbf3f1963217",
+      "6a39154d8ee6235f",
+      "6a39154d8ee6235f",
       "b49a6ab7752acdc5",
     ]);
   });

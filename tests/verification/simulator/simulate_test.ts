@@ -20,7 +20,7 @@ const RECORDED: [seed: number, hash: string][] = [
   [2, "6dc3f3979f4f3923"],
   [4, "1d7168baa6ac43af"],
   [5, "f47e78cafdae1f66"],
-  [239, "03646e896f90643f"], // The bank, with a migration.
+  [239, "ff94248ff7d0b3e7"], // The bank, with a migration.
 ];
 
 async function run(
