@@ -278,6 +278,16 @@ export interface Transport {
    */
   start(identity: TransportIdentity, handler: TransportHandler): Promise<void>;
   /**
+   * Finds the hosts behind a DNS name, given as `"name:port"`. If the transport
+   * lacks this method, `members` cannot be a DNS name.
+   *
+   * @returns The `address` that each host has for itself, sorted and without
+   * duplicates. It includes this host if the name leads to it. Hosts that do not
+   * respond or that fail the handshake are left out.
+   * @throws {RaftError} `unreachable` if no host was found. The message says why.
+   */
+  resolve?(name: string): Promise<readonly string[]>;
+  /**
    * Queues one frame for the host at `address`, and connects to it if
    * necessary. The envelopes must not be changed afterwards.
    *
