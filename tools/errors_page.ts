@@ -6,16 +6,26 @@
  * @module
  */
 import { spawnSync } from "node:child_process";
+import { RaftError, type RaftErrorCode } from "../src/contracts/errors.ts";
 
 const PAGE = "docs/errors.md";
 const SOURCE = "src/contracts/errors.ts";
 
 function tableOf(section: string): string {
   const rows = [...section.matchAll(/\/\*\*(.*?)\*\/\s*\| "(\w+)"/gs)].map(
-    ([, comment = "", code]) =>
-      `| \`${code}\` | ${comment.replace(/\s*\n\s*\*\s?/g, " ").trim()} |\n`,
+    ([, comment = "", code]) => {
+      const { httpStatus, retryable } = new RaftError(
+        code as RaftErrorCode,
+        "",
+      );
+      const meaning = comment.replace(/\s*\n\s*\*\s?/g, " ").trim();
+      const retry = retryable ? "yes" : "no";
+      return `| \`${code}\` | ${retry} | ${httpStatus} | ${meaning} |\n`;
+    },
   );
-  return `| \`code\` | meaning, and what to do |\n| - | - |\n${rows.join("")}`;
+  const head =
+    "| `code` | `retryable` | `httpStatus` | meaning, and what to do |";
+  return `${head}\n| - | - | - | - |\n${rows.join("")}`;
 }
 
 const [, union = ""] =

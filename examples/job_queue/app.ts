@@ -62,11 +62,11 @@ export function appFor(queue: Queue): Hono {
     if (error instanceof HandlerError && error.code === "lost") {
       return c.json({ message }, 409);
     }
-    const isMalformed = isRaftError(error, "invalidCommand") ||
-      error instanceof SyntaxError || error instanceof z.ZodError;
-    if (isMalformed) return c.json({ message }, 400);
+    if (error instanceof SyntaxError || error instanceof z.ZodError) {
+      return c.json({ message }, 400);
+    }
     if (isRaftError(error)) {
-      return c.json({ message, outcome: error.outcome }, 503);
+      return c.json({ message, outcome: error.outcome }, error.httpStatus);
     }
     if ("getResponse" in error) return error.getResponse();
     console.error(error);

@@ -285,25 +285,72 @@ export class RaftError extends Error {
   }
 
   /**
-   * True if a retry can succeed. Before you retry a proposal, check `outcome`.
+   * True if the same call can succeed later, or on another member. Before you
+   * retry a proposal, check `outcome`. A member that has stopped refuses every
+   * call, so a loop that retries on one member must end when `status().stopped`
+   * is set.
    */
   get retryable(): boolean {
-    return RETRYABLE.has(this.code);
+    return this.httpStatus === 503 || this.code === "changePending";
+  }
+
+  /**
+   * The status with which an HTTP server should respond if a request fails with
+   * this error. It is 503 if the client should retry the request, preferably on
+   * another member, and below 500 if the request conflicts with the state or is
+   * wrong.
+   */
+  get httpStatus(): 400 | 409 | 410 | 413 | 422 | 500 | 502 | 503 | 507 {
+    return HTTP_STATUS[this.code];
   }
 }
 
-const RETRYABLE: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
-  "notLeader",
-  "noLeader",
-  "transferring",
-  "rechecking",
-  "unknownCommand",
-  "overloaded",
-  "leadershipLost",
-  "timeout",
-  "changePending",
-  "unreachable",
-]);
+/**
+ * A failure of one member, such as that of its disk, gets 503, because the
+ * others can serve the request. A machine would fail on every member.
+ */
+const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
+  notLeader: 503,
+  noLeader: 503,
+  notMember: 503,
+  transferring: 503,
+  rechecking: 503,
+  tooLarge: 413,
+  overloaded: 503,
+  invalidCommand: 400,
+  unknownCommand: 503,
+  outdated: 503,
+  leadershipLost: 503,
+  timeout: 503,
+  changePending: 409,
+  conflict: 409,
+  invalidChange: 409,
+  addressInUse: 409,
+  quorumAtRisk: 409,
+  removedMember: 409,
+  unknownMember: 409,
+  sessionExpired: 409,
+  sequenceReused: 422,
+  storeFull: 507,
+  stopped: 503,
+  removed: 503,
+  replacedDisk: 503,
+  machineFailed: 500,
+  invariantBroken: 503,
+  storageFailed: 503,
+  snapshotFailed: 503,
+  diverged: 503,
+  corrupt: 503,
+  locked: 500,
+  identityMismatch: 500,
+  unsupportedFormat: 503,
+  compacted: 410,
+  unsupported: 503,
+  malformedFrame: 502,
+  frameTooLarge: 502,
+  handshakeRefused: 502,
+  unreachable: 503,
+};
 
 /**
  * Returns true if `error` is a {@linkcode RaftError} and has the given code, if

@@ -136,7 +136,7 @@ const MAX_PAUSE_MS = 1_000;
 const MAX_FOREIGN_LENGTH = 200;
 /**
  * HTTP statuses after which another member or a later attempt can succeed. A
- * member responds with 500 if its disk fails.
+ * member responds with 500 after an internal error.
  */
 const TEMPORARY: ReadonlySet<number> = new Set([408, 429, 500, 502, 503, 504]);
 

@@ -344,7 +344,8 @@ async function settle(
       return await store.propose(command);
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      const isOver = leaving.aborted || performance.now() >= deadline;
+      const isOver = leaving.aborted || performance.now() >= deadline ||
+        store.group.status().stopped !== null;
       // Even if this command was not applied, the client may still be in the
       // queue and get the lock.
       if (isOver || !error.retryable) throw withOutcome(error, "unknown");

@@ -4,12 +4,7 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import {
-  isRaftError,
-  type ProposalOutcome,
-  RaftError,
-  type RaftErrorCode,
-} from "@balsa/raft";
+import { isRaftError, type ProposalOutcome, RaftError } from "@balsa/raft";
 import type {
   KvAnswer,
   KvItem,
@@ -58,29 +53,6 @@ const JSON_TYPE = "application/json";
 
 /** `Retry-After` of temporary errors, in seconds. */
 export const RETRY_AFTER_SECONDS = "1";
-
-/**
- * HTTP statuses of library errors. Errors with any other code are temporary and
- * get 503.
- */
-const STATUS: Readonly<Partial<Record<RaftErrorCode, number>>> = {
-  tooLarge: 413,
-  invalidCommand: 400,
-  invalidChange: 409,
-  unknownMember: 409,
-  removedMember: 409,
-  addressInUse: 409,
-  conflict: 409,
-  changePending: 409,
-  quorumAtRisk: 409,
-  sessionExpired: 409,
-  sequenceReused: 422,
-  machineFailed: 500,
-  invariantBroken: 500,
-  storageFailed: 500,
-  corrupt: 500,
-  storeFull: 507,
-};
 
 /**
  * `Cache-Control` of responses that caches must not store. Without this header,
@@ -211,7 +183,7 @@ export function failureResponse(error: unknown, method: string): Content {
       outcome: isWrite ? "unknown" : undefined,
     });
   }
-  const status = STATUS[error.code] ?? 503;
+  const status = error.httpStatus;
   return errorResponse(status, error.code, error.message, {
     // The error of a read has no outcome, but a write may have needed the read.
     outcome: error.outcome ?? (isWrite ? "unknown" : undefined),

@@ -197,7 +197,7 @@ export class RegisterClients {
       }
       const { code, message, outcome } = refused.parse(JSON.parse(text)).error;
       if (outcome === "notAppended") operation.failed();
-      if (response.status !== 503 && code !== "storageFailed") {
+      if (response.status !== 503) {
         this.#violations.push(
           `${input.type} of ${key} failed with ${response.status} ${code}: ${message}`,
         );
