@@ -21,7 +21,7 @@
  *   directory: "/var/lib/counter",
  *   machine: newCounter(),
  *   // The same random text on all servers: openssl rand -hex 32
- *   tcp: { secret: readFileSync("/etc/counter/secret", "utf8").trim() },
+ *   secret: readFileSync("/etc/counter/secret", "utf8").trim(),
  * });
  * const total = await group.commands.add(20);
  * ```
@@ -72,11 +72,22 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
    */
   readonly directory?: string | undefined;
   /**
-   * Options of the connections to the other members. A member that other
-   * servers can reach starts only with `secret`, `tls` or `insecure`. Set
-   * `listen` if they reach it at another address, for example in a container.
+   * The secret that all members share, with at least 32 random bytes, for
+   * example from `openssl rand -hex 32`. It authenticates the members and their
+   * data, but does not encrypt the data. A member that other servers can reach
+   * starts only with `secret`, `tcp.tls` or `tcp.insecure`.
+   *
+   * To replace the secret without downtime, pass a list of two, or a function
+   * that is called for every connection (see `docs/security.md`). `undefined` is
+   * refused without `tcp.insecure`, because it is the value of a missing
+   * environment variable.
    */
-  readonly tcp?: TcpTransportOptions | undefined;
+  readonly secret?: TcpTransportOptions["secret"];
+  /**
+   * Options of the connections to the other members. Set `listen` if they reach
+   * this member at another address, for example in a container.
+   */
+  readonly tcp?: Omit<TcpTransportOptions, "secret"> | undefined;
   /** Storage to use instead of the write-ahead log in `directory`. */
   readonly storage?: Storage | undefined;
   /** Transport to use instead of TCP. */
@@ -121,7 +132,15 @@ const OPTIONS = z.strictObject(
   {
     ...MEMBER_OPTIONS,
     directory: text().optional(),
-    tcp: z.custom<TcpTransportOptions>().optional(),
+    secret: z.custom<TcpTransportOptions["secret"]>().optional(),
+    tcp: z.custom<Omit<TcpTransportOptions, "secret">>(
+      (tcp) => typeof tcp === "object" && tcp !== null && !Array.isArray(tcp),
+      {
+        error: "an object",
+        // The value may be the secret, so the message must not show it.
+        params: { isTypeError: true, found: "is not an object" },
+      },
+    ).optional(),
     storage: MEMBER_OPTIONS.storage.optional(),
     transport: MEMBER_OPTIONS.transport.optional(),
     recovery: z.strictObject({
@@ -155,7 +174,7 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const settings = parseOptions(ACTION, OPTIONS, options, {
     owner: "the option `tcp`",
-    names: ["insecure", "listen", "secret", "tls"],
+    names: ["insecure", "listen", "tls"],
   });
   const { machine } = options;
   checkRecovery(settings);
@@ -196,19 +215,26 @@ async function storageOf(settings: Settings): Promise<Storage> {
 }
 
 /** Returns the given transport, or else one over TCP. */
-async function transportOf({ tcp, transport }: Settings): Promise<Transport> {
+async function transportOf(settings: Settings): Promise<Transport> {
+  const { secret, tcp, transport } = settings;
   if (transport !== undefined) {
-    if (tcp === undefined) return transport;
+    if (tcp === undefined && !("secret" in settings)) return transport;
+    const name = tcp === undefined ? "secret" : "tcp";
     throw new RangeError(
-      `${ACTION}: \`tcp\` cannot be combined with \`transport\`. Set these options in the transport`,
+      `${ACTION}: \`${name}\` cannot be combined with \`transport\`. Set it in the options of the transport`,
+    );
+  }
+  if (tcp !== undefined && "secret" in tcp) {
+    throw new TypeError(
+      `${ACTION}: there is no option "tcp.secret". Did you mean "secret"?`,
     );
   }
   const { TcpTransport } = await import("../../transports/tcp/mod.ts");
   // The transport refuses `secret: undefined`, which usually comes from a
   // missing environment variable. Only `insecure` makes the secret optional.
-  if (tcp?.insecure !== true) return new TcpTransport(tcp);
-  const { secret, ...others } = tcp;
-  return new TcpTransport(secret === undefined ? others : tcp);
+  const isOmitted = !("secret" in settings) ||
+    secret === undefined && tcp?.insecure === true;
+  return new TcpTransport(isOmitted ? tcp : { ...tcp, secret });
 }
 
 /** @throws {RangeError} If other options keep the member from recovering. */

@@ -122,7 +122,7 @@ export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const settings = parseOptions("Cannot start a member", OPTIONS, options, {
     owner: 'startMember() of "@balsa/raft/member"',
-    names: ["directory", "tcp", "restore", "forceNewCluster"],
+    names: ["directory", "secret", "tcp", "restore", "forceNewCluster"],
   });
   return await startWithParts(settings, options.machine);
 }

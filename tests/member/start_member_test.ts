@@ -48,20 +48,20 @@ describe("startMember()", () => {
   it("refuses an unprotected port that other hosts can reach, unless `insecure` is set", async () => {
     const address = await freeAddress();
     const listen = address.replace("127.0.0.1", "0.0.0.0");
-    const startWith = (tcp: object) =>
-      start({ members: [address], transport: undefined, tcp });
+    const startWith = (tcp: object, others = {}) =>
+      start({ members: [address], transport: undefined, tcp, ...others });
     assertMentions(
       await messageOf(() => startWith({ listen })),
       listen,
       "insecure",
     );
     const protections = [
-      { secret: "s".repeat(32) },
-      { insecure: true },
-      { secret: undefined, insecure: true },
-    ];
-    for (const protection of protections) {
-      await (await startWith({ listen, ...protection })).stop();
+      [{ listen }, { secret: "s".repeat(32) }],
+      [{ listen, insecure: true }, {}],
+      [{ listen, insecure: true }, { secret: undefined }],
+    ] as const;
+    for (const [tcp, others] of protections) {
+      await (await startWith(tcp, others)).stop();
     }
     await (await startWith({ listen: undefined })).stop();
   });
@@ -69,11 +69,13 @@ describe("startMember()", () => {
   const overTcp = (tcp: object) => ({ tcp, transport: undefined });
   const mistakes: readonly (readonly [object, ...string[]])[] = [
     [{ tcp: { listen: "127.0.0.1:1" } }, "`tcp`", "`transport`"],
-    [overTcp({ secret: undefined }), "secret is undefined"],
-    [overTcp({ secret: "" }), "secret", "0 bytes"],
+    [{ secret: undefined, transport: undefined }, "secret is undefined"],
+    [{ secret: "", transport: undefined }, "secret", "0 bytes"],
     [overTcp({ insecure: "no" }), 'insecure is "no"'],
     [overTcp({ listn: "a:1" }), '"listen"?'],
-    [{ secret: "s".repeat(32) }, "secret", "`tcp`"],
+    [overTcp({ secret: "s".repeat(32) }), '"tcp.secret"', '"secret"?'],
+    [{ secret: "s".repeat(32) }, "`secret`", "`transport`"],
+    [{ listen: "a:1" }, "listen", "`tcp`"],
     [{ id: 4 }, "`members`", "member 4"],
     [{ id: "1" }, 'id is "1"', "string", "number"],
     [{ members: "a:1" }, "list", "host:port"],
@@ -90,7 +92,7 @@ describe("startMember()", () => {
     [{ members: undefined }, "`members` is missing"],
     [{ members: undefined, join: true }, "`address` is missing"],
     [{ id: undefined, node: 1 }, '"node"', '"id" is missing'],
-    [{ tcp: "s".repeat(32), transport: undefined }, "are a string"],
+    [{ tcp: "s".repeat(32), transport: undefined }, "tcp is not an object"],
     [overTcp({ listen: ":9001" }), 'listen is ":9001"', "host:port"],
     [overTcp({ tls: {} }), "`cert` is missing"],
     [overTcp({ tls: { cert: "cert.pem" } }), "`cert`", "content of a PEM file"],

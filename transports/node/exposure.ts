@@ -21,7 +21,7 @@ export interface ExposureOptions {
 
 /** Says how to protect a transport, at the end of an error message. */
 export const PROTECTION_ADVICE =
-  "Protect it with the option `secret` or `tls` of the transport (for startMember, inside `tcp`). In a network that you trust, use `insecure: true`";
+  "Protect it with the option `secret` or `tls` of the transport (for startMember, `secret` or `tcp.tls`). In a network that you trust, use `insecure: true`";
 
 /** Returns true if only this server may connect to a transport. */
 export function isLocalOnly(

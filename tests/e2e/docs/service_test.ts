@@ -141,7 +141,7 @@ describe("the program in docs/service.md", () => {
       directory: `${directory}/data-1`,
       // A member needs no handlers to store the effects of the others.
       machine: defineMachine({ state: {}, commands: {} })(),
-      tcp: { secret: [SECRET] },
+      secret: [SECRET],
     });
     try {
       for (const id of [2, 3]) await ready(id);
