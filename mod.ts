@@ -123,6 +123,7 @@ export type {
 } from "./src/host/calls/membership_change.ts";
 export type { MembershipOutcome } from "./src/host/calls/memberships.ts";
 export type { Admission, Newcomer } from "./src/host/calls/admission.ts";
+export type { Responder } from "./src/host/engine/host_requests.ts";
 export type { LeaderWork } from "./src/host/calls/while_leading.ts";
 export {
   type AutopilotEvent,
@@ -142,6 +143,7 @@ export type {
   IgnoredReason,
   MemberStatus,
   StopReason,
+  Waiting,
 } from "./src/contracts/status.ts";
 export {
   isRaftError,
@@ -204,6 +206,7 @@ export type {
 export type {
   CredentialStatus,
   Envelope,
+  HostMessage,
   PeerState,
   Relay,
   SnapshotTransfer,

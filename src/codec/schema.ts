@@ -135,6 +135,8 @@ export const MAX_FRAME_ENVELOPES = 16_384;
 export const MAX_MESSAGE_ENTRIES = 262_144;
 /** Maximum number of commands in one `propose`. */
 export const MAX_MESSAGE_COMMANDS = 65_536;
+/** Maximum size of a request between two hosts, and of its response. */
+export const MAX_HOST_MESSAGE_BYTES: number = 1 << 20;
 
 /** Type code, term and payload of each entry, in a flat list. */
 export type WireEntries = readonly (number | Uint8Array)[];

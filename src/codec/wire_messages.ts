@@ -17,7 +17,7 @@ import {
   entryFromPayload,
   entryPayload,
 } from "./cbor.ts";
-import type { AppendEntries, Message, MessageHeader } from "../core/message.ts";
+import type { AppendEntries, MessageHeader } from "../core/message.ts";
 import type {
   ConfState,
   Entry,
@@ -27,6 +27,7 @@ import type {
 } from "../core/types.ts";
 import {
   describeSchemaError,
+  MAX_HOST_MESSAGE_BYTES,
   MAX_MESSAGE_COMMANDS,
   MAX_MESSAGE_ENTRIES,
   parseBytesList,
@@ -42,6 +43,8 @@ import {
   type WireEntries,
 } from "./schema.ts";
 import type { Envelope } from "../contracts/transport.ts";
+
+type Message = Envelope["message"];
 
 /** Number of items before the fields in {@linkcode LAYOUTS}. */
 const HEAD_WIDTH = 7;
@@ -179,6 +182,16 @@ const commands: Field<readonly Uint8Array[]> = {
   read: (items, at) => repack(parseBytesList(items[at])),
 };
 
+const hostData: Field<Uint8Array> = {
+  width: 1,
+  write: (writer, data) => writer.bytes(data),
+  read(items, at) {
+    const [data] = repack(parseBytesList([items[at]]));
+    const fits = data !== undefined && data.length <= MAX_HOST_MESSAGE_BYTES;
+    return fits ? data : fail("its data is too large");
+  },
+};
+
 const change: Field<ProposedChange | null> = {
   width: 1,
   write(writer, proposed) {
@@ -292,6 +305,11 @@ const LAYOUTS: {
     storageId: optionalStorageId,
   }],
   quiesce: [17, { commitIndex: natural }],
+  host: [18, {
+    kind: choice(["request", "response", "error"]),
+    requestId: natural,
+    data: hostData,
+  }],
 };
 
 /**
@@ -378,10 +396,11 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   const group = parseId(items[1]);
   const clusterId = parseClusterId(items[5]);
   const relay = parseRelay(items[6]);
+  const parseMember = type === "host" ? parseNatural : parseId;
   const values: Record<string, unknown> = {
     type,
-    from: parseId(items[2]),
-    to: parseId(items[3]),
+    from: parseMember(items[2]),
+    to: parseMember(items[3]),
     term: parseNatural(items[4]),
   };
   let at = HEAD_WIDTH;

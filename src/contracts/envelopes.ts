@@ -12,6 +12,11 @@ import type { Envelope } from "./transport.ts";
 /** Bytes added to the payload size of each envelope. */
 const OVERHEAD_BYTES = 32;
 
+/** Returns false for a part of a request between two hosts. */
+export function isForMember(envelope: Envelope): envelope is Envelope<Message> {
+  return envelope.message.type !== "host";
+}
+
 /** Returns the approximate size of an envelope in bytes, to limit queues. */
 export function envelopeBytes({ message }: Envelope): number {
   let bytes = OVERHEAD_BYTES;
@@ -19,7 +24,7 @@ export function envelopeBytes({ message }: Envelope): number {
     for (const entry of message.entries) bytes += entryBytes(entry);
   } else if (message.type === "propose") {
     for (const command of message.commands) bytes += command.length;
-  }
+  } else if (message.type === "host") bytes += message.data.length;
   return bytes;
 }
 
@@ -52,8 +57,10 @@ export function copyEnvelope(envelope: Envelope): Envelope {
   return { ...envelope, message: copyMessage(envelope.message) };
 }
 
-function copyMessage(message: Message): Message {
+function copyMessage(message: Envelope["message"]): Envelope["message"] {
   switch (message.type) {
+    case "host":
+      return { ...message, data: new Uint8Array(message.data) };
     case "appendEntries":
       return { ...message, entries: copyEntries(message.entries) };
     case "propose":

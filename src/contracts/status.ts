@@ -304,8 +304,20 @@ export type GroupEvent =
     readonly count: number;
   };
 
+/** A group that has no data and no `id` on a host, and cannot start yet. */
+export interface Waiting {
+  /** Number of the group. */
+  readonly group: GroupId;
+  /** What the host waits for, in plain words. */
+  readonly reason: string;
+}
+
 /** An event of a host. */
 export type HostEvent =
+  | Waiting & {
+    /** The reason has changed for which a group cannot start yet. */
+    readonly type: "waiting";
+  }
   | {
     /**
      * The transport refused a connection or a frame. For each peer, the host
@@ -405,7 +417,7 @@ export type IgnoredReason =
    */
   | "unsupported";
 
-/** Counters of a host since its start. */
+/** The state of a host, and its counters since its start. */
 export interface HostStatus {
   /** Number of turns. Each turn handles the events since the previous turn. */
   readonly turnCount: number;
@@ -424,4 +436,6 @@ export interface HostStatus {
   readonly refusedCount: number;
   /** Number of groups on this host that are starting, running or stopping. */
   readonly groupCount: number;
+  /** The groups that wait for other hosts before their first start. */
+  readonly waiting: readonly Waiting[];
 }

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { Message } from "../core/message.ts";
+import type { Message, MessageHeader } from "../core/message.ts";
 import type { GroupId, MemberId, SnapshotMeta, Term } from "../core/types.ts";
 
 /**
@@ -36,8 +36,27 @@ export type Relay =
     readonly address: string;
   };
 
-/** A message and the group it belongs to. */
-export interface Envelope {
+/**
+ * A part of a request between two hosts, see `RaftHost.request`. No members are
+ * involved, so `from`, `to` and `term` are 0.
+ */
+export interface HostMessage extends MessageHeader {
+  /** Distinguishes the message from those of Raft. */
+  readonly type: "host";
+  /** An `error` responds to a request that could not be handled. */
+  readonly kind: "request" | "response" | "error";
+  /** The same number in a request and in its response. */
+  readonly requestId: number;
+  /** The content as JSON in UTF-8. */
+  readonly data: Uint8Array;
+}
+
+/**
+ * A message and the group it belongs to.
+ *
+ * @typeParam M The kinds of messages that the envelope can contain.
+ */
+export interface Envelope<M = Message | HostMessage> {
   /** Id of the group that the sender and the receiver belong to. */
   readonly group: GroupId;
   /** The `clusterId` of the sender's configuration, if known. */
@@ -57,7 +76,7 @@ export interface Envelope {
    */
   readonly isOrdered?: boolean | undefined;
   /** The message. */
-  readonly message: Message;
+  readonly message: M;
 }
 
 /** The state of the connection to a peer. */

@@ -33,9 +33,16 @@ import {
   memberLocationsOf,
   withUncommitted,
 } from "./first_start.ts";
-import { EVENT_OPTIONS } from "./calls/pending_call.ts";
+import { assertAddress } from "./calls/membership_change.ts";
+import {
+  checkSignal,
+  deadlineOf,
+  EVENT_OPTIONS,
+  WAIT_OPTIONS,
+} from "./calls/pending_call.ts";
 import type { Transfers } from "./calls/transfers.ts";
 import { FlightRecorder, RecordedCore } from "./engine/flight_recorder.ts";
+import type { Responder } from "./engine/host_requests.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
@@ -44,6 +51,7 @@ import type {
   GroupOptions,
   GroupSettings,
   RaftHostOptions,
+  WaitOptions,
 } from "./options.ts";
 import {
   type CheckedGroupOptions,
@@ -61,6 +69,9 @@ import { LocalGroup } from "./local_group.ts";
 import type { RaftGroup } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
 import { Tombstones } from "./tombstones.ts";
+
+/** Default timeout of a request to another host, in milliseconds. */
+const REQUEST_MS = 5_000;
 
 /** Options of {@linkcode RaftHost.destroyGroup}. */
 export interface DestroyOptions {
@@ -143,6 +154,45 @@ export interface RaftHost extends AsyncDisposable {
    * further call deletes the rest.
    */
   destroyGroup(group: GroupId, options?: DestroyOptions): Promise<void>;
+
+  /**
+   * Sends a request to another host over the transport, and resolves with the
+   * value that its responder returns (see {@linkcode RaftHost.respond}). The
+   * request bypasses the log, so use it for facts about one host, such as its
+   * status. It can get lost, and it can be handled twice.
+   *
+   * @param data Sent as JSON of at most 1 MiB, like the response.
+   * @param options `timeoutMs` is 5,000 by default.
+   * @throws {TypeError | RangeError} If an argument is wrong.
+   * @throws {RaftError} `timeout` if no response arrives in time, `unsupported`
+   * if the other host has no such responder or the responder throws, `tooLarge`,
+   * `stopped`.
+   */
+  request(
+    address: string,
+    name: string,
+    data?: unknown,
+    options?: WaitOptions,
+  ): Promise<unknown>;
+
+  /**
+   * Responds to the requests with this name from other hosts. Every host that
+   * the transport accepts can send them, even if it has no member in any group.
+   *
+   * @example
+   * ```ts
+   * import type { RaftHost } from "@balsa/raft";
+   *
+   * async function compareReleases(host: RaftHost, other: string) {
+   *   host.respond("release", () => "2.1.0");
+   *   console.log(await host.request(other, "release"));
+   * }
+   * ```
+   *
+   * @returns A function that removes the responder.
+   * @throws {RangeError} If the name already has a responder.
+   */
+  respond(name: string, responder: Responder): () => void;
 
   /**
    * Shuts down gracefully: stops all groups, then the transport, then the
@@ -330,6 +380,7 @@ export class LocalHost implements RaftHost {
       writeCount: pipeline.writeCount,
       frameCount: outbox.frameCount,
       groupCount: this.#groups.size,
+      waiting: [...this.#engine.waiting.values()],
     };
   }
 
@@ -440,6 +491,26 @@ export class LocalHost implements RaftHost {
     } finally {
       release();
     }
+  }
+
+  async request(
+    address: string,
+    name: string,
+    data?: unknown,
+    options: WaitOptions = {},
+  ): Promise<unknown> {
+    checkOptions("Cannot send a request", options, WAIT_OPTIONS);
+    assertAddress("Cannot send a request: the address", address);
+    this.#engine.checkAddress(address);
+    const { signal } = options;
+    checkSignal(signal);
+    const timeoutMs = deadlineOf(0, options.timeoutMs, REQUEST_MS);
+    const target = { address, group: TOMBSTONE_GROUP, signal, timeoutMs };
+    return await this.#engine.requests.request(name, data, target);
+  }
+
+  respond(name: string, responder: Responder): () => void {
+    return this.#engine.requests.respond(name, responder);
   }
 
   stop(): Promise<void> {

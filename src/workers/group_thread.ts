@@ -74,6 +74,7 @@ export class GroupThread {
     ignoredCount: 0,
     refusedCount: 0,
     groupCount: 0,
+    waiting: [],
   };
   /** The latest state of each connection. */
   readonly #peers = new Map<string, HostEvent>();
@@ -251,7 +252,7 @@ export class GroupThread {
       `Worker ${this.#number} has ended: ${reason}`,
     );
     this.rpc.close(error);
-    this.#status = { ...this.#status, groupCount: 0 };
+    this.#status = { ...this.#status, groupCount: 0, waiting: [] };
     this.#peers.clear();
     // After an error, some runtimes continue to run the thread.
     this.#thread.terminate();

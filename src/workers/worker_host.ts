@@ -193,7 +193,7 @@ export class WorkerHost<M extends Machines = Machines>
 
   /** Returns the sums of the counters of all workers. */
   status(): HostStatus {
-    const sum = (name: keyof HostStatus) =>
+    const sum = (name: Exclude<keyof HostStatus, "waiting">) =>
       this.#threads.reduce((total, { status }) => total + status[name], 0);
     return {
       turnCount: sum("turnCount"),
@@ -202,6 +202,7 @@ export class WorkerHost<M extends Machines = Machines>
       ignoredCount: sum("ignoredCount"),
       refusedCount: sum("refusedCount"),
       groupCount: sum("groupCount"),
+      waiting: this.#threads.flatMap(({ status }) => status.waiting),
     };
   }
 

@@ -101,6 +101,8 @@ function describeHostEvent(event: HostEvent): string | undefined {
       return `ignored a message of member ${event.from} at ${event.address}: ${event.reason}`;
     case "repaired":
       return describeRepair(event.repair);
+    case "waiting":
+      return `waits: ${event.reason}`;
     case "damaged":
       return `found damage: ${event.damage.reason}`;
     case "dropped":

@@ -46,7 +46,7 @@ export class Connections {
     this.#options = options;
     const routes = this.#routes = new RelayRoutes({
       ...options,
-      connect: (address) => this.#transmit(address, []),
+      connect: (address) => this.sendDirectly(address, []),
     });
     this.#peers = new PeerStates((address) => routes.forget(address));
     this.states = this.#peers.byAddress;
@@ -54,7 +54,7 @@ export class Connections {
       ...options,
       routes,
       transport: {
-        send: (address, envelopes) => this.#transmit(address, envelopes),
+        send: (address, envelopes) => this.sendDirectly(address, envelopes),
         sendSnapshot: (...args) => options.transport.sendSnapshot(...args),
       },
     });
@@ -116,7 +116,7 @@ export class Connections {
   prepare(addresses: readonly string[]): void {
     for (const address of addresses) {
       const isOwn = address === this.#options.address;
-      if (!isOwn && !this.states.has(address)) this.#transmit(address, []);
+      if (!isOwn && !this.states.has(address)) this.sendDirectly(address, []);
     }
   }
 
@@ -128,7 +128,7 @@ export class Connections {
   /** Sends messages of this host. Like `send` of the transport. */
   send(address: string, envelopes: readonly Envelope[]): boolean {
     if (!this.#routes.isLost(address)) {
-      return this.#transmit(address, envelopes);
+      return this.sendDirectly(address, envelopes);
     }
     const { onDropped } = this.#options;
     const isTrying = this.#routes.noteAttempt(address);
@@ -152,9 +152,9 @@ export class Connections {
     if (unsent.length > 0) onDropped(address, unsent);
     // Send this frame even if it is empty, so that the transport connects to
     // the host as soon as possible.
-    if (!this.#transmit(address, direct)) onDropped(address, direct);
+    if (!this.sendDirectly(address, direct)) onDropped(address, direct);
     for (const [relay, frame] of frames) {
-      if (this.#transmit(relay, frame)) continue;
+      if (this.sendDirectly(relay, frame)) continue;
       this.#routes.failed(address, relay);
       onDropped(relay, frame);
     }
@@ -176,8 +176,8 @@ export class Connections {
     return transport.sendSnapshot(relay, detour, signal);
   }
 
-  /** Treats an exception of the transport as "not sent". */
-  #transmit(address: string, envelopes: readonly Envelope[]): boolean {
+  /** Uses no third host. Treats an exception of the transport as "not sent". */
+  sendDirectly(address: string, envelopes: readonly Envelope[]): boolean {
     try {
       return this.#options.transport.send(address, envelopes);
     } catch {

@@ -77,7 +77,10 @@ export class RelayService {
    *
    * @param sender The host from which the message came.
    */
-  senderOf(sender: Sender, envelope: Envelope): Sender | IgnoredReason | null {
+  senderOf(
+    sender: Sender,
+    envelope: Envelope<Message>,
+  ): Sender | IgnoredReason | null {
     const { message, relay } = envelope;
     if (relay === undefined) return sender;
     const peers = this.#options.peersOf(envelope.group);
@@ -187,7 +190,7 @@ function checkRelay(
 }
 
 /** Returns a copy of the message without its entries or commands. */
-function withoutData(message: Message): Message {
+function withoutData(message: Envelope["message"]): Envelope["message"] {
   if (message.type === "appendEntries") return { ...message, entries: [] };
   if (message.type === "propose") return { ...message, commands: [] };
   return message;

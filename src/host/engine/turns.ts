@@ -8,11 +8,13 @@
 import type { Message } from "../../core/message.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { isForMember } from "../../contracts/envelopes.ts";
 import type { HostMetrics } from "../../contracts/host_metrics.ts";
 import type {
   HostEvent,
   IgnoredReason,
   StopReason,
+  Waiting,
 } from "../../contracts/status.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import type {
@@ -27,6 +29,7 @@ import type { Clock } from "../../util/clock.ts";
 import { LeaseGuard } from "./lease_guard.ts";
 import { Ticker } from "../../util/timers.ts";
 import { Connections } from "./connections.ts";
+import { HostRequests } from "./host_requests.ts";
 import { Outbox } from "./outbox.ts";
 import type { RelayPeers, Sender } from "./relay.ts";
 import { EventStream } from "./event_stream.ts";
@@ -91,7 +94,7 @@ export interface Participant {
    */
   receive(
     sender: Sender,
-    envelope: Envelope,
+    envelope: Envelope<Message>,
     now: number,
   ): IgnoredReason | null;
   /** Receives a snapshot outside of turns. Resolves when it is installed. */
@@ -161,6 +164,7 @@ export class HostEngine implements TransportHandler {
   readonly ownership: OwnershipGate = new OwnershipGate(this);
   readonly pipeline: WritePipeline;
   readonly connections: Connections;
+  readonly requests: HostRequests;
   readonly outbox: Outbox;
   /** Sends snapshots. */
   readonly bulk: BulkLane;
@@ -200,6 +204,8 @@ export class HostEngine implements TransportHandler {
   readonly #findings = new Map<string, StorageFinding>();
   /** Reported causes of `ignored` events. Cleared when a connection changes. */
   readonly #reported = new Set<string>();
+  /** Why groups without data have not started yet. */
+  readonly waiting: Map<GroupId, Waiting> = new Map();
   readonly refusals: Refusals = new Refusals();
   #tickDue = false;
   /** When the next tick is due if none is late. */
@@ -229,6 +235,7 @@ export class HostEngine implements TransportHandler {
       peersOf: (group) => this.#members.get(group)?.peers,
       onDropped,
     });
+    this.requests = new HostRequests(options.address, clock, this.connections);
     this.outbox = new Outbox(this.connections, onDropped);
     this.bulk = new BulkLane(this.connections, clock);
     this.#ticker = new Ticker({
@@ -271,6 +278,7 @@ export class HostEngine implements TransportHandler {
     this.#ticker.stop();
     this.#absenceTicker.stop();
     this.ownership.close();
+    this.requests.close();
     this.observer?.close();
     this.observer = undefined;
     this.events.end();
@@ -287,6 +295,9 @@ export class HostEngine implements TransportHandler {
   #current(): HostEvent[] {
     return [
       ...this.#findings.values(),
+      ...[...this.waiting.values()].map((it) =>
+        ({ type: "waiting", ...it }) as const
+      ),
       ...[...this.connections.states].map(([address, state]) =>
         ({ type: "peer", address, state }) as const
       ),
@@ -441,6 +452,10 @@ export class HostEngine implements TransportHandler {
     this.#inbox = [];
     for (const { sender, envelopes } of frames) {
       for (const envelope of envelopes) {
+        if (!isForMember(envelope)) {
+          this.requests.receive(sender.address, envelope);
+          continue;
+        }
         const member = this.#members.get(envelope.group);
         if (member === undefined) {
           const { group, message } = envelope;
@@ -457,7 +472,7 @@ export class HostEngine implements TransportHandler {
   #receive(
     member: Participant,
     sender: Sender,
-    envelope: Envelope,
+    envelope: Envelope<Message>,
     now: number,
   ): void {
     try {
@@ -599,7 +614,7 @@ export class HostEngine implements TransportHandler {
   #undelivered(envelopes: readonly Envelope[]): void {
     for (const { group, message } of envelopes) {
       const member = this.#members.get(group);
-      if (member === undefined) continue;
+      if (member === undefined || message.type === "host") continue;
       this.#guard(member, () => member.undelivered(message));
       this.wake(member);
     }

@@ -68,7 +68,7 @@ export function isVoteRequest(
  */
 export function conflictOf(
   { conf, id, lastIndex }: Pick<RawNode, "conf" | "id" | "lastIndex">,
-  { message, clusterId = 0 }: Pick<Envelope, "message" | "clusterId">,
+  { message, clusterId = 0 }: Pick<Envelope<Message>, "message" | "clusterId">,
 ): Conflict["kind"] | null {
   if (message.from === id) return "sameId";
   if (clusterId !== 0 && conf.clusterId !== clusterId) {

@@ -261,7 +261,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   receive(
     sender: Sender,
-    envelope: Envelope,
+    envelope: Envelope<Message>,
     now: number,
   ): IgnoredReason | null {
     const { core } = this;

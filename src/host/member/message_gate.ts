@@ -55,7 +55,7 @@ export class MessageGate {
    */
   admit(
     sender: Sender,
-    envelope: Envelope,
+    envelope: Envelope<Message>,
     now: number,
   ): IgnoredReason | null {
     const { peers } = this.#context;
@@ -99,7 +99,7 @@ export class MessageGate {
 
   #ignored(
     sender: Sender,
-    { message, clusterId }: Envelope,
+    { message, clusterId }: Envelope<Message>,
     reason: IgnoredReason,
   ): void {
     const { from } = message;

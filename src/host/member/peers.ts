@@ -285,7 +285,7 @@ export class Peers {
   }
 
   /** Records the machine version in an accepted envelope. */
-  noteVersion({ machineVersion = 1, message }: Envelope): void {
+  noteVersion({ machineVersion = 1, message }: Envelope<Message>): void {
     const peer = this.#peers.get(message.from);
     if (peer !== undefined) peer.version = machineVersion;
   }
@@ -315,7 +315,7 @@ export class Peers {
    */
   admit(
     sender: Sender,
-    envelope: Pick<Envelope, "message" | "clusterId">,
+    envelope: Pick<Envelope<Message>, "message" | "clusterId">,
     now: number,
   ): IgnoredReason | null {
     const { message, clusterId = 0 } = envelope;

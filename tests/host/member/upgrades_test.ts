@@ -109,7 +109,9 @@ class Fleet {
 
   drop(isLost: (message: Message) => boolean): void {
     this.world.network.drop = ({ envelopes }) =>
-      envelopes.some(({ message }) => isLost(message));
+      envelopes.some(({ message }) =>
+        message.type !== "host" && isLost(message)
+      );
   }
 
   linesAt(id: number): Promise<string[]> {

@@ -76,7 +76,7 @@ async function pair() {
   const parts = newNetwork(time, { minDelayMs: 5 });
   const { network } = parts;
   const links = newRealLinks(parts);
-  const received: Message[] = [];
+  const received: unknown[] = [];
   const start = async (host: number): Promise<Transport> => {
     const process = newProcess(time, { host });
     const transport = links.transport(host, process);

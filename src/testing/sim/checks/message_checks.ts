@@ -261,6 +261,7 @@ export class MessageChecks {
    */
   arrives(packet: Packet, core: RawNode): void {
     const { message, life } = packet;
+    if (message.type === "host") return;
     const sender = this.#members.find(({ id }) => id === message.from);
     if (life < (sender?.life ?? 0)) this.#marks.hit("oldLifeMessage");
     if (message.term > 0 && message.term < core.term) {

@@ -5,7 +5,7 @@
  *
  * @module
  */
-import type { Message } from "../../../core/message.ts";
+import type { Envelope } from "../../../contracts/transport.ts";
 import type {
   ConfChangeEntry,
   Entry,
@@ -21,7 +21,7 @@ export type ChangeOnItsWay = Pick<ConfChangeEntry, "index" | "change">;
 
 export interface Packet {
   readonly group: GroupId;
-  readonly message: Message;
+  readonly message: Envelope["message"];
   /**
    * The hosts between which the packet travels. They differ from those of the
    * message if a third host passes the message on.
@@ -251,7 +251,7 @@ export class SimNetwork {
     return minDelayMs + this.#parts.random.below(spreadMs + 1) + slow;
   }
 
-  #mayRepeat(message: Message): boolean {
+  #mayRepeat(message: Packet["message"]): boolean {
     return message.type !== "propose" || this.#options.duplicateProposals;
   }
 
@@ -266,12 +266,12 @@ export class SimNetwork {
 }
 
 /** Returns true if the message contains entries or a membership change. */
-export function mayChangeLog(message: Message): boolean {
+export function mayChangeLog(message: Packet["message"]): boolean {
   return entriesIn(message).length > 0 ||
     message.type === "propose" && message.change !== null;
 }
 
-function entriesIn(message: Message): readonly Entry[] {
+function entriesIn(message: Packet["message"]): readonly Entry[] {
   return message.type === "appendEntries" ? message.entries : [];
 }
 

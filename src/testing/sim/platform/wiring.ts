@@ -3,7 +3,6 @@
  *
  * @module
  */
-import type { Message } from "../../../core/message.ts";
 import { copyEnvelope } from "../../../contracts/envelopes.ts";
 import type { MemberId } from "../../../core/types.ts";
 import { RaftError } from "../../../contracts/errors.ts";
@@ -97,7 +96,7 @@ export class Wiring implements HostNetwork {
   readonly #parts: WiringParts;
   readonly #endpoints = new Map<MemberId, Endpoint>();
   /** Messages that were sent and may still arrive. */
-  readonly #sent = new WeakMap<Message, Sent>();
+  readonly #sent = new WeakMap<Envelope["message"], Sent>();
 
   constructor(parts: WiringParts) {
     this.#parts = parts;

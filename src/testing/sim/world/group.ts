@@ -450,7 +450,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.#messages.check(sender, message);
   }
 
-  sends(from: MemberId, { message }: Envelope): void {
+  sends(from: MemberId, { message }: Envelope<Message>): void {
     const sender = this.memberOf(from);
     if (sender === undefined) return;
     for (const listener of this.#listeners) listener.sees?.(message);

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { isForMember } from "../../../contracts/envelopes.ts";
 import type { Message } from "../../../core/message.ts";
 import type { GroupId, MemberId } from "../../../core/types.ts";
 import type { MachineWarning } from "../../../machines/define/types.ts";
@@ -145,6 +146,7 @@ export class World implements Cluster {
       pieceMs: () =>
         this.isCalm ? CALM_PIECE_MS : options.protocol.snapshots.sendMs,
       onSend: (from, envelope) => {
+        if (!isForMember(envelope)) return;
         const { message } = envelope;
         if (this.#listeners.some((one) => one.claims?.(message))) return;
         for (const listener of this.#listeners) listener.sees?.(message);
