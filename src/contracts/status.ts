@@ -131,9 +131,12 @@ export interface GroupStatus {
    * True if the member knows a leader and has applied everything that was
    * committed when the leader sent its last message. A member that is slightly
    * behind is also ready if its `staleMs` is below the election timeout. A member
-   * whose release is older than the state (see `versions`) is never ready.
+   * whose release is older than the state (see `versions`) is never ready, and
+   * neither is one that is `draining`.
    */
   readonly ready: boolean;
+  /** True after `drain` of this member or of its host was called. */
+  readonly draining: boolean;
   /**
    * The features that the group has activated, as far as this member has applied
    * the log. See `features` of `RaftHostOptions`.
@@ -438,4 +441,6 @@ export interface HostStatus {
   readonly groupCount: number;
   /** The groups that wait for other hosts before their first start. */
   readonly waiting: readonly Waiting[];
+  /** True after `drain` of this host was called. */
+  readonly draining: boolean;
 }

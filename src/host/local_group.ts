@@ -66,9 +66,10 @@ import { RecordedCore, recorderIsOff } from "./engine/flight_recorder.ts";
 import type { HostEngine } from "./engine/turns.ts";
 import type { Feed } from "./feed/feed.ts";
 import { type FeedSource, watchFeed } from "./feed/watch.ts";
-import { explain } from "./member/explanation.ts";
+import { explain, explainDraining } from "./member/explanation.ts";
 import { describeIgnoredMembers } from "./first_start.ts";
 import type { Member } from "./member/member.ts";
+import { drained } from "./member/status.ts";
 import type {
   BackupOptions,
   Committed,
@@ -106,6 +107,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   #ready: Promise<void> | undefined;
   #closed: Promise<StopReason> | undefined;
   #stopping: Promise<void> | null = null;
+  #wasDrained = false;
 
   constructor(options: LocalGroupOptions<C, R, Q, A>) {
     this.#options = options;
@@ -218,7 +220,19 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   status(): GroupStatus {
-    return this.#member.status();
+    const status = this.#member.status();
+    return this.#isDraining ? drained(status) : status;
+  }
+
+  drain(): void {
+    this.#wasDrained = true;
+    const { afterStop, engine } = this.#options;
+    // The host stops together with this member.
+    if (afterStop !== undefined) engine.isDraining = true;
+  }
+
+  get #isDraining(): boolean {
+    return this.#wasDrained || this.#options.engine.isDraining;
   }
 
   explain(): Explanation {
@@ -246,7 +260,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
         members: this.#options.settings.members,
       })
       : [];
-    return { serving, reasons: [...reasons, ...ignored] };
+    const all = { serving, reasons: [...reasons, ...ignored] };
+    return this.#isDraining ? explainDraining(status, all) : all;
   }
 
   events(

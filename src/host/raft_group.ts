@@ -387,6 +387,13 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   ): Promise<MembershipOutcome>;
 
   /**
+   * Announces that this member will stop soon. From now on, `status().ready` is
+   * false and `explain()` says why, so that load balancers send their requests to
+   * other members. All calls continue to work. This cannot be undone.
+   */
+  drain(): void;
+
+  /**
    * Shuts this member down gracefully. New proposals are rejected. The member
    * first waits for pending proposals and then transfers the leadership. Each
    * of these two steps takes about one election timeout at most. At the end the

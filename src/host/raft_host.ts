@@ -195,6 +195,12 @@ export interface RaftHost extends AsyncDisposable {
   respond(name: string, responder: Responder): () => void;
 
   /**
+   * Announces that this host will stop soon, like `RaftGroup.drain` for all of its
+   * groups, including those that start later.
+   */
+  drain(): void;
+
+  /**
    * Shuts down gracefully: stops all groups, then the transport, then the
    * storage. It waits at most 5 seconds for state machines that are still busy,
    * and then closes them. Further calls return the same promise.
@@ -381,6 +387,7 @@ export class LocalHost implements RaftHost {
       frameCount: outbox.frameCount,
       groupCount: this.#groups.size,
       waiting: [...this.#engine.waiting.values()],
+      draining: this.#engine.isDraining,
     };
   }
 
@@ -511,6 +518,10 @@ export class LocalHost implements RaftHost {
 
   respond(name: string, responder: Responder): () => void {
     return this.#engine.requests.respond(name, responder);
+  }
+
+  drain(): void {
+    this.#engine.isDraining = true;
   }
 
   stop(): Promise<void> {

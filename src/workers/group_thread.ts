@@ -57,6 +57,8 @@ export class GroupThread {
   readonly groups: Set<GroupId> = new Set();
   /** True if a group could not start or has stopped because of the storage. */
   hasFailedStorage = false;
+  /** See `WorkerHost.drain`. The worker itself need not know. */
+  isDraining = false;
   readonly #number: number;
   readonly #thread: WorkerThread;
   readonly #onEvent: (event: HostEvent) => void;
@@ -75,6 +77,7 @@ export class GroupThread {
     refusedCount: 0,
     groupCount: 0,
     waiting: [],
+    draining: false,
   };
   /** The latest state of each connection. */
   readonly #peers = new Map<string, HostEvent>();
@@ -147,6 +150,7 @@ export class GroupThread {
           clock: this.#viewClock,
           maxPendingCount: maxPendingCount + maxPendingReads,
           maxPendingBytes,
+          host: this,
         }, view);
         this.#electionTicks = Math.max(this.#electionTicks, electionTicks);
         resolve(group);

@@ -38,7 +38,8 @@ import { EventStream } from "../host/engine/event_stream.ts";
 import { type FeedPosition, watchFeed } from "../host/feed/watch.ts";
 import { isLeadership } from "../host/member/announcer.ts";
 import { stopError } from "../host/member/stop_reasons.ts";
-import { explainStop } from "../host/member/explanation.ts";
+import { explainDraining, explainStop } from "../host/member/explanation.ts";
+import { drained } from "../host/member/status.ts";
 import type {
   BackupOptions,
   Committed,
@@ -76,6 +77,7 @@ export interface RemoteGroupOptions {
   readonly maxPendingCount: number;
   /** Largest total size of the commands without a result. */
   readonly maxPendingBytes: number;
+  readonly host: { readonly isDraining: boolean };
 }
 
 /** Methods whose errors have an outcome. */
@@ -105,6 +107,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   #pendingBytes = 0;
   #ready: Promise<void> | undefined;
   #stopping: Promise<void> | undefined;
+  #wasDrained = false;
   #onClosed: (reason: StopReason) => void = () => {};
 
   constructor(options: RemoteGroupOptions, view: GroupView) {
@@ -191,7 +194,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
    * `staleMs` includes the age of this status.
    */
   status(): GroupStatus {
-    const { at, status } = this.#view;
+    const { at, status: sent } = this.#view;
+    const status = this.#isDraining ? drained(sent) : sent;
     if (status.stopped !== null) return status;
     const { ageMs, isCertain } = this.#options.clock.look(at);
     const grow = (ms: number | null) => ms === null ? null : ms + ageMs;
@@ -206,7 +210,18 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   explain(): Explanation {
-    return this.#view.explanation;
+    const { explanation, status } = this.#view;
+    return this.#isDraining
+      ? explainDraining(status, explanation)
+      : explanation;
+  }
+
+  drain(): void {
+    this.#wasDrained = true;
+  }
+
+  get #isDraining(): boolean {
+    return this.#wasDrained || this.#options.host.isDraining;
   }
 
   events(

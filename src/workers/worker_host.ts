@@ -193,7 +193,7 @@ export class WorkerHost<M extends Machines = Machines>
 
   /** Returns the sums of the counters of all workers. */
   status(): HostStatus {
-    const sum = (name: Exclude<keyof HostStatus, "waiting">) =>
+    const sum = (name: keyof HostStatus & `${string}Count`) =>
       this.#threads.reduce((total, { status }) => total + status[name], 0);
     return {
       turnCount: sum("turnCount"),
@@ -203,6 +203,7 @@ export class WorkerHost<M extends Machines = Machines>
       refusedCount: sum("refusedCount"),
       groupCount: sum("groupCount"),
       waiting: this.#threads.flatMap(({ status }) => status.waiting),
+      draining: this.#threads.some(({ isDraining }) => isDraining),
     };
   }
 
@@ -257,6 +258,11 @@ export class WorkerHost<M extends Machines = Machines>
     await rpc.call("destroyGroup", [group, options]);
     groups.delete(group);
     this.#known.delete(group);
+  }
+
+  /** Announces that this host will stop soon, like `RaftHost.drain`. */
+  drain(): void {
+    for (const thread of this.#threads) thread.isDraining = true;
   }
 
   /**

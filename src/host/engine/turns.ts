@@ -175,6 +175,8 @@ export class HostEngine implements TransportHandler {
   storageFailure: RaftError | null = null;
   /** Id of this host's data directory, or `null` until the storage is open. */
   storageId: string | null = null;
+  /** See `RaftHost.drain`. */
+  isDraining = false;
   readonly #options: HostEngineOptions;
   readonly #ticker: Ticker;
   /** All running members. */

@@ -230,6 +230,17 @@ export function explainStop(
   return failing(`member ${self} has stopped: ${message}`);
 }
 
+/** Adds the reason why a member that drains is not ready. */
+export function explainDraining(
+  { id, stopped }: GroupStatus,
+  explanation: Explanation,
+): Explanation {
+  if (stopped !== null) return explanation;
+  const reason =
+    `member ${id} is shutting down: it still serves calls, but clients should use another member`;
+  return { ...explanation, reasons: [reason, ...explanation.reasons] };
+}
+
 function failing(reason: string): Explanation {
   return { serving: false, reasons: [reason] };
 }

@@ -38,6 +38,14 @@ export function isReady(
       (isRecent || freshness.caughtUp(appliedIndex));
 }
 
+/**
+ * Returns the status that callers see while the member drains. The member itself
+ * continues to use the original one, because it still serves calls.
+ */
+export function drained(status: GroupStatus): GroupStatus {
+  return { ...status, ready: false, draining: true };
+}
+
 /** Builds a status object that never changes. */
 export function describeMember(
   context: MemberContext,
@@ -70,6 +78,7 @@ export function describeMember(
     members: describeMembers(context, core, gate, now),
     staleMs: freshness.staleMs(now),
     ready: isReady(context, { checks, freshness }, now),
+    draining: false,
     features,
     versions,
     stopped,

@@ -109,6 +109,7 @@ function fakeGroup(
       snapshotIndex: 0,
       snapshotBytes: 0,
       snapshotProblem: null,
+      draining: false,
       stateProblem: null,
       lastIndex: 0,
       stableIndex: 0,
