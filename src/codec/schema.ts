@@ -278,8 +278,11 @@ export interface Hello {
   readonly clientAddress: string | null;
   /** The address that the dialler wants to reach. */
   readonly target: string;
-  /** Purpose of the connection. */
-  readonly purpose: "messages" | "snapshot";
+  /**
+   * Purpose of the connection. With `address`, the dialler asks which host
+   * listens at `target`, which is an IP address with a port.
+   */
+  readonly purpose: "messages" | "snapshot" | "address";
   /** Id of the dialler's data directory, or `null` if unknown. */
   readonly storageId: string | null;
 }
@@ -347,7 +350,7 @@ export function parseFeatures(input: unknown): readonly string[] {
   return featureNames.parse(input);
 }
 
-const PURPOSES = ["messages", "snapshot"] as const;
+const PURPOSES = ["messages", "snapshot", "address"] as const;
 const shortText = z.string().max(512);
 const version = z.int().min(1).max(0xffff);
 
@@ -370,6 +373,7 @@ const accept = z.tuple([
   storageId.nullable(),
   featureNames.nullable(),
 ], z.unknown());
+const ownAddress = z.tuple([address], z.unknown());
 const refusal = z.tuple([shortText, shortText], z.unknown());
 const crc = z.int().min(0).max(0xffff_ffff);
 const snapshotToken = z.string().min(1).max(512);
@@ -439,6 +443,11 @@ export function parseAccept(input: unknown): Accept {
     storageId: disk,
     ...(features === null ? {} : { features }),
   };
+}
+
+/** Validates the response to a hello with the purpose `address`. */
+export function parseOwnAddress(input: unknown): string {
+  return ownAddress.parse(input)[0];
 }
 
 /** Validates a decoded {@linkcode HelloRefusal}. */

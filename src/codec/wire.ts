@@ -49,6 +49,8 @@ export const FRAME_KIND = {
   diallerProof: 0x04,
   acceptorProof: 0x05,
   record: 0x06,
+  /** Replaces `accept` if the dialler only asks for the acceptor's address. */
+  address: 0x07,
   messages: 0x11,
   ping: 0x12,
   /** Contains 0, or {@linkcode RECEIVING}. */

@@ -304,6 +304,8 @@ export interface Transport {
    * duplicates. It includes this host if the name leads to it. Hosts that do not
    * respond or that fail the handshake are left out.
    * @throws {RaftError} `unreachable` if no host was found. The message says why.
+   * `stopped` if the transport is not running.
+   * @throws {RangeError} If `name` has another form.
    */
   resolve?(name: string): Promise<readonly string[]>;
   /**

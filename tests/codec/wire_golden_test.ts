@@ -11,6 +11,7 @@ import {
   helloToArray,
   parseAccept,
   parseHello,
+  parseOwnAddress,
   parseSnapshotChunk,
   parseSnapshotStart,
   parseSnapshotWanted,
@@ -214,6 +215,14 @@ describe("Wire format", () => {
     );
     const body = frame.subarray(FRAME_HEADER_BYTES);
     assertEquals(decodeControl(body, parseAccept), accept);
+  });
+
+  it("encodes the question for an address as purpose 2, and decodes the golden bytes of the response", () => {
+    assertEquals(helloToArray({ ...HELLO, purpose: "address" })[7], 2);
+    const frame = encodeControlFrame(FRAME_KIND.address, ["a:1"]);
+    assertEquals(toHex(frame), "0000000607" + "8163613a31");
+    const body = frame.subarray(FRAME_HEADER_BYTES);
+    assertEquals(decodeControl(body, parseOwnAddress), "a:1");
   });
 
   it("ignores additional items of later versions in hello and accept", () => {

@@ -14,8 +14,8 @@ import {
 import { encodeHeaders } from "./http2/hpack.ts";
 import {
   type ByteChannel,
+  type DialTarget,
   formatAddress,
-  type HostPort,
   RejectedError,
 } from "../link/channel.ts";
 import { DuplexChannel, type DuplexTraits } from "../link/duplex_channel.ts";
@@ -38,7 +38,7 @@ const LIMITS = {
 
 /** Connects and sends the request to `path`. */
 export async function dialHttp2(
-  at: HostPort,
+  at: DialTarget,
   { path, signal, tls }: {
     readonly path: string;
     readonly signal: AbortSignal;

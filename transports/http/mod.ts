@@ -51,6 +51,7 @@ import {
   PROTECTION_ADVICE,
   refuseExposed,
 } from "../node/exposure.ts";
+import { findIps } from "../node/names.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { noop, Tasks } from "../../src/util/tasks.ts";
 import { dialHttp2 } from "./http2_client.ts";
@@ -60,6 +61,7 @@ import { createApp, type RouteEnv } from "./routes.ts";
 import { DEFAULT_PATH } from "./streams.ts";
 import type {
   ByteChannel,
+  DialTarget,
   HostPort,
   ListenEvents,
   Listening,
@@ -130,7 +132,7 @@ export class HttpTransport extends LinkTransport {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
     const config = resolveLinkOptions(parsed);
     const sockets = new HttpSockets(parsed, config);
-    super(sockets, config);
+    super(sockets, config, findIps);
     this.#sockets = sockets;
   }
 
@@ -193,7 +195,7 @@ class HttpSockets implements SocketFactory {
     };
   }
 
-  dial(at: HostPort, signal: AbortSignal): Promise<ByteChannel> {
+  dial(at: DialTarget, signal: AbortSignal): Promise<ByteChannel> {
     const fetch = this.#fetch;
     const path = this.#path;
     const { tls } = this.#server;

@@ -15,6 +15,15 @@ export interface HostPort {
   readonly port: number;
 }
 
+/** Where a connection leads. */
+export interface DialTarget extends HostPort {
+  /**
+   * True if the dialler does not know the name of the host yet. The certificate
+   * must still be trusted, but its name is left to `checkPeer` of the channel.
+   */
+  readonly isUnnamed?: boolean;
+}
+
 /** A connection that carries bytes in both directions and in order. */
 export interface ByteChannel {
   /** Address of the peer, for log messages. */
@@ -38,7 +47,8 @@ export interface ByteChannel {
   /**
    * Checks that the peer's certificate belongs to the host of `address`.
    * Returns `null` if it does, otherwise the reason for the refusal. Missing if
-   * the socket factory does not check certificates.
+   * the socket factory does not check certificates, or if `dial` has already
+   * checked the name.
    */
   checkPeer?(address: string): string | null;
   /** Closes the channel after all written bytes were sent. Never rejects. */
@@ -101,7 +111,7 @@ export interface SocketFactory {
    *
    * @throws {DialError} If the host cannot be reached.
    */
-  dial(at: HostPort, signal: AbortSignal): Promise<ByteChannel>;
+  dial(at: DialTarget, signal: AbortSignal): Promise<ByteChannel>;
   /** Starts listening. Rejects if the port is not available. */
   listen(at: HostPort, events: ListenEvents): Promise<Listening>;
   /**

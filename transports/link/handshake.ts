@@ -3,6 +3,8 @@
  * and the acceptor accepts or refuses it. If the hosts use a shared secret, its
  * messages come first, see `secret.ts`.
  *
+ * A hello can also just ask for the address of the acceptor, see `resolve.ts`.
+ *
  * @module
  */
 import { randomBytes } from "node:crypto";
@@ -13,6 +15,7 @@ import {
   helloToArray,
   parseAccept,
   parseHello,
+  parseOwnAddress,
   parseRefusal,
   type ProtocolRange,
 } from "../../src/codec/schema.ts";
@@ -24,6 +27,7 @@ import {
 } from "../../src/codec/wire.ts";
 import {
   type ByteChannel,
+  checkPeerAddress,
   DialError,
   parseAddress,
   type RefusalCode,
@@ -46,10 +50,10 @@ import type { LinkConfig } from "./options.ts";
 import { toUtf8Text } from "../../src/util/utf8_text.ts";
 
 /** A connection after a successful handshake. */
-export interface OpenedChannel {
+export interface OpenedChannel<Response = Accept> {
   readonly channel: ByteChannel;
   readonly reader: FrameReader;
-  readonly accept: Accept;
+  readonly accept: Response;
   /** The shared secret that this host has used. */
   readonly secret: string | undefined;
 }
@@ -62,6 +66,14 @@ export interface Dialler {
   readonly budget: ByteBudget;
 }
 
+/** Options of {@linkcode openChannel}. */
+export interface OpenOptions {
+  readonly purpose: Hello["purpose"];
+  readonly signal: AbortSignal;
+  /** Called when the connection is open, before the handshake starts. */
+  readonly onResponse?: () => void;
+}
+
 /**
  * Connects to `address` and completes the handshake within the dial timeout.
  *
@@ -71,18 +83,46 @@ export interface Dialler {
 export function openChannel(
   dialler: Dialler,
   address: string,
-  { onResponse, purpose, signal }: {
-    readonly purpose: Hello["purpose"];
-    readonly signal: AbortSignal;
-    /** Called when the connection is open, before the handshake starts. */
-    readonly onResponse?: () => void;
-  },
+  options: OpenOptions & { readonly purpose: "messages" | "snapshot" },
 ): Promise<OpenedChannel> {
+  const read = (frame: Frame) => readAccept(frame, dialler.config.protocol);
+  return shakeHands(dialler, address, { ...options, read });
+}
+
+/**
+ * Asks the host at `target` for the address that it has for itself. Fails like
+ * {@linkcode openChannel}.
+ */
+export async function askAddress(
+  dialler: Dialler,
+  target: string,
+  signal: AbortSignal,
+): Promise<string> {
+  const options = { purpose: "address", signal, read: readOwnAddress } as const;
+  const { accept, channel, reader } = await shakeHands(
+    dialler,
+    target,
+    options,
+  );
+  reader.dispose();
+  channel.destroy();
+  return accept;
+}
+
+/** `read` checks the response to the hello. It gets the channel of the socket. */
+function shakeHands<Response>(
+  dialler: Dialler,
+  address: string,
+  { onResponse, purpose, read, signal }: OpenOptions & {
+    readonly read: (frame: Frame, channel: ByteChannel) => Response;
+  },
+): Promise<OpenedChannel<Response>> {
   const { sockets, config } = dialler;
   const { clock, dialTimeoutMs: ms } = config;
   const deadline = { clock, ms, outer: signal };
   return withDeadline(deadline, async (limit) => {
-    const channel = await sockets.dial(parseAddress(address), limit);
+    const at = { ...parseAddress(address), isUnnamed: purpose === "address" };
+    const channel = await sockets.dial(at, limit);
     onResponse?.();
     const giveUp = () => channel.destroy();
     limit.addEventListener("abort", giveUp);
@@ -92,8 +132,12 @@ export function openChannel(
       const proven = secret === undefined
         ? channel
         : await proveSecret(dialler, channel, secret);
-      const hello = { target: address, purpose };
-      return { ...await greet(dialler, proven, hello), secret };
+      const greeted = await greet(dialler, proven, {
+        target: address,
+        purpose,
+        read: (frame) => read(frame, channel),
+      });
+      return { ...greeted, secret };
     } catch (error) {
       channel.destroy();
       throw error;
@@ -125,11 +169,13 @@ async function proveSecret(
   }
 }
 
-async function greet(
+async function greet<Response>(
   { identity, config, budget }: Dialler,
   channel: ByteChannel,
-  { target, purpose }: Pick<Hello, "target" | "purpose">,
-): Promise<Omit<OpenedChannel, "secret">> {
+  { purpose, read, target }: Pick<Hello, "target" | "purpose"> & {
+    readonly read: (frame: Frame) => Response;
+  },
+): Promise<Omit<OpenedChannel<Response>, "secret">> {
   const hello = helloToArray({
     versions: config.protocol,
     deployment: identity.deployment,
@@ -143,7 +189,7 @@ async function greet(
   const reader = new FrameReader(channel, { maxBytes, budget });
   try {
     await channel.write(encodeControlFrame(FRAME_KIND.hello, hello));
-    const accept = readAccept(await nextResponse(reader), config.protocol);
+    const accept = read(await nextResponse(reader));
     reader.maxBytes = config.maxFrameBytes;
     return { channel, reader, accept };
   } catch (error) {
@@ -170,13 +216,24 @@ async function nextResponse(reader: FrameReader): Promise<Frame> {
   throw new RejectedError(`Cannot connect: ${code}: ${message}`);
 }
 
-function readAccept({ kind, body }: Frame, versions: ProtocolRange): Accept {
-  if (kind !== FRAME_KIND.accept) {
-    throw new RejectedError(
-      `Cannot connect: the peer responded with a frame of kind ${kind}`,
-    );
-  }
-  const accept = decodeControl(body, parseAccept);
+function bodyOf({ kind, body }: Frame, expected: number): Uint8Array {
+  if (kind === expected) return body;
+  throw new RejectedError(
+    `Cannot connect: the peer responded with a frame of kind ${kind}`,
+  );
+}
+
+function readOwnAddress(frame: Frame, channel: ByteChannel): string {
+  const body = bodyOf(frame, FRAME_KIND.address);
+  const address = decodeControl(body, parseOwnAddress);
+  checkPeerAddress(address);
+  const distrust = channel.checkPeer?.(address) ?? null;
+  if (distrust === null) return address;
+  throw new RejectedError(`Cannot connect: ${distrust}`);
+}
+
+function readAccept(frame: Frame, versions: ProtocolRange): Accept {
+  const accept = decodeControl(bodyOf(frame, FRAME_KIND.accept), parseAccept);
   const { version } = accept;
   if (version >= versions.min && version <= versions.max) return accept;
   throw new RejectedError(
@@ -224,6 +281,10 @@ export function judge(
 ): Verdict {
   const objection = objectTo(hello, identity, versions);
   if (objection !== null) return refuse(objection);
+  if (hello.purpose === "address") {
+    const frame = encodeControlFrame(FRAME_KIND.address, [identity.address]);
+    return { frame, objection: null };
+  }
   const version = Math.min(hello.versions.max, versions.max);
   const { clientAddress = null, features, storageId = null } = identity;
   const accept = { version, clientAddress, storageId, features };
@@ -280,6 +341,8 @@ function objectTo(
         `${hello.address} belongs to "${hello.deployment}", ${identity.address} to "${identity.deployment}"`,
     };
   }
+  // The dialler does not know whom it has reached, and it may be this host.
+  if (hello.purpose === "address") return null;
   if (hello.target !== identity.address) {
     return {
       code: "wrongTarget",

@@ -206,8 +206,10 @@ export class Inbound {
       if (hello.purpose === "messages") {
         this.#listening.add(connection);
         await this.#receive(connection, hello);
-      } else {
+      } else if (hello.purpose === "snapshot") {
         await receiveSnapshot(this.#context, connection, hello);
+      } else {
+        await connection.channel.end();
       }
     } catch (error) {
       this.#report(connection, error);
@@ -246,7 +248,7 @@ export class Inbound {
 
   /** Runs the handshake. Returns `undefined` if it fails. */
   async #greet(connection: Connection): Promise<Hello | undefined> {
-    const { config, identity, contact } = this.#context;
+    const { config, contact } = this.#context;
     const { clock, handshakeTimeoutMs: ms } = config;
     const timer = clock.setTimer(() => {
       this.#drop(connection, {
@@ -267,7 +269,9 @@ export class Inbound {
       if (objection !== null || hello === undefined) return undefined;
       this.#halfOpen.delete(connection);
       reader.maxBytes = config.maxFrameBytes;
-      if (hello.address !== identity.address) contact(hello.address);
+      // A question for the address comes every second. It must not end a slow
+      // attempt to connect each time.
+      if (hello.purpose !== "address") contact(hello.address);
       return hello;
     } finally {
       clock.clearTimer(timer);

@@ -18,6 +18,8 @@ import { ByteBudget } from "./frame_reader.ts";
 import { Inbound } from "./inbound.ts";
 import type { LinkConfig } from "./options.ts";
 import { type LinkContext, OutboundLink } from "./outbound.ts";
+import { type FindIps, resolveHosts } from "./resolve.ts";
+import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import { sleep } from "../../src/util/timers.ts";
 import { Tasks } from "../../src/util/tasks.ts";
 import type {
@@ -59,6 +61,7 @@ interface Started {
 export class LinkTransport implements Transport {
   readonly #sockets: SocketFactory;
   readonly #config: LinkConfig;
+  readonly #findIps: FindIps;
   readonly #listen: string | false | undefined;
   /**
    * Outbound links by address. Links to unreachable peers are removed when they
@@ -67,15 +70,23 @@ export class LinkTransport implements Transport {
   readonly #links = new Map<string, OutboundLink>();
   /** Aborted by `close`. */
   readonly #closing = new AbortController();
-  /** Outbound snapshots. `close` waits for them. */
-  readonly #transfers = new Set<Promise<void>>();
+  /** Outbound snapshots and calls of `resolve`. `close` waits for them. */
+  readonly #calls = new Set<Promise<unknown>>();
   #starting: Promise<Started> | undefined;
   #started: Started | undefined;
   #handler: TransportHandler | undefined;
   #closed: Promise<void> | undefined;
 
-  /** Creates a transport that is not started. */
-  constructor(sockets: SocketFactory, config: LinkConfig) {
+  /**
+   * Creates a transport that is not started. Without `findIps`, a name leads
+   * only to the host that the sockets reach by this name.
+   */
+  constructor(
+    sockets: SocketFactory,
+    config: LinkConfig,
+    findIps: FindIps = (host) => Promise.resolve([host]),
+  ) {
+    this.#findIps = findIps;
     this.#sockets = sockets;
     this.#config = config;
     this.#listen = config.listen;
@@ -122,41 +133,63 @@ export class LinkTransport implements Transport {
     return link.send(envelopes);
   }
 
-  async sendSnapshot(
+  resolve(name: string): Promise<readonly string[]> {
+    const findIps = this.#findIps;
+    return this.#call(
+      `find the hosts behind ${name}`,
+      (context, signal) => resolveHosts(context, name, { findIps, signal }),
+    );
+  }
+
+  sendSnapshot(
     address: string,
     transfer: SnapshotTransfer,
     signal: AbortSignal,
   ): Promise<void> {
-    const started = this.#started;
-    if (started === undefined || this.#closed !== undefined) {
-      throw new RaftError(
-        "stopped",
-        "Cannot send a snapshot: the transport is not running",
-      );
-    }
-    const either = new AbortController();
-    const closing = this.#closing.signal;
-    const abort = () =>
-      either.abort(signal.aborted ? signal.reason : stopped());
-    signal.addEventListener("abort", abort);
-    closing.addEventListener("abort", abort);
-    if (signal.aborted) abort();
-    const options = { transfer, signal: either.signal };
-    const sending = sendSnapshot(started.context, address, options);
-    const settled = sending.catch(() => {});
-    this.#transfers.add(settled);
-    try {
-      await sending;
-    } finally {
-      this.#transfers.delete(settled);
-      signal.removeEventListener("abort", abort);
-      closing.removeEventListener("abort", abort);
-    }
+    return this.#call(
+      "send a snapshot",
+      (context, signal) => sendSnapshot(context, address, { transfer, signal }),
+      signal,
+    );
   }
 
   close(): Promise<void> {
     this.#closed ??= this.#stop();
     return this.#closed;
+  }
+
+  /**
+   * Runs a task that has connections of its own. Its signal is aborted together
+   * with `signal`, or by `close`.
+   */
+  async #call<T>(
+    what: string,
+    task: (context: LinkContext, signal: AbortSignal) => Promise<T>,
+    signal?: AbortSignal,
+  ): Promise<T> {
+    const stopped = (why: string) =>
+      new RaftError("stopped", `Cannot ${what}: the transport ${why}`);
+    const started = this.#started;
+    if (started === undefined || this.#closed !== undefined) {
+      throw stopped("is not running");
+    }
+    const either = new AbortController();
+    const closing = this.#closing.signal;
+    const abort = () =>
+      either.abort(signal?.aborted ? signal.reason : stopped("was closed"));
+    signal?.addEventListener("abort", abort);
+    addOnAbort(closing, abort);
+    if (signal?.aborted) abort();
+    const running = task(started.context, either.signal);
+    const settled = running.catch(() => {});
+    this.#calls.add(settled);
+    try {
+      return await running;
+    } finally {
+      this.#calls.delete(settled);
+      signal?.removeEventListener("abort", abort);
+      removeOnAbort(closing, abort);
+    }
   }
 
   async #begin(
@@ -246,12 +279,12 @@ export class LinkTransport implements Transport {
     } catch {
       // The start failed, so there is nothing to stop.
     }
-    this.#closing.abort(stopped());
+    this.#closing.abort();
     if (started === undefined) return;
     const { context, inbound, listening } = started;
     for (const link of this.#links.values()) link.close();
     inbound.close();
-    await Promise.all([context.tasks.idle(), ...this.#transfers]);
+    await Promise.all([context.tasks.idle(), ...this.#calls]);
     // Close the listener last, because `close` may wait until all connections
     // have ended.
     await listening.close();
@@ -268,13 +301,6 @@ export class LinkTransport implements Transport {
       this.#handler?.refused(remote, code, reason);
     }
   }
-}
-
-function stopped(): RaftError {
-  return new RaftError(
-    "stopped",
-    "Cannot send a snapshot: the transport was closed",
-  );
 }
 
 function isAddressInUse(error: unknown): boolean {

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
 
 /**
@@ -71,7 +72,7 @@ export async function withDeadline<T>(
   const timer = clock.setTimer(() => {
     controller.abort(new Error(`Cannot connect: timed out after ${ms} ms`));
   }, ms);
-  outer.addEventListener("abort", abort);
+  addOnAbort(outer, abort);
   if (outer.aborted) abort();
   try {
     return await task(controller.signal);
@@ -79,6 +80,6 @@ export async function withDeadline<T>(
     throw controller.signal.aborted ? controller.signal.reason : error;
   } finally {
     clock.clearTimer(timer);
-    outer.removeEventListener("abort", abort);
+    removeOnAbort(outer, abort);
   }
 }

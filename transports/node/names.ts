@@ -54,6 +54,14 @@ export class Names {
     );
     return addresses;
   }
+
+  /** Like `find`, but does not reuse the result of a lookup that has ended. */
+  findAgain(name: string): Promise<LookupAddress[]> {
+    if (this.#lookups.get(name)?.endsAt !== Infinity) {
+      this.#lookups.delete(name);
+    }
+    return this.find(name);
+  }
 }
 
 /** The lookups of this process. */
@@ -68,6 +76,11 @@ export const names: Names = new Names(
   () => performance.now(),
 );
 
+/** Returns all IPv4 and IPv6 addresses that a name has now. */
+export async function findIps(name: string): Promise<readonly string[]> {
+  return (await names.findAgain(name)).map(({ address }) => address);
+}
+
 /**
  * Returns true if the process may connect to any IP address. On Deno, the
  * permissions of a process can allow connections to certain host names only.
@@ -79,9 +92,10 @@ export function mayUseAddresses(): boolean {
 
 /** Returns the options with which `node:net` and `node:tls` connect to a host. */
 export function connectOptions(
-  at: HostPort,
+  { host, port }: HostPort,
 ): HostPort & { readonly lookup?: LookupFunction } {
-  return mayUseAddresses() ? { ...at, lookup: lookupShared } : { ...at };
+  const at = { host, port };
+  return mayUseAddresses() ? { ...at, lookup: lookupShared } : at;
 }
 
 const lookupShared: LookupFunction = (name, { all, hints }, callback) => {

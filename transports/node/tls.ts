@@ -9,12 +9,15 @@ import {
   checkServerIdentity,
   connect,
   createServer,
+  type PeerCertificate,
   type Server,
   TLSSocket,
 } from "node:tls";
 import { messageOf } from "../../src/contracts/errors.ts";
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import {
+  type ByteChannel,
+  type DialTarget,
   formatAddress,
   type ListenEvents,
   type Listening,
@@ -117,26 +120,22 @@ export class TlsSource implements SocketCredentials {
    *
    * @param address The address that the peer claims to have. Without it, the
    *   function only checks that the certificate is trusted.
+   * @param who The name of the peer in the reason.
    */
-  distrustOf(socket: WithParent<Socket>, address?: string): string | null {
-    const who = address ?? "the connecting host";
+  distrustOf(
+    socket: WithParent<Socket>,
+    address?: string,
+    who: string = address ?? "the connecting host",
+  ): string | null {
     const below = socket._parent ?? socket;
     if (!(socket instanceof TLSSocket)) return `${who} does not use TLS`;
     const certificate = socket.getPeerCertificate(true);
     if (!certificate?.valid_to) return `${who} has no certificate`;
-    const { fingerprint256, subject, subjectaltname } = certificate;
-    const { valid_from: start, valid_to: end } = certificate;
-    const names = (subjectaltname || `CN=${subject?.CN}`).slice(0, 200);
-    if (address !== undefined) {
-      try {
-        const { host } = parseAddress(address);
-        if (checkServerIdentity(host, certificate) !== undefined) {
-          return `the certificate of ${address} is for ${names}, expected ${host}`;
-        }
-      } catch (error) {
-        return messageOf(error);
-      }
-    }
+    const { fingerprint256, valid_from: start, valid_to: end } = certificate;
+    const misnamed = address === undefined
+      ? null
+      : checkName(certificate, address);
+    if (misnamed !== null) return misnamed;
     const ca = this.#open.get(below);
     if (ca === undefined) return `${who} has closed the connection`;
     if (socket.isSessionReused()) {
@@ -157,7 +156,27 @@ export class TlsSource implements SocketCredentials {
       return null;
     }
     const reason = socket.authorizationError ?? "no valid authority signed it";
+    const names = namesOf(certificate);
     return `the certificate of ${who} is not trusted: ${reason} (it is for ${names} and valid from ${start} until ${end})`;
+  }
+}
+
+function namesOf({ subject, subjectaltname }: PeerCertificate): string {
+  return (subjectaltname || `CN=${subject?.CN}`).slice(0, 200);
+}
+
+/** Returns why a certificate is not for the host of `address`, or `null`. */
+function checkName(
+  certificate: PeerCertificate,
+  address: string,
+): string | null {
+  try {
+    const { host } = parseAddress(address);
+    if (checkServerIdentity(host, certificate) === undefined) return null;
+    const names = namesOf(certificate);
+    return `the certificate of ${address} is for ${names}, expected ${host}`;
+  } catch (error) {
+    return messageOf(error);
   }
 }
 
@@ -168,29 +187,42 @@ export class TlsSource implements SocketCredentials {
  * @throws {DialError} If the host cannot be reached.
  * @throws {RejectedError} If the host is not trusted.
  */
-export async function dialTls<T>(
-  at: HostPort,
+export async function dialTls(
+  at: DialTarget,
   { alpn, open, signal, tls }: {
     readonly tls: TlsSource;
     readonly alpn?: string;
     readonly signal: AbortSignal;
-    readonly open: (socket: TLSSocket) => T;
+    readonly open: (socket: TLSSocket) => ByteChannel;
   },
-): Promise<T> {
+): Promise<ByteChannel> {
   const credentials = await tls.current();
   const socket = connect({
     ...tlsSettings(credentials),
     ...connectOptions(at),
     ...alpn === undefined ? {} : { ALPNProtocols: [alpn] },
+    ...at.isUnnamed ? { checkServerIdentity: () => undefined } : {},
   });
   tls.add(socket, credentials.ca);
   return await connected(socket, {
     event: "secureConnect",
     signal,
     open(socket) {
-      const distrust = tls.distrustOf(socket, formatAddress(at));
-      if (distrust === null) return open(socket);
-      throw new RejectedError(`Cannot connect: ${distrust}`);
+      const who = formatAddress(at);
+      const distrust = tls.distrustOf(
+        socket,
+        at.isUnnamed ? undefined : who,
+        who,
+      );
+      if (distrust !== null) {
+        throw new RejectedError(`Cannot connect: ${distrust}`);
+      }
+      if (!at.isUnnamed) return open(socket);
+      // When the name is known, the peer may have closed the socket, which then
+      // has no certificate.
+      const certificate = socket.getPeerCertificate(true);
+      const checkPeer = (address: string) => checkName(certificate, address);
+      return Object.assign(open(socket), { checkPeer });
     },
   });
 }

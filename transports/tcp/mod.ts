@@ -31,6 +31,7 @@ import {
   PROTECTION_ADVICE,
   refuseExposed,
 } from "../node/exposure.ts";
+import { findIps } from "../node/names.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { denoSockets } from "./sockets_deno.ts";
 import { nodeSockets } from "./sockets_node.ts";
@@ -119,6 +120,6 @@ export class TcpTransport extends LinkTransport {
   constructor(options: TcpTransportOptions = {}) {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
     const config = resolveLinkOptions(parsed);
-    super(socketsOf(parsed, config), config);
+    super(socketsOf(parsed, config), config, findIps);
   }
 }

@@ -37,7 +37,7 @@ const JITTER_MS = 20;
 export const isSandboxed: boolean = process.env[SANDBOX_VARIABLE] !== undefined;
 
 /** The start of a command that runs in a new sandbox. */
-const NEW_SANDBOX = [
+export const NEW_SANDBOX: readonly string[] = [
   ...["--net", "--mount"],
   // Users without privileges may create namespaces inside a user namespace.
   ...(process.getuid?.() === 0 ? [] : ["--user", "--map-root-user"]),

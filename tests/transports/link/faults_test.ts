@@ -238,6 +238,26 @@ describe("a peer", () => {
     assert(last?.type === "unreachable" && last.refused);
   });
 
+  for (const weather of ["clear", "lost"] as const) {
+    const how = weather === "clear" ? "ends" : "vanishes";
+    it(`that ${how} after its last message is forgotten (H126)`, async () => {
+      const { network, from, to } = await pair();
+      const send = () => from.transport.send(to.address, BEAT);
+      await network.run(1_000, send);
+      network.weather = weather;
+      for (const end of network.dials) end.weather = weather;
+      network.kill(to.address);
+      await network.run(500, send);
+      await network.run(30_000);
+      const { length } = network.dials;
+      await network.run(30_000);
+      assertEquals(network.dials.length, length);
+      // A link that knows that its peer is down would refuse this frame.
+      const ordered = BEAT.map((beat) => ({ ...beat, isOrdered: true }));
+      assert(from.transport.send(to.address, ordered));
+    });
+  }
+
   it("gets a new connection within 2 s if the old one loses all data", async () => {
     const { network, from, to } = await pair();
     const send = () => from.transport.send(to.address, BEAT);

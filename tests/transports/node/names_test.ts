@@ -46,6 +46,16 @@ describe("Names", () => {
     assertEquals(lookups.length, 3);
   });
 
+  it("repeats a lookup that has ended if the caller needs a new result, but joins one that is running", async () => {
+    const { lookups, names } = slowNames();
+    const running = [names.findAgain("a"), names.findAgain("a")];
+    assertEquals(lookups.length, 1);
+    lookups[0]?.resolve(found);
+    await Promise.all(running);
+    names.findAgain("a");
+    assertEquals(lookups.length, 2);
+  });
+
   it("retries a lookup that failed", async () => {
     const { lookups, names } = slowNames();
     const first = names.find("a");

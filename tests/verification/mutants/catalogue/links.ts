@@ -58,6 +58,17 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
+    id: "found-address-not-in-certificate",
+    hazard: "H131",
+    what: "a host behind a DNS name may claim the address of another host",
+    tests: ["tests/transports/node/resolve_test.ts"],
+    patches: [{
+      file: HANDSHAKE,
+      find: `const distrust = channel.checkPeer?.(address) ?? null;`,
+      replace: `const distrust = null;`,
+    }],
+  },
+  {
     id: "newest-version-spoken",
     hazard: "H06",
     what: "a host chooses a protocol version that the other host lacks",

@@ -1,0 +1,102 @@
+/**
+ * Finds the hosts behind a DNS name. DNS returns IP addresses, but hosts know
+ * each other by addresses that stay the same when an IP address changes. So this
+ * host asks each IP address in a handshake which host listens there.
+ *
+ * @module
+ */
+import { messageOf, RaftError } from "../../src/contracts/errors.ts";
+import { unlessAborted } from "../../src/util/aborts.ts";
+import {
+  checkPeerAddress,
+  DialError,
+  formatAddress,
+  parseAddress,
+} from "./channel.ts";
+import { askAddress, type Dialler } from "./handshake.ts";
+import { withDeadline } from "./timing.ts";
+
+/**
+ * Returns all current IP addresses of a host name.
+ *
+ * @internal
+ */
+export type FindIps = (host: string) => Promise<readonly string[]>;
+
+/**
+ * Time limit for the lookup, in milliseconds. If a name server does not respond,
+ * the operating system asks the next one after 5 s, and it knows up to three.
+ */
+const LOOKUP_MS = 12_000;
+/**
+ * Maximum number of IP addresses of a name. A name with more is refused, because
+ * hosts that each asked a different part of them would disagree.
+ */
+const MAX_IPS = 128;
+/** Number of failed IP addresses that an error message describes. */
+const MAX_REASONS = 4;
+
+/** Implements `Transport.resolve`. Rejects with the reason of `signal`. */
+export async function resolveHosts(
+  dialler: Dialler,
+  name: string,
+  { findIps, signal }: {
+    readonly findIps: FindIps;
+    readonly signal: AbortSignal;
+  },
+): Promise<readonly string[]> {
+  checkPeerAddress(name);
+  const { host, port } = parseAddress(name);
+  const unreachable = (why: string) =>
+    new RaftError(
+      "unreachable",
+      `Cannot find the hosts behind ${name}: ${why}`,
+    );
+  const deadline = {
+    clock: dialler.config.clock,
+    ms: LOOKUP_MS,
+    outer: signal,
+  };
+  const ips = new Set(
+    await withDeadline(deadline, (limit) => unlessAborted(findIps(host), limit))
+      .catch((error) => {
+        signal.throwIfAborted();
+        throw unreachable(describeLookup(error));
+      }),
+  );
+  if (ips.size === 0 || ips.size > MAX_IPS) {
+    throw unreachable(
+      `the name has ${ips.size} IP addresses, expected 1 to ${MAX_IPS}`,
+    );
+  }
+  const found = new Set<string>();
+  const failures: string[] = [];
+  await Promise.all([...ips].map(async (ip) => {
+    const target = formatAddress({ host: ip, port });
+    try {
+      found.add(await askAddress(dialler, target, signal));
+    } catch (error) {
+      failures.push(`${target}: ${reasonOf(error)}`);
+    }
+  }));
+  signal.throwIfAborted();
+  if (found.size > 0) return [...found].sort();
+  // Callers report each new message, so it must not depend on the order of the
+  // responses.
+  const reasons = failures.sort().slice(0, MAX_REASONS);
+  const rest = failures.length - reasons.length;
+  if (rest > 0) reasons.push(`and ${rest} more`);
+  throw unreachable(reasons.join("; "));
+}
+
+function describeLookup(error: unknown): string {
+  return Reflect.get(Object(error), "code") === "ENOTFOUND"
+    ? "the name does not exist or has no IP address (NXDOMAIN)"
+    : `the DNS lookup failed: ${reasonOf(error)}`;
+}
+
+function reasonOf(error: unknown): string {
+  return error instanceof DialError && error.refused
+    ? "connection refused"
+    : messageOf(error).replace(/^Cannot connect: /, "");
+}
