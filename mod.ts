@@ -101,7 +101,12 @@ export type {
   WaitOptions,
   WatchOptions,
 } from "./src/host/options.ts";
-export type { GroupOf, RaftGroup } from "./src/host/raft_group.ts";
+export type {
+  AnyGroup,
+  GroupHost,
+  GroupOf,
+  RaftGroup,
+} from "./src/host/raft_group.ts";
 export type {
   Session,
   SessionProposeOptions,

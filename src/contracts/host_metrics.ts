@@ -46,6 +46,8 @@ export interface HostMetrics {
   add(group: MeasuredGroup): void;
   /** Called for each proposal. Returns `null` if it should not be measured. */
   startWrite(group: GroupId): MeasuredWrite | null;
+  /** A proposal or a read has succeeded after `ms` milliseconds. */
+  succeeded?(call: "write" | "read", ms: number): void;
   /** A proposal or a read has failed. */
   failed(call: "write" | "read", error: unknown): void;
   /**
@@ -61,4 +63,29 @@ export interface HostMetrics {
   wrote(ms: number): void;
   /** The timer of the host has fired, and was late by this time. */
   ticked(lateMs: number): void;
+}
+
+/** Returns metrics that pass each measurement on to both arguments. */
+export function combineMetrics(
+  first: Partial<HostMetrics>,
+  second: Partial<HostMetrics>,
+): HostMetrics {
+  const both = [first, second];
+  return {
+    add: (group) => both.forEach((one) => one.add?.(group)),
+    succeeded: (call, ms) => both.forEach((one) => one.succeeded?.(call, ms)),
+    failed: (call, error) => both.forEach((one) => one.failed?.(call, error)),
+    refused: (what, why) => both.forEach((one) => one.refused?.(what, why)),
+    wrote: (ms) => both.forEach((one) => one.wrote?.(ms)),
+    ticked: (lateMs) => both.forEach((one) => one.ticked?.(lateMs)),
+    startWrite(group) {
+      const one = first.startWrite?.(group) ?? null;
+      const other = second.startWrite?.(group) ?? null;
+      if (one === null || other === null) return one ?? other;
+      return {
+        reached: (stage) => [one, other].forEach((it) => it.reached(stage)),
+        ended: (error) => [one, other].forEach((it) => it.ended(error)),
+      };
+    },
+  };
 }

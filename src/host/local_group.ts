@@ -80,12 +80,13 @@ import type {
   WaitOptions,
   WatchOptions,
 } from "./options.ts";
-import type { RaftGroup } from "./raft_group.ts";
+import type { GroupHost, RaftGroup } from "./raft_group.ts";
 import { backupOf, type GroupBackup } from "./snapshots/backup.ts";
 
 /** Dependencies of {@linkcode LocalGroup}. */
 export interface LocalGroupOptions<C, R, Q, A> {
   readonly member: Member<C, R, Q, A>;
+  readonly host: GroupHost;
   readonly engine: HostEngine;
   readonly settings: GroupSettings;
   readonly deployment: string;
@@ -129,6 +130,10 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   get id(): MemberId {
     return this.#member.id;
+  }
+
+  get host(): GroupHost {
+    return this.#options.host;
   }
 
   get ready(): Promise<void> {
@@ -187,6 +192,13 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  async barrier(options: WaitOptions = {}): Promise<void> {
+    this.#assertRunning();
+    checkOptions("Cannot read", options, WAIT_OPTIONS);
+    this.#assertKeepsData("read");
+    await this.#member.reads.barrier(this.#wait(options));
   }
 
   watch(options: WatchOptions = {}): AsyncIterable<FeedItem<E>> {

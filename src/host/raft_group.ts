@@ -4,10 +4,13 @@
  * @module
  */
 import type { GroupId, LogIndex, MemberId } from "../core/types.ts";
+import type { HostMetrics } from "../contracts/host_metrics.ts";
 import type {
   Explanation,
   GroupEvent,
   GroupStatus,
+  HostEvent,
+  HostStatus,
   StopReason,
 } from "../contracts/status.ts";
 import type { Admission, Newcomer } from "./calls/admission.ts";
@@ -19,6 +22,7 @@ import type { MembershipOutcome } from "./calls/memberships.ts";
 import type { CommandOptions, Methods } from "./calls/named_calls.ts";
 import type { Session } from "./calls/session.ts";
 import type { LeaderWork } from "./calls/while_leading.ts";
+import type { Responder } from "./engine/host_requests.ts";
 import type {
   BackupOptions,
   Committed,
@@ -51,6 +55,13 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
 
   /** Id of this member. */
   readonly id: MemberId;
+
+  /**
+   * The host of this member.
+   *
+   * @throws {RaftError} `unsupported` for a group of a `WorkerHost`.
+   */
+  readonly host: GroupHost;
 
   /**
    * Resolves when the member has replayed its log and caught up with the leader
@@ -150,6 +161,15 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * the code with which the member stopped.
    */
   read(query: Q, options?: ReadOptions): Promise<A>;
+
+  /**
+   * Resolves when this member has applied every write and membership change
+   * that was acknowledged before the call. It is a linearizable read without a
+   * query, so it also shows that a quorum responds.
+   *
+   * @throws {RaftError} The same codes as {@linkcode RaftGroup.read}.
+   */
+  barrier(options?: WaitOptions): Promise<void>;
 
   /**
    * Returns the change feed: the events of the commands that this member applies,
@@ -409,6 +429,83 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** A group with any state machine. */
+export type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
+
+/** The methods of a `RaftHost` that neither start nor stop anything. */
+export interface GroupHost {
+  /** The address at which other hosts reach this host. */
+  readonly address: string;
+
+  /**
+   * Returns the events of this host. Every iteration starts with the repairs
+   * and the damage of the storage since this start, and with the current state
+   * of each connection. Then it yields each new event in order. It ends when the host
+   * stops or the signal aborts.
+   */
+  events(
+    options?: { readonly signal?: AbortSignal | undefined },
+  ): AsyncIterable<HostEvent>;
+
+  /** Returns the counters of this host. */
+  status(): HostStatus;
+
+  /**
+   * Returns the numbers of the groups that run on this host or have data in its
+   * storage, ascending.
+   */
+  groups(): readonly GroupId[];
+
+  /** Returns this host's member of a group, or `undefined` if none is running. */
+  member(group: GroupId): AnyGroup | undefined;
+
+  /**
+   * Sends all further measurements of this host to `metrics`, in addition to
+   * the option `metrics`. Its method `add` is first called for each member that
+   * is already running.
+   */
+  addMetrics(metrics: Partial<HostMetrics>): void;
+
+  /**
+   * Sends a request to another host over the transport, and resolves with the
+   * value that its responder returns (see {@linkcode GroupHost.respond}). The
+   * request bypasses the log, so use it for facts about one host, such as its
+   * status. It can get lost, and it can be handled twice.
+   *
+   * @param data Sent as JSON of at most 1 MiB, like the response.
+   * @param options `timeoutMs` is 5,000 by default.
+   * @throws {TypeError | RangeError} If an argument is wrong.
+   * @throws {RaftError} `timeout` if no response arrives in time, `unsupported`
+   * if the other host has no such responder or the responder throws, `tooLarge`,
+   * `stopped`.
+   */
+  request(
+    address: string,
+    name: string,
+    data?: unknown,
+    options?: WaitOptions,
+  ): Promise<unknown>;
+
+  /**
+   * Responds to the requests with this name from other hosts. Every host that
+   * the transport accepts can send them, even if it has no member in any group.
+   *
+   * @example
+   * ```ts
+   * import type { RaftHost } from "@balsa/raft";
+   *
+   * async function compareReleases(host: RaftHost, other: string) {
+   *   host.respond("release", () => "2.1.0");
+   *   console.log(await host.request(other, "release"));
+   * }
+   * ```
+   *
+   * @returns A function that removes the responder.
+   * @throws {RangeError} If the name already has a responder.
+   */
+  respond(name: string, responder: Responder): () => void;
+}
+
 /**
  * The type of a group, derived from the function that creates its machines. For
  * example, if `defineMachine` returned `newQueue`: `GroupOf<typeof newQueue>`.
@@ -421,4 +518,4 @@ export type GroupOf<NewMachine> = NewMachine extends
     A,
     "eventsOf" extends keyof ReturnType<NewMachine> ? E : C
   >
-  : RaftGroup<unknown, unknown, unknown, unknown>;
+  : AnyGroup;

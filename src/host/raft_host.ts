@@ -7,6 +7,7 @@
 import { RawNode, type RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
+import { combineMetrics, type HostMetrics } from "../contracts/host_metrics.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type {
@@ -66,7 +67,7 @@ import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import { startReloadable } from "./hot_reload.ts";
 import { LeaderBalance } from "./leader_balance.ts";
 import { LocalGroup } from "./local_group.ts";
-import type { RaftGroup } from "./raft_group.ts";
+import type { AnyGroup, GroupHost, RaftGroup } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
 import { Tombstones } from "./tombstones.ts";
 
@@ -89,29 +90,7 @@ export interface DestroyOptions {
  * Runs the members of any number of groups in this process. All groups share
  * one storage, one transport and one timer.
  */
-export interface RaftHost extends AsyncDisposable {
-  /** The address at which other hosts reach this host. */
-  readonly address: string;
-
-  /**
-   * Returns the events of this host. Every iteration starts with the repairs
-   * and the damage of the storage since this start, and with the current state
-   * of each connection. Then it yields each new event in order. It ends when the host
-   * stops or the signal aborts.
-   */
-  events(
-    options?: { readonly signal?: AbortSignal | undefined },
-  ): AsyncIterable<HostEvent>;
-
-  /** Returns the counters of this host. */
-  status(): HostStatus;
-
-  /**
-   * Returns the numbers of the groups that run on this host or have data in its
-   * storage, ascending.
-   */
-  groups(): readonly GroupId[];
-
+export interface RaftHost extends GroupHost, AsyncDisposable {
   /**
    * Starts this host's member of a group. If the storage has data of the group,
    * the member continues from it. Otherwise `members` and `join` define the
@@ -154,45 +133,6 @@ export interface RaftHost extends AsyncDisposable {
    * further call deletes the rest.
    */
   destroyGroup(group: GroupId, options?: DestroyOptions): Promise<void>;
-
-  /**
-   * Sends a request to another host over the transport, and resolves with the
-   * value that its responder returns (see {@linkcode RaftHost.respond}). The
-   * request bypasses the log, so use it for facts about one host, such as its
-   * status. It can get lost, and it can be handled twice.
-   *
-   * @param data Sent as JSON of at most 1 MiB, like the response.
-   * @param options `timeoutMs` is 5,000 by default.
-   * @throws {TypeError | RangeError} If an argument is wrong.
-   * @throws {RaftError} `timeout` if no response arrives in time, `unsupported`
-   * if the other host has no such responder or the responder throws, `tooLarge`,
-   * `stopped`.
-   */
-  request(
-    address: string,
-    name: string,
-    data?: unknown,
-    options?: WaitOptions,
-  ): Promise<unknown>;
-
-  /**
-   * Responds to the requests with this name from other hosts. Every host that
-   * the transport accepts can send them, even if it has no member in any group.
-   *
-   * @example
-   * ```ts
-   * import type { RaftHost } from "@balsa/raft";
-   *
-   * async function compareReleases(host: RaftHost, other: string) {
-   *   host.respond("release", () => "2.1.0");
-   *   console.log(await host.request(other, "release"));
-   * }
-   * ```
-   *
-   * @returns A function that removes the responder.
-   * @throws {RangeError} If the name already has a responder.
-   */
-  respond(name: string, responder: Responder): () => void;
 
   /**
    * Announces that this host will stop soon, like `RaftGroup.drain` for all of its
@@ -292,6 +232,8 @@ export class LocalHost implements RaftHost {
   readonly #receivedRequests = new Map<GroupId, ReceivedRequests>();
   /** One entry for each group that is starting, running or stopping. */
   readonly #groups = new Map<GroupId, Occupant>();
+  /** The members in `#groups`, as programs use them. */
+  readonly #members = new Map<GroupId, AnyGroup>();
   #stopping: Promise<void> | null = null;
 
   private constructor(
@@ -398,6 +340,16 @@ export class LocalHost implements RaftHost {
       ...this.#groups.keys(),
     ]);
     return [...groups].sort((left, right) => left - right);
+  }
+
+  member(group: GroupId): AnyGroup | undefined {
+    const isRunning = this.#groups.get(group)?.isStopped === false;
+    return isRunning ? this.#members.get(group) : undefined;
+  }
+
+  addMetrics(metrics: Partial<HostMetrics>): void {
+    this.#engine.metrics = combineMetrics(this.#engine.metrics ?? {}, metrics);
+    for (const member of this.#members.values()) metrics.add?.(member);
   }
 
   /** The records about the host itself, for `WorkerHost`. */
@@ -711,10 +663,12 @@ export class LocalHost implements RaftHost {
     this.#stopped.delete(group);
     member.ended.then(() => member.runner.pending).then(() => {
       this.#groups.delete(group);
+      this.#members.delete(group);
       this.#stopped.add(group);
     });
     const local = new LocalGroup<C, R, Q, A, E>({
       member,
+      host: this,
       engine: this.#engine,
       settings,
       deployment: this.#options.deployment,
@@ -722,7 +676,8 @@ export class LocalHost implements RaftHost {
         ? () => this.stop()
         : undefined,
     });
-    this.#options.metrics?.add(local);
+    this.#members.set(group, local);
+    this.#engine.metrics?.add(local);
     return local;
   }
 }

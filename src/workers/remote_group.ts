@@ -49,7 +49,7 @@ import type {
   WaitOptions,
   WatchOptions,
 } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { checkOptions } from "../util/option_checks.ts";
 import type {
@@ -120,6 +120,13 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   get group(): GroupId {
     return this.#view.status.group;
+  }
+
+  get host(): GroupHost {
+    throw new RaftError(
+      "unsupported",
+      `Cannot use the host of group ${this.group}: its member runs in a thread of a WorkerHost`,
+    );
   }
 
   get id(): MemberId {
@@ -247,6 +254,10 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   transferLeadership(to?: MemberId, options?: WaitOptions): Promise<void> {
     return this.call("transferLeadership", [to], options);
+  }
+
+  barrier(options?: WaitOptions): Promise<void> {
+    return this.call("barrier", [], options);
   }
 
   snapshot(options?: WaitOptions): Promise<LogIndex> {

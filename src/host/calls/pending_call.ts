@@ -7,6 +7,7 @@
  */
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
+import type { HostEngine } from "../engine/turns.ts";
 import {
   checkOptions,
   describeFound,
@@ -56,6 +57,8 @@ export class PendingCall<T> {
   onAbort: (() => void) | null = null;
   /** Position of this call in the list of {@linkcode PendingCalls}. */
   position = 0;
+  /** When the call began, or `null` if the host had no metrics then. */
+  startedAt: number | null = null;
 
   constructor(
     { deadline, signal }: Wait,
@@ -73,22 +76,25 @@ export class PendingCall<T> {
 export interface PendingCallsOptions<Call> {
   /** Called for each call before its promise is settled. */
   readonly onSettled?: (call: Call) => void;
-  /** Called with the error of each call that is rejected. */
-  readonly onFailed?: ((error: unknown) => void) | undefined;
+  /** Reports the end of each call to the metrics of this host. */
+  readonly measured?: {
+    readonly kind: "write" | "read";
+    readonly engine: Pick<HostEngine, "clock" | "metrics">;
+  };
 }
 
 /** All unsettled calls of one kind, in no particular order. */
 export class PendingCalls<Call extends PendingCall<never>> {
   readonly #onSettled: ((call: Call) => void) | undefined;
-  readonly #onFailed: ((error: unknown) => void) | undefined;
+  readonly #measured: PendingCallsOptions<Call>["measured"];
   /** The list of calls. `#calls[i].position` is always `i`. */
   readonly #calls: Call[] = [];
   /** Every unsettled call has this deadline or a later one. */
   #earliestDeadline = Infinity;
 
-  constructor({ onFailed, onSettled }: PendingCallsOptions<Call> = {}) {
+  constructor({ measured, onSettled }: PendingCallsOptions<Call> = {}) {
     this.#onSettled = onSettled;
-    this.#onFailed = onFailed;
+    this.#measured = measured;
   }
 
   /** Number of unsettled calls. */
@@ -103,6 +109,8 @@ export class PendingCalls<Call extends PendingCall<never>> {
     const { deadline, signal } = call;
     call.position = this.#calls.length;
     this.#calls.push(call);
+    const engine = this.#measured?.engine;
+    if (engine?.metrics !== undefined) call.startedAt = engine.clock.now();
     if (deadline < this.#earliestDeadline) this.#earliestDeadline = deadline;
     if (signal === undefined) return;
     call.onAbort = () => this.reject(call, signal.reason);
@@ -112,19 +120,24 @@ export class PendingCalls<Call extends PendingCall<never>> {
 
   /** Resolves the promise of a call, unless it is settled. */
   resolve<T>(call: Call & PendingCall<T>, value: T): void {
-    if (this.#settle(call)) call.onResult(value);
+    if (!this.#settle(call)) return;
+    if (call.startedAt !== null && this.#measured !== undefined) {
+      const { engine: { clock, metrics }, kind } = this.#measured;
+      metrics?.succeeded?.(kind, clock.now() - call.startedAt);
+    }
+    call.onResult(value);
   }
 
   /** Rejects the promise of a call, unless it is settled. */
   reject(call: Call, error: unknown): void {
     if (!this.#settle(call)) return;
-    this.#onFailed?.(error);
+    this.#failed(error);
     call.onError(error);
   }
 
   /** Rejects a call that is not accepted. */
   refuse<T>(error: unknown): Promise<T> {
-    this.#onFailed?.(error);
+    this.#failed(error);
     return Promise.reject(error);
   }
 
@@ -155,6 +168,10 @@ export class PendingCalls<Call extends PendingCall<never>> {
   /** Iterates over all calls. The loop body may settle calls. */
   [Symbol.iterator](): Iterator<Call> {
     return [...this.#calls].values();
+  }
+
+  #failed(error: unknown): void {
+    this.#measured?.engine.metrics?.failed(this.#measured.kind, error);
   }
 
   /**

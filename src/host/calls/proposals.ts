@@ -89,7 +89,7 @@ export class Proposals<R> {
 
   constructor(context: MemberContext) {
     this.#context = context;
-    const { clock, core, engine: { metrics }, settings } = context;
+    const { clock, core, engine, settings } = context;
     const { maxMessageBytes, maxPendingBytes, maxPendingCount } = settings;
     const { maxEntryBytes } = settings.core;
     this.#limits = {
@@ -100,7 +100,7 @@ export class Proposals<R> {
     };
     this.#calls = new PendingCalls({
       onSettled: (proposal) => this.#settled(proposal),
-      onFailed: metrics && ((error) => metrics.failed("write", error)),
+      measured: { kind: "write", engine },
     });
     this.#lastRequestId = requestNumberBase(clock);
     this.#appliedIndex = core.appliedIndex;

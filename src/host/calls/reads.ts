@@ -109,10 +109,9 @@ export class Reads<Q, A> {
 
   constructor(context: MemberContext<unknown, unknown, Q, A>) {
     this.#context = context;
-    const { metrics } = context.engine;
     this.#calls = new PendingCalls({
       onSettled: (read) => this.#early?.delete(read),
-      onFailed: metrics && ((error) => metrics.failed("read", error)),
+      measured: { kind: "read", engine: context.engine },
     });
     this.#lastContext = requestNumberBase(context.clock);
   }

@@ -154,7 +154,7 @@ export class HostEngine implements TransportHandler {
   readonly clock: Clock;
   readonly storage: Storage;
   readonly tickMs: number;
-  readonly metrics: HostMetrics | undefined;
+  metrics: HostMetrics | undefined;
   readonly events: EventStream<HostEvent> = new EventStream(
     () => this.#current(),
     ({ type }) =>
@@ -225,7 +225,7 @@ export class HostEngine implements TransportHandler {
     this.#leaseGuard = new LeaseGuard(clock.now(), clock.wallNow());
     this.pipeline = new WritePipeline({
       clock,
-      metrics: options.metrics,
+      metrics: { wrote: (ms) => this.metrics?.wrote(ms) },
       storage: options.storage,
       tasks: this.tasks,
       onFailure: (error) => this.storageFailed(error),

@@ -33,7 +33,7 @@ interface Batch {
 /** Dependencies of {@linkcode WritePipeline}. */
 export interface WritePipelineOptions {
   readonly clock: Pick<Clock, "now">;
-  readonly metrics?: HostMetrics | undefined;
+  readonly metrics?: Pick<HostMetrics, "wrote"> | undefined;
   readonly storage: Storage;
   readonly tasks: Tasks;
   /** Called at the first failed write. The pipeline never retries (H44). */
