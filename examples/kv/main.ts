@@ -31,8 +31,8 @@ async function run(): Promise<number> {
   }
 }
 
-// The library logs through the console. On Deno, the console blocks until the
-// lines are read, so replace its methods.
+// The HTTP server of Hono logs through the console. On Deno, the console blocks
+// until the lines are read, so replace its methods.
 console.error = (...parts: readonly unknown[]) =>
   processIo.log.error(format(...parts));
 console.info = (...parts: readonly unknown[]) =>

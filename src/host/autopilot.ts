@@ -19,6 +19,7 @@ import type { MembershipChange } from "./calls/membership_change.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import type { RaftGroup } from "./raft_group.ts";
 import { CLOCK } from "./settings.ts";
+import { logOf } from "../util/log.ts";
 import { sleep } from "../util/timers.ts";
 
 /**
@@ -74,6 +75,8 @@ export interface AutopilotOptions {
   /**
    * Called on the leader for each change. If the same event occurs several
    * times in a row, it is reported only once.
+   *
+   * @default {writes a warning to the `log` of the member}
    */
   readonly onEvent?: ((event: AutopilotEvent) => void) | undefined;
   /** Ends the autopilot. */
@@ -149,10 +152,7 @@ type Settings = z.output<typeof OPTIONS>;
  *
  * @example
  * ```ts ignore
- * void runAutopilot(group, {
- *   voters: 3,
- *   onEvent: ({ message }) => console.log(message),
- * });
+ * void runAutopilot(group, { voters: 3 });
  * ```
  *
  * @throws {TypeError | RangeError} If an option is wrong.
@@ -252,7 +252,11 @@ class Autopilot {
     const text = `${event.type} ${event.message}`;
     if (text === this.#reported) return;
     this.#reported = text;
-    this.#settings.onEvent?.(event);
+    const { onEvent } = this.#settings;
+    if (onEvent !== undefined) return onEvent(event);
+    const log = logOf(this.#group);
+    const line = `${log.subject}: autopilot ${event.type}: ${event.message}`;
+    log.write("warn", "autopilot", line);
   }
 
   /** Updates how long each member was silent or up to date. */

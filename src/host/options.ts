@@ -17,6 +17,7 @@ import type { StateMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import type { Clock } from "../util/clock.ts";
+import type { Logger } from "../util/log.ts";
 
 export const DEFAULT_STATE_CHECK_MS = 10_000;
 
@@ -49,6 +50,17 @@ export interface RaftHostOptions {
    * `secret` or `tls`. Otherwise, anyone who can connect can change all data.
    */
   readonly transport: Transport;
+  /**
+   * Receives the log messages of this host and its members: `console`, a logger
+   * of pino, winston or LogTape, or any other {@linkcode Logger}. `false` turns
+   * the messages off. At most 20 lines of one kind are logged in 10 seconds, and
+   * control characters are escaped.
+   *
+   * By default, warnings and errors go to standard error, or to the console if the
+   * runtime has no standard error. If its reader is too slow, the host drops lines
+   * instead of waiting.
+   */
+  readonly log?: Logger | false | undefined;
   /**
    * Receives measurements of this host, for example a `RaftMetrics` of
    * `@balsa/raft/metrics`.

@@ -22,6 +22,7 @@ import {
   SWITCH,
 } from "../util/option_checks.ts";
 import { systemClock } from "../util/clock.ts";
+import { attachLog, Log, logOf, type LogSink, sinkOf } from "../util/log.ts";
 import { uniqueInteger } from "../util/random.ts";
 import {
   checkMachineIndex,
@@ -44,6 +45,7 @@ import {
 import type { Transfers } from "./calls/transfers.ts";
 import { FlightRecorder, RecordedCore } from "./engine/flight_recorder.ts";
 import type { Responder } from "./engine/host_requests.ts";
+import { memberEventLog } from "./engine/event_log.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
@@ -178,6 +180,8 @@ export interface HostUse {
   readonly onlyGroup?: FirstOptions;
   /** True if the host is one of the workers of a `WorkerHost`. */
   readonly isWorker?: boolean;
+  /** Replaces the option `log`. */
+  readonly logSink?: LogSink | undefined;
   /** Called in each turn in which the status of a group may change. */
   readonly onWork?: (group: GroupId) => void;
 }
@@ -277,7 +281,9 @@ export class LocalHost implements RaftHost {
       await storage.close().catch(() => {});
       throw error;
     }
+    const log = new Log(use.logSink ?? sinkOf(options.log), `host ${address}`);
     const engine = new HostEngine({
+      log,
       clock: options.clock ?? systemClock(),
       storage,
       transport,
@@ -292,6 +298,7 @@ export class LocalHost implements RaftHost {
       engine.found({ type: "repaired", repair });
     }
     const host = new LocalHost({ ...options, address }, use, seams, engine);
+    attachLog(host, log);
     storage.observe?.({
       failed: (error) => engine.storageFailed(error),
       damaged: (damage) => {
@@ -386,6 +393,8 @@ export class LocalHost implements RaftHost {
     settings: GroupSettings,
     machine: StateMachine<C, R, Q, A, E>,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
+    const log = logOf(this).ofMember(settings.group, settings.id);
+    attachLog(machine, log);
     const runner = this.#seams?.newRunner(machine) ??
       new MachineRunner(machine);
     runner.knownFeatures = this.#options.features;
@@ -416,7 +425,10 @@ export class LocalHost implements RaftHost {
         await this.#write({ group, create: { id, snapshot }, entries: [] });
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
-      return this.#run<C, R, Q, A, E>(settings, member);
+      member.context.announcer.events.observer = memberEventLog(log);
+      const local = this.#run<C, R, Q, A, E>(settings, member);
+      attachLog(local, log);
+      return local;
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
       await closeMachine(runner, this.#engine.clock).catch(() => {});

@@ -16,6 +16,7 @@ import {
   type MemberAddress,
 } from "../core/types.ts";
 import type { Clock } from "../util/clock.ts";
+import type { Logger } from "../util/log.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
@@ -119,6 +120,9 @@ export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
     "close",
   ),
   transport: withMethods<Transport>("start", "send", "sendSnapshot", "close"),
+  log: z.union([z.literal(false), withMethods<Logger>("error", "warn")], {
+    error: "false, or a logger with the methods error and warn",
+  }).optional(),
   metrics: withMethods<HostMetrics>(
     "add",
     "startWrite",

@@ -44,6 +44,14 @@ export {
 } from "../util/aborts.ts";
 export { isExposed } from "../util/exposure.ts";
 export {
+  isClosedPipe,
+  LineWriter,
+  MAX_WAITING_LENGTH,
+  type WriteBytes,
+  writerOf,
+} from "../util/line_writer.ts";
+export { escapeControls } from "../util/log.ts";
+export {
   checkOptions,
   describeFound,
   type OptionTable,
@@ -51,6 +59,7 @@ export {
 export { prepareProcess } from "../util/prepare_process.ts";
 export { uniqueWords } from "../util/random.ts";
 export { noop } from "../util/tasks.ts";
+export { Throttle } from "../util/throttle.ts";
 export { ByteBuffer } from "../../transports/http/http2/byte_buffer.ts";
 export {
   type CallHandler,

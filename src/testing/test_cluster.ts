@@ -299,6 +299,9 @@ class Cluster<NewMachine extends () => unknown>
       clock: Object.assign(systemClock(), {
         now: performance.now.bind(performance),
       }),
+      // Tests crash members on purpose. The warnings of a defined machine still
+      // appear, because the host sees only a proxy of the machine.
+      log: false,
       machine,
       storage,
       transport: this.network.transport(),

@@ -8,6 +8,8 @@ import type { GroupId } from "../core/types.ts";
 import { envelopesBytes } from "../contracts/envelopes.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { systemClock } from "../util/clock.ts";
+import { attachLog, Log, type LogSink } from "../util/log.ts";
+import { logStop } from "../host/engine/event_log.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import type {
   Envelope,
@@ -62,6 +64,7 @@ export class GroupThread {
   readonly #number: number;
   readonly #thread: WorkerThread;
   readonly #onEvent: (event: HostEvent) => void;
+  readonly #log: Log;
   readonly #clock = systemClock();
   readonly #viewClock = new ViewClock(this.#clock);
   #lastGroup = 0;
@@ -88,7 +91,9 @@ export class GroupThread {
     number: number,
     thread: WorkerThread,
     onEvent: (event: HostEvent) => void,
+    sink: LogSink | undefined,
   ) {
+    this.#log = new Log(sink, `worker ${number}`);
     this.#number = number;
     this.#thread = thread;
     this.#onEvent = onEvent;
@@ -98,6 +103,10 @@ export class GroupThread {
       report: (_context: CallContext, status = this.#status) => {
         this.#status = status;
         return this.#clock.now();
+      },
+      /** Called by the worker, which has already limited and escaped the line. */
+      log: async (_context: CallContext, ...line: Parameters<LogSink>) => {
+        await sink?.(...line);
       },
     };
     this.rpc = new RpcChannel(port, this.#clock, served, { isOpen: false });
@@ -152,6 +161,7 @@ export class GroupThread {
           maxPendingBytes,
           host: this,
         }, view);
+        attachLog(group, this.#log.ofMember(group.group, group.id));
         this.#electionTicks = Math.max(this.#electionTicks, electionTicks);
         resolve(group);
       };
@@ -163,6 +173,7 @@ export class GroupThread {
           if (group === undefined || group.status().stopped !== null) return;
           const reason = group.lost(error);
           const { id } = group;
+          logStop(this.#log.ofMember(group.group, id), reason);
           this.#onEvent({ type: "stopped", group: group.group, id, reason });
         });
     });

@@ -61,10 +61,12 @@ export interface WorkerOptions<D> {
 }
 
 /** The host options that are the same for all workers. */
-export type SharedOptions = Omit<
-  HostSettings,
-  "clock" | "metrics" | "storage" | "transport"
->;
+export type SharedOptions =
+  & Omit<
+    HostSettings,
+    "clock" | "log" | "metrics" | "storage" | "transport"
+  >
+  & { readonly log: false | undefined };
 
 /** Options of `WorkerHost.startGroup`. */
 export interface WorkerGroupOptions<N extends string>
@@ -303,6 +305,9 @@ class GroupRunner<D> {
         },
         {
           isWorker: true,
+          logSink: shared.log === false
+            ? undefined
+            : (...line) => this.#rpc.call("log", line),
           onWork: (group) => this.#note(this.#numbers.get(group)),
         },
       );

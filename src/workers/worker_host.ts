@@ -12,6 +12,7 @@ import { copyEnvelope, versionField } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
 import { systemClock } from "../util/clock.ts";
+import { attachLog, Log, sinkOf } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { startReloadable } from "../host/hot_reload.ts";
@@ -281,11 +282,15 @@ export class WorkerHost<M extends Machines = Machines>
   }
 
   async #start(): Promise<void> {
-    const { lostStorages, newWorker, transport, workers, ...shared } =
+    const { log, lostStorages, newWorker, transport, workers, ...others } =
       this.#options;
+    // A logger cannot be copied, so the workers send their lines to this thread.
+    const shared = { ...others, log: log === false ? log : undefined };
+    const sink = sinkOf(log);
+    attachLog(this, new Log(sink, `host ${this.address}`));
     for (let number = 0; number < workers; number++) {
       const emit = (event: HostEvent) => this.#events.emit(event);
-      this.#threads.push(new GroupThread(number, newWorker(), emit));
+      this.#threads.push(new GroupThread(number, newWorker(), emit, sink));
     }
     const found = await Promise.all(this.#threads.map(async (thread) => (
       { thread, ...await thread.start(shared) }

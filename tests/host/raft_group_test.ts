@@ -27,6 +27,7 @@ function startFragile(
 ): Promise<RaftHost> {
   const close = () => Promise.reject(new Error("cannot close"));
   return RaftHost.start({
+    log: false,
     deployment: "tests",
     address: "host-1:1",
     storage: disk.storage(),

@@ -29,6 +29,7 @@ class Deployment {
     const storage = this.#storages.get(id)?.attach() ?? new MemoryStorage();
     this.#storages.set(id, storage);
     const host = await RaftHost.start({
+      log: false,
       deployment: "soak",
       address: `host-${id}:1`,
       storage,

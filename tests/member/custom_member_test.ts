@@ -13,6 +13,7 @@ function startSole(
   disk: MemoryDisk = new MemoryDisk(),
 ): Promise<TestGroup> {
   return startCustomMember({
+    log: false,
     deployment: "tests",
     address: "only:1",
     storage: disk.storage(),

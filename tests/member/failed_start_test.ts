@@ -148,6 +148,7 @@ describe("a failed start", () => {
       );
       const clock = systemClock();
       const host = await RaftHost.start({
+        log: false,
         ...{ deployment, address, storage, transport, clock },
       });
       try {

@@ -76,6 +76,7 @@ class Rig {
       return thread;
     };
     return WorkerHost.start<Machines>({
+      log: false,
       deployment: "workers",
       address,
       workers: this.#disks.length,

@@ -25,6 +25,7 @@ async function start(closeError?: Error) {
       }),
   };
   const host = await WorkerHost.start<typeof machines>({
+    log: false,
     deployment: "workers",
     address,
     workers: 1,

@@ -170,6 +170,7 @@ describe("RaftGroup in a worker", () => {
       const members = [{ id: 1, address }];
       const options = { group: 1, id: 1, members };
       const plainHost = await RaftHost.start({
+        log: false,
         ...shared,
         storage: new MemoryStorage(),
         transport: new SilentTransport(),
@@ -177,6 +178,7 @@ describe("RaftGroup in a worker", () => {
       const storage = () => new MemoryStorage();
       const transport = () => new SilentTransport();
       const host = await WorkerHost.start<typeof machines>({
+        log: false,
         ...shared,
         workers: 1,
         transport: transport(),

@@ -24,6 +24,7 @@ async function append(
   lostStorages?: readonly string[],
 ): Promise<number[]> {
   const host = await WorkerHost.start<typeof machines>({
+    log: false,
     ...common,
     lostStorages,
     workers: disks.length,

@@ -94,6 +94,7 @@ describe("WorkerHost", () => {
   it("continues an interrupted snapshot from a host without workers", async () => {
     const [address, other] = [await freeAddress(), await freeAddress()];
     const plain = await RaftHost.start({
+      log: false,
       ...{ deployment, address, tuning: { tickMs } },
       storage: new MemoryStorage(),
       transport: new TcpTransport(),

@@ -4,13 +4,15 @@ import type { GroupOptions } from "../../src/host/options.ts";
 import type { GroupOf } from "../../src/host/raft_group.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
+import { RecordingLogger } from "../support/logger.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 
 type AnyMachine = StateMachine<unknown, unknown, unknown, unknown, unknown>;
 
 export interface WorkerScene<Machine extends AnyMachine> {
   readonly group: GroupOf<() => Machine>;
-  readonly host: AsyncDisposable;
+  readonly host: AsyncDisposable & Pick<WorkerHost, "drain" | "status">;
+  readonly logger: RecordingLogger;
   readonly machine: Machine;
   readonly thread: LocalThread<undefined>;
 }
@@ -27,8 +29,10 @@ export async function withWorkerGroup<Machine extends AnyMachine>(
     storage: () => new MemoryStorage(),
     transport: () => new SilentTransport(),
   });
+  const logger = new RecordingLogger();
   const host = await WorkerHost.start<typeof machines>({
     deployment: "workers",
+    log: logger,
     address,
     workers: 1,
     newWorker: () => thread,
@@ -47,6 +51,7 @@ export async function withWorkerGroup<Machine extends AnyMachine>(
     await test({
       group: group as GroupOf<() => Machine>,
       host,
+      logger,
       machine,
       thread,
     });

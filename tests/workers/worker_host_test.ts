@@ -38,6 +38,7 @@ function startHost(
   workers = 2,
 ): Promise<WorkerHost<Machines>> {
   return WorkerHost.start<Machines>({
+    log: false,
     deployment,
     address,
     workers,
@@ -55,6 +56,7 @@ function startPlain(
 ): Promise<RaftHost> {
   const storage = new MemoryStorage();
   return RaftHost.start({
+    log: false,
     deployment,
     address,
     storage,
@@ -510,6 +512,7 @@ describe("WorkerHost with one member", () => {
     await assertRejects(
       () =>
         WorkerHost.start({
+          log: false,
           deployment,
           address,
           workers: 2,

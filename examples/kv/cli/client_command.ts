@@ -17,7 +17,7 @@ import {
   variableOf,
 } from "../config/flags.ts";
 import { parseOrNull } from "../util/json.ts";
-import { escapeControls } from "../util/log.ts";
+import { escapeControls } from "@balsa/raft/internal";
 import type { ProcessIo } from "../util/process_io.ts";
 import { ReloadedFiles } from "../util/reloaded_files.ts";
 import { type CallInit, Servers, showError } from "../http/servers.ts";

@@ -8,7 +8,7 @@ import * as z from "zod";
 import { type Call, type Describe, inWords } from "./client_command.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
 import { parseOrNull } from "../util/json.ts";
-import { escapeControls } from "../util/log.ts";
+import { escapeControls } from "@balsa/raft/internal";
 import {
   formatBytes,
   formatMs,

@@ -5,9 +5,9 @@
  */
 import { Buffer } from "node:buffer";
 import { EXIT, ExitError, messageOf } from "../util/exit.ts";
-import { escapeControls } from "../util/log.ts";
+import { escapeControls, isClosedPipe } from "@balsa/raft/internal";
 import { pause } from "../util/pause.ts";
-import { isClosedPipe, type ProcessIo } from "../util/process_io.ts";
+import type { ProcessIo } from "../util/process_io.ts";
 
 /** Delay before progress is shown. Shorter work shows no progress. */
 const FIRST_DRAW_MS = 300;

@@ -9,7 +9,7 @@ import { parseHostPort, SCHEME } from "../config/config.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
 import { usage, variableOf } from "../config/flags.ts";
 import { parseOrNull } from "../util/json.ts";
-import { escapeControls } from "../util/log.ts";
+import { escapeControls } from "@balsa/raft/internal";
 import type { ProcessIo } from "../util/process_io.ts";
 
 /** A request to a member. Without a signal, it has a timeout of 90 s. */

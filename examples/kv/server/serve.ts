@@ -5,7 +5,6 @@
  */
 import { statfsSync } from "node:fs";
 import { setInterval } from "node:timers";
-import { inspect } from "node:util";
 import {
   isRaftError,
   type MemberAddress,
@@ -17,6 +16,7 @@ import {
   type Transport,
 } from "@balsa/raft";
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
+import { Throttle } from "@balsa/raft/internal";
 import type { RaftMetrics } from "@balsa/raft/metrics";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
@@ -35,7 +35,6 @@ import {
   readCredentials,
 } from "./credentials.ts";
 import { startEtcd } from "./etcd.ts";
-import { logGroupEvents, logHostEvents } from "./event_log.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
 import { usage } from "../config/flags.ts";
 import { FIRST_GROUP, type Listed } from "../http/group_list.ts";
@@ -56,7 +55,6 @@ import {
   isUnreachable,
   refuseInsecure,
 } from "./reachability.ts";
-import { Throttle } from "./throttle.ts";
 
 /** Ticks without a request after which a group pauses its heartbeats. */
 const SLEEP_TICKS = 20;
@@ -113,12 +111,6 @@ const FINAL_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "removed",
   "replacedDisk",
   "unsupportedFormat",
-]);
-
-/** Reasons to stop whose stack helps to find a fault in a program. */
-const FAULTS: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
-  "machineFailed",
-  "invariantBroken",
 ]);
 
 /** The settings of a member whose id is known. */
@@ -214,6 +206,7 @@ export async function serve(
     clientAddress,
     storage,
     transport,
+    log,
     metrics: app.metrics.raft,
   }).catch(async (error) => {
     await server.close(0);
@@ -225,7 +218,7 @@ export async function serve(
     await server.close(0);
     throw error;
   };
-  const { config, group, machine, failed } = await startMember(
+  const { config, group, machine } = await startMember(
     given,
     { asked, credentials, host, storage },
     io,
@@ -236,7 +229,6 @@ export async function serve(
     ...{ app, clientAddress, credentials, group, machine },
     maxConnections: shares.etcd,
   }).catch(undo);
-  const roles = new Throttle((...line) => log.info(...line));
   // If the disk fails, thousands of groups can stop at once.
   const recordings = new Throttle(warn);
   // A new voter that does not respond delays the changes of all groups.
@@ -249,14 +241,19 @@ export async function serve(
     start: (listed, bootstrap) =>
       startKvGroup(config, host, listed, bootstrap).catch((error) => {
         // Another attempt cannot help.
-        if (isRaftError(error, "diverged")) fail(error);
+        if (isRaftError(error, "diverged")) {
+          const { code, message } = error;
+          log.error(`member ${config.id} failed: ${code}: ${message}`, {
+            code,
+          });
+          fail(error);
+        }
         throw error;
       }),
     onStart(running, number) {
       app.attach(running.group, running.machine, number);
       const report = (line: string) => recordings.line(line);
       void keepRecording(running.group, config.data, report);
-      void logGroupEvents(config.id, running.group, { log, number, roles });
     },
     onDelete: (deleted) => app.detach(deleted),
     onCurrent: () => app.trustGroups(),
@@ -266,10 +263,7 @@ export async function serve(
   void groups.run();
   if (config.autopilot !== null) {
     // The other groups follow the members of the first one.
-    void runAutopilot(group, {
-      ...config.autopilot,
-      onEvent: ({ message, type }) => warn(`autopilot ${type}: ${message}`),
-    });
+    void runAutopilot(group, config.autopilot);
   }
   if (config.raft !== null && config.raft !== host.address) {
     warn(
@@ -302,15 +296,10 @@ export async function serve(
   if (!config.exitWithStdin) log.info(`the dashboard is at ${page}`);
   const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
   io.out(`ready id=${config.id} http=${http} raft=${host.address}${etcdPart}`);
-  const reason = await Promise.race([asked, failed, otherFailed]);
+  const reason = await Promise.race([asked, group.closed, otherFailed]);
   if (typeof reason === "string") {
     log.info(`member ${config.id} is stopping: ${reason}`);
-  } else {
-    const { cause, code, message } = reason;
-    log.error(`member ${config.id} failed: ${code}: ${message}`, { code });
-    if (cause !== undefined && FAULTS.has(code)) log.error(inspect(cause));
-    void keepRecording(group, config.data, warn);
-  }
+  } else void keepRecording(group, config.data, warn);
   app.drain();
   connections.drain();
   // After a failure, wait a moment before the server closes, so that the other
@@ -353,6 +342,7 @@ async function startHost(
     readonly clientAddress: string;
     readonly storage: MemberStorage;
     readonly transport: Transport;
+    readonly log: Log;
     readonly metrics: RaftMetrics;
   },
 ): Promise<RaftHost> {
@@ -451,8 +441,6 @@ async function startKvGroup(
 
 interface StartedMember extends RunningGroup {
   readonly config: MemberConfig;
-  /** Resolves when the member stops. */
-  readonly failed: Promise<StopReason>;
 }
 
 async function startMember(
@@ -463,7 +451,6 @@ async function startMember(
   const { host, storage: { id } } = started;
   const config = await identify(given, started, io);
   io.log.fields = { member: config.id };
-  logHostEvents(host, config.id, io.log);
   const bootstrap = config.join || config.joinAt !== null
     ? { join: true } as const
     : { members: config.members };
@@ -484,11 +471,7 @@ async function startMember(
       { number: FIRST_GROUP, raftGroup: FIRST_GROUP },
       bootstrap,
     );
-    const { log } = io;
-    const roles = new Throttle((...line) => log.info(...line));
-    const number = FIRST_GROUP;
-    const failed = logGroupEvents(config.id, group, { log, number, roles });
-    return { config, group, machine, failed };
+    return { config, group, machine };
   } catch (error) {
     throw startError(error, config);
   }

@@ -3,6 +3,8 @@
  *
  * @module
  */
+import type { LogFields, Logger } from "@balsa/raft";
+import { escapeControls } from "@balsa/raft/internal";
 
 /** The levels of log lines, from the most to the least important one. */
 export const LOG_LEVELS = ["error", "warn", "info"] as const;
@@ -17,22 +19,8 @@ export interface LogSettings {
   readonly level: LogLevel;
 }
 
-/** Values of a JSON line. The text of the message contains them, too. */
-export type LogFields = Readonly<Record<string, string | number>>;
-
-/** Replaces control characters by escapes, for example a line break by `\n`. */
-export function escapeControls(text: string): string {
-  return text.replace(/\p{Cc}/gu, (character) => {
-    const escaped = JSON.stringify(character).slice(1, -1);
-    if (escaped !== character) return escaped;
-    // `JSON.stringify` does not escape control characters from 0x7f on, but
-    // terminals interpret them.
-    return `\\u00${character.charCodeAt(0).toString(16)}`;
-  });
-}
-
 /** Writes log lines. */
-export class Log {
+export class Log implements Logger {
   settings: LogSettings = { format: "text", level: "info" };
   /** Fields of all JSON lines. */
   fields: LogFields = {};
@@ -56,6 +44,15 @@ export class Log {
   /** A change that belongs to normal operation. */
   info(message: string, fields?: LogFields): void {
     this.#line("info", message, fields);
+  }
+
+  /** Returns a logger that adds these fields to its JSON lines. */
+  child(fields: LogFields): Logger {
+    return {
+      error: (message) => this.error(message, fields),
+      warn: (message) => this.warn(message, fields),
+      info: (message) => this.info(message, fields),
+    };
   }
 
   /**

@@ -4,12 +4,16 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
 import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { isatty } from "node:tty";
-import { pause } from "./pause.ts";
+import {
+  LineWriter,
+  MAX_WAITING_LENGTH,
+  type WriteBytes,
+  writerOf,
+} from "@balsa/raft/internal";
 import { EXIT, ExitError } from "./exit.ts";
 import { Log } from "./log.ts";
 import { exitCodeFor, onSignal } from "./signals.ts";
@@ -70,120 +74,8 @@ export interface ProcessIo {
   written(limitMs?: number): Promise<void>;
 }
 
-/**
- * Writes bytes in the background. Rejects if the reader has closed the pipe.
- */
-export type WriteBytes = (bytes: Uint8Array) => Promise<void>;
-
-/** Maximum number of characters that wait for standard error. */
-const MAX_WAITING_LENGTH = 64 << 10;
-/** Delay before another write to a full pipe. */
-const FULL_PIPE_MS = 50;
 /** A longer line would wrap on most terminals, and could not be replaced. */
 const MAX_BAR_LENGTH = 79;
-
-/**
- * Writes lines in order and in the background. A reader that stops reading does
- * not block the process.
- */
-export class LineWriter {
-  readonly #write: WriteBytes;
-  readonly #maxLength: number;
-  readonly #format: (message: string) => string;
-  #waiting: string[] = [];
-  /** Sum of the lengths of `#waiting`. */
-  #waitingLength = 0;
-  /**
-   * Settles when all lines are written. `undefined` while nothing is being
-   * written.
-   */
-  #writing: Promise<void> | undefined;
-  #dropped = 0;
-  /** The first error of a write. */
-  #failure: unknown;
-  /** Dropped lines that are not reported yet. */
-  #unreported = 0;
-
-  /**
-   * Writes lines with `write`, one call at a time. Drops a line if the waiting
-   * lines would then have more than `maxLength` characters in total. If no
-   * other line is waiting, accepts a line of any length. `format` returns the
-   * line that reports dropped lines.
-   */
-  constructor(
-    write: WriteBytes,
-    maxLength: number,
-    format: (message: string) => string = (message) => message,
-  ) {
-    this.#write = write;
-    this.#maxLength = maxLength;
-    this.#format = format;
-  }
-
-  /** Number of dropped lines. */
-  get dropped(): number {
-    return this.#dropped;
-  }
-
-  /** The first error of a write, unless the reader has closed the pipe. */
-  get failure(): unknown {
-    return isClosedPipe(this.#failure) ? undefined : this.#failure;
-  }
-
-  /** Writes a line, or drops it if too many characters wait. */
-  line(text: string): void {
-    const length = this.#waitingLength + text.length;
-    if (this.#waiting.length > 0 && length > this.#maxLength) this.#drop(1);
-    else this.#add(text);
-    this.#writing ??= this.#writeAll();
-  }
-
-  /** Resolves once all lines are written or dropped. */
-  async written(): Promise<void> {
-    await this.#writing;
-  }
-
-  async #writeAll(): Promise<void> {
-    while (this.#waiting.length > 0) {
-      const lines = this.#waiting;
-      this.#waiting = [];
-      this.#waitingLength = 0;
-      try {
-        await this.#write(Buffer.from(`${lines.join("\n")}\n`));
-        this.#reportDropped();
-      } catch (error) {
-        // The reader may have closed the pipe, as in `kv serve | head`. Keep
-        // running.
-        this.#failure ??= error;
-        this.#drop(lines.length);
-      }
-    }
-    this.#writing = undefined;
-  }
-
-  #add(text: string): void {
-    this.#waiting.push(text);
-    this.#waitingLength += text.length;
-  }
-
-  #drop(count: number): void {
-    this.#dropped += count;
-    this.#unreported += count;
-  }
-
-  #reportDropped(): void {
-    if (this.#unreported === 0) return;
-    this.#add(this.#format(
-      `dropped ${this.#unreported} log lines: standard error was not read in time`,
-    ));
-    this.#unreported = 0;
-  }
-}
-
-/** Returns true if a write failed because nobody reads the pipe any more. */
-export function isClosedPipe(error: unknown): boolean {
-  return error instanceof Error && "code" in error && error.code === "EPIPE";
-}
 
 const writeOutput = writerOf("stdout");
 const output = new LineWriter(writeOutput, Infinity);
@@ -226,47 +118,6 @@ function drawBar(text: string): void {
   } catch {
     // The terminal accepts no output at the moment. The next text will replace
     // this text anyway.
-  }
-}
-
-/**
- * Writes to a standard stream without blocking. On Deno, `process.stderr`
- * blocks the whole process while a pipe is full, so this uses Deno's own
- * stream.
- */
-function writerOf(name: "stdout" | "stderr"): WriteBytes {
-  if ("Deno" in globalThis) {
-    return async (bytes) => {
-      for (let at = 0; at < bytes.length;) {
-        at += await writeSome(name, bytes.subarray(at));
-      }
-    };
-  }
-  const stream = process[name];
-  // Each write reports its own error. But without a listener, the "error" event
-  // would end the process.
-  stream.on("error", () => {});
-  return (bytes) =>
-    new Promise((resolve, reject) => {
-      stream.write(bytes, (error) => {
-        if (error) reject(error);
-        else resolve();
-      });
-    });
-}
-
-async function writeSome(
-  name: "stdout" | "stderr",
-  bytes: Uint8Array,
-): Promise<number> {
-  try {
-    return await Deno[name].write(bytes);
-  } catch (error) {
-    // The pipe is full, and another process that shares it has made it
-    // non-blocking.
-    if (!(error instanceof Deno.errors.WouldBlock)) throw error;
-    await pause(FULL_PIPE_MS);
-    return 0;
   }
 }
 

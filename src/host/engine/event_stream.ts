@@ -29,6 +29,8 @@ interface Queued<E> {
 
 /** Delivers events to any number of subscribers, and never waits for them. */
 export class EventStream<E> {
+  /** Gets every event at once, without the cost of a subscription. */
+  observer: ((event: E) => void) | undefined;
   /** Returns the events that a new subscriber receives first. */
   readonly #current: () => readonly E[];
   readonly #isKept: (event: E) => boolean;
@@ -54,6 +56,7 @@ export class EventStream<E> {
 
   /** Adds an event to the queue of every subscriber. */
   emit(event: E): void {
+    this.observer?.(event);
     if (this.#subscribers.size === 0) return;
     const isKept = this.#isKept(event);
     for (const subscriber of this.#subscribers) {

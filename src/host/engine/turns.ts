@@ -32,6 +32,8 @@ import { Connections } from "./connections.ts";
 import { HostRequests } from "./host_requests.ts";
 import { Outbox } from "./outbox.ts";
 import type { RelayPeers, Sender } from "./relay.ts";
+import { HostEventLog } from "./event_log.ts";
+import type { Log } from "../../util/log.ts";
 import { EventStream } from "./event_stream.ts";
 import { WritePipeline } from "./write_pipeline.ts";
 import { Tasks } from "../../util/tasks.ts";
@@ -130,6 +132,7 @@ export interface HostEngineOptions {
   readonly address: string;
   /** The address at which clients reach this host, or `null` if unknown. */
   readonly clientAddress: string | null;
+  readonly log: Log;
   readonly metrics?: HostMetrics | undefined;
   /** Called before a member works in a turn. Worker threads report its status. */
   readonly onWork?: ((group: GroupId) => void) | undefined;
@@ -178,6 +181,7 @@ export class HostEngine implements TransportHandler {
   /** See `RaftHost.drain`. */
   isDraining = false;
   readonly #options: HostEngineOptions;
+  readonly #eventLog: HostEventLog;
   readonly #ticker: Ticker;
   /** All running members. */
   readonly #members = new Map<GroupId, Participant>();
@@ -222,6 +226,8 @@ export class HostEngine implements TransportHandler {
     this.tickMs = options.tickMs;
     this.metrics = options.metrics;
     const { clock } = options;
+    this.#eventLog = new HostEventLog(options.log, clock, this.waiting);
+    this.events.observer = (event) => this.#eventLog.write(event);
     this.#leaseGuard = new LeaseGuard(clock.now(), clock.wallNow());
     this.pipeline = new WritePipeline({
       clock,
@@ -283,6 +289,7 @@ export class HostEngine implements TransportHandler {
     this.requests.close();
     this.observer?.close();
     this.observer = undefined;
+    this.#eventLog.close();
     this.events.end();
     this.#inbox = [];
   }

@@ -69,7 +69,7 @@ export class TableMachine
       commands: [...release.commands.keys()],
       queries: [...release.queries.keys()],
     };
-    const warnings = new Warnings(release);
+    const warnings = new Warnings(release, this);
     this.#own = {
       release,
       view: new StateView(release),

@@ -45,7 +45,7 @@ export interface Release {
   readonly steps: ReadonlyMap<number, VersionStep>;
   /** By table, in ascending order. */
   readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
-  readonly onWarning: (warning: MachineWarning) => void;
+  readonly onWarning: ((warning: MachineWarning) => void) | undefined;
 }
 
 /** Longest name of a command, query, field or table. */
@@ -110,7 +110,7 @@ const ANYTHING: Schema<unknown> = { parse: (input) => input };
 /** @throws {TypeError | RangeError} If a part of the definition is wrong. */
 export function releaseOf(given: unknown): Release {
   const definition = parseOptions(ACTION, DEFINITION, given, CLASS_FORM);
-  const { event, onWarning = warnOnConsole, version } = definition;
+  const { event, onWarning, version } = definition;
   const defaults = new Map<string, Uint8Array>();
   const tables: string[] = [];
   for (const [name, value] of namedIn(definition.state)) {
@@ -232,9 +232,4 @@ function refuseEvent(): never {
   throw new TypeError(
     "The machine has no events. Add their schema to its definition as `event`",
   );
-}
-
-function warnOnConsole({ cause, message }: MachineWarning): void {
-  // deno-lint-ignore balsa/no-console-in-library -- a warning must be seen by default
-  console.warn(`Balsa: ${message}`, ...cause === undefined ? [] : [cause]);
 }

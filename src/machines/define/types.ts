@@ -100,7 +100,7 @@ export interface MachineDefinition<
    * Called once for each problem that no caller would notice, on the member that
    * ran the handler or the migration.
    *
-   * @default {writes to `console.warn`}
+   * @default {writes to the `log` of the member}
    */
   readonly onWarning?: ((warning: MachineWarning) => void) | undefined;
 }

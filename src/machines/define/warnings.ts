@@ -4,6 +4,7 @@
  * @module
  */
 import { messageOf } from "../../contracts/errors.ts";
+import { logOf } from "../../util/log.ts";
 import { noop } from "../../util/tasks.ts";
 import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
@@ -24,14 +25,16 @@ export function isBug(error: unknown): error is Error {
 
 /** Reports each problem once. Subjects are names in the code, so they are few. */
 export class Warnings {
-  /** Gets the warnings. */
+  /** Gets the warnings. Without it, they go to the log of the machine's member. */
   listener: Release["onWarning"];
   readonly #release: Release;
+  readonly #machine: object;
   readonly #reported = new Set<string>();
   /** By the name of the handler. */
   readonly #bugCounts = new Map<string, number>();
 
-  constructor(release: Release) {
+  constructor(release: Release, machine: object) {
+    this.#machine = machine;
     this.#release = release;
     this.listener = release.onWarning;
   }
@@ -107,8 +110,15 @@ export class Warnings {
     const key = `${warning.code} ${subject}`;
     if (this.#reported.has(key)) return false;
     this.#reported.add(key);
-    // A logger that throws or rejects must neither fail a command nor end the process.
-    new Promise((resolve) => resolve(this.listener(warning))).catch(noop);
+    const listener = this.listener ?? ((it) => this.#log(it));
+    // A listener that throws or rejects must neither fail a command nor end the process.
+    new Promise((resolve) => resolve(listener(warning))).catch(noop);
     return true;
+  }
+
+  #log({ cause, code, message }: MachineWarning): void {
+    const log = logOf(this.#machine);
+    const details = { cause, fields: { code } };
+    log.write("warn", "machine", `${log.subject}: ${message}`, details);
   }
 }

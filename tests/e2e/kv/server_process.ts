@@ -7,7 +7,7 @@ import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { createServer } from "node:net";
 import process from "node:process";
 import { eachLine } from "../../../examples/kv/server/launcher.ts";
-import { ownProgram } from "../chaos/program.ts";
+import { ownProgram, type Program } from "../chaos/program.ts";
 import { freePorts } from "../../support/ports.ts";
 import { sendSignal } from "../../support/processes.ts";
 import { withTimeout } from "../../support/waiting.ts";
@@ -39,8 +39,8 @@ export class ServerProcess {
     args: readonly string[],
     env: Record<string, string> = {},
     script = `exec "$@"`,
+    program: Program = ownProgram(),
   ) {
-    const program = ownProgram();
     const command = [program.executable, ...program.args, ...args];
     const child = spawn("sh", ["-c", script, "sh", ...command], {
       stdio: ["pipe", "pipe", "pipe"],

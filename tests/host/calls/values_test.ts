@@ -31,6 +31,7 @@ async function withEcho(
   work: (group: EchoGroup) => Promise<void>,
 ): Promise<void> {
   const group = await startCustomMember({
+    log: false,
     deployment: "values",
     address: "host:1",
     storage: new MemoryStorage(),

@@ -55,6 +55,7 @@ class Trio {
     const directory = join(this.#directory, String(id));
     const events: HostEvent[] = [];
     const host = await RaftHost.start({
+      log: false,
       deployment: "disks",
       address: addressOf(id),
       storage: new WalStorage({

@@ -4,6 +4,7 @@ import {
   HostEngine,
   type Participant,
 } from "../../../src/host/engine/turns.ts";
+import { Log } from "../../../src/util/log.ts";
 import type { GroupWrite } from "../../../src/contracts/storage.ts";
 import { FakeNetwork } from "../support/fake_network.ts";
 import { MemoryDisk } from "../support/memory_disk.ts";
@@ -13,6 +14,7 @@ import { memberAt, microtasks, TICK_MS, withWorld } from "../support/world.ts";
 
 function newEngine(clock: ManualClock): HostEngine {
   return new HostEngine({
+    log: new Log(undefined, "host"),
     clock,
     storage: new MemoryDisk().storage(),
     transport: new FakeNetwork().transport(),

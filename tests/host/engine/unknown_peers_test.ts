@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { HostEngine } from "../../../src/host/engine/turns.ts";
+import { Log } from "../../../src/util/log.ts";
 import { FakeNetwork } from "../support/fake_network.ts";
 import { MemoryDisk } from "../support/memory_disk.ts";
 import { ManualClock } from "../support/manual_clock.ts";
@@ -9,6 +10,7 @@ import { addressOf, TICK_MS } from "../support/world.ts";
 describe("a host with connections from many unknown hosts", () => {
   it("remembers only the latest 4 096 addresses (H126)", () => {
     const engine = new HostEngine({
+      log: new Log(undefined, "host"),
       clock: new ManualClock(),
       storage: new MemoryDisk().storage(),
       transport: new FakeNetwork().transport(),

@@ -38,6 +38,7 @@ describe("RaftHost.events()", () => {
       }
     }
     const host = await RaftHost.start({
+      log: false,
       deployment: "shop",
       address: "host-1:1",
       storage: new DamagedStorage(),

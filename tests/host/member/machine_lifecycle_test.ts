@@ -63,6 +63,7 @@ describe("StateMachine.open() and close()", () => {
     const directory = temporaryDirectory();
     const start = (machine: Opened) =>
       startMember({
+        log: false,
         id: 1,
         members: ["open:1"],
         directory,

@@ -21,6 +21,7 @@ describe("the start of a new group", () => {
   it("can be retried after a failure and does not affect other groups", async () => {
     const clock = systemClock();
     const host = await RaftHost.start({
+      log: false,
       clock,
       deployment: "tests",
       address: "host-1:1",

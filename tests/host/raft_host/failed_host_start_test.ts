@@ -33,6 +33,7 @@ describe("RaftHost.start()", () => {
         Promise.reject(new RaftError("unreachable", "The port is taken")),
     };
     const starting = watch(RaftHost.start({
+      log: false,
       deployment: "tests",
       address: "only:1",
       storage: disk.storage(),

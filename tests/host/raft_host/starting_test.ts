@@ -323,6 +323,7 @@ describe("RaftHost.start() refuses", () => {
     it(what, async () => {
       const disk = new MemoryDisk();
       const starting = RaftHost.start({
+        log: false,
         deployment: "tests",
         address: "a:1",
         storage: disk.storage(),

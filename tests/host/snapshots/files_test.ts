@@ -34,6 +34,7 @@ class Trio {
 
   async start(id: number): Promise<void> {
     const host = await RaftHost.start({
+      log: false,
       deployment: "files",
       address: `host-${id}:1`,
       storage: new WalStorage({

@@ -58,6 +58,7 @@ async function prepare(
 /** Starts a member with the stored data. */
 async function start(world: World, storage: Storage): Promise<TestGroup> {
   const host = await RaftHost.start({
+    log: false,
     deployment: "tests",
     address: HOME,
     storage,

@@ -6,6 +6,7 @@
 import type { Message } from "../../../src/core/message.ts";
 import { RawNode } from "../../../src/core/raw_node.ts";
 import { HostEngine } from "../../../src/host/engine/turns.ts";
+import { Log } from "../../../src/util/log.ts";
 import { firstState } from "../../../src/host/first_start.ts";
 import type { MemberContext } from "../../../src/host/member/context.ts";
 import { Member } from "../../../src/host/member/member.ts";
@@ -113,6 +114,7 @@ function newMember(clock: ManualClock): Member<string, number, null, string[]> {
   });
   return new Member({
     engine: new HostEngine({
+      log: new Log(undefined, "host"),
       address,
       clientAddress: null,
       clock,

@@ -24,6 +24,7 @@ export async function startReal(
   options: Pick<RaftHostOptions, "storage" | "transport" | "tuning">,
 ): Promise<RealMember> {
   const host = await RaftHost.start({
+    log: false,
     tuning: { tickMs: 20 },
     ...options,
     deployment: "real",

@@ -77,6 +77,8 @@ export class World {
   readonly clock: ManualClock = new ManualClock();
   readonly network: FakeNetwork = new FakeNetwork();
   readonly places: Place[] = [];
+  /** The option `log` of hosts that start from now on. */
+  log: RaftHostOptions["log"] = false;
   /** The option of the hosts that start from now on. */
   flightRecorder = false;
 
@@ -105,6 +107,7 @@ export class World {
     options: Pick<RaftHostOptions, "features" | "recovery"> = {},
   ): Promise<RaftHost> {
     const host = await RaftHost.start({
+      log: this.log,
       ...options,
       deployment: "tests",
       address,

@@ -24,6 +24,7 @@ let group: Awaited<ReturnType<typeof start>>;
 async function start() {
   const address = "member-1:1";
   host = await RaftHost.start({
+    log: false,
     deployment: "locks",
     address,
     storage: new MemoryStorage(),

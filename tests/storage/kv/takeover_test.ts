@@ -52,6 +52,7 @@ class Cluster {
       close: () => Promise.resolve(),
     };
     const host = await this.run(RaftHost.start({
+      log: false,
       deployment: "tests",
       address: own.address,
       storage: new KvStorage({ open: () => Promise.resolve(engine) }),

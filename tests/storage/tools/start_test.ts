@@ -43,6 +43,7 @@ type Options = Partial<
 /** Starts member 4 of the deployment "orders-2" in the directory "data". */
 function start(site: Site, options: Options): Promise<KvGroup> {
   return startMember({
+    log: false,
     id: 4,
     members: [{ id: 4, address: addressOf(4) }],
     directory: site.path("data"),

@@ -84,6 +84,7 @@ export class Site {
     const { address = addressOf(options.id), ...group } = options;
     const events: HostEvent[] = [];
     const host = await RaftHost.start({
+      log: false,
       deployment,
       address,
       storage: new WalStorage({ directory: this.path(name) }),

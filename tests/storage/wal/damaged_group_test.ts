@@ -30,6 +30,7 @@ const ADDRESS = "host-1:1";
 
 function hostOptions(disk: FakeFileSystem) {
   return {
+    log: false as const,
     deployment: DEPLOYMENT,
     address: ADDRESS,
     storage: walOn(disk),

@@ -266,6 +266,7 @@ describe("Lock of a data directory", () => {
     inFolder(async (directory) => {
       const address = "a:1";
       const host = await RaftHost.start({
+        log: false,
         deployment: DEPLOYMENT,
         address,
         storage: new WalStorage({

@@ -136,6 +136,7 @@ export class EmptyHosts {
     });
     const host = await RaftHost.start({
       deployment: "simulation",
+      log: false,
       address: addressOf(id),
       storage: disk.open(process),
       transport: wiring.transport(id, process),

@@ -376,6 +376,7 @@ export class SimHost {
     this.#isMoved = this.hasMoved;
     const settings = parseHostOptions({
       deployment: "simulation",
+      log: false,
       address: this.address,
       recovery: { moved: this.#isMoved },
       storage: this.disk.open(process),

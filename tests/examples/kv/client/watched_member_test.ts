@@ -285,6 +285,7 @@ describe("KvClient.watch()", () => {
 async function startWitness({ members: [first], network }: Trio) {
   const address = "member-4:1";
   const host = await RaftHost.start({
+    log: false,
     deployment: "trio",
     address,
     storage: new MemoryStorage(),

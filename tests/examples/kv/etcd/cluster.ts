@@ -32,6 +32,7 @@ export async function withMembers(
   }));
   const members = await Promise.all(addresses.map(async ({ address, id }) => {
     const host = await RaftHost.start({
+      log: false,
       deployment: "etcd-test",
       address,
       storage: new MemoryStorage(),

@@ -35,6 +35,7 @@ describe("EtcdServer on a witness", () => {
     onOneMember(async ({ client, group: first, network }) => {
       const address = "member:2";
       const host = await RaftHost.start({
+        log: false,
         deployment: "etcd-test",
         address,
         storage: new MemoryStorage(),

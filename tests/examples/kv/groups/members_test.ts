@@ -79,6 +79,7 @@ class Server {
     storage = new MemoryStorage(),
   ): Promise<Server> {
     const host = await RaftHost.start({
+      log: false,
       deployment: "groups",
       address,
       storage,

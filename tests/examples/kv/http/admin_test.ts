@@ -152,6 +152,7 @@ describe("POST /members", () => {
   it("adds and removes members on the leader and on followers", async () => {
     const address = "member-4:1";
     const host = await RaftHost.start({
+      log: false,
       deployment: "trio",
       address,
       storage: new MemoryStorage(),

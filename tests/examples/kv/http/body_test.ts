@@ -61,6 +61,7 @@ describe("a PUT request with an incomplete body", () => {
     const transport = new MemoryNetwork().transport();
     const storage = new MemoryStorage();
     host = await RaftHost.start({
+      log: false,
       deployment: "kv",
       address,
       storage,

@@ -103,6 +103,7 @@ describe("groups that clients create", () => {
     });
     assertEquals(joined.status, 200, joined.text);
     const host = await RaftHost.start({
+      log: false,
       deployment: "trio",
       address,
       storage: new MemoryStorage(),

@@ -240,6 +240,7 @@ describe("a read before the history", () => {
     const start = async () => {
       const machine = new KvMachine({ history });
       const group = await startMember({
+        log: false,
         id: 1,
         members: ["only:1"],
         storage,

@@ -45,6 +45,7 @@ describe("POST /join", () => {
     const { text } = await trio.call("/groups", { member: trio.leader });
     assertStringIncludes(text, `${id}],"voters":[1,2,3]`);
     const host = await RaftHost.start({
+      log: false,
       deployment: "trio",
       address,
       storage: new MemoryStorage(),

@@ -119,6 +119,7 @@ export class GroupServers {
     this.#disks.set(id, storage);
     const address = `127.0.0.1:${http.address.port}`;
     const host = await RaftHost.start({
+      log: false,
       deployment: "groups",
       address: `host-${id}:1`,
       clientAddress: options.advertise?.(address) ?? address,

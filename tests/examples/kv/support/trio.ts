@@ -85,6 +85,7 @@ export class Trio {
     for (const { id, address } of members) {
       const app = new KvApp(options);
       const host = await RaftHost.start({
+        log: false,
         deployment: "trio",
         address,
         clientAddress: clientAddress(id),

@@ -338,6 +338,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     const address = "a:1";
     const startHost = () =>
       RaftHost.start({
+        log: false,
         deployment: DEPLOYMENT,
         address,
         storage: walOn(disk, { segmentBytes: 1 << 20 }),
@@ -384,6 +385,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     disk.put(foreign, new Uint8Array(1));
     const address = "a:1";
     const host = await RaftHost.start({
+      log: false,
       deployment: DEPLOYMENT,
       address,
       storage: walOn(disk, { segmentBytes: 1 << 20 }),
@@ -411,6 +413,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     const address = "a:1";
     const startHost = (storage: Storage) =>
       RaftHost.start({
+        log: false,
         deployment: DEPLOYMENT,
         address,
         storage,

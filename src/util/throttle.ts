@@ -1,9 +1,11 @@
 /**
- * Limits the number of log lines that clients can cause.
+ * Limits the number of log lines that clients and other hosts can cause.
  *
  * @module
  */
-import type { LogFields } from "../util/log.ts";
+
+/** Values that accompany a line. */
+type Fields = Readonly<Record<string, string | number>>;
 
 /** Maximum number of lines in one window. */
 const MAX_LINES = 20;
@@ -17,7 +19,7 @@ const WINDOW_MS = 10_000;
  * how many.
  */
 export class Throttle {
-  readonly #write: (line: string, fields?: LogFields) => void;
+  readonly #write: (line: string, fields?: Fields) => void;
   readonly #now: () => number;
   #windowStart = -Infinity;
   /** Lines in this window, including omitted ones. */
@@ -25,7 +27,7 @@ export class Throttle {
 
   /** Writes lines with `write`. `now` returns the time in milliseconds. */
   constructor(
-    write: (line: string, fields?: LogFields) => void,
+    write: (line: string, fields?: Fields) => void,
     now: () => number = () => performance.now(),
   ) {
     this.#write = write;
@@ -33,7 +35,7 @@ export class Throttle {
   }
 
   /** Writes a line. After `MAX_LINES` in one window, only counts it. */
-  line(text: string, fields?: LogFields): void {
+  line(text: string, fields?: Fields): void {
     const now = this.#now();
     if (now - this.#windowStart >= WINDOW_MS) {
       const leftOut = this.#count - MAX_LINES;

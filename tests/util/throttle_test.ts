@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { Throttle } from "../../../../examples/kv/server/throttle.ts";
+import { Throttle } from "../../src/util/throttle.ts";
 
 describe("Throttle", () => {
   it("writes a limited number of lines per window and counts the rest (H126)", () => {

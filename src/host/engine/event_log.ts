@@ -1,0 +1,204 @@
+/**
+ * Writes the events of a host and its members to the log. Nothing here runs
+ * unless an event occurs, so quiesced groups cost nothing.
+ *
+ * @module
+ */
+import type {
+  GroupEvent,
+  HostEvent,
+  StopReason,
+  Waiting,
+} from "../../contracts/status.ts";
+import type { StorageRepair } from "../../contracts/storage.ts";
+import type { PeerState } from "../../contracts/transport.ts";
+import type { GroupId } from "../../core/types.ts";
+import type { TimerClock } from "../../util/clock.ts";
+import type { Log } from "../../util/log.ts";
+
+/**
+ * How long a host may be unreachable, or a group may wait for its start, before
+ * this is a warning. Both are normal while the hosts start or stop one by one.
+ */
+const PATIENCE_MS = 5_000;
+/** Time between two warnings about groups that still wait. */
+const REMINDER_MS = 60_000;
+
+/** A host that is not connected. */
+interface Outage {
+  reason: string;
+  /** The timer of the warning, or `null` after the warning. */
+  timer: number | null;
+}
+
+/** Logs the events of a host. */
+export class HostEventLog {
+  readonly #log: Log;
+  readonly #clock: TimerClock;
+  readonly #waiting: ReadonlyMap<GroupId, Waiting>;
+  /** By the address of the other host. */
+  readonly #outages = new Map<string, Outage>();
+  #waitTimer: number | null = null;
+  #isClosed = false;
+
+  /** @param waiting The groups that wait now. The host keeps the map current. */
+  constructor(
+    log: Log,
+    clock: TimerClock,
+    waiting: ReadonlyMap<GroupId, Waiting>,
+  ) {
+    this.#log = log;
+    this.#clock = clock;
+    this.#waiting = waiting;
+  }
+
+  write(event: HostEvent): void {
+    if (!this.#log.isOn || this.#isClosed) return;
+    switch (event.type) {
+      case "peer":
+        return this.#peer(event.address, event.state);
+      case "refused":
+        return this.#warn(
+          event.type,
+          event.code === "ownCredentials"
+            ? event.reason
+            : `refused ${event.remote}: ${event.code}: ${event.reason}`,
+        );
+      case "ignored": {
+        const { address, from, group, reason } = event;
+        // The other members need a moment to notice that a member has stopped,
+        // and a network may duplicate messages.
+        if (reason === "unknownGroup" || reason === "repeated") return;
+        return this.#warn(
+          event.type,
+          `ignored a message of member ${from} of group ${group} at ${address}: ${reason}`,
+        );
+      }
+      case "repaired":
+        return this.#warn(event.type, describeRepair(event.repair));
+      case "damaged":
+        return this.#warn(event.type, `found damage: ${event.damage.reason}`);
+      case "waiting":
+        this.#waitTimer ??= this.#remindAfter(PATIENCE_MS);
+        return this.#info(event.type, describeWaiting(event));
+      case "stopped":
+        return logStop(this.#log.ofMember(event.group, event.id), event.reason);
+      case "dropped":
+        // Only subscribers miss events.
+        return;
+      default: {
+        const unreachable: never = event;
+        return unreachable;
+      }
+    }
+  }
+
+  /** Cancels the warnings that are not due yet. */
+  close(): void {
+    this.#isClosed = true;
+    const timers = [...this.#outages.values()].map(({ timer }) => timer);
+    for (const timer of [...timers, this.#waitTimer]) {
+      if (timer !== null) this.#clock.clearTimer(timer);
+    }
+  }
+
+  #peer(address: string, state: PeerState): void {
+    const known = this.#outages.get(address);
+    if (state.type === "connected") {
+      this.#outages.delete(address);
+      // Whoever has read the warning must also learn that the problem is over.
+      if (known?.timer === null) {
+        return this.#warn("peer", `${address} is connected again`);
+      }
+      if (known !== undefined) this.#clock.clearTimer(known.timer);
+      return this.#info("peer", `${address} is connected`);
+    }
+    const reason = `${address} is ${state.type}: ${state.reason}`;
+    const outage: Outage = known ?? {
+      reason,
+      timer: this.#clock.setTimer(() => {
+        outage.timer = null;
+        this.#warn("peer", `${outage.reason} (for ${PATIENCE_MS / 1_000} s)`);
+      }, PATIENCE_MS),
+    };
+    outage.reason = reason;
+    this.#outages.set(address, outage);
+    // A wrong secret or deployment does not go away by itself.
+    if (state.type === "rejected") this.#warn("peer", reason);
+    else this.#info("peer", reason);
+  }
+
+  #remindAfter(delayMs: number): number {
+    return this.#clock.setTimer(() => {
+      const [oldest] = this.#waiting.values();
+      this.#waitTimer = null;
+      if (oldest === undefined) return;
+      this.#waitTimer = this.#remindAfter(REMINDER_MS);
+      const { size } = this.#waiting;
+      const total = size === 1 ? "" : ` (${size} groups are waiting)`;
+      this.#warn("waiting", describeWaiting(oldest) + total);
+    }, delayMs);
+  }
+
+  #warn(event: string, text: string): void {
+    this.#log.write("warn", event, `${this.#log.subject}: ${text}`);
+  }
+
+  #info(event: string, text: string): void {
+    this.#log.write("info", event, `${this.#log.subject}: ${text}`);
+  }
+}
+
+/**
+ * Returns a function that logs each change of a member's role, and failed
+ * snapshots. If several snapshots fail in a row, it logs only the first failure.
+ */
+export function memberEventLog(log: Log): (event: GroupEvent) => void {
+  let role = "follower";
+  let isReported = false;
+  return (event) => {
+    if (event.type === "snapshot") isReported = false;
+    if (event.type === "role" && event.role !== role) {
+      role = event.role;
+      const { term } = event;
+      const text = `${log.subject} is ${role} in term ${term}`;
+      log.write("info", event.type, text, { fields: { role, term } });
+    }
+    if (event.type !== "snapshotProblem" || isReported) return;
+    isReported = true;
+    const { code, reason } = event;
+    const text =
+      `${log.subject} cannot take a snapshot and keeps running: ${code}: ${reason}`;
+    log.write("warn", event.type, text, { fields: { code } });
+  };
+}
+
+/** Logs why a member has stopped, unless the program has stopped it. */
+export function logStop(log: Log, { cause, code, message }: StopReason): void {
+  if (code === "stopped") return;
+  // In these cases, the stack helps to find a fault in a program.
+  const isFault = code === "machineFailed" || code === "invariantBroken";
+  log.write("error", "stopped", `${log.subject} failed: ${code}: ${message}`, {
+    fields: { code },
+    cause: isFault ? cause : undefined,
+  });
+}
+
+function describeWaiting({ group, reason }: Waiting): string {
+  return `group ${group} cannot start yet: ${reason}`;
+}
+
+function describeRepair({ bytes, file, type }: StorageRepair): string {
+  switch (type) {
+    case "tornTail":
+      return `removed ${bytes} bytes of an incomplete write from the end of ${file}`;
+    case "damagedSnapshot":
+      return `moved the damaged snapshot ${file} aside; no data is lost`;
+    case "damagedIndex":
+      return `replaces the damaged index ${file}; no data is lost`;
+    default: {
+      const unreachable: never = type;
+      return unreachable;
+    }
+  }
+}

@@ -1,0 +1,207 @@
+/**
+ * The log for people, as opposed to the Raft log.
+ *
+ * @module
+ */
+import {
+  hasStandardError,
+  LineWriter,
+  MAX_WAITING_LENGTH,
+  writerOf,
+} from "./line_writer.ts";
+import { noop } from "./tasks.ts";
+import { Throttle } from "./throttle.ts";
+
+/**
+ * Values that describe a log line, such as `event`, `group` and `member`. The
+ * text of the line is complete without them.
+ */
+export type LogFields = Readonly<Record<string, string | number>>;
+
+/**
+ * A logger, such as `console`, or one of pino, winston or LogTape.
+ *
+ * Each method gets only the message, because loggers disagree about further
+ * arguments. If the logger has a method `child` or `with`, this method first gets
+ * the {@linkcode LogFields} of the line. Errors of a logger are ignored.
+ */
+export interface Logger {
+  /** A member has failed. */
+  error(message: string): unknown;
+  /** A problem that an operator should investigate if it persists. */
+  warn(message: string): unknown;
+  /** A change that belongs to normal operation, such as a new leader. */
+  info?(message: string): unknown;
+}
+
+type Level = keyof Logger;
+
+/** Gets the finished lines of a {@linkcode Log}. */
+export type LogSink = (
+  level: Level,
+  message: string,
+  fields: LogFields,
+) => unknown;
+
+/** What a line contains besides its message. */
+interface Details {
+  readonly fields?: LogFields;
+  /** An error whose stack follows the message. */
+  readonly cause?: unknown;
+}
+
+/** Longer lines are cut, because other hosts choose parts of some messages. */
+const MAX_LINE_LENGTH = 4_000;
+/** Maximum number of lines of an error and its causes. */
+const MAX_STACK_LINES = 60;
+
+/** Replaces control characters by escapes, for example a line break by `\n`. */
+export function escapeControls(text: string): string {
+  return text.replace(/\p{Cc}/gu, (character) => {
+    const escaped = JSON.stringify(character).slice(1, -1);
+    if (escaped !== character) return escaped;
+    // `JSON.stringify` does not escape control characters from 0x7f on, but
+    // terminals interpret them.
+    return `\\u00${character.charCodeAt(0).toString(16)}`;
+  });
+}
+
+/**
+ * Limits and escapes log lines, and passes them to a sink. The lines of each
+ * event are limited separately, so that a flood of one event hides no other one.
+ */
+export class Log {
+  /** Names the host or the member in messages, for example "member 1". */
+  readonly subject: string;
+  readonly #sink: LogSink | undefined;
+  #fields: LogFields = {};
+  #throttles = new Map<string, Throttle>();
+
+  /** @param sink Without it, the log discards all lines. */
+  constructor(sink: LogSink | undefined, subject: string) {
+    this.#sink = sink;
+    this.subject = subject;
+  }
+
+  get isOn(): boolean {
+    return this.#sink !== undefined;
+  }
+
+  /** Returns the log of a member. All members of a host share their limits. */
+  ofMember(group: number, member: number): Log {
+    const suffix = group === 1 ? "" : ` of group ${group}`;
+    const log = new Log(this.#sink, `member ${member}${suffix}`);
+    log.#fields = { group, member };
+    log.#throttles = this.#throttles;
+    return log;
+  }
+
+  /**
+   * Writes a line after the current synchronous work, so that a logger never runs
+   * in the middle of a turn.
+   *
+   * @param event One of a few names in the code. It becomes the field `event`.
+   */
+  write(
+    level: Level,
+    event: string,
+    message: string,
+    { cause, fields }: Details = {},
+  ): void {
+    const sink = this.#sink;
+    if (sink === undefined) return;
+    const key = `${level} ${event}`;
+    const throttle = this.#throttles.get(key) ?? new Throttle((text, own) => {
+      Promise.resolve().then(() => sink(level, text, { event, ...own }))
+        .catch(noop);
+    });
+    this.#throttles.set(key, throttle);
+    // With the indentation, no part of an error can imitate a log line.
+    const text = [message, ...stackOf(cause)]
+      .map((line) => escapeControls(line.slice(0, MAX_LINE_LENGTH)))
+      .join("\n  ");
+    throttle.line(text, { ...this.#fields, ...fields });
+  }
+}
+
+function stackOf(cause: unknown): string[] {
+  const lines: string[] = [];
+  let error = cause;
+  try {
+    while (error instanceof Error && lines.length < MAX_STACK_LINES) {
+      const text = `${error.stack ?? error.message}`;
+      lines.push(...text.split("\n", MAX_STACK_LINES));
+      error = error.cause;
+    }
+  } catch {
+    // A machine can throw anything, even an error whose getters throw.
+  }
+  return lines.slice(0, MAX_STACK_LINES);
+}
+
+/** Returns the sink for the option `log` of a host. */
+export function sinkOf(
+  logger: Logger | false | undefined,
+): LogSink | undefined {
+  if (logger === undefined) return toStandardError;
+  if (logger === false) return undefined;
+  return (level, message, fields) => {
+    const { child, getChild, with: withFields } = Object(logger);
+    const bind = child ?? withFields;
+    const bound: Logger = typeof bind === "function"
+      ? bind.call(logger, fields)
+      : logger;
+    // LogTape takes text in single braces for a placeholder.
+    const isLogTape = getChild !== undefined && withFields !== undefined;
+    return bound[level]?.(
+      isLogTape ? message.replace(/[{}]/g, "$&$&") : message,
+    );
+  };
+}
+
+/** Created for the first line. All hosts of a thread share it. */
+let standardError: LineWriter | undefined;
+
+function toStandardError(
+  level: Level,
+  message: string,
+  { event }: LogFields,
+): void {
+  // Why a process ends is worth a line even if nothing is wrong.
+  if (level === "info" && event !== "shutdown") return;
+  if (!hasStandardError()) {
+    // deno-lint-ignore balsa/no-console-in-library -- the runtime has nothing else
+    return console[level](`balsa: ${message}`);
+  }
+  standardError ??= new LineWriter(
+    writerOf("stderr"),
+    MAX_WAITING_LENGTH,
+    (notice) => lineOf("warn", notice),
+  );
+  standardError.line(lineOf(level, message));
+}
+
+function lineOf(level: Level, message: string): string {
+  return `${new Date().toISOString()} balsa ${level}: ${message}`;
+}
+
+/** Resolves when the default log has written or dropped all its lines. */
+export async function logWritten(): Promise<void> {
+  // The last line may still be on its way to the sink.
+  await Promise.resolve();
+  await standardError?.written();
+}
+
+/** The log of each host, member and machine. It is not part of their API. */
+const LOGS = new WeakMap<object, Log>();
+const DEFAULT_LOG = new Log(toStandardError, "the member");
+
+/** Makes `log` the result of {@linkcode logOf} for `owner`. */
+export function attachLog(owner: object, log: Log): void {
+  LOGS.set(owner, log);
+}
+
+/** Returns the log of a host, a member or a machine, or else the default log. */
+export function logOf(owner?: object): Log {
+  return (owner && LOGS.get(owner)) ?? DEFAULT_LOG;
+}
