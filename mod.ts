@@ -92,6 +92,7 @@ export type {
   BackupOptions,
   Committed,
   CoreOptions,
+  DnsMembers,
   FeedItem,
   GroupOptions,
   ProposeOptions,

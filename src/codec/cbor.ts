@@ -253,15 +253,16 @@ export function confStateToArray(conf: ConfState): unknown[] {
     conf.version,
     conf.staging,
     conf.storageIds.map(({ id, storageId }) => [id, storageId]),
-    ...clusterIdToArray(conf),
+    ...optionalFields(conf),
   ];
 }
 
-function clusterIdToArray({ clusterId, restoredThrough }: ConfState): number[] {
-  if (clusterId === 0) return [];
-  return restoredThrough === undefined
-    ? [clusterId]
-    : [clusterId, restoredThrough];
+/** Leaves out the fields at the end that most configurations lack. */
+function optionalFields(
+  { clusterId, removedAddresses, restoredThrough = 0 }: ConfState,
+): unknown[] {
+  const fields = [clusterId, restoredThrough, removedAddresses ?? 0];
+  return fields.slice(0, fields.findLastIndex((field) => field !== 0) + 1);
 }
 
 /** The inverse of {@linkcode confStateToArray}. Validates everything. */

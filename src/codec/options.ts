@@ -130,7 +130,7 @@ export function parseOptions<Schema extends z.ZodType>(
     jitless: true,
   });
   if (parsed.success) return parsed.data;
-  const { issues } = parsed.error;
+  const issues = parsed.error.issues.flatMap(withinUnion);
   // A misspelled name comes first, because it explains a missing option.
   const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
   if (unknown !== undefined) {
@@ -142,6 +142,23 @@ export function parseOptions<Schema extends z.ZodType>(
   if (issue === undefined) throw parsed.error;
   const message = `${action}: ${describeIssue(issue)}`;
   throw isTypeError(issue) ? new TypeError(message) : new RangeError(message);
+}
+
+/**
+ * If a value has the type of exactly one alternative of a union, returns the
+ * issues of that alternative, which are more precise.
+ */
+function withinUnion(issue: z.core.$ZodIssue): z.core.$ZodIssue[] {
+  if (issue.code !== "invalid_union") return [issue];
+  const [meant, ...others] = issue.errors.filter((issues) =>
+    issues.every(({ code, path }) =>
+      path.length > 0 || code === "unrecognized_keys"
+    )
+  );
+  if (meant === undefined || others.length > 0) return [issue];
+  return meant.flatMap((inner) =>
+    withinUnion({ ...inner, path: [...issue.path, ...inner.path] })
+  );
 }
 
 /** Words the expectation of a schema that has no `error` of its own. */
@@ -228,7 +245,7 @@ function describeUnknown(
   if (meant !== undefined) {
     return `${found}, did you mean "${meant.join(".")}"?`;
   }
-  // The name may be another word for a required option, as `node` is for `id`.
+  // The name may be another word for a required option, as `state` is for `machine`.
   const missing = issues.find((issue) =>
     issue.input === undefined && issue.path.length === path.length + 1 &&
     path.every((key, at) => key === issue.path[at])

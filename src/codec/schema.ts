@@ -54,10 +54,10 @@ const confState = z.tuple([
   z.int().min(0),
   ids,
   z.array(z.tuple([id, storageId])).max(2 * MAX_MEMBERS),
-  // Missing if the cluster id is unknown.
-  clusterId.positive().optional(),
-  // Only after a restore from a backup.
-  z.int().min(1).optional(),
+  clusterId.optional(),
+  // Above 0 only after a restore from a backup.
+  z.int().min(0).optional(),
+  z.array(address).min(1).max(MAX_MEMBERS).optional(),
 ]);
 
 /** Validates the id of a data directory. */
@@ -104,7 +104,8 @@ export function parseConfState(input: unknown): ConfState {
     staging,
     storageIds,
     clusterId = 0,
-    restoredThrough,
+    restoredThrough = 0,
+    removedAddresses,
   ] = confState.parse(input);
   return {
     version,
@@ -122,7 +123,8 @@ export function parseConfState(input: unknown): ConfState {
       storageId: text,
     })),
     clusterId,
-    ...(restoredThrough === undefined ? {} : { restoredThrough }),
+    ...(restoredThrough === 0 ? {} : { restoredThrough }),
+    ...(removedAddresses === undefined ? {} : { removedAddresses }),
   };
 }
 

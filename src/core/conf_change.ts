@@ -34,6 +34,9 @@ export type ConfMisfit =
   | "witness"
   | "otherStorage";
 
+/** A configuration travels in single messages, so its size needs a limit. */
+const MAX_REMOVED_ADDRESSES = 100;
+
 /** A mutable copy of a configuration. */
 interface Draft {
   readonly clusterId: number;
@@ -45,6 +48,7 @@ interface Draft {
   staging: Set<MemberId>;
   witnesses: Set<MemberId>;
   removed: Set<MemberId>;
+  removedAddresses: string[];
   addresses: Map<MemberId, string>;
   storageIds: Map<MemberId, string>;
   autoLeave: boolean;
@@ -239,6 +243,8 @@ function remove(draft: Draft, id: MemberId): void {
 
 function forget(draft: Draft, id: MemberId): void {
   draft.witnesses.delete(id);
+  const address = draft.addresses.get(id);
+  if (address !== undefined) draft.removedAddresses.push(address);
   draft.addresses.delete(id);
   draft.storageIds.delete(id);
   draft.removed.add(id);
@@ -279,6 +285,7 @@ function draftOf(conf: ConfState): Draft {
     staging: new Set(conf.staging),
     witnesses: new Set(conf.witnesses),
     removed: new Set(conf.removed),
+    removedAddresses: [...conf.removedAddresses ?? []],
     addresses: new Map(
       conf.addresses.map(({ id, address }) => [id, address]),
     ),
@@ -290,6 +297,9 @@ function draftOf(conf: ConfState): Draft {
 }
 
 function confOf(draft: Draft): ConfState {
+  const used = new Set(draft.addresses.values());
+  const removedAddresses = [...new Set(draft.removedAddresses)]
+    .filter((address) => !used.has(address)).slice(-MAX_REMOVED_ADDRESSES);
   return {
     version: draft.version + 1,
     voters: sorted(draft.voters),
@@ -300,6 +310,7 @@ function confOf(draft: Draft): ConfState {
     witnesses: sorted(draft.witnesses),
     autoLeave: draft.autoLeave,
     removed: sorted(draft.removed),
+    ...removedAddresses.length === 0 ? {} : { removedAddresses },
     addresses: [...draft.addresses]
       .map(([id, address]): MemberAddress => ({ id, address }))
       .sort((a, b) => a.id - b.id),

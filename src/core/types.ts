@@ -185,6 +185,12 @@ export interface ConfState {
   readonly autoLeave: boolean;
   /** Ids of removed members. They cannot be added again. */
   readonly removed: readonly MemberId[];
+  /**
+   * Addresses of the last 100 removed members, oldest first, unless a member has
+   * the address again. A host at such an address cannot join by itself. Missing if
+   * there are none.
+   */
+  readonly removedAddresses?: readonly string[];
   /** Addresses of the members, ascending by id. */
   readonly addresses: readonly MemberAddress[];
   /** The registered storage ids of the members, ascending by id. */

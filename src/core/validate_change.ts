@@ -107,15 +107,21 @@ function isText(text: string | undefined, maxLength: number): boolean {
     text.isWellFormed() && !text.startsWith("\ufeff");
 }
 
-/** Returns true if a step gives a member the address of another member. */
+/**
+ * Returns true if a step gives a member the address of another member. A new
+ * member may take the address of the voter that it replaces, although that
+ * voter remains a member while the configuration is joint.
+ */
 function sharesAddress(
   result: ConfState,
   steps: readonly ConfChangeStep[],
 ): boolean {
+  const isRemoved = (id: MemberId) =>
+    steps.some((step) => step.type === "remove" && step.id === id);
   return steps.some(({ id, type, address }) =>
     type !== "remove" && address !== undefined &&
     result.addresses.some((other) =>
-      other.id !== id && other.address === address
+      other.id !== id && other.address === address && !isRemoved(other.id)
     )
   );
 }

@@ -28,14 +28,11 @@ import { addressOf } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";
 import type { Peers } from "./member/peers.ts";
 import { removalReason } from "./member/stop_reasons.ts";
-import type { GroupSettings } from "./options.ts";
+import type { FirstOptions, Seeds, StartSettings } from "./options.ts";
 import type { HostSettings } from "./settings.ts";
 
 /** Maximum size of the entries that one call reads from the storage. */
 const READ_BYTES = 1 << 20;
-
-/** The options that apply only to a member without data. */
-export type FirstOptions = Pick<GroupSettings, "id" | "members" | "join">;
 
 /**
  * Returns true if a stored member has neither voted nor heard from a leader.
@@ -62,6 +59,30 @@ export function isSuperseded(
 }
 
 /**
+ * Returns the id of a member from the options or from its data. Returns the
+ * hosts to ask instead if the group has to choose the id. The id of a blank
+ * member is asked for again, because its group may have removed it.
+ *
+ * @throws {RangeError} If the options tell neither.
+ */
+export function identify(
+  { id, members, seeds }: StartSettings,
+  stored: StoredGroup | undefined,
+  address: string,
+): MemberId | Seeds {
+  if (id !== undefined) return id;
+  if (stored !== undefined && !isBlank(stored)) return stored.id;
+  const found = seeds ?? members?.find((it) => it.address === address)?.id ??
+    stored?.id;
+  if (found !== undefined) return found;
+  throw new RangeError(
+    members === undefined
+      ? "Cannot start a group: it has no data yet, and the option `members` is missing, expected the addresses of its hosts"
+      : `Cannot start a group: \`id\` is missing, and no id in \`members\` has the address "${address}"`,
+  );
+}
+
+/**
  * Returns the address of this host. Normally, this is the address in the stored
  * groups. If the storage has no groups or the host has moved, this is the
  * option `address`.
@@ -75,7 +96,7 @@ export function isSuperseded(
 export function hostAddress(
   { address, recovery: { moved } }: HostSettings,
   groups: readonly StoredGroup[],
-  first?: FirstOptions,
+  first?: StartSettings,
 ): string {
   if (moved && groups.length === 0) {
     throw new RaftError(
@@ -92,7 +113,8 @@ export function hostAddress(
   const isNew = moved || address !== undefined && known.includes(address);
   const chosen = isNew ? address : known[0] ?? address;
   if (chosen !== undefined) return chosen;
-  const isUnlisted = first?.members !== undefined && !first.join &&
+  const isUnlisted = first?.id !== undefined && first.members !== undefined &&
+    !first.join &&
     !first.members.some(({ id }) => id === first.id);
   if (!moved && isUnlisted) {
     const ids = first.members.map(({ id }) => id).join(", ") || "none";
@@ -100,9 +122,12 @@ export function hostAddress(
       `Cannot start a member: \`members\` has no address for member ${first.id}, and the storage contains no address yet. \`members\` lists: ${ids}`,
     );
   }
-  if (!moved && first !== undefined && !first.join) {
+  if (
+    !moved && first !== undefined && !first.join &&
+    first.members === undefined && first.seeds === undefined
+  ) {
     throw new RangeError(
-      "Cannot start a member: the option `members` is missing, and the storage contains no address yet. List the addresses of all members, or set `join` and `address` to join a running group",
+      "Cannot start a member: the option `members` is missing, and the storage contains no address yet. Set `address`, and list the addresses of all members",
     );
   }
   throw new RangeError(

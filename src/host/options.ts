@@ -162,9 +162,21 @@ export type CoreOptions = {
   ]?: CoreConfig[Name] | undefined;
 };
 
+/** The hosts behind a DNS name, such as a headless service of Kubernetes. */
+export interface DnsMembers {
+  /** The name and the port of the hosts, as `name:port`. */
+  readonly dns: string;
+  /**
+   * The number of hosts. A new group bootstraps only when exactly this many
+   * respond. Any number can join a running group. Raise it when you add hosts:
+   * if this many empty hosts see only each other, they bootstrap a second group.
+   */
+  readonly expect: number;
+}
+
 /**
- * What `host.startGroup` needs to run a member: its group, its id, the state
- * machine and, at the first start, either `members` or `join`.
+ * What `host.startGroup` needs to run a member: its group, the state machine
+ * and, at the first start, `members` or `join`.
  *
  * @typeParam C Commands of the machine
  * @typeParam R Results of commands
@@ -175,29 +187,56 @@ export type CoreOptions = {
 export interface GroupOptions<C, R, Q, A, E = C> {
   /** Number of the group, from 1 to 2^53 - 2. It is the same on every host. */
   readonly group: GroupId;
-  /** Id of this member, 1 or more. It never changes. */
-  readonly id: MemberId;
   /**
-   * The voters of a new group, including this member. Omit it if the member
-   * joins a running group. The group elects its first leader only after every
-   * member in the list has confirmed that it has no data and the same list.
-   * Until then, `explain()` names the members that are missing or disagree.
+   * Id of this member, 1 or more. It never changes.
+   *
+   * Without an id, every host can use the same options. A host that has data
+   * continues with its stored id. A host without data asks the hosts in
+   * `members`, and the start waits until one of these happens:
+   *
+   * - If one of them belongs to a running group, the host joins it as a learner
+   *   and becomes a voter when it has caught up. If the group has a member at
+   *   this address, that member has lost its disk, and the new one replaces it.
+   *   The address of a removed member stays out until `admit` adds it again.
+   * - If all of them respond, have no data and list the same hosts, they
+   *   bootstrap a new group.
+   *
+   * @default {chosen by the group}
+   */
+  readonly id?: MemberId | undefined;
+  /**
+   * The hosts of the group, including this one: their addresses (`host:port`),
+   * or a DNS name with the number of hosts. With `id`, the first address is that
+   * of member 1, and so on, unless the list states the ids.
+   *
+   * A new group elects its first leader only after every host in the list has
+   * confirmed that it has no data and the same list. Until then, the log and
+   * `explain()` name the hosts that are missing or disagree.
    *
    * `members` and `join` apply until this member has taken part in an election
    * or heard from a leader. Later starts use the stored configuration, so a
    * program can always start with the same options, even after members were
-   * added, removed or moved. With `recovery.moved` of the host, the
-   * addresses listed here replace the stored ones.
+   * added, removed or moved. With `recovery.moved` of the host, the addresses
+   * that are listed with ids replace the stored ones.
    */
-  readonly members?: readonly MemberAddress[] | undefined;
+  readonly members?:
+    | readonly (string | MemberAddress)[]
+    | DnsMembers
+    | undefined;
   /**
-   * Set this if the member joins a running group. It starts with an empty
-   * configuration and waits until `changeMembership` or `admit` adds it. Like
-   * `members`, this option is ignored once the member has data.
+   * Set this if the member must join a running group, and never bootstrap one.
+   * With `id`, omit `members`: the member waits until `changeMembership` or
+   * `admit` adds it. Like `members`, this option is ignored once the member has
+   * data.
    *
    * @default {false}
    */
   readonly join?: boolean | undefined;
+  /**
+   * Ends the wait of a host that has neither data nor an `id`. The start then
+   * rejects with the signal's reason. It has no effect on a running member.
+   */
+  readonly signal?: AbortSignal | undefined;
   /** The state machine that the group replicates. */
   readonly machine: StateMachine<C, R, Q, A, E>;
   /** Limits of the calls that this member accepts, and of its change feed. */
@@ -490,12 +529,27 @@ export interface SnapshotSettings {
   readonly trailing: number;
 }
 
-/** The options of a group with all defaults filled in. */
-export interface GroupSettings {
-  readonly group: GroupId;
+/** Who a member is, and how it gets its first configuration. */
+export interface FirstOptions {
   readonly id: MemberId;
   readonly members: readonly MemberAddress[] | undefined;
   readonly join: boolean;
+}
+
+/** The hosts that a host without data and without an id asks. */
+export type Seeds = readonly string[] | DnsMembers;
+
+/** The settings of a member whose id may still be unknown. */
+export interface StartSettings extends Omit<GroupSettings, "id"> {
+  readonly id: MemberId | undefined;
+  /** Set instead of `members` if the group chooses the ids. */
+  readonly seeds: Seeds | undefined;
+  readonly signal: AbortSignal | undefined;
+}
+
+/** The options of a group with all defaults filled in. */
+export interface GroupSettings extends FirstOptions {
+  readonly group: GroupId;
   readonly timeoutMs: number;
   readonly maxPendingCount: number;
   readonly maxPendingBytes: number;

@@ -28,9 +28,9 @@ import {
   checkMachineIndex,
   checkOwner,
   explainAddress,
-  type FirstOptions,
   firstState,
   hostAddress,
+  identify,
   isSuperseded,
   memberLocationsOf,
   withUncommitted,
@@ -44,6 +44,7 @@ import {
 } from "./calls/pending_call.ts";
 import type { Transfers } from "./calls/transfers.ts";
 import { FlightRecorder, RecordedCore } from "./engine/flight_recorder.ts";
+import { Discovery } from "./discovery/discovery.ts";
 import type { Responder } from "./engine/host_requests.ts";
 import { memberEventLog } from "./engine/event_log.ts";
 import { HostEngine } from "./engine/turns.ts";
@@ -54,6 +55,7 @@ import type {
   GroupOptions,
   GroupSettings,
   RaftHostOptions,
+  StartSettings,
   WaitOptions,
 } from "./options.ts";
 import {
@@ -99,7 +101,8 @@ export interface RaftHost extends GroupHost, AsyncDisposable {
    * first configuration.
    *
    * Resolves when the member runs; it may still have to catch up with the
-   * leader. A group that has stopped can be started again with a new machine.
+   * leader. Without data and without `id`, the call first waits for the other
+   * hosts, and `status().waiting` says why. A group that has stopped can be started again with a new machine.
    *
    * @throws {TypeError | RangeError} If an option is wrong.
    * @throws {RaftError} `identityMismatch` if the stored data belongs to
@@ -177,7 +180,7 @@ export const RaftHost: {
 /** What a host is used for, if a program has not started it directly. */
 export interface HostUse {
   /** The only group of a host of `startMember`. The host stops with it. */
-  readonly onlyGroup?: FirstOptions;
+  readonly onlyGroup?: StartSettings;
   /** True if the host is one of the workers of a `WorkerHost`. */
   readonly isWorker?: boolean;
   /** Replaces the option `log`. */
@@ -229,6 +232,7 @@ export class LocalHost implements RaftHost {
   /** Stopped groups. Their data is in the storage, but not in `#stored`. */
   readonly #stopped = new Set<GroupId>();
   readonly #tombstones: Tombstones;
+  readonly #discovery: Discovery;
   /**
    * The forwarded proposals that each group has received. The host keeps their
    * request ids, because they must survive a stop and restart of the group.
@@ -253,6 +257,14 @@ export class LocalHost implements RaftHost {
     if (options.tuning.flightRecorder) this.#recorder = new FlightRecorder();
     this.#engine = engine;
     this.#tombstones = new Tombstones((write) => this.#write(write));
+    this.#discovery = new Discovery({
+      ...{ address: options.address, engine, transport: options.transport },
+      memberOf: (group) => {
+        const occupant = this.#groups.get(group);
+        const isRunning = occupant instanceof Member && !occupant.isStopped;
+        return isRunning ? occupant : undefined;
+      },
+    });
     if (!options.tuning.spreadLeaders) return;
     engine.observer = new LeaderBalance({
       clock: engine.clock,
@@ -377,20 +389,20 @@ export class LocalHost implements RaftHost {
   }
 
   /** Returns the settings that a group with these options has on this host. */
-  settingsOf(options: CheckedGroupOptions): GroupSettings {
+  settingsOf(options: CheckedGroupOptions): StartSettings {
     return groupSettings(options, this.#options);
   }
 
   /** Like `startGroup`, for callers that have checked the options already. */
   async startWithSettings<C, R, Q, A, E>(
-    settings: GroupSettings,
+    settings: StartSettings,
     machine: StateMachine<C, R, Q, A, E>,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
     return await withNewMachine(machine, () => this.#start(settings, machine));
   }
 
   async #start<C, R, Q, A, E>(
-    settings: GroupSettings,
+    given: StartSettings,
     machine: StateMachine<C, R, Q, A, E>,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
     const log = logOf(this).ofMember(settings.group, settings.id);
@@ -398,9 +410,13 @@ export class LocalHost implements RaftHost {
     const runner = this.#seams?.newRunner(machine) ??
       new MachineRunner(machine);
     runner.knownFeatures = this.#options.features;
-    const release = await this.#reserve("start", settings.group, runner);
+    const release = await this.#reserve("start", given.group, runner);
     try {
-      const old = await this.#find(settings.group);
+      const old = await this.#find(given.group);
+      const id = identify(given, old, this.address);
+      const settings: GroupSettings = typeof id === "number"
+        ? { ...given, id }
+        : { ...given, ...await this.#discovery.find(given, id) };
       const found = old && isSuperseded(old, settings) ? undefined : old;
       const initial = found ?? this.#bootstrap(settings);
       checkOwner(settings, initial, {
@@ -498,6 +514,7 @@ export class LocalHost implements RaftHost {
   }
 
   async #stop(): Promise<void> {
+    this.#discovery.close();
     const stops = [...this.#groups.values()].map((one) => one.stop());
     await Promise.allSettled(stops);
     this.#engine.close();

@@ -15,6 +15,7 @@ import {
   type GroupId,
   type MemberAddress,
 } from "../core/types.ts";
+import { MAX_MEMBERS } from "../core/validate_change.ts";
 import type { Clock } from "../util/clock.ts";
 import type { Logger } from "../util/log.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
@@ -22,6 +23,7 @@ import type { StateMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import {
+  abortSignal,
   type OptionShape,
   parseOptions,
   utf8Text,
@@ -38,10 +40,12 @@ import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { SESSION_LIMITS, type SessionLimits } from "../rsm/limits.ts";
 import {
   DEFAULT_STATE_CHECK_MS,
+  type DnsMembers,
   type GroupOptions,
-  type GroupSettings,
   type RaftHostOptions,
+  type Seeds,
   type SnapshotSettings,
+  type StartSettings,
 } from "./options.ts";
 
 type AnyGroupOptions = GroupOptions<unknown, unknown, unknown, unknown>;
@@ -143,10 +147,18 @@ const MAX_GROUP = TOMBSTONE_GROUP - 1;
 
 export const GROUP_ID: z.ZodInt = wholeNumber(1, MAX_GROUP);
 
+const MEMBER = z.strictObject(
+  { id: wholeNumber(), address: NAME } satisfies OptionShape<MemberAddress>,
+);
+
 export const MEMBERS: z.ZodType<MemberAddress[], MemberAddress[]> = z.array(
-  z.strictObject(
-    { id: wholeNumber(), address: NAME } satisfies OptionShape<MemberAddress>,
-  ),
+  MEMBER,
+);
+
+const DNS_MEMBERS = z.strictObject(
+  { dns: NAME, expect: wholeNumber(1, MAX_MEMBERS) } satisfies OptionShape<
+    DnsMembers
+  >,
 );
 
 /**
@@ -187,9 +199,15 @@ export const GROUP_OPTIONS: OptionShape<
   CheckedGroupOptions
 > = {
   group: GROUP_ID,
-  id: wholeNumber(),
-  members: MEMBERS.optional(),
+  id: wholeNumber().optional(),
+  members: z.union([
+    z.array(
+      z.union([NAME, MEMBER], { error: '"host:port" or { id, address }' }),
+    ),
+    DNS_MEMBERS,
+  ], { error: 'a list of "host:port", or { dns, expect }' }).optional(),
   join: z.boolean().default(false),
+  signal: abortSignal().optional(),
   limits: z.strictObject(
     {
       timeoutMs: wholeNumber().default(10_000),
@@ -313,11 +331,13 @@ export function groupSettings(
     readonly transport: Transport;
     readonly tuning: { readonly tickMs: number };
   },
-): GroupSettings {
-  const { group, id, join, limits, members, sessions, snapshots, tuning } =
+): StartSettings {
+  const { group, id, join, limits, sessions, signal, snapshots, tuning } =
     options;
+  const { members, seeds } = membersOf(options);
   const { maxCommandBytes = Infinity } = transport;
   checkMembers(members ?? [], transport);
+  if (seeds !== undefined) checkSeeds(seeds, transport);
   // `startMember` has the tuning of the host in the same object.
   const coreTuning = Object.entries(tuning)
     .filter(([name]) => Object.hasOwn(DEFAULT_CONFIG, name));
@@ -325,7 +345,9 @@ export function groupSettings(
     group,
     id,
     members,
+    seeds,
     join,
+    signal,
     timeoutMs: limits.timeoutMs,
     maxPendingCount: limits.maxPendingCount,
     maxPendingBytes: limits.maxPendingBytes,
@@ -344,6 +366,49 @@ export function groupSettings(
       asyncStorageWrites: true,
     }),
   };
+}
+
+/**
+ * Returns the option `members` as a list with ids, or as seeds if the group
+ * chooses the ids.
+ *
+ * @throws {RangeError} If `id` is combined with a DNS name.
+ */
+export function membersOf(
+  { id, members }: Pick<CheckedGroupOptions, "id" | "members">,
+): Pick<StartSettings, "members" | "seeds"> {
+  if (members === undefined) return { members, seeds: undefined };
+  if ("dns" in members) {
+    if (id === undefined) return { members: undefined, seeds: members };
+    throw new RangeError(
+      "Cannot start a group: `id` cannot be combined with a DNS name in `members`. Leave it out, and the group chooses the ids",
+    );
+  }
+  if (id === undefined && members.every((it) => typeof it === "string")) {
+    return {
+      members: undefined,
+      seeds: members.length > 0 ? members : undefined,
+    };
+  }
+  return { members: withIds(members), seeds: undefined };
+}
+
+function withIds(
+  members: readonly (string | MemberAddress)[],
+): MemberAddress[] {
+  return members.map((member, at) =>
+    typeof member === "string" ? { id: at + 1, address: member } : member
+  );
+}
+
+/** @throws {RangeError} If the transport cannot reach the seeds. */
+function checkSeeds(seeds: Seeds, transport: Transport): void {
+  if (!("dns" in seeds)) return checkMembers(withIds(seeds), transport);
+  transport.checkAddress?.(seeds.dns);
+  if (transport.resolve !== undefined) return;
+  throw new RangeError(
+    "Cannot start a group: `members` is a DNS name, but the transport has no method `resolve`",
+  );
 }
 
 /**

@@ -14,9 +14,9 @@
  *   queries: { total: (state) => state.total },
  * });
  * const members = ["10.0.0.1:9000", "10.0.0.2:9000", "10.0.0.3:9000"];
- * // On the first server; the others start members 2 and 3.
  * const group = await startMember({
- *   id: 1,
+ *   // The only option that differs between the servers.
+ *   address: "10.0.0.1:9000",
  *   members,
  *   directory: "/var/lib/counter",
  *   machine: newCounter(),
@@ -36,9 +36,12 @@ import * as z from "zod";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import { type OptionShape, parseOptions, text } from "../codec/options.ts";
+import { initialMembers } from "../host/discovery/decision.ts";
+import { membersOf } from "../host/settings.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type {
   ForceAtStart,
+  RecoveryOptions,
   RestoreAtStart,
 } from "../../storage/tools/recovering_storage.ts";
 import type { TcpTransportOptions } from "../../transports/tcp/mod.ts";
@@ -157,9 +160,10 @@ type Settings = z.output<typeof OPTIONS>;
 
 /**
  * Starts a member of a group. If the member has stored data, it continues from
- * there. Resolves once the member takes part in the group. `group.ready`
- * resolves once it has caught up. `group.stop()` stops everything that this
- * call started.
+ * there. Otherwise it bootstraps the group with the other `members`, or joins the
+ * group that they have; without `id`, the call waits for them and logs why.
+ * Resolves once the member takes part in the group. `group.ready` resolves once
+ * it has caught up. `group.stop()` stops everything that this call started.
  *
  * @throws {TypeError | RangeError} If an option is missing or wrong.
  * @throws {RaftError} `locked` if another process uses the directory,
@@ -187,7 +191,7 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
 
 /** Returns the given storage, or else a write-ahead log. */
 async function storageOf(settings: Settings): Promise<Storage> {
-  const { directory, group, id, members = [], recovery, storage } = settings;
+  const { directory, group, recovery, storage } = settings;
   if (storage !== undefined) {
     if (directory === undefined) return storage;
     // The caller expects data on disk, but the storage may be one in memory.
@@ -206,9 +210,8 @@ async function storageOf(settings: Settings): Promise<Storage> {
   return new RecoveringStorage({
     directory,
     group,
-    id,
+    ...recoveredMember(settings),
     address: addressIn(settings),
-    members,
     restore: recovery.restore,
     forceNewCluster: recovery.forceNewCluster,
   });
@@ -238,9 +241,9 @@ async function transportOf(settings: Settings): Promise<Transport> {
 }
 
 /** @throws {RangeError} If other options keep the member from recovering. */
-function checkRecovery(
-  { id, join, members = [], recovery, storage }: Settings,
-): void {
+function checkRecovery(settings: Settings): void {
+  const { address, join, recovery, storage } = settings;
+  const { id, members } = recoveredMember(settings);
   const { forceNewCluster, restore } = recovery;
   if (restore === undefined && forceNewCluster === undefined) return;
   const name = restore === undefined ? "forceNewCluster" : "restore";
@@ -255,6 +258,20 @@ function checkRecovery(
   }
   if (join) refuse("`join` is true, but the member starts a cluster");
   if (restore !== undefined && !members.some((member) => member.id === id)) {
-    refuse(`\`members\` does not contain member ${id}`);
+    const own = id === undefined ? `the address "${address}"` : `member ${id}`;
+    refuse(`\`members\` is not a list that contains ${own}`);
   }
+  if (forceNewCluster !== undefined && settings.id === undefined) {
+    refuse("`id` is missing, expected an id that the old cluster never used");
+  }
+}
+
+/** Numbers the members of a restored cluster like those of a new one. */
+function recoveredMember(
+  settings: Settings,
+): Pick<RecoveryOptions, "id" | "members"> {
+  const { members: listed = [], seeds = [] } = membersOf(settings);
+  const members = "dns" in seeds ? [] : [...listed, ...initialMembers(seeds)];
+  const own = members.find(({ address }) => address === settings.address);
+  return { id: settings.id ?? own?.id, members };
 }

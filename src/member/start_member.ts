@@ -5,7 +5,6 @@
  * @module
  */
 import * as z from "zod";
-import type { MemberAddress } from "../core/types.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import { type OptionShape, parseOptions } from "../codec/options.ts";
 import { startReloadable } from "../host/hot_reload.ts";
@@ -24,7 +23,7 @@ import {
   HOST_TUNING,
   type HostSettings,
   MACHINE,
-  MEMBERS,
+  membersOf,
   NAME,
 } from "../host/settings.ts";
 
@@ -42,15 +41,8 @@ export interface MemberOptions<C, R, Q, A, E = C>
     Omit<RaftHostOptions, "deployment" | "recovery" | "tuning">,
     Omit<
       GroupOptions<C, R, Q, A, E>,
-      "group" | "members" | "recovery" | "tuning"
+      "group" | "recovery" | "tuning"
     > {
-  /**
-   * Addresses (`host:port`) of the initial members of the group. The list is
-   * the same on every member. The first address is that of member 1, and so on.
-   * If this member joins a running group with `join`, omit the list and set
-   * `address` to this member's own address.
-   */
-  readonly members?: readonly (string | MemberAddress)[] | undefined;
   /** Number of the group. It is the same on all its members. @default {1} */
   readonly group?: number | undefined;
   /**
@@ -85,17 +77,6 @@ export const MEMBER_OPTIONS: OptionShape<
   ...HOST_OPTIONS,
   ...GROUP_OPTIONS,
   machine: MACHINE,
-  members: z
-    .array(z.custom<string | MemberAddress>(), {
-      error: 'a list of "host:port"',
-    })
-    .transform((members) =>
-      members.map((member, at) =>
-        typeof member === "string" ? { id: at + 1, address: member } : member
-      )
-    )
-    .pipe(MEMBERS)
-    .optional(),
   group: GROUP_ID.default(1),
   deployment: NAME.default("balsa"),
   tuning: z.strictObject({ ...HOST_TUNING, ...GROUP_TUNING }).prefault({}),
@@ -131,7 +112,8 @@ export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
 export function addressIn(
   { address, id, members }: Pick<MemberSettings, "address" | "id" | "members">,
 ): string | undefined {
-  return address ?? members?.find((member) => member.id === id)?.address;
+  return address ??
+    membersOf({ id, members }).members?.find((it) => it.id === id)?.address;
 }
 
 /** Starts a member whose options are checked and complete. */

@@ -70,7 +70,7 @@ export type SharedOptions =
 
 /** Options of `WorkerHost.startGroup`. */
 export interface WorkerGroupOptions<N extends string>
-  extends Omit<GroupOptions<never, never, never, never>, "machine"> {
+  extends Omit<GroupOptions<never, never, never, never>, "machine" | "signal"> {
   /** Name of the machine in the option `machines` of `runWorker`. */
   readonly machine: N;
 }

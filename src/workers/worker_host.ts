@@ -98,9 +98,11 @@ const OPTIONS = z.strictObject(
 
 type Settings = z.output<typeof OPTIONS>;
 
+// A signal cannot be passed to a thread. `stop` ends the wait of a start.
+const { signal: _signal, ...WORKER_GROUP_OPTIONS } = GROUP_OPTIONS;
 const GROUP = z.strictObject(
   {
-    ...GROUP_OPTIONS,
+    ...WORKER_GROUP_OPTIONS,
     machine: z.string({ error: "the name of a machine of runWorker" }),
   } satisfies OptionShape<WorkerGroupOptions<string>>,
 );

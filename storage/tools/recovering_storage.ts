@@ -67,7 +67,8 @@ const OPTIONS = z.object({
 export interface RecoveryOptions {
   readonly directory: string;
   readonly group: GroupId;
-  readonly id: MemberId;
+  /** Only a start without a recovery can lack an id. */
+  readonly id: MemberId | undefined;
   readonly address: string | undefined;
   readonly members: readonly MemberAddress[];
   readonly restore: RestoreAtStart | undefined;
@@ -99,16 +100,16 @@ export class RecoveringStorage extends WalStorage {
    * @throws {RaftError} The errors of `WalStorage.open`.
    */
   override async open(identity: StorageIdentity): Promise<OpenedStorage> {
-    const { directory, forceNewCluster, group, restore } = this.#options;
-    if (restore === undefined && forceNewCluster === undefined) {
+    const { directory, forceNewCluster, group, id, restore } = this.#options;
+    if (id === undefined || (restore ?? forceNewCluster) === undefined) {
       return await super.open(identity);
     }
     const { deployment } = identity;
     if (restore !== undefined) {
-      await restoreOnce({ ...this.#options, ...restore, deployment });
+      await restoreOnce({ ...this.#options, ...restore, deployment, id });
     }
     if (forceNewCluster !== undefined) {
-      await forceOnce(this.#options, forceNewCluster, deployment);
+      await forceOnce({ ...this.#options, id }, forceNewCluster, deployment);
     }
     const opened = await super.open(identity);
     if (opened.groups.some((it) => it.group === group)) return opened;
@@ -154,7 +155,9 @@ async function restoreOnce(
  * operation.
  */
 async function forceOnce(
-  { address, directory, group, id }: RecoveryOptions,
+  { address, directory, group, id }: RecoveryOptions & {
+    readonly id: MemberId;
+  },
   { storageId, others, skipRevisions }: ForceAtStart,
   deployment: string,
 ): Promise<void> {

@@ -84,7 +84,7 @@ describe("startCustomMember() with a missing or wrong option", () => {
       "machine.command is missing",
     ],
     ["a string as group", { group: "1" }, 'group is "1" (a string), expected'],
-    ["no id", { id: undefined }, "id is missing"],
+    ["a string as id", { id: "1" }, 'id is "1" (a string), expected'],
     ["an empty deployment", { deployment: "" }, "deployment has 0"],
     ["a number as address", { address: 9001 }, "address is 9001"],
     ["no storage", { storage: undefined }, "storage is missing"],

@@ -125,6 +125,7 @@ const hostOrder: readonly (readonly string[])[] = [
   ["raft_host.ts"],
   [
     "autopilot.ts",
+    "discovery/",
     "first_start.ts",
     "hot_reload.ts",
     "leader_balance.ts",

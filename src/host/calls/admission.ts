@@ -74,6 +74,17 @@ export async function whileBusy<T>(
   }
 }
 
+/** Returns the lowest id that a group has never used. */
+export function unusedId(
+  members: readonly { readonly id: MemberId }[],
+  removed: readonly MemberId[],
+): MemberId {
+  const used = new Set([...members.map(({ id }) => id), ...removed]);
+  let id = 1;
+  while (used.has(id)) id++;
+  return id;
+}
+
 /**
  * Returns the id for a new server, and the change that adds it. The change is
  * `undefined` if an earlier request has already added the server.
@@ -104,9 +115,7 @@ export function placeOf(
   const isSame = registered === undefined || storageId === undefined ||
     registered.storageId === storageId;
   if (found !== undefined && isSame) return { id: found.id };
-  const used = new Set([...members.map(({ id }) => id), ...conf.removed]);
-  let id = 1;
-  while (used.has(id)) id++;
+  const id = unusedId(members, conf.removed);
   const remove = found === undefined ? [] : [found.id];
   return { id, change: { add: [{ id, address, role: "staging" }], remove } };
 }

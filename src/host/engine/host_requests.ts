@@ -157,7 +157,7 @@ export class HostRequests {
     const [name, data] = Array.isArray(decoded) ? decoded : [];
     const responder = this.#responders.get(name);
     if (responder !== undefined) return responder(data, from);
-    throw new Error(`this host has no responder with the name "${name}"`);
+    throw new Error(`Cannot respond: this host has no responder for "${name}"`);
   }
 
   #send(

@@ -300,6 +300,13 @@ export class HostEngine implements TransportHandler {
     this.events.emit(finding);
   }
 
+  /** Reports why a group cannot start yet, unless the reason is the same. */
+  noteWaiting(waiting: Waiting): void {
+    if (this.waiting.get(waiting.group)?.reason === waiting.reason) return;
+    this.waiting.set(waiting.group, waiting);
+    this.events.emit({ type: "waiting", ...waiting });
+  }
+
   /** Returns the events that a new subscriber receives first. */
   #current(): HostEvent[] {
     return [

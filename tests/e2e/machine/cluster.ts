@@ -63,7 +63,10 @@ export class Service {
   #lastId = 0;
   #end: CallError | undefined;
 
-  constructor(release: Release, options: StartOptions) {
+  constructor(
+    release: Release,
+    options: StartOptions,
+  ) {
     this.id = options.id;
     const [runtime = "", ...flags] = RUNTIMES[(this.id - 1) % 3] ?? [];
     const args = [...flags, PROGRAM, JSON.stringify([release, options])];

@@ -78,10 +78,12 @@ export type Release =
   | "queue";
 
 /** The options of `startMember` that the tests choose. */
-export type StartOptions = Pick<
-  ServerMemberOptions<unknown, unknown, unknown, unknown>,
-  "deployment" | "directory" | "id" | "members" | "recovery"
->;
+export type StartOptions =
+  & Pick<
+    ServerMemberOptions<unknown, unknown, unknown, unknown>,
+    "deployment" | "directory" | "members" | "recovery"
+  >
+  & { readonly id: number };
 
 /** Identifies a command, so that its caller can retry it on any member. */
 export interface Attempt {

@@ -43,6 +43,8 @@ export class FakeNetwork {
   onSend: (frame: FakeFrame) => void = () => {};
   /** Addresses whose queue is full. */
   readonly full: Set<string> = new Set<string>();
+  /** The addresses behind each DNS name. */
+  readonly names: Map<string, readonly string[]> = new Map();
   /** The snapshot transfers. */
   readonly bulk: FakeBulk = new FakeBulk();
 
@@ -79,6 +81,12 @@ export class FakeNetwork {
           transfer,
           signal,
         );
+      },
+      resolve: (name) => {
+        const addresses = this.names.get(name);
+        return addresses === undefined
+          ? Promise.reject(new Error("no such name"))
+          : Promise.resolve(addresses);
       },
       close: () => {
         this.#handlers.delete(own);

@@ -103,10 +103,11 @@ function newMember(clock: ManualClock): Member<string, number, null, string[]> {
   const [address, tickMs] = ["host-1:1", 50];
   const machine = new Journal();
   const options = { group: 1, id: 1, members: [{ id: 1, address }], machine };
-  const settings = groupSettings(parseGroupOptions(options), {
-    transport: new FakeNetwork().transport(),
-    tuning: { tickMs },
-  });
+  const host = { transport: new FakeNetwork().transport(), tuning: { tickMs } };
+  const settings = {
+    ...groupSettings(parseGroupOptions(options), host),
+    id: 1,
+  };
   const stored = firstState(settings, {
     deployment: "tests",
     group: 1,

@@ -156,7 +156,10 @@ export class World {
   async group(
     { count, machines = [], ...options }: GroupSetup = {},
   ): Promise<TestGroup[]> {
-    const ids = (options.members ?? this.places).map((_, at) => at + 1);
+    const hosts = Array.isArray(options.members)
+      ? options.members
+      : this.places;
+    const ids = hosts.map((_, at) => at + 1);
     const members: TestGroup[] = [];
     for (const id of ids) {
       members.push(await this.member(id, machines[id - 1], options));

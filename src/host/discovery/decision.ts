@@ -1,0 +1,97 @@
+/**
+ * Decides what a host without data does next, given the responses of the other
+ * hosts.
+ *
+ * @module
+ */
+import type { MemberAddress } from "../../core/types.ts";
+import { isSame } from "../../util/is_same.ts";
+import type { Probed } from "./protocol.ts";
+
+/** The response of a host, or the reason why there is none. */
+export type Finding =
+  & { readonly address: string }
+  & (Probed | { readonly type: "silent"; readonly reason: string });
+
+/** The finding about a host that has data. */
+export type FoundMember = Extract<Finding, { readonly type: "member" }>;
+
+/** The next step of a host without data. */
+export type Decision =
+  | { readonly type: "bootstrap"; readonly members: readonly MemberAddress[] }
+  | { readonly type: "join"; readonly leader: FoundMember }
+  | { readonly type: "wait"; readonly reason: string };
+
+/** Numbers the initial members, independently of the order of the list. */
+export function initialMembers(addresses: readonly string[]): MemberAddress[] {
+  return [...addresses].sort().map((address, at) => ({ id: at + 1, address }));
+}
+
+/** Decides for a host that knows that its group exists. */
+export function decideToJoin(findings: readonly Finding[]): Decision {
+  const members = findings.filter((it) => it.type === "member");
+  const [first] = members;
+  const other = members.find((it) => it.clusterId !== first?.clusterId);
+  if (other !== undefined) {
+    return wait(
+      `"${first?.address}" and "${other.address}" belong to different clusters. Stop the hosts of the wrong one`,
+    );
+  }
+  const [leader] = members.filter(({ isLeader }) => isLeader)
+    .sort((left, right) => right.term - left.term);
+  if (leader !== undefined) return { type: "join", leader };
+  return wait(
+    `this host has no data, and can only join through the leader, which needs a quorum of the other members: ${
+      findings.map(describe).join("; ")
+    }`,
+  );
+}
+
+/**
+ * Decides for a host that has found no group. A host that does not respond may
+ * have the data of a group, so every initial member must respond.
+ *
+ * @param own The initial members according to this host.
+ * @param findings The responses of all other initial members.
+ */
+export function decideToBootstrap(
+  own: readonly MemberAddress[],
+  findings: readonly Finding[],
+): Decision {
+  const obstacles = findings.flatMap((finding) => {
+    if (finding.type !== "empty") return [describe(finding)];
+    const listed = finding.members.map(({ address }) => address);
+    if (isSame(initialMembers(listed), own)) return [];
+    return listed.length === 0
+      ? [`"${finding.address}" is not ready to bootstrap`]
+      : [`"${finding.address}" has other \`members\`: ${listed.join(", ")}`];
+  });
+  if (obstacles.length > 0) {
+    return wait(
+      `a new group needs all its initial members: ${obstacles.join("; ")}`,
+    );
+  }
+  // A host with the option `id` has numbered the members in its own way.
+  const [members = own] = findings.flatMap((it) =>
+    it.type === "empty" && !isSame(it.members, own) ? [it.members] : []
+  );
+  return { type: "bootstrap", members };
+}
+
+function wait(reason: string): Decision {
+  return { type: "wait", reason };
+}
+
+function describe(finding: Finding): string {
+  const host = `"${finding.address}"`;
+  switch (finding.type) {
+    case "silent":
+      return finding.reason;
+    case "absent":
+      return `${host} does not run the group`;
+    case "empty":
+      return `${host} has no data`;
+    case "member":
+      return `${host} is not the leader`;
+  }
+}

@@ -1,0 +1,84 @@
+/**
+ * The two requests with which a host without data finds its place in a group.
+ * docs/protocol.md explains why they are safe.
+ *
+ * @module
+ */
+import * as z from "zod";
+import type {
+  GroupId,
+  MemberAddress,
+  MemberId,
+  Term,
+} from "../../core/types.ts";
+import { MAX_MEMBERS } from "../../core/validate_change.ts";
+import { GROUP_ID, MEMBERS } from "../settings.ts";
+
+/** Asks what a host knows about a group. The response is a {@linkcode Probed}. */
+export const PROBE = "balsa.probe";
+/** Asks the leader for an id. The response is a {@linkcode JoinResponse}. */
+export const JOIN = "balsa.join";
+
+/** What a host knows about a group. */
+export type Probed =
+  /** The host neither runs the group nor tries to start it. */
+  | { readonly type: "absent" }
+  | {
+    /** The host has no log entries. */
+    readonly type: "empty";
+    /** The initial members with which it would bootstrap; empty if with none. */
+    readonly members: readonly MemberAddress[];
+  }
+  | {
+    /** The host has log entries, so the group exists. */
+    readonly type: "member";
+    readonly clusterId: number;
+    readonly term: Term;
+    readonly isLeader: boolean;
+    /** Version of the host's configuration. */
+    readonly version: number;
+    /** The members in that configuration. */
+    readonly members: readonly MemberAddress[];
+  };
+
+/** Asks the leader to make the sender a member. */
+export interface JoinRequest {
+  readonly group: GroupId;
+  /**
+   * The version of the configuration that the sender has seen while it had no
+   * data. The leader accepts the request only for this version, so a delayed
+   * copy cannot replace the member that the sender has become since then.
+   */
+  readonly version: number;
+}
+
+/** The id of the new member, or the reason why it has to wait. */
+export type JoinResponse =
+  | { readonly id: MemberId }
+  | { readonly reason: string };
+
+const natural = z.int().min(0);
+const members = MEMBERS.refine(({ length }) => length <= MAX_MEMBERS);
+
+export const PROBED: z.ZodType<Probed> = z.discriminatedUnion("type", [
+  z.object({ type: z.literal("absent") }),
+  z.object({ type: z.literal("empty"), members }),
+  z.object({
+    type: z.literal("member"),
+    clusterId: natural,
+    term: natural,
+    isLeader: z.boolean(),
+    version: natural,
+    members,
+  }),
+]);
+
+export const JOIN_REQUEST: z.ZodType<JoinRequest> = z.object({
+  group: GROUP_ID,
+  version: natural,
+});
+
+export const JOIN_RESPONSE: z.ZodType<JoinResponse> = z.union([
+  z.object({ id: z.int().min(1) }),
+  z.object({ reason: z.string() }),
+]);

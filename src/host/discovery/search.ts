@@ -1,0 +1,191 @@
+/**
+ * Finds the place of a host that has neither data nor an id: it bootstraps a
+ * new group with the other hosts, or joins the group that they have.
+ *
+ * @module
+ */
+import type { GroupId, MemberAddress } from "../../core/types.ts";
+import { MAX_MEMBERS } from "../../core/validate_change.ts";
+import { messageOf } from "../../contracts/errors.ts";
+import type { Transport } from "../../contracts/transport.ts";
+import { unlessAborted } from "../../util/aborts.ts";
+import { sleep } from "../../util/timers.ts";
+import type { HostEngine } from "../engine/turns.ts";
+import type { FirstOptions, Seeds } from "../options.ts";
+import {
+  decideToBootstrap,
+  decideToJoin,
+  type Decision,
+  type Finding,
+  type FoundMember,
+  initialMembers,
+} from "./decision.ts";
+import { JOIN, JOIN_RESPONSE, PROBE, PROBED } from "./protocol.ts";
+
+/** Milliseconds between the first rounds of probes. */
+const FIRST_PAUSE_MS = 100;
+/** The pause doubles with each round, up to this many milliseconds. */
+const LONGEST_PAUSE_MS = 1_000;
+
+/** Dependencies of a {@linkcode Search}. */
+export interface SearchOptions {
+  readonly engine: HostEngine;
+  readonly transport: Pick<Transport, "resolve">;
+  /** The address of this host. */
+  readonly address: string;
+  readonly group: GroupId;
+  readonly seeds: Seeds;
+  /** True if this host must not bootstrap. */
+  readonly join: boolean;
+  /** Timeout of a probe. The leader gets three times as long to add a member. */
+  readonly probeMs: number;
+  readonly signal: AbortSignal;
+}
+
+/** The search of one host for its place in one group. */
+export class Search {
+  /**
+   * The initial members with which this host would bootstrap. Empty if it would
+   * not.
+   */
+  members: readonly MemberAddress[] = [];
+  readonly #options: SearchOptions;
+  /**
+   * The addresses in the newest configuration that a host has reported, or
+   * `undefined` if no host had data so far. They lead to a leader that is not
+   * among the seeds.
+   */
+  #known: readonly string[] | undefined;
+
+  constructor(options: SearchOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Asks the other hosts until this host has an id. The host reports why it
+   * waits in the meantime.
+   *
+   * @throws The reason of the signal, or the failure of the storage.
+   */
+  async run(): Promise<FirstOptions> {
+    const { engine, group, signal } = this.#options;
+    try {
+      for (let pauseMs = FIRST_PAUSE_MS;; pauseMs *= 2) {
+        const place = await unlessAborted(this.#round(), signal);
+        if (engine.storageFailure !== null) throw engine.storageFailure;
+        if (typeof place !== "string") return place;
+        engine.noteWaiting({ group, reason: place });
+        pauseMs = Math.min(pauseMs, LONGEST_PAUSE_MS);
+        await sleep(pauseMs, { clock: engine.clock, signal });
+      }
+    } finally {
+      engine.waiting.delete(group);
+    }
+  }
+
+  /** Returns this host's place, or the reason why it has none yet. */
+  async #round(): Promise<FirstOptions | string> {
+    const decision = await this.#decide();
+    switch (decision.type) {
+      case "wait":
+        return decision.reason;
+      case "join":
+        return await this.#join(decision.leader);
+      case "bootstrap": {
+        const { members } = decision;
+        const own = members.find((it) => it.address === this.#options.address);
+        return own === undefined
+          ? "this host is not an initial member"
+          : { id: own.id, members, join: false };
+      }
+    }
+  }
+
+  async #decide(): Promise<Decision> {
+    const { addresses, obstacle } = await this.#lookUp();
+    const mayBootstrap = obstacle === undefined && this.#known === undefined;
+    const members = this.members = mayBootstrap
+      ? initialMembers(addresses)
+      : [];
+    const others = new Set([...addresses, ...this.#known ?? []]);
+    others.delete(this.#options.address);
+    const findings = await Promise.all(
+      [...others].map((it) => this.#probe(it)),
+    );
+    const [newest] = findings.filter((it) => it.type === "member")
+      .sort((left, right) => right.version - left.version);
+    if (newest !== undefined) {
+      this.#known = newest.members.map(({ address }) => address);
+    }
+    // A group that was seen once still exists if its hosts fall silent.
+    if (this.#known !== undefined) return decideToJoin(findings);
+    if (obstacle === undefined) return decideToBootstrap(members, findings);
+    const silent = findings.flatMap((it) =>
+      it.type === "silent" ? [it.reason] : []
+    );
+    return { type: "wait", reason: [obstacle, ...silent].join("; ") };
+  }
+
+  /** Returns the hosts to ask, and why they cannot bootstrap a group. */
+  async #lookUp(): Promise<{
+    readonly addresses: readonly string[];
+    readonly obstacle: string | undefined;
+  }> {
+    const { seeds, transport } = this.#options;
+    if (!("dns" in seeds)) {
+      return { addresses: seeds, obstacle: this.#obstacle(seeds) };
+    }
+    try {
+      const found = new Set(await transport.resolve?.(seeds.dns));
+      const addresses = [...found].sort().slice(0, MAX_MEMBERS);
+      // With more hosts than expected, two disjoint sets could each bootstrap.
+      const obstacle = found.size === seeds.expect
+        ? this.#obstacle(addresses)
+        : `a new group needs exactly ${seeds.expect} hosts at "${seeds.dns}", found ${found.size}: ${
+          addresses.join(", ") || "none"
+        }`;
+      return { addresses, obstacle };
+    } catch (error) {
+      return { addresses: [], obstacle: messageOf(error) };
+    }
+  }
+
+  #obstacle(addresses: readonly string[]): string | undefined {
+    const { address, join } = this.#options;
+    if (join) {
+      return "no host in `members` has a group that this host could join";
+    }
+    if (addresses.includes(address)) return undefined;
+    return `no host in \`members\` has a group, and "${address}" is not one of the initial members ${
+      addresses.join(", ")
+    }`;
+  }
+
+  async #probe(address: string): Promise<Finding> {
+    const { engine, group, probeMs: timeoutMs, signal } = this.#options;
+    try {
+      const target = { address, group, signal, timeoutMs };
+      const response = await engine.requests.request(PROBE, group, target);
+      return { address, ...PROBED.parse(response) };
+    } catch (error) {
+      return { address, type: "silent", reason: messageOf(error) };
+    }
+  }
+
+  async #join(
+    { address, version }: FoundMember,
+  ): Promise<FirstOptions | string> {
+    const { engine, group, probeMs, signal } = this.#options;
+    try {
+      const target = { address, group, signal, timeoutMs: 3 * probeMs };
+      const response = JOIN_RESPONSE.parse(
+        await engine.requests.request(JOIN, { group, version }, target),
+      );
+      return "id" in response
+        ? { id: response.id, members: undefined, join: true }
+        : response.reason;
+    } catch (error) {
+      return messageOf(error);
+    }
+  }
+}

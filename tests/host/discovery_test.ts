@@ -1,0 +1,343 @@
+/** Tests hosts that start with the same options, and without ids. */
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
+import { Journal } from "./support/machines.ts";
+import { MemoryDisk } from "./support/memory_disk.ts";
+import {
+  addressOf,
+  type Fate,
+  memberAt,
+  type TestGroup,
+  type TestOptions,
+  watch,
+  withWorld,
+  type World,
+  write,
+} from "./support/world.ts";
+
+type Start = () => Fate<TestGroup>;
+
+/** Long enough for many rounds of probes. */
+const WHILE_MS = 10_000;
+const DNS = { dns: "service:1", expect: 3 };
+
+function listOf(...hosts: readonly number[]): string[] {
+  return hosts.map(addressOf);
+}
+
+/** Starts the group on a host, by default with the list of hosts 1 to 3. */
+function start(world: World, host: number, options: TestOptions = {}): Start {
+  world.network.tellsStorageIds = true;
+  return watch(
+    world.place(host).host.startGroup({
+      group: 1,
+      members: listOf(1, 2, 3),
+      machine: new Journal(),
+      ...options,
+    }),
+  );
+}
+
+async function started(world: World, ...starts: readonly Start[]) {
+  const members: TestGroup[] = [];
+  for (const one of starts) members.push(await world.value(one));
+  return members;
+}
+
+/** Bootstraps a group on hosts 1 to 3, and writes "a". */
+async function cluster(world: World, options: TestOptions = {}) {
+  const starts = [1, 2, 3].map((host) => start(world, host, options));
+  const members = await started(world, ...starts);
+  const leader = await world.leader(members);
+  await write(world, leader, ["a"]);
+  await world.advance(1_000);
+  return { leader, members };
+}
+
+async function wipe(world: World, host: number): Promise<void> {
+  await world.crash(host);
+  const place = world.place(host);
+  place.host = await world.startHost(place.address, new MemoryDisk(), []);
+}
+
+async function assertVoters(world: World, member: TestGroup, ids: number[]) {
+  await world.until(`the voters are ${ids}`, () => {
+    const { voters, votersOutgoing } = member.status().conf;
+    return `${voters}` === `${ids}` && votersOutgoing.length === 0;
+  });
+}
+
+async function assertWaits(world: World, host: number, ...parts: string[]) {
+  await world.advance(WHILE_MS);
+  const [waiting] = world.place(host).host.status().waiting;
+  assert(waiting !== undefined, `host ${host} does not wait`);
+  for (const part of parts) assertStringIncludes(waiting.reason, part);
+}
+
+function linesOf(world: World, member: TestGroup): Promise<string[]> {
+  return world.value(member.read(null));
+}
+
+describe("Hosts without data and without ids", () => {
+  it("bootstrap when all are there, whatever the order of their lists", () =>
+    withWorld(3, async (world) => {
+      const early = [
+        start(world, 3, { members: listOf(3, 1, 2) }),
+        start(world, 1),
+      ];
+      await assertWaits(world, 1, `"${addressOf(2)}" does not run the group`);
+      assert(world.place(1).events.some(({ type }) => type === "waiting"));
+      const members = await started(world, ...early, start(world, 2));
+      assertEquals(members.map(({ id }) => id), [3, 1, 2]);
+      await world.leader(members);
+      assertEquals(world.place(1).host.status().waiting, []);
+    }));
+
+  it("wait while their lists differ", () =>
+    withWorld(3, async (world) => {
+      start(world, 1, { members: listOf(1, 2) });
+      start(world, 2);
+      start(world, 3);
+      await assertWaits(world, 1, "has other `members`", addressOf(3));
+      await assertWaits(world, 3, `"${addressOf(1)}" has other`);
+    }));
+
+  it("adopt the numbers of a host that has the option `id`", () =>
+    withWorld(3, async (world) => {
+      const starts = [
+        start(world, 1),
+        start(world, 2),
+        start(world, 3, { id: 1, members: listOf(3, 2, 1) }),
+      ];
+      const members = await started(world, ...starts);
+      assertEquals(members.map(({ id }) => id), [3, 2, 1]);
+      await world.leader(members);
+    }));
+
+  it("find their id in a list that states the ids", () =>
+    withWorld(1, async (world) => {
+      const members = [{ id: 7, address: addressOf(1) }];
+      assertEquals((await world.value(start(world, 1, { members }))).id, 7);
+    }));
+
+  it("never bootstrap with `join`, or without being listed", () =>
+    withWorld(2, async (world) => {
+      start(world, 1, { members: listOf(1), join: true });
+      start(world, 2, { members: listOf(1) });
+      await assertWaits(world, 1, "no host in `members` has a group");
+      await assertWaits(world, 2, "is not one of the initial members");
+    }));
+
+  it("grow a group from 1 to 3 to 5 voters", () =>
+    withWorld(5, async (world) => {
+      const first = await world.value(start(world, 1, { members: listOf(1) }));
+      await write(world, first, ["a"]);
+      await started(world, start(world, 2), start(world, 3));
+      await assertVoters(world, first, [1, 2, 3]);
+      const members = listOf(1, 2, 3, 4, 5);
+      const added = await started(
+        world,
+        start(world, 4, { members }),
+        start(world, 5, { members }),
+      );
+      await assertVoters(world, first, [1, 2, 3, 4, 5]);
+      for (const member of added) {
+        assertEquals(await linesOf(world, member), ["a"]);
+      }
+    }));
+
+  it("find a leader that their list lacks", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await cluster(world);
+      const members = listOf(leader.id % 3 + 1);
+      assertEquals((await world.value(start(world, 4, { members }))).id, 4);
+    }));
+
+  it("keep one id although responses get lost", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await cluster(world);
+      let lost = 0;
+      world.network.drop = ({ envelopes }) =>
+        envelopes.some(({ message }) =>
+          message.type === "host" &&
+          new TextDecoder().decode(message.data).startsWith('{"id"')
+        ) && lost++ < 2;
+      assertEquals((await world.value(start(world, 4))).id, 4);
+      assertEquals([lost, leader.status().conf.removed], [3, []]);
+    }));
+
+  it("stop waiting when the signal aborts or the host stops", () =>
+    withWorld(2, async (world) => {
+      const controller = new AbortController();
+      const aborted = start(world, 1, { signal: controller.signal });
+      const stopped = start(world, 2);
+      await assertWaits(world, 1);
+      controller.abort("enough");
+      assertEquals(await world.error(aborted), "enough");
+      assertEquals(world.place(1).host.groups(), []);
+      await world.value(world.place(2).host.stop());
+      assert(isRaftError(await world.error(stopped), "stopped"));
+    }));
+
+  it("need `members`", () =>
+    withWorld(1, async (world) => {
+      const error = await world.error(start(world, 1, { members: undefined }));
+      assertStringIncludes(messageOf(error), "`members` is missing");
+    }));
+});
+
+describe("A host without an id", () => {
+  it("restarts with its stored id, without asking anybody", () =>
+    withWorld(3, async (world) => {
+      await cluster(world);
+      await world.restartHost(2);
+      world.network.isolate(addressOf(2));
+      assertEquals((await world.value(start(world, 2))).id, 2);
+    }));
+
+  it("replaces its old self after it has lost its disk", () =>
+    withWorld(3, async (world) => {
+      await cluster(world);
+      await wipe(world, 2);
+      const member = await world.value(start(world, 2));
+      await assertVoters(world, member, [1, 3, 4]);
+      assertEquals(await linesOf(world, member), ["a"]);
+      assertEquals(member.status().conf.removedAddresses, undefined);
+    }));
+
+  it("keeps the role of its old self, also in a group with a witness", () =>
+    withWorld(4, async (world) => {
+      const first = await world.value(start(world, 1, { members: listOf(1) }));
+      await world.leader([first]);
+      const roles = [[2, "voter"], [3, "witness"], [4, "learner"]] as const;
+      for (const [id, role] of roles) {
+        await world.value(
+          start(world, id, { id, join: true, members: undefined }),
+        );
+        await world.value(
+          first.changeMembership({ add: [{ ...memberAt(id), role }] }),
+        );
+      }
+      for (const [host, role] of roles) {
+        await world.advance(1_000);
+        await wipe(world, host);
+        const { id } = await world.value(start(world, host));
+        assertEquals(id, host + 3);
+        await world.until(
+          `member ${id} is a ${role}`,
+          () =>
+            first.status().members.some((it) =>
+              it.id === id && it.role === role
+            ),
+        );
+      }
+      await assertVoters(world, first, [1, 5, 6]);
+    }));
+
+  it("waits for a quorum after it has lost its disk, and says so", () =>
+    withWorld(3, async (world) => {
+      await cluster(world);
+      await wipe(world, 2);
+      await wipe(world, 3);
+      start(world, 2);
+      start(world, 3);
+      await assertWaits(world, 2, "needs a quorum", "is not the leader");
+    }));
+
+  it("does not bootstrap after it has seen a group", () =>
+    withWorld(2, async (world) => {
+      const members = listOf(1, 2);
+      await world.leader(
+        await started(
+          world,
+          start(world, 1, { members }),
+          start(world, 2, { members }),
+        ),
+      );
+      await wipe(world, 2);
+      start(world, 2, { members });
+      await assertWaits(world, 2, "needs a quorum");
+      await wipe(world, 1);
+      start(world, 1, { members });
+      await assertWaits(world, 1, "is not ready to bootstrap");
+    }));
+
+  it("is not replaced by a delayed copy of its own request", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await cluster(world);
+      await world.value(start(world, 4));
+      await assertVoters(world, leader, [1, 2, 3, 4]);
+      world.network.isolate(addressOf(4));
+      await world.advance(2_000);
+      const requests = world.network.sent.filter(({ envelopes, from }) =>
+        from === addressOf(4) && envelopes[0]?.message.type === "host"
+      );
+      world.network.heal();
+      for (const { envelopes, from, to } of requests) {
+        world.network.inject(from, to, envelopes);
+      }
+      world.network.drop = (frame) =>
+        frame.to === addressOf(4) || frame.envelopes[0]?.message.from === 4;
+      await world.advance(2_000);
+      assertEquals(leader.status().conf.removed, []);
+    }));
+
+  it("stays out after its removal, even with an empty disk, until it is admitted", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await cluster(world);
+      const host = leader.id % 3 + 1;
+      await world.value(leader.changeMembership({ remove: [host] }));
+      await world.restartHost(host);
+      const old = await world.value(start(world, host));
+      assertEquals((await world.value(old.closed)).code, "removed");
+      await wipe(world, host);
+      const returning = start(world, host);
+      await assertWaits(world, host, "was removed from the group");
+      const { id } = await world.value(
+        leader.admit({ address: addressOf(host) }),
+      );
+      assertEquals((await world.value(returning)).id, id);
+    }));
+
+  it("does not choose between two clusters", () =>
+    withWorld(3, async (world) => {
+      for (const host of [1, 2]) {
+        const alone = start(world, host, { members: listOf(host) });
+        await world.leader([await world.value(alone)]);
+      }
+      start(world, 3);
+      await assertWaits(world, 3, "belong to different clusters");
+    }));
+});
+
+describe("Hosts behind a DNS name", () => {
+  it("bootstrap only when exactly the expected number responds", () =>
+    withWorld(4, async (world) => {
+      const starts = [1, 2, 3].map((host) =>
+        start(world, host, { members: DNS })
+      );
+      await assertWaits(world, 1, "no such name");
+      world.network.names.set(DNS.dns, listOf(1, 2));
+      await assertWaits(world, 1, "needs exactly 3 hosts", "found 2");
+      world.network.names.set(DNS.dns, listOf(1, 2, 3, 4));
+      await assertWaits(world, 1, "needs exactly 3 hosts", "found 4");
+      world.network.names.set(DNS.dns, listOf(3, 2, 1));
+      await world.leader(await started(world, ...starts));
+    }));
+
+  it("join a running group in any number", () =>
+    withWorld(4, async (world) => {
+      world.network.names.set(DNS.dns, listOf(1, 2, 3));
+      const { leader } = await cluster(world, { members: DNS });
+      world.network.names.set(DNS.dns, listOf(2, 4));
+      await world.value(start(world, 4, { members: DNS }));
+      await assertVoters(world, leader, [1, 2, 3, 4]);
+    }));
+
+  it("cannot have the option `id`", () =>
+    withWorld(1, async (world) => {
+      const error = await world.error(start(world, 1, { id: 1, members: DNS }));
+      assertStringIncludes(messageOf(error), "`id` cannot be combined");
+    }));
+});
