@@ -10,14 +10,14 @@ const newCounter = defineMachine({
 });
 
 const members = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"];
-const start = (id: number) =>
+const start = (n: number) =>
   startMember({
-    id,
+    address: members[n],
     members,
-    directory: `counter-data/${id}`,
+    directory: `counter-data/${n}`,
     machine: newCounter(),
   });
-const [one, two, three] = await Promise.all([start(1), start(2), start(3)]);
+const [one, two, three] = await Promise.all([start(0), start(1), start(2)]);
 
 await one.commands.add(20); // through any member
 await two.commands.add(22);
