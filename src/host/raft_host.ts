@@ -405,8 +405,6 @@ export class LocalHost implements RaftHost {
     given: StartSettings,
     machine: StateMachine<C, R, Q, A, E>,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
-    const log = logOf(this).ofMember(settings.group, settings.id);
-    attachLog(machine, log);
     const runner = this.#seams?.newRunner(machine) ??
       new MachineRunner(machine);
     runner.knownFeatures = this.#options.features;
@@ -417,6 +415,8 @@ export class LocalHost implements RaftHost {
       const settings: GroupSettings = typeof id === "number"
         ? { ...given, id }
         : { ...given, ...await this.#discovery.find(given, id) };
+      const log = logOf(this).ofMember(settings.group, settings.id);
+      attachLog(machine, log);
       const found = old && isSuperseded(old, settings) ? undefined : old;
       const initial = found ?? this.#bootstrap(settings);
       checkOwner(settings, initial, {
