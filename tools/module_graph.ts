@@ -76,6 +76,7 @@ export function unitOf(path: string): string {
   if (first === "storage" || first === "transports") {
     return `${first}/${second.replace(/\.ts$/, "")}`;
   }
+  if (path.startsWith("src/admin/cli/")) return "admin/cli";
   return first === "src" ? second : first;
 }
 

@@ -43,13 +43,6 @@ export {
   unlessAborted,
 } from "../util/aborts.ts";
 export { isExposed } from "../util/exposure.ts";
-export {
-  isClosedPipe,
-  LineWriter,
-  MAX_WAITING_LENGTH,
-  type WriteBytes,
-  writerOf,
-} from "../util/line_writer.ts";
 export { escapeControls } from "../util/log.ts";
 export {
   checkOptions,

@@ -23,8 +23,6 @@
  *
  * @module
  */
-export { runTool } from "./cli/run.ts";
-export type { ToolIo } from "./cli/io.ts";
 export type { Problem } from "./check_segment.ts";
 export type { ProgressListener } from "./copy_group.ts";
 export { dump, type DumpedEntry, type DumpOptions } from "./dump.ts";

@@ -60,6 +60,20 @@ const walls: Readonly<Record<string, Wall>> = {
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
   admin: { code: [...common, "npm:zod"], types: ["core"] },
+  "admin/cli": {
+    code: [
+      ...common,
+      "admin",
+      "root",
+      "storage/common",
+      "storage/tools",
+      "node:",
+      "npm:@bomb.sh/tab",
+      "npm:commander",
+      "npm:zod",
+    ],
+    types: ["core"],
+  },
   testing: {
     code: [
       ...common,

@@ -4,28 +4,28 @@
  * @module
  */
 import { Buffer } from "node:buffer";
+import { readFileSync } from "node:fs";
 import process from "node:process";
 import { buffer } from "node:stream/consumers";
-import * as z from "zod";
+import { messageOf } from "@balsa/raft/internal";
 import {
   type Call,
   type Describe,
-  inWords,
-  readInputFile,
-} from "./client_command.ts";
-import { parseTime } from "../config/config.ts";
-import { EXIT, type ExitCode } from "../util/exit.ts";
-import { usage } from "../config/flags.ts";
-import { parseOrNull } from "../util/json.ts";
-import { runLocked } from "./lock_command.ts";
-import {
-  escapeText,
-  escapeValue,
+  EXIT,
+  type ExitCode,
   formatMs,
+  inWords,
+  JSON_TYPE,
+  jsonPost,
+  parseOrNull,
+  parseTime,
   tableOf,
+  usage,
   writeOutput,
-} from "./output.ts";
-import { JSON_TYPE, jsonPost, showError } from "../http/servers.ts";
+} from "@balsa/raft/internal/cli";
+import * as z from "zod";
+import { escapeText, escapeValue } from "./escapes.ts";
+import { runLocked } from "./lock_command.ts";
 
 const DEFAULT_TTL_MS = 10_000;
 /** Maximum number of keys in a response. */
@@ -73,7 +73,7 @@ export async function getKey(call: Call): Promise<ExitCode> {
   // A proxy that compresses the response adds "W/". Its own pages have another
   // ETag, or none.
   const tag = /^(?:W\/)?"(\d+)"$/.exec(response.headers.get("etag") ?? "");
-  if (!response.ok || tag === null) return await showError(response, io, form);
+  if (!response.ok || tag === null) return await call.fail(response);
   const value = Buffer.from(await response.arrayBuffer());
   if (form === "json") {
     const revision = Number(tag[1]);
@@ -128,7 +128,7 @@ async function deletePrefix(call: Call, prefix: string): Promise<ExitCode> {
     const query = { prefix, after, limit: `${TXN_OPERATIONS}` };
     const list = await servers.call(call.path("/kv", [], query));
     const page = await bodyOf(list, pageSchema);
-    if (page === undefined) return await showError(list, io, form);
+    if (page === undefined) return await call.fail(list);
     // The server refuses a transaction that deletes a key that it manages. So
     // leave out these keys, unless the user asks for nothing else.
     const keys = page.items.map(({ key }) => key)
@@ -137,7 +137,7 @@ async function deletePrefix(call: Call, prefix: string): Promise<ExitCode> {
     const then = keys.map((key) => ({ delete: key }));
     const response = await servers.call("/txn", jsonPost({ then }));
     const done = await bodyOf(response, txnSchema);
-    if (done === undefined) return await showError(response, io, form);
+    if (done === undefined) return await call.fail(response);
     deleted += done.results.filter((result) => result.deleted === true).length;
     after = page.next;
   }
@@ -177,7 +177,7 @@ export async function listKeys(call: Call): Promise<ExitCode> {
     const query = { prefix, after, limit, ...revision };
     const response = await servers.call(call.path("/kv", READ_FLAGS, query));
     const page = await bodyOf(response, pageSchema);
-    if (page === undefined) return await showError(response, io, form);
+    if (page === undefined) return await call.fail(response);
     const { items, next } = page;
     // All pages must show the same moment.
     const found = response.headers.get("balsa-revision");
@@ -390,4 +390,13 @@ async function bodyOf<T>(
 
 async function readInput(): Promise<Uint8Array<ArrayBuffer>> {
   return new Uint8Array(await buffer(process.stdin));
+}
+
+/** @throws {ExitError} Code 2, if the file cannot be read. */
+function readInputFile(file: string): Uint8Array<ArrayBuffer> {
+  try {
+    return readFileSync(file);
+  } catch (error) {
+    throw usage(`Cannot read the file "${file}": ${messageOf(error)}`);
+  }
 }

@@ -5,19 +5,20 @@
  */
 import { hostname } from "node:os";
 import process from "node:process";
-import * as z from "zod";
-import { EXIT, ExitError, messageOf } from "../util/exit.ts";
-import { GuardedProcess } from "./guarded_process.ts";
-import { parseOrNull } from "../util/json.ts";
-import { pause, withLimit } from "../util/pause.ts";
-import type { ProcessIo } from "../util/process_io.ts";
+import { messageOf } from "@balsa/raft/internal";
 import {
   type CallInit,
-  describeError,
+  type CommandIo,
+  EXIT,
+  ExitError,
   jsonPost,
+  parseOrNull,
   type Servers,
-} from "../http/servers.ts";
+} from "@balsa/raft/internal/cli";
+import * as z from "zod";
+import { pause, withLimit } from "../util/pause.ts";
 import { exitCodeFor, onSignal } from "../util/signals.ts";
+import { GuardedProcess } from "./guarded_process.ts";
 
 /** Options of {@linkcode runLocked}. */
 export interface LockOptions {
@@ -99,7 +100,7 @@ const errorSchema = z.object({
 export async function runLocked(
   servers: Servers,
   options: LockOptions,
-  io: ProcessIo,
+  io: CommandIo,
 ): Promise<number> {
   const lock = new Lock(servers, options, io);
   const waiting = new AbortController();
@@ -139,7 +140,7 @@ interface LockResponse {
 /** A lock that this process takes, renews and releases. */
 class Lock {
   readonly #servers: Servers;
-  readonly #io: ProcessIo;
+  readonly #io: CommandIo;
   readonly #path: string;
   readonly #ttlMs: number;
   readonly #graceMs: number;
@@ -165,7 +166,7 @@ class Lock {
   /** When a member was last known to serve while this process waited. */
   #servedAt = 0;
 
-  constructor(servers: Servers, { name, ttlMs }: LockOptions, io: ProcessIo) {
+  constructor(servers: Servers, { name, ttlMs }: LockOptions, io: CommandIo) {
     this.#servers = servers;
     this.#io = io;
     this.#path = `/locks/${encodeURIComponent(name)}`;
@@ -215,7 +216,7 @@ class Lock {
       const isForgotten = code === "sessionExpired" && key.startsWith(session);
       const isOver = signal.aborted ||
         performance.now() >= until && !isForgotten;
-      if (isOver || isRefused) throw failureOf(response);
+      if (isOver || isRefused) throw failureOf(response, this.#servers);
       // Report only outages. A request to a healthy member also ends without
       // a response, after `REQUEST_MS`.
       if (outageMs >= QUIET_MS && message !== reported) {
@@ -385,7 +386,7 @@ class Lock {
       if (body === null) {
         // While the members restart, a proxy can respond with 5xx.
         const code = status < 500 ? "foreignResponse" : "unreachable";
-        const message = describeError(status, text);
+        const message = this.#servers.errorOf(status, text).message;
         return { status: 0, body, code, message };
       }
       const parsed = errorSchema.safeParse(body);
@@ -402,12 +403,15 @@ function isTemporary({ code, status }: LockResponse): boolean {
 }
 
 /** Returns the error that ends the command after a response. */
-function failureOf({ body, code, message, status }: LockResponse): ExitError {
+function failureOf(
+  { body, code, message, status }: LockResponse,
+  servers: Servers,
+): ExitError {
   // The advice for other errors is to check for an effect, but a place in the
   // queue ends by itself.
   const text = status === 409 || TEMPORARY.has(status)
     ? message
-    : `${describeError(status, JSON.stringify(body))} (${code})`;
+    : `${servers.errorOf(status, JSON.stringify(body)).message} (${code})`;
   return new ExitError(EXIT.failed, text);
 }
 

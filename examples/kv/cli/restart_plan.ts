@@ -7,16 +7,10 @@
 import * as z from "zod";
 import { SCHEME } from "../config/config.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
-import { tableOf } from "./output.ts";
 import { pause } from "../util/pause.ts";
 import type { ProcessIo } from "../util/process_io.ts";
 import { askMember, WrongSender } from "../http/receiver.ts";
-import {
-  describeError,
-  errorJson,
-  sendRequest,
-  type Servers,
-} from "../http/servers.ts";
+import { sendRequest, type Servers, tableOf } from "@balsa/raft/internal/cli";
 
 /** Settings of {@linkcode runRestartPlan}. */
 export interface RestartPlanOptions {
@@ -229,12 +223,8 @@ async function readPlan(
     return messageOf(error);
   }
   const { status } = response;
-  if (status >= 500) return describeError(status, text);
-  if (!response.ok) {
-    const message = describeError(status, text);
-    const json = errorJson(status, text);
-    throw new ExitError(EXIT.failed, message, undefined, json);
-  }
+  if (status >= 500) return servers.errorOf(status, text).message;
+  if (!response.ok) throw servers.errorOf(status, text);
   const { cluster, members: listed } = membersOf(text);
   const members = listed.map((member) => ({ ...member, cluster }));
   if (members.length === 0) return "the asked member has not joined a cluster";
@@ -294,7 +284,7 @@ function membersOf(text: string) {
       `Cannot read the list of members. Check --endpoint. The response is ${
         JSON.stringify(text.slice(0, 100))
       }`;
-    throw new ExitError(EXIT.failed, message, error, errorJson(200, text));
+    throw new ExitError(EXIT.failed, message, error);
   }
 }
 

@@ -3,13 +3,19 @@
  *
  * @module
  */
-import { KvClient, KvError, type KvWatchEvent } from "../client/mod.ts";
 import { Buffer } from "node:buffer";
-import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
-import { escapeText, escapeValue, writeOutput } from "./output.ts";
-import type { ProcessIo } from "../util/process_io.ts";
+import { messageOf } from "@balsa/raft/internal";
+import {
+  type CommandIo,
+  EXIT,
+  type ExitCode,
+  ExitError,
+  type Servers,
+  writeOutput,
+} from "@balsa/raft/internal/cli";
+import { KvClient, KvError, type KvWatchEvent } from "../client/mod.ts";
 import { base64 } from "../http/replies.ts";
-import { type Servers, showError } from "../http/servers.ts";
+import { escapeText, escapeValue } from "./escapes.ts";
 
 /**
  * `KvClient` needs the address of a member. `Servers` chooses the member, and
@@ -30,14 +36,15 @@ export interface WatchOptions {
 /**
  * Prints one line for each change of a key, or as JSON, one line for each
  * revision. After a broken connection, continues with the next change. Ends when
- * standard output is closed or a server refuses the request.
+ * standard output is closed.
  *
- * @throws {ExitError} Code 1, if no member responds to the first request.
+ * @throws {ExitError} Code 1, if no member responds to the first request, or if a
+ *   server refuses the watch.
  */
 export async function runWatch(
   servers: Servers,
   { form = "words", from, keys }: WatchOptions,
-  io: ProcessIo,
+  io: CommandIo,
 ): Promise<ExitCode> {
   let refusal: Response | undefined;
   let isWatching = false;
@@ -72,12 +79,14 @@ export async function runWatch(
     }
     return EXIT.ok;
   } catch (error) {
-    if (refusal !== undefined) return await showError(refusal, io, form);
+    if (refusal !== undefined) {
+      throw servers.errorOf(refusal.status, await refusal.text());
+    }
     if (error instanceof KvError && !(error.cause instanceof Error)) {
       // The member has refused the watch in its first event.
       const { cause, code, message } = error;
       const body = { error: cause ?? { code, message } };
-      return await showError(Response.json(body), io, form);
+      throw servers.errorOf(200, JSON.stringify(body));
     }
     const isUnreachable = error instanceof KvError &&
       error.cause instanceof ExitError;

@@ -7,9 +7,10 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { AutopilotOptions, MemberAddress } from "@balsa/raft";
+import { parseTime, usage, variableOf } from "@balsa/raft/internal/cli";
 import * as z from "zod";
 import type { ExitError } from "../util/exit.ts";
-import { CLUSTER_FLAGS, SERVE_FLAGS, usage, variableOf } from "./flags.ts";
+import { CLUSTER_FLAGS, SERVE_FLAGS } from "./flags.ts";
 import { LOG_LEVELS, type LogSettings } from "../util/log.ts";
 import { type ConfigSources, Settings } from "./settings.ts";
 
@@ -239,7 +240,7 @@ const durationSchema = anyTimeSchema.pipe(
 const timeSchema = durationSchema.pipe(z.int().min(LEAST_TIMEOUT_MS));
 
 /** The members in `--members`, ascending by id. */
-export const membersSchema: z.ZodType<MemberAddress[]> = z.union([
+const membersSchema: z.ZodType<MemberAddress[]> = z.union([
   z.record(z.string(), z.string()).transform((record) =>
     Object.entries(record)
   ),
@@ -541,12 +542,4 @@ export function lacksAddress(
       }) is missing, and this member has no data yet`
       : `Cannot start: the data does not contain the current address of member ${id}; use --members ${id}=HOST:PORT`,
   );
-}
-
-/** Parses a time such as `5s`, `500ms` or `500` into milliseconds. */
-export function parseTime(text: string): number {
-  const amount = Number.parseInt(text, 10);
-  if (text.endsWith("ms")) return amount;
-  if (text.endsWith("s")) return amount * 1_000;
-  return text.endsWith("m") ? amount * 60_000 : amount;
 }

@@ -8,7 +8,7 @@ import type { MemberAddress } from "@balsa/raft";
 import type { KvItem, KvMachine } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import { parseOrNull } from "../util/json.ts";
+import { parseOrNull } from "@balsa/raft/internal/cli";
 import { pathOf } from "./request.ts";
 import type { KvStore } from "./store.ts";
 

@@ -6,16 +6,19 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import type { SecureContext } from "node:tls";
 import type { Transport } from "@balsa/raft";
+import {
+  linesOf,
+  parseCertificates,
+  parseTokens,
+  ReloadedFiles,
+  type ReloadedFilesOptions,
+  usage,
+} from "@balsa/raft/internal/cli";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import type { AccessTokens } from "../http/access.ts";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";
 import { messageOf } from "../util/exit.ts";
-import { usage } from "../config/flags.ts";
 import { HttpCertificate } from "../http/certificate.ts";
-import {
-  ReloadedFiles,
-  type ReloadedFilesOptions,
-} from "../util/reloaded_files.ts";
 
 /**
  * The credentials of a member. The functions return the newest ones. A
@@ -48,9 +51,6 @@ export interface Credentials {
 
 /** A certificate and its private key, in PEM. */
 type CertificatePair = Pick<TlsCredentials, "cert" | "key">;
-
-/** First line of a certificate in PEM. */
-const BEGIN = "-----BEGIN CERTIFICATE-----";
 
 /** Shortest secret, in bytes. */
 const LEAST_SECRET_BYTES = 32;
@@ -125,36 +125,6 @@ export function certificateEnd(
   return ends.length === 0 ? 0 : Math.min(...ends);
 }
 
-/**
- * Parses the content of a token file. Clients send the token in the first line.
- * Servers also accept the token in the second line.
- *
- * @throws {Error} If a token has a wrong form, or there are more than two.
- */
-export function parseTokens(text = ""): readonly string[] {
-  const tokens = linesOf(text);
-  if (tokens.every((token) => /^[\x21-\x7e]{8,1000}$/.test(token))) {
-    return tokens;
-  }
-  throw new Error(
-    "A token must have 8 to 1000 visible ASCII characters without spaces",
-  );
-}
-
-/**
- * Checks the certificates of a PEM file. If a newline between two of them is
- * missing, adds it, because `node:tls` would ignore the second one.
- *
- * @throws {Error} If a certificate is damaged, or there is none.
- */
-export function parseCertificates(text = ""): string {
-  const [, ...certificates] = text.split(BEGIN)
-    .map((rest) => `${BEGIN}${rest.trimEnd()}\n`);
-  if (certificates.length === 0) throw new Error("There is no certificate");
-  for (const certificate of certificates) void new X509Certificate(certificate);
-  return certificates.join("");
-}
-
 function parseSecrets(text = ""): readonly string[] {
   const secrets = linesOf(text);
   for (const secret of secrets) {
@@ -165,17 +135,6 @@ function parseSecrets(text = ""): readonly string[] {
     );
   }
   return secrets;
-}
-
-/** Returns the one or two lines of a file. */
-function linesOf(text: string): readonly string[] {
-  const lines = text.trim().split(/\s*\n\s*/);
-  if (text.trim() !== "" && lines.length <= 2) return lines;
-  throw new Error(
-    `The file has ${
-      text.trim() === "" ? 0 : lines.length
-    } lines, expected 1 or 2`,
-  );
 }
 
 /**

@@ -13,7 +13,7 @@ import type { Credentials } from "./credentials.ts";
 import { EXIT, ExitError, messageOf } from "../util/exit.ts";
 import { GROUP_PREFIX } from "../http/group_list.ts";
 import type { RunningGroup } from "../groups/groups.ts";
-import { parseOrNull } from "../util/json.ts";
+import { parseOrNull } from "@balsa/raft/internal/cli";
 import { askMember, clusterOf } from "../http/receiver.ts";
 
 /** The route with which members ask each other for {@linkcode etcdUrl}. */

@@ -24,17 +24,16 @@ import { askLeader } from "../http/admin.ts";
 import { nameSchema, peerSchema, WANTED_REACHABLE } from "../config/config.ts";
 import { EXIT, ExitError, messageOf } from "../util/exit.ts";
 import { FIRST_GROUP } from "../http/group_list.ts";
-import { parseOrNull } from "../util/json.ts";
 import { pause } from "../util/pause.ts";
 import type { ProcessIo } from "../util/process_io.ts";
 import { jsonResponse, Problem, type Reply } from "../http/replies.ts";
 import { jsonOf, refuseTags } from "../http/request.ts";
 import {
-  describeError,
   jsonPost,
+  parseOrNull,
   Servers,
   type ServersOptions,
-} from "../http/servers.ts";
+} from "@balsa/raft/internal/cli";
 import { type Call, type KvStore, parametersOf } from "../http/store.ts";
 
 /** Time until a new server retries its request. */
@@ -244,7 +243,7 @@ async function ask(
   }
   const { data } = joinedSchema.safeParse(parseOrNull(text));
   if (response.ok && data !== undefined) return data;
-  const message = describeError(response.status, text);
+  const { message } = servers.errorOf(response.status, text);
   if (response.status >= 500) return message;
   throw new ExitError(EXIT.failed, `Cannot join the cluster: ${message}`);
 }

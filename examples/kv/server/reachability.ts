@@ -12,7 +12,7 @@ import {
   parseHostPort,
   type ServeConfig,
 } from "../config/config.ts";
-import { usage } from "../config/flags.ts";
+import { usage } from "@balsa/raft/internal/cli";
 
 /**
  * Returns the addresses at which clients on other hosts need no token, not

@@ -31,11 +31,6 @@ export function selfCommand(): SelfCommand {
   };
 }
 
-/** Returns the arguments of the program itself. */
-export function ownArguments(): readonly string[] {
-  return process.argv.slice(2);
-}
-
 function denoCommand(): SelfCommand {
   const executable = Deno.execPath();
   if (Deno.build.standalone) return { executable, args: [] };

@@ -36,7 +36,7 @@ import {
 } from "./credentials.ts";
 import { startEtcd } from "./etcd.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
-import { usage } from "../config/flags.ts";
+import { usage } from "@balsa/raft/internal/cli";
 import { FIRST_GROUP, type Listed } from "../http/group_list.ts";
 import { Groups, type RunningGroup } from "../groups/groups.ts";
 import { httpHostsOf } from "../http/certificate.ts";

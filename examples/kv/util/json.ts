@@ -26,15 +26,6 @@ export function parseJson(
   return JSON.parse(text);
 }
 
-/** Parses JSON. Returns `null` if the text is not JSON. */
-export function parseOrNull(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return null;
-  }
-}
-
 /** Throws if an object has a name twice, or if there are too many parts. */
 function checkParts(json: string, maxParts: number): void {
   const objects: Set<string>[] = [];

@@ -5,15 +5,9 @@
  * @module
  */
 import { spawnSync } from "node:child_process";
-import { readdirSync, readFileSync, writeSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import process from "node:process";
-import { isatty } from "node:tty";
-import {
-  LineWriter,
-  MAX_WAITING_LENGTH,
-  type WriteBytes,
-  writerOf,
-} from "@balsa/raft/internal";
+import { type CommandIo, openProcessIo } from "@balsa/raft/internal/cli";
 import { EXIT, ExitError } from "./exit.ts";
 import { Log } from "./log.ts";
 import { exitCodeFor, onSignal } from "./signals.ts";
@@ -40,86 +34,19 @@ const LEAST_FILES = 96;
 /** Maximum number of client connections. More would use too much memory. */
 const MOST_CLIENTS = 10_000;
 
-/** The output of the process. */
-export interface ProcessIo {
-  /** Writes a line to standard output. Lines are never dropped. */
-  out(line: string): void;
-  /**
-   * Writes raw bytes to standard output. Do not combine this with `out`: the
-   * bytes may overtake the lines.
-   */
-  readonly write: WriteBytes;
-  /**
-   * Writes a line to standard error without blocking. If the reader is too
-   * slow, lines are dropped and counted.
-   */
-  err(line: string): void;
-  /**
-   * Replaces the last line of the terminal, to show progress. Absent if standard
-   * error is not a terminal.
-   */
-  readonly bar?: ((text: string) => void) | undefined;
-  /** True if people read standard output on a terminal. */
-  readonly isTerminal?: boolean | undefined;
-  /** The log of a server. Writes its lines with `err`. */
+/** The output of the process, with the log of a server. */
+export interface ProcessIo extends CommandIo {
+  /** Writes its lines with `err`. */
   readonly log: Log;
   /** Number of lines that `err` has dropped. */
   readonly droppedLines: number;
-  /**
-   * Why `out` could not write a line, for example because the disk is full.
-   * `undefined` if it wrote all lines, or if the reader has closed the pipe.
-   */
-  readonly outputError?: unknown;
-  /** Resolves once all lines are written, or after `limitMs`. */
-  written(limitMs?: number): Promise<void>;
 }
 
-/** A longer line would wrap on most terminals, and could not be replaced. */
-const MAX_BAR_LENGTH = 79;
-
-const writeOutput = writerOf("stdout");
-const output = new LineWriter(writeOutput, Infinity);
-const errors = new LineWriter(
-  writerOf("stderr"),
-  MAX_WAITING_LENGTH,
-  (message) => log.format("warn", message),
-);
-const log = new Log((line) => errors.line(line));
+const output = openProcessIo((message) => log.format("warn", message));
+const log = new Log(output.err);
 
 /** Output of the real process. */
-export const processIo: ProcessIo = {
-  out: (line) => output.line(line),
-  write: writeOutput,
-  err: (line) => errors.line(line),
-  bar: isatty(2) ? drawBar : undefined,
-  isTerminal: isatty(1),
-  log,
-  get droppedLines() {
-    return errors.dropped;
-  },
-  get outputError() {
-    return output.failure;
-  },
-  async written(limitMs) {
-    const all = Promise.all([output.written(), errors.written()]);
-    if (limitMs === undefined) return void await all;
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    const late = new Promise((resolve) => {
-      timer = setTimeout(resolve, limitMs);
-    });
-    await Promise.race([all, late]);
-    clearTimeout(timer);
-  },
-};
-
-function drawBar(text: string): void {
-  try {
-    writeSync(2, `\r\x1b[K${text.slice(0, MAX_BAR_LENGTH)}`);
-  } catch {
-    // The terminal accepts no output at the moment. The next text will replace
-    // this text anyway.
-  }
-}
+export const processIo: ProcessIo = Object.assign(output, { log });
 
 /** Returns the maximum number of open files and sockets of this process. */
 export function openFileLimit(): number {

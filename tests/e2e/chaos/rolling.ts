@@ -5,7 +5,7 @@
  * @module
  */
 import { runRestartPlan } from "../../../examples/kv/cli/restart_plan.ts";
-import { Servers } from "../../../examples/kv/http/servers.ts";
+import { Servers } from "../../../src/admin/cli/servers.ts";
 import { Connection, NotSeen } from "../kv/balancer.ts";
 import { ProcessCluster } from "./cluster.ts";
 import type { Program } from "./program.ts";

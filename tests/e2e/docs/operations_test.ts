@@ -227,7 +227,7 @@ class Site {
         ROOT,
         DENO,
         KV: `${DENO} ${ownProgram().args.at(-1)}`,
-        BALSA: `${DENO} ${ROOT}/storage/tools/main.ts`,
+        BALSA: `${DENO} ${ROOT}/src/admin/cli/main.ts`,
         SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
         BALSA_DRAIN: "0",
         NO_COLOR: "1",

@@ -12,7 +12,7 @@ it("docs/security.md creates the files for a member and its clients", async () =
   const blocks = [...text.matchAll(/^```sh\n(.*?)^```/gms)].map(([, code]) =>
     `${code}`
       .replaceAll("deno task kv", `${run} ${root}/examples/kv/main.ts`)
-      .replaceAll("deno task balsa", `${run} ${root}/storage/tools/main.ts`)
+      .replaceAll("deno task balsa", `${run} ${root}/src/admin/cli/main.ts`)
       .replaceAll("127.0.0.1:9001", `127.0.0.1:${raft}`)
       .replaceAll("127.0.0.1:8001", `127.0.0.1:${http}`)
   );

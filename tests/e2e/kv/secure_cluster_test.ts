@@ -5,7 +5,8 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import { fetchWithCa, runTool } from "@balsa/raft/tools";
+import { fetchWithCa } from "@balsa/raft/tools";
+import { balsa } from "../../admin/cli/run.ts";
 import type { FetchWithCaOptions } from "../../../storage/tools/fetch_with_ca.ts";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -201,20 +202,18 @@ describe("a cluster with TLS, tokens and a secret", () => {
   });
 
   it("sends a backup to `balsa backup`", async () => {
-    const lines: string[] = [];
-    const io = {
-      out: (line: string) => Promise.resolve(void lines.push(line)),
-      err: (line: string) => void lines.push(line),
-    };
     const backup = (tokenFile: string) =>
-      runTool([
-        ...["backup", `https://127.0.0.1:${http[0]}`, join(directory, "file")],
+      balsa(
+        ...["backup", join(directory, "file")],
+        ...["--endpoint", `https://127.0.0.1:${http[0]}`],
         ...["--ca", join(directory, "tls-ca")],
         ...["--token-file", join(directory, tokenFile)],
-      ], io);
-    assertEquals(await backup("token-file"), 1);
-    assertStringIncludes(lines.join(), "403");
-    assertEquals(await backup("admin-token-file"), 0, lines.join());
+      );
+    const refused = await backup("token-file");
+    assertEquals(refused.code, 1);
+    assertStringIncludes(refused.err, "expected the administrator's token");
+    const { code, err } = await backup("admin-token-file");
+    assertEquals(code, 0, err);
   });
 
   it("uses new tokens and certificates without a restart, but no damaged ones", async () => {

@@ -9,7 +9,7 @@ import {
 } from "../../../mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { startMember } from "../../../src/member/mod.ts";
-import { balsa } from "../../storage/tools/command_line.ts";
+import { balsa } from "../../admin/cli/run.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";

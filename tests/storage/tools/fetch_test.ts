@@ -1,17 +1,14 @@
 import { describe, it } from "node:test";
-import { createServer, type ServerResponse } from "node:http";
+import type { ServerResponse } from "node:http";
 import process from "node:process";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { isRaftError } from "@balsa/raft";
-import {
-  fetchBackup,
-  runTool,
-  ToolError,
-  verifyBackup,
-} from "@balsa/raft/tools";
+import { fetchBackup, ToolError, verifyBackup } from "@balsa/raft/tools";
 import { backupChunks } from "../../../src/codec/backup_format.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
+import { BALSA } from "../../../src/admin/cli/commands.ts";
+import { runAs, withServer } from "../../admin/cli/run.ts";
 import { type Site, withSite } from "./support.ts";
 
 const manifest = {
@@ -30,24 +27,16 @@ async function* state(): AsyncGenerator<Uint8Array, void, undefined> {
   }
 }
 
-/** Runs a test with a server that always sends the same response. */
+/** Runs a test with a server that always sends the same backup. */
 async function serving(
   answer: (response: ServerResponse) => Promise<void> | void,
   test: (url: string) => Promise<void>,
 ): Promise<void> {
-  const server = createServer((_, response) => void answer(response));
-  const port = await new Promise<number>((resolve) => {
-    server.listen(0, "127.0.0.1", () => {
-      const bound = server.address();
-      resolve(typeof bound === "object" && bound !== null ? bound.port : 0);
-    });
-  });
-  try {
-    await test(`http://127.0.0.1:${port}/backup`);
-  } finally {
-    server.closeAllConnections();
-    await new Promise((resolve) => server.close(resolve));
-  }
+  await withServer(
+    ({ url }, response) =>
+      void (url === "/backup" ? answer(response) : response.end()),
+    (address) => test(`http://${address}/backup`),
+  );
 }
 
 /** Returns the error of `fetchBackup` and checks that no file is left. */
@@ -146,18 +135,16 @@ describe("fetchBackup", () => {
           response.write((await chunks.next()).value);
         }
       }, async (url) => {
-        const errors: string[] = [];
         let isInterrupted = false;
-        const code = await runTool(["backup", url, site.path("file")], {
-          out: () => Promise.resolve(),
-          err: (line) => void errors.push(line),
+        const args = [site.path("file"), "--endpoint", new URL(url).host];
+        const { code, err } = await runAs(BALSA, ["backup", ...args], {
           bar: () => {
             if (!isInterrupted) process.emit("SIGTERM");
             isInterrupted = true;
           },
         });
         assertEquals(code, 1);
-        assertEquals(errors, ["Cannot backup: The command was interrupted"]);
+        assertEquals(err, "Cannot finish: the command was interrupted");
         assertEquals(readdirSync(site.directory), []);
       })
     ));

@@ -81,28 +81,7 @@ describe("the requests of the client commands", () => {
     ["locks a/b", "GET /locks/a%2Fb"],
     ["unlock a 21", "DELETE /locks/a?token=21"],
     ["delete a --group 7", "DELETE /groups/7/kv/a"],
-    ["members --group 7", "GET /groups/7/members"],
-    ["status", "GET /status"],
-    ["explain", "GET /explain"],
-    ["ready", "GET /readyz?groups=all"],
     ["metrics", "GET /metrics"],
-    ["groups", "GET /groups"],
-    ["groups create 7", 'POST /groups {"group":7}'],
-    ["groups delete 7", "DELETE /groups/7"],
-    ["clear-client till-4", "DELETE /clients/till-4"],
-    ["members", "GET /members"],
-    ["add 4=h:1", 'POST /members {"add":[{"id":4,"address":"h:1"}]}'],
-    [
-      "add 4=h:1 5=h:2 --role learner --expect 3",
-      'POST /members {"add":[{"id":4,"address":"h:1","role":"learner"},{"id":5,"address":"h:2","role":"learner"}],"expect":3}',
-    ],
-    ["move 4=h:1", 'POST /members {"update":[{"id":4,"address":"h:1"}]}'],
-    ["remove 1 2", 'POST /members {"remove":[1,2]}'],
-    ["promote 5", 'POST /members {"promote":[5]}'],
-    ["demote 2", 'POST /members {"demote":[2]}'],
-    ["transfer 2", 'POST /leader {"to":2}'],
-    ["transfer", "POST /leader {}"],
-    ["snapshot", "POST /snapshot"],
   ];
   for (const [words, request] of requests) {
     it(`${words} sends ${request}`, async () => {
@@ -155,7 +134,7 @@ describe("the requests of the client commands", () => {
     // The command fails, because this server does not return a backup.
     await run("backup", backup, ...flags).catch(() => {});
     assertEquals(headers.authorization, "Bearer secret-token");
-    assertEquals(seen, "GET /backup?consistency=linearizable");
+    assertEquals(seen, "GET /backup");
   });
 
   it("use the new token after the token file has changed", async () => {
@@ -195,16 +174,6 @@ describe("the requests of the client commands", () => {
     ["put a x", { revision: 7 }, "written at revision 7"],
     ["delete a", { revision: 7, deleted: false }, "the key did not exist"],
     [
-      "explain",
-      { serving: false, reasons: ["no quorum"] },
-      "this member cannot serve\n- no quorum",
-    ],
-    [
-      "groups",
-      { groups: [{ group: 10, leader: null, members: [1, 2] }] },
-      "GROUP  LEADER  MEMBERS\n10     none    1, 2",
-    ],
-    [
       "txn package.json",
       {
         succeeded: false,
@@ -224,12 +193,6 @@ describe("the requests of the client commands", () => {
       assertEquals(result, { code: 0, out: text, err: "" });
     });
   }
-
-  it("warn if only one voter is left", async () => {
-    respond = () => [200, '{"version":2,"voters":[3],"addresses":[]}'];
-    const { err } = await run("remove", "1", "2", "--endpoint", endpoint);
-    assertStringIncludes(err, "member 3 is the only voter");
-  });
 
   it("print an error with advice, and as JSON with --json", async () => {
     const message = "Cannot write: no leader";

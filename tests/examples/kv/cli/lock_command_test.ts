@@ -8,10 +8,7 @@ import { ExitError } from "../../../../examples/kv/util/exit.ts";
 import { runLocked } from "../../../../examples/kv/cli/lock_command.ts";
 import { pause } from "../../../../examples/kv/util/pause.ts";
 import { processIo } from "../../../../examples/kv/util/process_io.ts";
-import {
-  type CallInit,
-  Servers,
-} from "../../../../examples/kv/http/servers.ts";
+import { type CallInit, Servers } from "../../../../src/admin/cli/servers.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const TTL_MS = 60_000;
@@ -26,7 +23,7 @@ class GrantingServers extends Servers {
   readonly #onRenewed: () => void;
 
   constructor(onRenewed: () => void) {
-    super({});
+    super({ endpoints: "member:1" });
     this.#onRenewed = onRenewed;
   }
 

@@ -7,7 +7,7 @@ import {
   planRestart,
   runRestartPlan,
 } from "../../../../examples/kv/cli/restart_plan.ts";
-import { Servers } from "../../../../examples/kv/http/servers.ts";
+import { Servers } from "../../../../src/admin/cli/servers.ts";
 import { freePorts } from "../../../support/ports.ts";
 import {
   assertEachMentions,

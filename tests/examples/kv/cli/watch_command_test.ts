@@ -1,10 +1,8 @@
 import { assertEquals } from "@std/assert";
-import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
-import { Log } from "../../../../examples/kv/util/log.ts";
-import { Servers } from "../../../../examples/kv/http/servers.ts";
-import { runWatch } from "../../../../examples/kv/cli/watch_command.ts";
+import { KV } from "../../../../examples/kv/cli/commands.ts";
+import { runAs, withServer } from "../../../admin/cli/run.ts";
 
 /**
  * Runs the command against a server that sends these streams, one for each
@@ -16,30 +14,16 @@ async function requestsFor(
 ): Promise<{ ids: unknown[]; errors: string[] }> {
   const ids: unknown[] = [];
   const errors: string[] = [];
-  const server = createServer(async (request, response) => {
+  await withServer(async (request, response) => {
     if (request.url === "/readyz") return response.end();
     const stream = streams[ids.length];
     ids.push(JSON.parse(await text(request)).watches[0].from);
     if (stream === undefined) response.writeHead(410);
     else response.setHeader("content-type", "text/event-stream");
     response.end(stream);
+  }, async (address) => {
+    errors.push((await runAs(KV, ["watch", "a", "--endpoint", address])).err);
   });
-  await new Promise<void>((resolve) => {
-    server.listen(0, "127.0.0.1", () => resolve());
-  });
-  const address = server.address();
-  const port = typeof address === "object" ? address?.port : undefined;
-  const servers = new Servers({ endpoints: `127.0.0.1:${port}` });
-  await runWatch(servers, { keys: { prefix: "a" } }, {
-    out: () => {},
-    err: (line) => void errors.push(line),
-    write: () => Promise.resolve(),
-    log: new Log(() => {}),
-    droppedLines: 0,
-    written: () => Promise.resolve(),
-  });
-  server.closeAllConnections();
-  server.close();
   return { ids, errors };
 }
 

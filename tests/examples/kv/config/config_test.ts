@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
-import { SECTIONS } from "../../../../examples/kv/cli/commands.ts";
+import { KV } from "../../../../examples/kv/cli/commands.ts";
 import {
   formatHostPort,
   parseHostPort,
@@ -30,7 +30,7 @@ function assertUsage(read: () => unknown, message: string): void {
 
 describe("readServeConfig()", () => {
   it("accepts the examples in the help", () => {
-    for (const example of SECTIONS["Servers"]?.["serve"]?.examples ?? []) {
+    for (const example of KV.sections["Servers"]?.["serve"]?.examples ?? []) {
       const words = example.split(" ");
       const flags = words.flatMap((word, at) =>
         at % 2 === 0 ? [[word.replace("--", ""), words[at + 1] ?? ""]] : []

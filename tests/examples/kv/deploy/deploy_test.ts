@@ -5,16 +5,12 @@
 import { readFileSync } from "node:fs";
 import { it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
-import { checkArguments } from "../../../../examples/kv/cli/command_line.ts";
-import { COMMANDS } from "../../../../examples/kv/cli/commands.ts";
+import { KV } from "../../../../examples/kv/cli/commands.ts";
 import {
   readServeConfig,
   type ServeConfig,
 } from "../../../../examples/kv/config/config.ts";
-import {
-  parseFlags,
-  SERVE_FLAGS,
-} from "../../../../examples/kv/config/flags.ts";
+import { parseCommand } from "../../../../src/admin/cli/program.ts";
 
 /** How long a member may take to stop after `--drain` and `--timeout`. */
 const STOP_MS = 15_000;
@@ -25,7 +21,8 @@ function configIn(text: string, env: Record<string, string>): ServeConfig {
     `${flag}`.replaceAll("$(POD)", `kv-${env["BALSA_ID"]}`)
   );
   assert(args.length > 0);
-  return readServeConfig({ flags: parseFlags(args, SERVE_FLAGS).flags, env });
+  const parsed = parseCommand(KV, ["serve", ...args], () => {});
+  return readServeConfig({ flags: new Map(parsed?.given), env });
 }
 
 /** The settings that differ between members. */
@@ -80,10 +77,7 @@ it("examples/kv/deploy/recovery.yaml has valid commands", () => {
   const names = ["inspect", "force-new-cluster", "restore"];
   assertEquals(lines.map(([, name]) => name), names);
   for (const [, name = "", rest = ""] of lines) {
-    const command = COMMANDS[name];
-    assertExists(command);
-    const flags = parseFlags(rest.split(", "), command.flags);
-    checkArguments(name, command, flags);
+    assertExists(parseCommand(KV, [name, ...rest.split(", ")], () => {}));
   }
 });
 

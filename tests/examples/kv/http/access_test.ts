@@ -12,7 +12,7 @@ import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { readCredentials } from "../../../../examples/kv/server/credentials.ts";
 import { ExitError } from "../../../../examples/kv/util/exit.ts";
-import { ReloadedFiles } from "../../../../examples/kv/util/reloaded_files.ts";
+import { ReloadedFiles } from "../../../../src/admin/cli/reloaded_files.ts";
 import {
   CA,
   HOSTS,

@@ -1,8 +1,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { runCommand } from "../../../../examples/kv/cli/command_line.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
-import { Log } from "../../../../examples/kv/util/log.ts";
+import { runOn } from "../support/run_client.ts";
 import { Trio } from "../support/trio.ts";
 
 describe("kv delete --prefix", () => {
@@ -29,17 +28,11 @@ describe("kv delete --prefix", () => {
       // The command needs several transactions.
       assert(count > 128, `${count}`);
       const lines: string[] = [];
-      const remove = (...flags: string[]) => {
+      const remove = async (...flags: string[]) => {
         const endpoint = `127.0.0.1:${server.address.port}`;
         const args = ["delete", "--prefix", "many/", "--endpoint", endpoint];
-        return runCommand([...args, ...flags], {
-          out: (line) => void lines.push(line),
-          err: (line) => void lines.push(line),
-          write: () => Promise.resolve(),
-          log: new Log(() => {}),
-          droppedLines: 0,
-          written: () => Promise.resolve(),
-        });
+        const out = (line: string) => void lines.push(line);
+        return (await runOn({ out }, ...args, ...flags)).code;
       };
       assertEquals([await remove(), await remove("--json")], [0, 0]);
       assertEquals(lines, [

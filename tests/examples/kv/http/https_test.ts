@@ -13,7 +13,7 @@ import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
-import { Servers } from "../../../../examples/kv/http/servers.ts";
+import { Servers } from "../../../../src/admin/cli/servers.ts";
 import {
   CA,
   HOSTS,

@@ -11,11 +11,9 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { replayRecording } from "@balsa/raft/testing";
-import { runCommand } from "../../../../examples/kv/cli/command_line.ts";
 import { ExitError } from "../../../../examples/kv/util/exit.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
-import { Log } from "../../../../examples/kv/util/log.ts";
-import type { ProcessIo } from "../../../../examples/kv/util/process_io.ts";
+import { runOn } from "../support/run_client.ts";
 import {
   keepRecording,
   recordingFile,
@@ -98,19 +96,10 @@ describe("kv record", () => {
       const { port } = server.address() as AddressInfo;
       const file = join(directory, "new");
       const lines: string[] = [];
-      const io: ProcessIo = {
-        out: (line) => void lines.push(line),
-        err: () => {},
-        log: new Log(() => {}),
-        write: () => Promise.resolve(),
-        droppedLines: 0,
-        written: () => Promise.resolve(),
-      };
-      const record = (file: string, ...flags: string[]) =>
-        runCommand(
-          ["record", file, ...flags, "--endpoint", `127.0.0.1:${port}`],
-          io,
-        );
+      const io = { out: (line: string) => void lines.push(line) };
+      const at = ["--endpoint", `127.0.0.1:${port}`];
+      const record = async (...args: string[]) =>
+        (await runOn(io, "record", ...args, ...at)).code;
       assertEquals(await record(file), 0);
       assertEquals(readFileSync(file, "utf8"), "recording");
       await assertRejects(() => record(file), ExitError);

@@ -1,13 +1,13 @@
 /**
- * Output of the client commands for people: tables, sizes, times and progress.
+ * Output of the commands for people: tables, sizes, times and progress.
  *
  * @module
  */
-import { Buffer } from "node:buffer";
-import { EXIT, ExitError, messageOf } from "../util/exit.ts";
-import { escapeControls, isClosedPipe } from "@balsa/raft/internal";
-import { pause } from "../util/pause.ts";
-import type { ProcessIo } from "../util/process_io.ts";
+import { messageOf } from "../../contracts/errors.ts";
+import { isClosedPipe } from "../../util/line_writer.ts";
+import { sleep } from "../../util/timers.ts";
+import { EXIT, ExitError } from "./exit.ts";
+import type { CommandIo } from "./process_io.ts";
 
 /** Delay before progress is shown. Shorter work shows no progress. */
 const FIRST_DRAW_MS = 300;
@@ -22,7 +22,7 @@ const BAR_WIDTH = 24;
  */
 export async function writeOutput(
   bytes: Uint8Array,
-  { write }: Pick<ProcessIo, "write">,
+  { write }: Pick<CommandIo, "write">,
 ): Promise<boolean> {
   try {
     await write(bytes);
@@ -53,23 +53,13 @@ export function tableOf(rows: readonly (readonly string[])[]): string {
   ).join("\n");
 }
 
-/** Escapes backslashes and control characters, so that the text is one line. */
-export function escapeText(text: string): string {
-  return escapeControls(text.replaceAll("\\", "\\\\"));
-}
-
-/**
- * Returns a value, which is given in base64, as one line of text. If it is not
- * UTF-8, all bytes except printable ASCII are escaped, for example as `\xff`.
- */
-export function escapeValue(base64: string): string {
-  const bytes = Buffer.from(base64, "base64");
-  const text = bytes.toString();
-  if (Buffer.from(text).equals(bytes)) return escapeText(text);
-  return bytes.toString("latin1").replaceAll("\\", "\\\\").replace(
-    /[^ -~]/g,
-    (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`,
-  );
+/** Parses JSON. Returns `null` if the text is not JSON. */
+export function parseOrNull(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
 }
 
 /** Formats a number of bytes. */
@@ -101,7 +91,7 @@ export function progressBar(done: number, total: number): string {
  * the time since the start. Writes nothing if standard error is not a terminal.
  */
 export async function showProgress<T>(
-  { bar }: Pick<ProcessIo, "bar">,
+  { bar }: Pick<CommandIo, "bar">,
   describe: () => string | Promise<string>,
   work: Promise<T>,
 ): Promise<T> {
@@ -110,12 +100,12 @@ export async function showProgress<T>(
   const { signal } = end;
   const startedAt = performance.now();
   const draw = async () => {
-    await pause(FIRST_DRAW_MS, signal);
+    await sleep(FIRST_DRAW_MS, { signal });
     while (!signal.aborted) {
       const text = await describe();
       const seconds = Math.round((performance.now() - startedAt) / 1_000);
       if (!signal.aborted) bar(`${text} (${seconds} s)`);
-      await pause(REDRAW_MS, signal);
+      await sleep(REDRAW_MS, { signal });
     }
   };
   // Without a description, for example because a member does not respond, the
@@ -126,5 +116,36 @@ export async function showProgress<T>(
   } finally {
     end.abort();
     bar("");
+  }
+}
+
+/**
+ * Runs `work`, which reports how many bytes it has handled, and shows them on a
+ * terminal. Unlike {@linkcode showProgress}, this needs no timers, which cannot
+ * fire during synchronous reads. `total` is the expected number of bytes.
+ */
+export async function withBar<T>(
+  { bar }: Pick<CommandIo, "bar">,
+  { total, what }: {
+    readonly what: string;
+    readonly total?: number | undefined;
+  },
+  work: (progress: (bytes: number) => void) => Promise<T>,
+): Promise<T> {
+  const startedAt = performance.now();
+  let drawnAt = -Infinity;
+  try {
+    return await work((done) => {
+      const now = performance.now();
+      if (bar === undefined || now - drawnAt < REDRAW_MS) return;
+      drawnAt = now;
+      const seconds = Math.max(0.001, (now - startedAt) / 1_000);
+      const amount = total === undefined
+        ? formatBytes(done)
+        : progressBar(done, total);
+      bar(`${what} ${amount} ${formatBytes(done / seconds)}/s`);
+    });
+  } finally {
+    bar?.("");
   }
 }

@@ -3,27 +3,24 @@
  *
  * @module
  */
-import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
-import { dump } from "../dump.ts";
+import { Buffer } from "node:buffer";
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
+import { dump } from "../../../storage/tools/dump.ts";
 import {
   filesOf,
   type GroupInspection,
   inspect,
   type Inspection,
-} from "../inspect.ts";
-import { type Verification, verify } from "../verify.ts";
-import type { Arguments } from "./arguments.ts";
-import { count, EXIT, type ExitCode, formatBytes, type ToolIo } from "./io.ts";
-import { startBar } from "./progress.ts";
+} from "../../../storage/tools/inspect.ts";
+import { type Verification, verify } from "../../../storage/tools/verify.ts";
+import type { Call } from "./command.ts";
+import { EXIT, type ExitCode } from "./exit.ts";
+import { formatBytes, withBar, writeOutput } from "./output.ts";
 
 /** `inspect DIR` */
-export async function runInspect(
-  args: Arguments,
-  io: ToolIo,
-): Promise<ExitCode> {
-  const found = await inspect(args.positionals[0] ?? "");
-  if (args.has("json")) await io.out(JSON.stringify(found));
-  else for (const line of describeInspection(found)) await io.out(line);
+export async function runInspect(call: Call): Promise<ExitCode> {
+  const found = await inspect(call.args[0] ?? "");
+  call.print(found, describeInspection(found));
   return EXIT.ok;
 }
 
@@ -84,24 +81,18 @@ function* describeGroup(found: GroupInspection): Generator<string> {
 }
 
 /** `verify DIR` */
-export async function runVerify(
-  args: Arguments,
-  io: ToolIo,
-): Promise<ExitCode> {
-  const directory = args.positionals[0] ?? "";
+export async function runVerify(call: Call): Promise<ExitCode> {
+  const { args: [directory = ""], io } = call;
   const total = filesOf(directory).reduce((sum, { bytes }) => sum + bytes, 0);
-  const bar = startBar(io, "verify", total);
-  let found: Verification;
-  try {
-    found = await verify(directory, bar.progress);
-  } finally {
-    bar.end();
-  }
-  if (args.has("json")) await io.out(JSON.stringify(found));
-  else for (const line of describeVerification(found)) await io.out(line);
+  const found = await withBar(
+    io,
+    { what: "verify", total },
+    (progress) => verify(directory, progress),
+  );
+  call.print(found, describeVerification(found));
   const isDamaged = found.verdict.type === "refused" ||
     found.problems.some(({ type }) => type === "damage");
-  return isDamaged ? EXIT.damage : EXIT.ok;
+  return isDamaged ? EXIT.failed : EXIT.ok;
 }
 
 /** Formats a verification as text. */
@@ -130,13 +121,21 @@ export function* describeVerification(found: Verification): Generator<string> {
     : "no damage found";
 }
 
-/** `dump DIR --group G [--from A] [--to B]` */
-export async function runDump(args: Arguments, io: ToolIo): Promise<ExitCode> {
-  const entries = dump(args.positionals[0] ?? "", {
-    group: args.requiredInteger("group"),
-    from: args.integer("from"),
-    through: args.integer("to"),
+/** `dump DIR` */
+export async function runDump(call: Call): Promise<ExitCode> {
+  const entries = dump(call.args[0] ?? "", {
+    group: call.number("group") ?? 1,
+    from: call.number("from"),
+    through: call.number("to"),
   });
-  for await (const entry of entries) await io.out(JSON.stringify(entry));
+  for await (const entry of entries) {
+    const line = Buffer.from(`${JSON.stringify(entry)}\n`);
+    if (!await writeOutput(line, call.io)) break;
+  }
   return EXIT.ok;
+}
+
+/** Formats a number with a noun in the singular or the plural. */
+function count(value: number, one: string, more = `${one}s`): string {
+  return `${value} ${value === 1 ? one : more}`;
 }

@@ -1,45 +1,41 @@
 /**
- * The client commands for operators: members, groups, and the state of the
+ * The commands that send requests: members, groups, and the state of the
  * cluster.
  *
  * @module
  */
 import * as z from "zod";
-import { type Call, type Describe, inWords } from "./client_command.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
-import { parseOrNull } from "../util/json.ts";
-import { escapeControls } from "@balsa/raft/internal";
+import { messageOf } from "../../contracts/errors.ts";
+import { escapeControls } from "../../util/log.ts";
+import { sleep } from "../../util/timers.ts";
+import {
+  changedSchema,
+  explanationSchema,
+  groupsSchema,
+  leaderSchema,
+  membersSchema,
+  snapshotSchema,
+  statusSchema,
+} from "../schemas.ts";
+import { type Call, type Describe, inWords } from "./command.ts";
+import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
+import { isId } from "./forms.ts";
 import {
   formatBytes,
   formatMs,
+  parseOrNull,
   progressBar,
   showProgress,
   tableOf,
 } from "./output.ts";
-import { pause } from "../util/pause.ts";
-import { runRestartPlan } from "./restart_plan.ts";
-import { describeError, jsonPost } from "../http/servers.ts";
+import { jsonPost, ResponseError } from "./servers.ts";
 
 /** Time until the next check whether a member is ready. */
 const POLL_MS = 250;
 /** How long a member may take to say whether it is ready. */
 const RESPONSE_MS = 2_000;
 
-const count = z.number().nullable();
-const membersSchema = z.object({
-  version: z.number(),
-  members: z.array(z.object({
-    id: z.number(),
-    address: z.string(),
-    clientAddress: z.string().nullable(),
-    role: z.string(),
-    match: count,
-    lastContactMs: count,
-    leader: z.boolean(),
-  })),
-});
-
-/** `kv members` */
+/** `members` */
 export async function listMembers(call: Call): Promise<ExitCode> {
   return await call.send("/members", memberTable);
 }
@@ -71,51 +67,123 @@ const memberTable = inWords(
     }\nversion ${version}`,
 );
 
+/** `add [ID=]HOST:PORT…` */
+export async function addMembers(call: Call): Promise<ExitCode> {
+  const { args, flags } = call;
+  if (args.every((text) => text.includes("="))) {
+    const add = args.map((text) => {
+      const [id, address] = text.split("=");
+      // JSON omits an undefined role.
+      return { id: Number(id), address, role: flags.get("role") };
+    });
+    return await sendChange(call, { add }, add.map(({ id }) => id));
+  }
+  if (args.some((text) => text.includes("="))) {
+    throw usage(
+      `Cannot add ${
+        args.join(" ")
+      }: expected an ID for all addresses or for none`,
+    );
+  }
+  for (const flag of ["role", "expect"].filter((flag) => flags.has(flag))) {
+    throw usage(`Cannot use --${flag} without an ID: expected ID=HOST:PORT`);
+  }
+  for (const admit of args) {
+    const code = await call.send(
+      "/members",
+      admitted(admit),
+      jsonPost({ admit }),
+    );
+    if (code !== EXIT.ok) return code;
+  }
+  return EXIT.ok;
+}
+
+function admitted(address: string): Describe {
+  return inWords(
+    changedSchema,
+    ({ id }) =>
+      `admitted ${address} as member ${id}; the host there joins by itself`,
+  );
+}
+
+/** `move MEMBER=HOST:PORT…` */
+export async function moveMembers(call: Call): Promise<ExitCode> {
+  const pairs = call.args.map((text) => text.split("="));
+  const ids = await idsOf(call, pairs.map(([member = ""]) => member));
+  const update = pairs.map(([, address], at) => ({ id: ids[at], address }));
+  return await sendChange(call, { update }, ids);
+}
+
 /**
- * Returns the function of a command that changes the members.
+ * Returns the function of a command that takes members.
  *
  * @param field The field of the request that lists these members.
  */
 export function changeMembers(
-  field: "add" | "demote" | "promote" | "remove" | "update",
+  field: "demote" | "promote" | "remove",
 ): (call: Call) => Promise<ExitCode> {
   return async (call) => {
-    const members = call.args.map((text) => {
-      const [id = "", address] = text.split("=");
-      // JSON omits an undefined role.
-      return address === undefined
-        ? Number(id)
-        : { id: Number(id), address, role: call.flags.get("role") };
-    });
-    const body = { [field]: members, expect: call.number("expect") };
-    const response = await showProgress(
-      call.io,
-      () => describeCatchUp(call),
-      call.servers.call("/members", jsonPost(body)),
-    );
-    const text = await response.clone().text();
-    const { data } = changeSchema.safeParse(parseOrNull(text));
-    const code = await call.show(response, changedMembers);
-    const reduces = field === "remove" || field === "demote";
-    if (reduces && data?.voters.length === 1) {
-      call.io.err(
-        `Warning: member ${
-          data.voters[0]
-        } is the only voter. If it fails, the cluster stops and data may be lost. Add voters with \`kv add\``,
-      );
-    }
-    return code;
+    const ids = await idsOf(call, call.args);
+    return await sendChange(call, { [field]: ids }, ids);
   };
 }
 
-const changeSchema = z.object({
-  version: z.number(),
-  voters: z.array(z.number()),
-  addresses: z.array(z.object({ id: z.number() })),
-});
+/**
+ * Returns the ids of members that the user has named by their id or address.
+ *
+ * @throws {ExitError} Code 1, unless exactly one member has each address.
+ */
+export async function idsOf(
+  { servers }: Call,
+  names: readonly string[],
+): Promise<number[]> {
+  if (names.every(isId)) return names.map(Number);
+  const { members } = await servers.read("/members", membersSchema);
+  return names.map((name) => {
+    if (isId(name)) return Number(name);
+    const [found, ...others] = members.filter(({ address }) =>
+      address === name
+    );
+    if (found !== undefined && others.length === 0) return found.id;
+    throw new ResponseError(
+      404,
+      "unknownMember",
+      `Cannot find one member at ${name}: the members are ${
+        members.map(({ address, id }) => `${id}=${address}`).join(", ")
+      }`,
+    );
+  });
+}
+
+/** @param ids The members whose progress the user waits for. */
+async function sendChange(
+  call: Call,
+  change: object,
+  ids: readonly number[],
+): Promise<ExitCode> {
+  const body = { ...change, expect: call.number("expect") };
+  const response = await showProgress(
+    call.io,
+    () => describeCatchUp(call, ids),
+    call.servers.call("/members", jsonPost(body)),
+  );
+  const text = await response.clone().text();
+  const { data } = changedSchema.safeParse(parseOrNull(text));
+  const code = await call.show(response, changedMembers);
+  const reduces = "remove" in change || "demote" in change;
+  if (reduces && data?.voters.length === 1) {
+    call.io.err(
+      `Warning: member ${
+        data.voters[0]
+      } is the only voter. If it fails, the cluster stops and data may be lost. Add voters with \`${call.program.name} add\``,
+    );
+  }
+  return code;
+}
 
 const changedMembers = inWords(
-  changeSchema,
+  changedSchema,
   ({ addresses, version, voters }) =>
     tableOf([
       ["members", addresses.map(({ id }) => id).join(", ")],
@@ -124,12 +192,13 @@ const changedMembers = inWords(
     ]),
 );
 
-/** Describes how far the members in the arguments have caught up. */
-async function describeCatchUp({ args, servers }: Call): Promise<string> {
-  const response = await servers.call("/members");
-  const { members } = membersSchema.parse(await response.json());
+/** Describes how far some members have caught up. */
+async function describeCatchUp(
+  { servers }: Call,
+  ids: readonly number[],
+): Promise<string> {
+  const { members } = await servers.read("/members", membersSchema);
   const last = Math.max(...members.map(({ match }) => match ?? 0));
-  const ids = args.map((text) => Number.parseInt(text, 10));
   const late = members.find(({ id, match }) =>
     ids.includes(id) && (match ?? 0) < last
   );
@@ -141,32 +210,25 @@ async function describeCatchUp({ args, servers }: Call): Promise<string> {
     }`;
 }
 
-/** `kv transfer` */
+/** `transfer` */
 export async function transferLeadership(call: Call): Promise<ExitCode> {
-  const [to] = call.args;
-  const body = to === undefined ? {} : { to: Number(to) };
-  return await call.send("/leader", transferred, jsonPost(body));
+  const [to] = await idsOf(call, call.args);
+  return await call.send("/leader", transferred, jsonPost({ to }));
 }
 
 const transferred = inWords(
-  z.object({ leader: z.number(), tookMs: z.number() }),
+  leaderSchema,
   ({ leader, tookMs }) =>
     `member ${leader} leads now; the transfer took ${formatMs(tookMs)}`,
 );
 
-/** `kv groups` */
+/** `groups` */
 export async function listGroups(call: Call): Promise<ExitCode> {
   return await call.send("/groups", groupTable);
 }
 
 const groupTable = inWords(
-  z.object({
-    groups: z.array(z.object({
-      group: z.number(),
-      leader: count,
-      members: z.array(z.number()),
-    })),
-  }),
+  groupsSchema,
   ({ groups }) =>
     tableOf([
       ["GROUP", "LEADER", "MEMBERS"],
@@ -178,37 +240,27 @@ const groupTable = inWords(
     ]),
 );
 
-/** `kv groups create` */
+/** `groups create` */
 export async function createGroup(call: Call): Promise<ExitCode> {
   const group = Number(call.args[0]);
   const done: Describe = () => `created group ${group}`;
   return await call.send("/groups", done, jsonPost({ group }));
 }
 
-/** `kv groups delete` */
+/** `groups delete` */
 export async function deleteGroup(call: Call): Promise<ExitCode> {
   const [group] = call.args;
   const done: Describe = () => `deleted group ${group} and its data`;
   return await call.send(`/groups/${group}`, done, { method: "DELETE" });
 }
 
-/** `kv status` */
+/** `status` */
 export async function showStatus(call: Call): Promise<ExitCode> {
   return await call.send("/status", status);
 }
 
 const status = inWords(
-  z.object({
-    id: z.number(),
-    role: z.string(),
-    term: z.number(),
-    leader: count,
-    commit: z.number(),
-    applied: z.number(),
-    firstIndex: z.number(),
-    lastIndex: z.number(),
-    logBytes: z.number(),
-  }),
+  statusSchema,
   (status) =>
     tableOf([
       ["member", `${status.id}`],
@@ -222,13 +274,13 @@ const status = inWords(
     ]),
 );
 
-/** `kv explain` */
+/** `explain` */
 export async function explain(call: Call): Promise<ExitCode> {
   return await call.send("/explain", explanation);
 }
 
 const explanation = inWords(
-  z.object({ serving: z.boolean(), reasons: z.array(z.string()) }),
+  explanationSchema,
   ({ reasons, serving }) =>
     [
       serving ? "this member can serve" : "this member cannot serve",
@@ -237,7 +289,7 @@ const explanation = inWords(
 );
 
 /**
- * `kv ready`: exits with 0 as soon as a member is ready, or with 1 if no member
+ * `ready`: exits with 0 as soon as a member is ready, or with 1 if no member
  * is ready in time.
  */
 export async function untilReady(call: Call): Promise<ExitCode> {
@@ -252,12 +304,13 @@ export async function untilReady(call: Call): Promise<ExitCode> {
         const response = await servers.call(path, {}, RESPONSE_MS);
         const isDone = response.ok && saysReady(await response.clone().text());
         if (isDone || isLast) return response;
-        reason = describeError(response.status, await response.text());
+        reason =
+          servers.errorOf(response.status, await response.text()).message;
       } catch (error) {
         if (isLast) throw error;
         reason = messageOf(error);
       }
-      await pause(POLL_MS);
+      await sleep(POLL_MS);
     }
   };
   const response = await showProgress(io, () => reason, wait());
@@ -271,7 +324,7 @@ function saysReady(text: string): boolean {
 
 const readySchema = z.object({ ready: z.literal(true) });
 
-/** `kv metrics` */
+/** `metrics` */
 export async function showMetrics(call: Call): Promise<ExitCode> {
   const response = await call.servers.call("/metrics");
   const isExpected = (text: string) => text.startsWith("# ");
@@ -282,13 +335,16 @@ const eventsSchema = z.array(
   z.object({ at: z.number(), id: z.number(), text: z.string() }),
 );
 
-/** `kv events`: prints the latest events of all members, the newest last. */
+/** `events`: prints the latest events of all members, the newest last. */
 export async function showEvents(call: Call): Promise<ExitCode> {
   const response = await call.servers.call("/dashboard/stream");
-  if (!response.ok) return await call.show(response, String);
-  const { eventsOf } = await import("../client/watch.ts");
-  for await (const { data, type } of eventsOf(response)) {
-    if (type !== "events") continue;
+  if (!response.ok || response.body === null) return await call.fail(response);
+  const decoder = new TextDecoder();
+  let text = "";
+  for await (const chunk of response.body) {
+    text += decoder.decode(chunk, { stream: true });
+    const data = /^event: events\ndata: (.*)\n/m.exec(text)?.[1];
+    if (data === undefined) continue;
     for (const event of eventsSchema.parse(JSON.parse(data)).reverse()) {
       // The Swedish locale formats times as 2026-12-31 23:59:59.
       const time = new Date(event.at).toLocaleString("sv");
@@ -306,7 +362,7 @@ export async function showEvents(call: Call): Promise<ExitCode> {
   );
 }
 
-/** `kv snapshot` */
+/** `snapshot` */
 export async function takeSnapshot(call: Call): Promise<ExitCode> {
   const { io, servers } = call;
   const response = await showProgress(
@@ -318,7 +374,7 @@ export async function takeSnapshot(call: Call): Promise<ExitCode> {
 }
 
 const snapshot = inWords(
-  z.object({ index: z.number(), bytes: z.number() }),
+  snapshotSchema,
   ({ bytes, index }) =>
     `stored a snapshot of ${formatBytes(bytes)}, up to entry ${index}`,
 );
@@ -336,20 +392,10 @@ const reportSchema = z.object({
   transfers: z.array(z.object({ kind: z.string(), bytes: z.number() })),
 });
 
-/** `kv clear-client` */
+/** `clear-client` */
 export async function clearClient(call: Call): Promise<ExitCode> {
   const [client = ""] = call.args;
-  const done: Describe = () => `the store refuses further writes of ${client}`;
+  const done: Describe = () => `the group refuses further writes of ${client}`;
   const path = `/clients/${encodeURIComponent(client)}`;
   return await call.send(path, done, { method: "DELETE" });
-}
-
-/** `kv restart-plan` */
-export async function planRestart(call: Call): Promise<ExitCode> {
-  const { args: [id], form, io, servers } = call;
-  return await runRestartPlan(servers, {
-    id: id === undefined ? undefined : Number(id),
-    waitMs: call.time("wait") ?? Infinity,
-    isJson: form === "json",
-  }, io);
 }

@@ -1,16 +1,16 @@
 /**
- * Sends the requests of the client commands to the members in `--endpoint`.
+ * Sends the requests of the commands to the members in `--endpoint`.
  *
  * @module
  */
-import type { FetchWithCaOptions } from "@balsa/raft/tools";
-import * as z from "zod";
-import { parseHostPort, SCHEME } from "../config/config.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
-import { usage, variableOf } from "../config/flags.ts";
-import { parseOrNull } from "../util/json.ts";
-import { escapeControls } from "@balsa/raft/internal";
-import type { ProcessIo } from "../util/process_io.ts";
+import type * as z from "zod";
+import type { FetchWithCaOptions } from "../../../storage/tools/fetch_with_ca.ts";
+import { messageOf } from "../../contracts/errors.ts";
+import { escapeControls } from "../../util/log.ts";
+import { errorSchema } from "../schemas.ts";
+import { EXIT, ExitError, usage } from "./exit.ts";
+import { isAddress } from "./forms.ts";
+import { parseOrNull } from "./output.ts";
 
 /** A request to a member. Without a signal, it has a timeout of 90 s. */
 export type CallInit = Omit<FetchWithCaOptions, "ca">;
@@ -18,9 +18,12 @@ export type CallInit = Omit<FetchWithCaOptions, "ca">;
 /** Options of {@linkcode Servers}. */
 export interface ServersOptions {
   /** Number of the group that all requests are for. @default {the first one} */
-  readonly group?: string | undefined;
-  /** Addresses of members. @default {127.0.0.1:8001} */
-  readonly endpoints?: string | undefined;
+  readonly group?: number | undefined;
+  /**
+   * URLs of the admin app on some members, separated by commas. `http://` may be
+   * left out before `HOST:PORT`.
+   */
+  readonly endpoints: string;
   /**
    * Returns the current token of a client or of the administrator. Called for
    * every request. @default {none}
@@ -31,9 +34,14 @@ export interface ServersOptions {
    * every request. @default {those of the system}
    */
   readonly ca?: (() => string) | undefined;
+  /** Added to the advice for the errors of the admin app. @default {none} */
+  readonly advice?: Advice | undefined;
 }
 
-const DEFAULT_ENDPOINT = "127.0.0.1:8001";
+/** What the user can do about an error, by its code. */
+export type Advice = Readonly<Partial<Record<string, string>>>;
+
+const SCHEME = /^https?:\/\//;
 
 /** Timeout of a request. It is longer than the default timeouts of a server. */
 const RESPONSE_MS = 90_000;
@@ -44,14 +52,9 @@ const PROBE_MS = 1_000;
 /** Longest part of a response to print if it does not come from a member. */
 const MAX_FOREIGN_LENGTH = 200;
 
-/** What the user of a client command can do about an error, by its code. */
-const ADVICE: Readonly<Partial<Record<string, string>>> = {
-  unauthorized: "use --admin-token-file or --token-file",
-  forbidden: "use --admin-token-file",
-  noSuchGroup: "kv groups lists the groups",
-  noSuchLease: "kv lease list lists the leases",
-  compacted: "servers with a higher --history keep more changes",
-  lockLost: "kv locks lists the locks and their tokens",
+const ADVICE: Advice = {
+  unauthorized: "use --token-file or BALSA_TOKEN",
+  noSuchGroup: "the command groups lists the groups",
 };
 
 /** What Deno, Bun and Node say if they do not trust the server's authority. */
@@ -65,14 +68,6 @@ const UNKNOWN_AUTHORITY =
 const NO_HTTP =
   /closed|reset|hang up|invalid HTTP|expected HTTP|Malformed_HTTP/i;
 
-const errorSchema = z.object({
-  error: z.object({
-    code: z.string(),
-    message: z.string(),
-    outcome: z.string().optional(),
-  }),
-});
-
 /** Headers of a request with a JSON body. */
 export const JSON_TYPE: Readonly<Record<string, string>> = {
   "content-type": "application/json",
@@ -83,42 +78,35 @@ export function jsonPost(body: unknown): CallInit {
   return { method: "POST", headers: JSON_TYPE, body: JSON.stringify(body) };
 }
 
-/** The members that a client command can use. */
+/** The error of a command to which a server has responded. Its exit code is 1. */
+export class ResponseError extends ExitError {
+  /** The HTTP status of the response. */
+  readonly status: number;
+
+  constructor(status: number, code: string, message: string, body?: string) {
+    const json = body ?? JSON.stringify({ error: { code, message } });
+    super(EXIT.failed, message, undefined, json);
+    this.status = status;
+  }
+}
+
+/** The members that a command can use. */
 export class Servers {
-  /** URLs without a path, in the order of preference. */
-  #origins: readonly string[];
+  /** URLs without a slash at their end, in the order of preference. */
+  #bases: readonly string[];
   readonly #ca: ServersOptions["ca"];
   readonly #token: ServersOptions["token"];
+  readonly #advice: Advice;
   /** Prefix of the path of every request except `/readyz`. */
   readonly #prefix: string;
 
-  /**
-   * Parses the value of `--endpoint`: one or more addresses, separated by
-   * commas. An address may begin with `https://`.
-   *
-   * @throws {ExitError} Code 2, if an address or the group is malformed.
-   */
-  constructor(
-    { ca, endpoints = DEFAULT_ENDPOINT, group, token }: ServersOptions,
-  ) {
-    if (group !== undefined && !/^[1-9]\d{0,14}$/.test(group)) {
-      throw usage(
-        `Cannot use --group: it is "${group}", expected a whole number of at least 1`,
-      );
-    }
+  /** @throws {ExitError} Code 2, if an endpoint is malformed. */
+  constructor({ advice, ca, endpoints, group, token }: ServersOptions) {
     this.#prefix = group === undefined ? "" : `/groups/${group}`;
-    this.#origins = endpoints.split(",").map((endpoint) => {
-      if (parseHostPort(endpoint.replace(SCHEME, "")) !== undefined) {
-        return SCHEME.test(endpoint) ? endpoint : `http://${endpoint}`;
-      }
-      throw usage(
-        `Cannot connect to "${endpoints}" (--endpoint or ${
-          variableOf("endpoint")
-        }): expected HOST:PORT or HOST:PORT,HOST:PORT,…, each with https:// if the server uses TLS`,
-      );
-    });
+    this.#bases = endpoints.split(",").map(baseOf);
     this.#ca = ca;
     this.#token = token;
+    this.#advice = { ...ADVICE, ...advice };
   }
 
   /** Authorities that the client trusts. `undefined` for those of the system. */
@@ -152,8 +140,21 @@ export class Servers {
         ca: this.ca,
       });
     } catch (error) {
-      throw unreachable([new URL(url).origin], error);
+      throw unreachable(this.#bases.slice(0, 1), error);
     }
+  }
+
+  /**
+   * Returns the body of the response to a GET request.
+   *
+   * @throws {ExitError} Code 1, if the response is an error or has another form.
+   */
+  async read<T>(path: string, schema: z.ZodType<T>): Promise<T> {
+    const response = await this.call(path);
+    const text = await response.text();
+    const { data, success } = schema.safeParse(parseOrNull(text));
+    if (response.ok && success) return data;
+    throw this.errorOf(response.status, text);
   }
 
   /**
@@ -169,24 +170,24 @@ export class Servers {
    */
   async urlOf(path: string): Promise<string> {
     const target = this.#prefix + path;
-    const origins = this.#origins;
-    const [only = ""] = origins;
-    if (origins.length === 1) return `${only}${target}`;
+    const bases = this.#bases;
+    const [only = ""] = bases;
+    if (bases.length === 1) return `${only}${target}`;
     let chosen: string | undefined;
-    let failure: unknown;
-    for (const origin of origins) {
+    let cause: unknown;
+    for (const base of bases) {
       try {
-        const isReady = await this.isReady(origin);
-        if (isReady || chosen === undefined) chosen = origin;
+        const isReady = await this.isReady(base);
+        if (isReady || chosen === undefined) chosen = base;
         if (isReady) break;
       } catch (error) {
-        failure = error;
+        cause = error;
       }
     }
     if (chosen === undefined) {
-      throw unreachable(origins, failure);
+      throw unreachable(bases, cause);
     }
-    this.#origins = [chosen, ...origins.filter((one) => one !== chosen)];
+    this.#bases = [chosen, ...bases.filter((one) => one !== chosen)];
     return `${chosen}${target}`;
   }
 
@@ -195,11 +196,37 @@ export class Servers {
    * the member that got the last request. Rejects if the member does not
    * respond.
    */
-  async isReady(origin: string = this.#origins[0] ?? ""): Promise<boolean> {
+  async isReady(base: string = this.#bases[0] ?? ""): Promise<boolean> {
     const { ca } = this;
-    const response = await sendRequest(`${origin}/readyz`, PROBE_MS, { ca });
+    const response = await sendRequest(`${base}/readyz`, PROBE_MS, { ca });
     await response.arrayBuffer();
     return response.ok;
+  }
+
+  /**
+   * Returns the error in a response, with what the user can do. If the response
+   * does not come from a member, but for example from a proxy, the error says so.
+   */
+  errorOf(status: number, body: string): ResponseError {
+    const { data } = errorSchema.safeParse(parseOrNull(body));
+    if (data === undefined) {
+      const start = escapeControls(body.slice(0, MAX_FOREIGN_LENGTH).trim());
+      return new ResponseError(
+        status,
+        "foreignResponse",
+        `Cannot use the response: it has status ${status} and the text "${start}", expected a response of a member; check --endpoint and its path`,
+      );
+    }
+    const { code, message, outcome } = data.error;
+    // Some messages already explain what to retry, so add no other advice.
+    const isUnsure = outcome === "unknown" && !message.includes("repeat");
+    const advice = Object.hasOwn(this.#advice, code)
+      ? `; ${this.#advice[code]}`
+      : isUnsure
+      ? "; the change may still take effect, so look before you retry it"
+      : "";
+    const text = escapeControls(message) + advice;
+    return new ResponseError(status, code, text, body);
   }
 }
 
@@ -217,7 +244,7 @@ export async function sendRequest(
   const { body = null, ca, headers = {}, method = "GET" } = options;
   const tools = ca === undefined
     ? undefined
-    : await import("@balsa/raft/tools");
+    : await import("../../../storage/tools/fetch_with_ca.ts");
   // The time to load the module does not count.
   const signal = options.signal ?? AbortSignal.timeout(timeoutMs);
   return tools === undefined
@@ -226,60 +253,30 @@ export async function sendRequest(
 }
 
 /**
- * Prints the error in a response to standard error, in words or as JSON.
- *
- * @returns The exit code 1.
+ * Returns the URL of an endpoint without a slash at its end, so that paths can
+ * follow.
  */
-export async function showError(
-  response: Response,
-  io: Pick<ProcessIo, "err">,
-  form: "json" | "words" = "words",
-): Promise<ExitCode> {
-  const { status } = response;
-  const text = await response.text();
-  io.err(
-    form === "json" ? errorJson(status, text) : describeError(status, text),
-  );
-  return EXIT.failed;
-}
-
-/**
- * Returns the JSON of an error response. If the response does not come from a
- * member, but for example from a proxy, returns an error that says so.
- */
-export function errorJson(status: number, body: string): string {
-  if (errorSchema.safeParse(parseOrNull(body)).success) return body;
-  const message = describeError(status, body);
-  return JSON.stringify({ error: { code: "foreignResponse", message } });
-}
-
-/** Returns what an error response says, and what the user can do. */
-export function describeError(status: number, body: string): string {
-  const { data } = errorSchema.safeParse(parseOrNull(body));
-  if (data === undefined) {
-    const start = escapeControls(body.slice(0, MAX_FOREIGN_LENGTH).trim());
-    return `Cannot use the response: it has status ${status} and the text "${start}", expected a response of a member`;
+function baseOf(endpoint: string): string {
+  const isShort = isAddress(endpoint.replace(/\/.*/, ""));
+  const text = isShort ? `http://${endpoint}` : endpoint;
+  if (SCHEME.test(text) && URL.canParse(text)) {
+    const { href, origin, pathname } = new URL(text);
+    if (href === origin + pathname) return href.replace(/\/+$/, "");
   }
-  const { code, message, outcome } = data.error;
-  // Some messages already explain what to retry, so add no other advice.
-  const isUnsure = outcome === "unknown" && !message.includes("repeat");
-  const advice = ADVICE[code] ??
-    (isUnsure
-      ? "the change may still take effect, so look before you retry it"
-      : undefined);
-  const text = escapeControls(message);
-  return advice === undefined ? text : `${text}; ${advice}`;
+  throw usage(
+    `Cannot connect to "${endpoint}" (--endpoint or BALSA_ENDPOINT): expected HOST:PORT, or a URL such as https://HOST:PORT/admin`,
+  );
 }
 
-function unreachable(origins: readonly string[], error: unknown): ExitError {
-  const hosts = origins.map((origin) => origin.replace(SCHEME, "")).join(", ");
+function unreachable(bases: readonly string[], error: unknown): ExitError {
+  const hosts = bases.map((base) => base.replace(SCHEME, "")).join(", ");
   const reason = reasonOf(error);
-  const isPlain = origins.some((origin) => origin.startsWith("http://"));
-  return new ExitError(
-    EXIT.failed,
-    `Cannot reach ${hosts}: ${reason}; ${adviceFor(reason, isPlain)}`,
-    error,
-  );
+  const isPlain = bases.some((base) => base.startsWith("http://"));
+  const message = `Cannot reach ${hosts}: ${reason}; ${
+    adviceFor(reason, isPlain)
+  }`;
+  const json = JSON.stringify({ error: { code: "unreachable", message } });
+  return new ExitError(EXIT.failed, message, error, json);
 }
 
 /** @param isPlain Whether the request did not use HTTPS. */

@@ -21,15 +21,21 @@ import {
   keepSnapshot,
   makeLog,
   openLog,
-} from "./logs.ts";
+} from "../../storage/tools/logs.ts";
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { balsa, balsaOn } from "./command_line.ts";
-import { breathe } from "../wal/steps.ts";
-import { fingerprint, initialMembers, type Site, withSite } from "./support.ts";
+import { balsa, runAs } from "./run.ts";
+import { BALSA } from "../../../src/admin/cli/commands.ts";
+import { breathe } from "../../storage/wal/steps.ts";
+import {
+  fingerprint,
+  initialMembers,
+  type Site,
+  withSite,
+} from "../../storage/tools/support.ts";
 
 async function logOn(site: Site): Promise<string> {
   const directory = site.path("log");
@@ -47,48 +53,6 @@ function middleOf(directory: string): string {
 }
 
 describe("balsa", () => {
-  it("prints help, and exits with 2 for wrong arguments", async () => {
-    const help = await balsa("--help");
-    assertEquals(help.code, 0);
-    for (
-      const name of [
-        "inspect",
-        "verify",
-        "dump",
-        "repair",
-        "backup",
-        "verify-backup",
-        "restore",
-        "force-new-cluster",
-      ]
-    ) assertMatch(help.out, new RegExp(`balsa ${name} `));
-    const wrong: readonly (readonly string[])[] = [
-      ["unpack"],
-      ["inspect"],
-      ["inspect", "a", "b"],
-      ["inspect", "a", "--colour"],
-      ["dump", "a", "--group"],
-      ["dump", "a", "--group", "0"],
-      ["backup", "localhost", "f"],
-      ["restore", "f", "--id", "1"],
-      ["force-new-cluster", "a", "--group", "1", "--deployment", "x"],
-    ];
-    for (const args of wrong) {
-      const { code, err } = await balsa(...args);
-      assertEquals(code, 2, args.join(" "));
-      assertMatch(err, /^Cannot .*\nrun with --help for more information$/);
-    }
-  });
-
-  it("accepts flags before the command", () =>
-    withSite(async (site) => {
-      const directory = await logOn(site);
-      const flags = ["--json", "--group", "1", "--to", "2"];
-      const ran = await balsa(...flags, "dump", directory);
-      assertEquals(ran.code, 0, ran.err);
-      assertEquals(ran, await balsa("dump", directory, ...flags));
-    }));
-
   it("rejects empty arguments, because an empty path means the working directory", async () => {
     const wrong: readonly (readonly string[])[] = [
       ["inspect", ""],
@@ -131,21 +95,28 @@ describe("balsa", () => {
       writeFileSync(site.path("file"), "no backup");
       const wanted: readonly (readonly [string, number, ...string[]])[] = [
         ["usage", 2, "unpack"],
-        ["usage", 2, "backup", "http://127.0.0.1:1", "-"],
+        ["usage", 2, "backup", "-", "--endpoint", "127.0.0.1:1"],
         ["usage", 2, "inspect"],
         ["usage", 2, "inspect", log, "--colour"],
         ["usage", 2, "inspect", site.path("none")],
         ["usage", 2, "dump", log, "--group", "9"],
         ["corrupt", 1, "inspect", spoilt],
         ["corrupt", 1, "verify-backup", site.path("file")],
-        ["unreachable", 1, "backup", "http://127.0.0.1:1/", site.path("new")],
-        ["refused", 3, "backup", "http://127.0.0.1:1/", site.path("file")],
+        [
+          "unreachable",
+          1,
+          "backup",
+          site.path("new"),
+          "--endpoint",
+          "127.0.0.1:1",
+        ],
+        ["refused", 3, "force-new-cluster", log, "--id=7", "--deployment=x"],
       ];
       for (const [name, wantedCode, ...args] of wanted) {
         const { code, err, out } = await balsa(...args, "--json");
-        const { error } = JSON.parse(out);
+        const { error } = JSON.parse(err);
         assertEquals(error.code, name, args.join(" "));
-        assertEquals([code, err.split("\n")[0]], [wantedCode, error.message]);
+        assertEquals([code, out], [wantedCode, ""]);
         assertMatch(error.message, /^Cannot /);
       }
     }));
@@ -221,7 +192,9 @@ describe("Progress bar", () => {
     withSite(async (site) => {
       const drawn: string[] = [];
       const args = ["verify", await logOn(site), "--json"];
-      const { out } = await balsaOn((text) => void drawn.push(text), args);
+      const { out } = await runAs(BALSA, args, {
+        bar: (text) => void drawn.push(text),
+      });
       assertMatch(drawn[0] ?? "", /^verify \[#*\.*\] \d+ % .*\/s$/);
       assertEquals(drawn.at(-1), "");
       assertEquals(JSON.parse(out).problems, []);
@@ -441,8 +414,7 @@ describe("balsa force-new-cluster", () => {
       const directory = await logOn(site);
       const before = fingerprint(site.directory);
       const flags = [
-        ...["--group", "1", "--id", "7"],
-        ...["--group", "2", "--id", "8"],
+        ...["--group", "1", "--group", "2", "--id", "7"],
         ...["--deployment", "orders-2"],
       ];
       const asked = await balsa("force-new-cluster", directory, ...flags);
@@ -460,10 +432,10 @@ describe("balsa force-new-cluster", () => {
       assertEquals(done.code, 0, done.err);
       assertMatch(
         done.out,
-        /start member 8 with members 8=a:1 and deployment "orders-2"$/,
+        /start member 7 with members 7=a:1 and deployment "orders-2"$/,
       );
       const { out } = await balsa("inspect", directory);
-      assertMatch(out, /group 2, member 8/);
+      assertMatch(out, /group 2, member 7/);
     }));
 
   it("exits with 3 if the options do not name every group of the directory", () =>

@@ -31,7 +31,7 @@ function commandOf(
   return new Deno.Command(Deno.execPath(), {
     args: [
       ...["run", "-A", "-q", "--no-check", "--config", "deno.json"],
-      ...["storage/tools/main.ts", ...args],
+      ...["src/admin/cli/main.ts", ...args],
     ],
     env,
     stdin: "null",
@@ -55,7 +55,7 @@ describe("the balsa program", () => {
       assertEquals([asked.code, asked.err], [3, ""]);
       const wrong = await balsa("verify");
       assertEquals([wrong.code, wrong.out], [2, ""]);
-      assertMatch(wrong.err, /^Cannot verify: 0 arguments given/);
+      assertMatch(wrong.err, /^Cannot run "verify": missing .*DIR/);
     }));
 
   it("finishes with its exit code if the reader closes the pipe", () =>
@@ -78,9 +78,15 @@ describe("the balsa program", () => {
         () => Promise.resolve(new Response("no backup here", { status: 404 })),
       );
       const env = { "http_proxy": "http://127.0.0.1:9" };
-      const url = `http://${address}`;
-      const { err } = await balsaWith(env, "backup", url, site.path("file"));
-      assertMatch(err, /404: no backup here/);
+      const file = site.path("file");
+      const { err } = await balsaWith(
+        env,
+        "backup",
+        file,
+        "--endpoint",
+        address,
+      );
+      assertMatch(err, /404 .*no backup here/);
       await server.close();
     }));
 });

@@ -1,0 +1,204 @@
+/**
+ * The commands for backups and recordings.
+ *
+ * @module
+ */
+import fs from "node:fs";
+import process from "node:process";
+import { fetchBackup } from "../../../storage/tools/fetch_backup.ts";
+import {
+  type CheckedBackup,
+  restore,
+  verifyBackup,
+} from "../../../storage/tools/restore.ts";
+import type { MemberAddress } from "../../core/types.ts";
+import type { Call } from "./command.ts";
+import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
+import { formatBytes, withBar } from "./output.ts";
+
+/** `backup FILE` */
+export async function runBackup(call: Call): Promise<ExitCode> {
+  const { args: [file = ""], io, servers } = call;
+  if (file === "-") {
+    throw usage(
+      "Cannot back up to standard output: expected a file, because the backup must be verified before use",
+    );
+  }
+  // Check the token with a small request first, because the errors of
+  // `fetchBackup` contain no advice.
+  const check = await servers.call("/explain");
+  if (!check.ok) return await call.fail(check);
+  await check.arrayBuffer();
+  const url = await servers.urlOf(call.path("/backup", ["consistency"]));
+  const { ca, headers } = servers;
+  const checked = await untilInterrupted((signal) =>
+    withBar(
+      io,
+      { what: "backup" },
+      (progress) => fetchBackup({ url, headers, ca, file, progress, signal }),
+    )
+  );
+  const { bytes, groups, manifest } = checked;
+  const extent = groups.length === 1
+    ? `up to entry ${manifest.index}`
+    : `all ${groups.length} groups`;
+  call.print(checked, [
+    `wrote and verified ${file}: ${
+      formatBytes(bytes)
+    } of "${manifest.deployment}", ${extent}`,
+  ]);
+  return EXIT.ok;
+}
+
+/** `verify-backup FILE` */
+export async function runVerifyBackup(call: Call): Promise<ExitCode> {
+  const { args: [file = ""], io } = call;
+  const checked = await withBar(
+    io,
+    { what: "verify", total: sizeOf(file) },
+    (progress) => verifyBackup(file, progress),
+  );
+  call.print(checked, describeBackup(checked));
+  return EXIT.ok;
+}
+
+function* describeBackup(checked: CheckedBackup): Generator<string> {
+  const { file, groups, manifest, bytes, digest } = checked;
+  for (const { deployment, group, index, term } of groups) {
+    yield `${file}: deployment "${deployment}", group ${group}, entries up to ${index} of term ${term}`;
+  }
+  const { conf, takenAtMs } = manifest;
+  yield `  taken ${new Date(takenAtMs).toISOString()}, ${
+    formatBytes(bytes)
+  } of state, voters ${conf.voters.join(",")}`;
+  yield `  sha-256 ${digest}`;
+}
+
+/** `restore FILE` */
+export async function runRestore(call: Call): Promise<ExitCode> {
+  const { args: [file = ""], flags, io } = call;
+  const members = newMembers(call);
+  const { address, id } = ownMember(call, members);
+  const options = {
+    file,
+    directory: call.required("data"),
+    deployment: call.required("deployment"),
+    group: call.number("as-group"),
+    id,
+    members,
+    sameDeployment: flags.has("same-deployment"),
+    skipRevisions: call.number("skip-revisions"),
+  };
+  const outcome = await withBar(
+    io,
+    { what: "restore", total: sizeOf(file) },
+    (progress) => restore({ ...options, progress }),
+  );
+  call.print(outcome, [
+    ...describeBackup(outcome),
+    `restored to ${outcome.directory} for member ${id} at ${address}, voters ${
+      outcome.conf.voters.join(",")
+    }`,
+  ]);
+  return EXIT.ok;
+}
+
+/** Returns the members of the restored cluster. */
+function newMembers(call: Call): MemberAddress[] {
+  const list = call.flags.get("members");
+  if (list === undefined) {
+    return [{ id: call.number("id") ?? 1, address: call.required("address") }];
+  }
+  // These are the ids that `startMember` chooses for a list of addresses.
+  const members = list.split(",").sort().map((item, at) => {
+    const [address = "", id = at + 1] = item.split("=").reverse();
+    return { id: Number(id), address };
+  });
+  if (new Set(members.map(({ address }) => address)).size < members.length) {
+    throw usage(
+      `Cannot use --members: it is "${list}", expected each address once`,
+    );
+  }
+  return members;
+}
+
+/** Returns the member that `--address` and `--id` name. */
+function ownMember(
+  call: Call,
+  members: readonly MemberAddress[],
+): MemberAddress {
+  const id = call.number("id");
+  const address = id === undefined
+    ? call.required("address")
+    : call.flags.get("address");
+  const own = members.find((member) =>
+    member.id === (id ?? member.id) &&
+    member.address === (address ?? member.address)
+  );
+  if (own !== undefined) return own;
+  const named = [id, address].filter((part) => part !== undefined).join("=");
+  throw usage(
+    `Cannot find the member ${named} in --members: it has ${
+      members.map(({ address, id }) => `${id}=${address}`).join(", ")
+    }`,
+  );
+}
+
+/** `record FILE` */
+export async function runRecord(call: Call): Promise<ExitCode> {
+  const { args: [file = ""], servers } = call;
+  const response = await servers.call("/record");
+  // The response of a proxy has another content type.
+  const type = response.headers.get("content-type");
+  if (!response.ok || type !== "application/octet-stream") {
+    return await call.fail(response);
+  }
+  const recording = new Uint8Array(await response.arrayBuffer());
+  writeNewFile(file, recording);
+  const bytes = recording.length;
+  call.print({ file, bytes }, [`wrote ${file} (${formatBytes(bytes)})`]);
+  return EXIT.ok;
+}
+
+/**
+ * Writes a file that does not exist yet. If this fails, for example because the
+ * disk is full, there is no file.
+ */
+function writeNewFile(file: string, content: Uint8Array): void {
+  fs.closeSync(fs.openSync(file, "wx", 0o600));
+  try {
+    fs.writeFileSync(file, content);
+  } catch (error) {
+    fs.rmSync(file);
+    throw error;
+  }
+}
+
+/**
+ * Runs `work` with a signal that aborts when the user interrupts the process or
+ * closes its terminal, so that `work` can remove its incomplete files. A second
+ * interruption ends the process.
+ */
+async function untilInterrupted<T>(
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const controller = new AbortController();
+  const message = "Cannot finish: the command was interrupted";
+  const stop = () => controller.abort(new ExitError(EXIT.failed, message));
+  const names = ["SIGHUP", "SIGINT", "SIGTERM"] as const;
+  // A terminal that closes can send SIGHUP twice.
+  process.on("SIGHUP", stop);
+  for (const name of names.slice(1)) process.once(name, stop);
+  try {
+    return await work(controller.signal);
+  } catch (error) {
+    controller.signal.throwIfAborted();
+    throw error;
+  } finally {
+    for (const name of names) process.off(name, stop);
+  }
+}
+
+function sizeOf(file: string): number | undefined {
+  return fs.statSync(file, { throwIfNoEntry: false })?.size;
+}

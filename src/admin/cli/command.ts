@@ -1,0 +1,317 @@
+/**
+ * The description of a program and its commands, and what a command gets when it
+ * runs.
+ *
+ * @module
+ */
+import process from "node:process";
+import type * as z from "zod";
+import { messageOf } from "../../contracts/errors.ts";
+import { escapeControls } from "../../util/log.ts";
+import { parseCertificates, parseTokens } from "./credential_files.ts";
+import { EXIT, type ExitCode, usage } from "./exit.ts";
+import { parseTime } from "./forms.ts";
+import { parseOrNull } from "./output.ts";
+import type { CommandIo } from "./process_io.ts";
+import { ReloadedFiles } from "./reloaded_files.ts";
+import { type Advice, type CallInit, Servers } from "./servers.ts";
+
+/** A flag of a command. */
+export interface FlagSpec {
+  /** Name after `--`. A flag takes a value either in all commands or in none. */
+  readonly name: string;
+  /** Placeholder of the value, see `forms.ts`. Absent for an on/off flag. */
+  readonly value?: string | undefined;
+  /** Description in the help. */
+  readonly help: string;
+  /** True if the flag may appear several times. */
+  readonly repeats?: boolean | undefined;
+}
+
+/** A command of a program. */
+export interface Command {
+  /**
+   * The placeholders of the arguments, see `forms.ts`. Brackets around a
+   * placeholder mark an optional argument, and `…` after it one that can be
+   * repeated.
+   */
+  readonly takes: string;
+  /** Description in the help. */
+  readonly help: string;
+  readonly flags: readonly FlagSpec[];
+  /** Arguments and flags of examples, each after the name of the command. */
+  readonly examples: readonly string[];
+  /** More text for the help. */
+  readonly notes?: string | undefined;
+  /**
+   * True for a command that runs until a signal. It checks the values of its
+   * flags itself, because they can come from other sources too, and it does not
+   * depend on a reader of its output.
+   */
+  readonly isServer?: boolean | undefined;
+  /** Runs the command and returns the exit code. */
+  readonly run: (call: Call) => Promise<number>;
+}
+
+/** Commands by their names. A name can have two words, such as `groups create`. */
+export type Commands = Readonly<Record<string, Command>>;
+
+/** A command line program. */
+export interface Program {
+  readonly name: string;
+  readonly version: string;
+  /** The first line of the help. */
+  readonly about: string;
+  /** All commands, below the titles of the help. */
+  readonly sections: Readonly<Record<string, Commands>>;
+  /** The command that runs if the user names none. @default {"help"} */
+  readonly defaultCommand?: string | undefined;
+  /** Used without `--endpoint` and `BALSA_ENDPOINT`. @default {none} */
+  readonly defaultEndpoint?: string | undefined;
+  /** Advice for the errors of the program's own routes. @default {none} */
+  readonly advice?: Advice | undefined;
+}
+
+/** An argument in {@linkcode Command.takes}. */
+export interface ArgumentSpec {
+  readonly placeholder: string;
+  readonly isOptional: boolean;
+  readonly repeats: boolean;
+}
+
+/** Returns the arguments that a command takes. */
+export function argumentsOf({ takes }: Command): ArgumentSpec[] {
+  return takes.split(" ").filter((word) => /\w/.test(word)).map((word) => {
+    const optional = /^\[(.*)\]$/.exec(word)?.[1];
+    return {
+      placeholder: (optional ?? word).replace(/…$/, ""),
+      isOptional: optional !== undefined,
+      repeats: word.includes("…"),
+    };
+  });
+}
+
+/**
+ * Returns the name of a flag's environment variable, for example
+ * `BALSA_TOKEN_FILE` for `token-file`.
+ */
+export function variableOf(flag: string): string {
+  return `BALSA_${flag.toUpperCase().replaceAll("-", "_")}`;
+}
+
+/** Turns the JSON of a response into text for people. */
+export type Describe = (json: string) => string;
+
+/**
+ * Returns a function that describes responses of this form. If the JSON has
+ * another form, for example because it comes from a later release, the function
+ * only escapes control characters.
+ */
+export function inWords<T>(
+  schema: z.ZodType<T>,
+  describe: (body: T) => string,
+): Describe {
+  return (json) => {
+    const { data, success } = schema.safeParse(parseOrNull(json));
+    return success ? describe(data) : escapeControls(json);
+  };
+}
+
+function isJson(text: string): boolean {
+  return parseOrNull(text) !== null;
+}
+
+/** A command as the user has entered it. Its arguments have the right form. */
+export interface ParsedCommand {
+  readonly program: Program;
+  /** The name of the command. */
+  readonly name: string;
+  readonly command: Command;
+  /** The arguments that are not flags. */
+  readonly args: readonly string[];
+  /** The flags in their order. An on/off flag has the value `"true"`. */
+  readonly given: readonly (readonly [name: string, value: string])[];
+}
+
+/** One run of a command. */
+export class Call {
+  readonly program: Program;
+  /** The name of the command. */
+  readonly name: string;
+  /** The arguments that are not flags. */
+  readonly args: readonly string[];
+  /** Values by flag name. An on/off flag has the value `"true"`. */
+  readonly flags: ReadonlyMap<string, string>;
+  readonly io: CommandIo;
+  /** The form of the output. */
+  readonly form: "json" | "words";
+  readonly #parsed: ParsedCommand;
+  #servers: Servers | undefined;
+
+  constructor(parsed: ParsedCommand, io: CommandIo) {
+    this.#parsed = parsed;
+    this.program = parsed.program;
+    this.name = parsed.name;
+    this.args = parsed.args;
+    this.flags = new Map(parsed.given);
+    this.io = io;
+    this.form = this.flags.has("json") ? "json" : "words";
+  }
+
+  /**
+   * The members that get the requests.
+   *
+   * @throws {ExitError} Code 2, if an address or a file is wrong.
+   */
+  get servers(): Servers {
+    return this.#servers ??= new Servers({
+      endpoints: this.#find("endpoint")?.value ??
+        this.program.defaultEndpoint ?? this.required("endpoint"),
+      group: this.number("group"),
+      token: this.#read(
+        (text) => parseTokens(text)[0],
+        "admin-token-file",
+        "token-file",
+      ) ?? tokenOfEnvironment(),
+      ca: this.#read(parseCertificates, "ca"),
+      advice: this.program.advice,
+    });
+  }
+
+  /** @throws {ExitError} Code 2, if the flag is missing. */
+  required(flag: string): string {
+    const value = this.flags.get(flag);
+    if (value !== undefined) return value;
+    throw usage(`Cannot run "${this.name}": --${flag} is missing`);
+  }
+
+  /** Returns all values of a flag that may be repeated. */
+  all(flag: string): string[] {
+    return this.#parsed.given.filter(([name]) => name === flag)
+      .map(([, value]) => value);
+  }
+
+  /** Returns the value of a flag as a number. */
+  number(flag: string): number | undefined {
+    const value = this.flags.get(flag);
+    return value === undefined ? undefined : Number(value);
+  }
+
+  /** Returns the value of a flag in milliseconds. */
+  time(flag: string): number | undefined {
+    const value = this.flags.get(flag);
+    return value === undefined ? undefined : parseTime(value);
+  }
+
+  /**
+   * Returns a path with query parameters: those in `query`, and the `flags` that
+   * the user has set.
+   */
+  path(
+    path: string,
+    flags: readonly string[],
+    query: Readonly<Record<string, string>> = {},
+  ): string {
+    const parameters = new URLSearchParams(query);
+    for (const flag of flags) {
+      const value = this.flags.get(flag);
+      if (value !== undefined) parameters.set(flag, value);
+    }
+    return parameters.size === 0 ? path : `${path}?${parameters}`;
+  }
+
+  /** Prints the lines, or with `--json` the result that they describe. */
+  print(result: unknown, lines: Iterable<string>): void {
+    if (this.form === "json") this.io.out(JSON.stringify(result));
+    else for (const line of lines) this.io.out(line);
+  }
+
+  /** Sends a request and prints the response. */
+  async send(
+    path: string,
+    describe: Describe,
+    init?: CallInit,
+  ): Promise<ExitCode> {
+    return await this.show(await this.servers.call(path, init), describe);
+  }
+
+  /**
+   * Prints a response, or its error to standard error. A response that
+   * `isExpected` refuses is an error, because it comes from another program, for
+   * example from a proxy that asks for a login.
+   */
+  async show(
+    response: Response,
+    describe: Describe,
+    isExpected: (text: string) => boolean = isJson,
+  ): Promise<ExitCode> {
+    const text = await response.clone().text();
+    if (!response.ok || !isExpected(text)) return await this.fail(response);
+    this.io.out(this.form === "json" ? text : describe(text));
+    return EXIT.ok;
+  }
+
+  /** Prints the error in a response, and returns the exit code 1. */
+  async fail(response: Response): Promise<ExitCode> {
+    const error = this.servers.errorOf(response.status, await response.text());
+    this.io.err(this.form === "json" ? error.json : error.message);
+    return error.exitCode;
+  }
+
+  /**
+   * Returns the first of these flags that is set, or else the first of their
+   * environment variables. An empty variable counts as unset, and so does the
+   * variable of a flag that the command does not have.
+   */
+  #find(
+    ...names: readonly string[]
+  ): { readonly name: string; readonly value: string } | undefined {
+    const flags = names.filter((name) =>
+      this.#parsed.command.flags.some((flag) => flag.name === name)
+    );
+    for (const flag of flags) {
+      const value = this.flags.get(flag);
+      if (value !== undefined) return { name: `--${flag}`, value };
+    }
+    for (const name of flags.map(variableOf)) {
+      const value = process.env[name] ?? "";
+      if (value !== "") return { name, value };
+    }
+    return undefined;
+  }
+
+  /**
+   * Parses the file that one of these flags names. The returned function reads
+   * the file again when it changes, because a command that waits can run for a
+   * long time.
+   */
+  #read<T>(
+    parse: (text?: string) => T,
+    ...flags: readonly string[]
+  ): (() => T) | undefined {
+    const file = this.#find(...flags);
+    if (file === undefined) return undefined;
+    const log = (line: string) => this.io.err(`This command ${line}`);
+    try {
+      const found = new ReloadedFiles({ paths: [file.value], parse, log });
+      return () => found.value;
+    } catch (error) {
+      throw usage(`Cannot use ${file.name} ${file.value}: ${messageOf(error)}`);
+    }
+  }
+}
+
+/**
+ * Returns the token in `BALSA_TOKEN`. There is no flag for it, because all users
+ * of a host can see the arguments of a process.
+ */
+function tokenOfEnvironment(): (() => string | undefined) | undefined {
+  const text = process.env.BALSA_TOKEN ?? "";
+  if (text === "") return undefined;
+  try {
+    const [token] = parseTokens(text);
+    return () => token;
+  } catch (error) {
+    throw usage(`Cannot use BALSA_TOKEN: ${messageOf(error)}`);
+  }
+}

@@ -1,0 +1,60 @@
+/**
+ * Completion in shells, with `@bomb.sh/tab`. The script of a shell calls
+ * `PROGRAM complete -- WORD…` each time the user presses the tab key.
+ *
+ * @module
+ */
+import { type Complete, RootCommand, ShellCompDirective } from "@bomb.sh/tab";
+import { argumentsOf, type Commands } from "./command.ts";
+import { choicesOf } from "./forms.ts";
+
+/** Returns the script that makes a shell complete the commands of a program. */
+export function completionScript(name: string, shell: string): string {
+  return printedBy(() => new RootCommand().setup(name, name, shell)).join("\n")
+    // Otherwise bash completes no paths, and refuses a second script like this.
+    .replace(/^complete -F/m, "complete -o default -F")
+    .replace(/^readonly /gm, "");
+}
+
+/**
+ * Returns the words that may replace the last of `words`, in the format of the
+ * scripts. If there are none, the shell completes paths.
+ */
+export function completions(
+  commands: Commands,
+  words: readonly string[],
+): string {
+  const root = new RootCommand();
+  for (const [name, command] of Object.entries(commands)) {
+    const completed = root.command(name, command.help);
+    for (const { help, name, value } of command.flags) {
+      completed.option(name, help, value === undefined ? value : offer(value));
+    }
+    for (const { placeholder, repeats } of argumentsOf(command)) {
+      completed.argument(placeholder, offer(placeholder), repeats);
+    }
+  }
+  const lines = printedBy(() => root.parse([...words]));
+  // The last line tells the shell not to complete paths.
+  if (lines.length > 1) return lines.join("\n");
+  return `:${ShellCompDirective.ShellCompDirectiveDefault}`;
+}
+
+function offer(placeholder: string): (complete: Complete) => void {
+  return (complete) => {
+    for (const choice of choicesOf(placeholder)) complete(choice, "");
+  };
+}
+
+/** Collects the output of the library, which can only print to the console. */
+function printedBy(run: () => void): string[] {
+  const lines: string[] = [];
+  const { log } = console;
+  console.log = (line: string) => lines.push(line);
+  try {
+    run();
+  } finally {
+    console.log = log;
+  }
+  return lines;
+}

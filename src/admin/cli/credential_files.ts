@@ -1,0 +1,50 @@
+/**
+ * Parses the files with tokens and certificates.
+ *
+ * @module
+ */
+import { X509Certificate } from "node:crypto";
+
+/** First line of a certificate in PEM. */
+const BEGIN = "-----BEGIN CERTIFICATE-----";
+
+/**
+ * Parses the content of a token file. Clients send the token in the first line.
+ * Servers also accept the token in the second line.
+ *
+ * @throws {Error} If a token has a wrong form, or there are more than two.
+ */
+export function parseTokens(text = ""): readonly string[] {
+  const tokens = linesOf(text);
+  if (tokens.every((token) => /^[\x21-\x7e]{8,1000}$/.test(token))) {
+    return tokens;
+  }
+  throw new Error(
+    "A token must have 8 to 1000 visible ASCII characters without spaces",
+  );
+}
+
+/**
+ * Checks the certificates of a PEM file. If a newline between two of them is
+ * missing, adds it, because `node:tls` would ignore the second one.
+ *
+ * @throws {Error} If a certificate is damaged, or there is none.
+ */
+export function parseCertificates(text = ""): string {
+  const [, ...certificates] = text.split(BEGIN)
+    .map((rest) => `${BEGIN}${rest.trimEnd()}\n`);
+  if (certificates.length === 0) throw new Error("There is no certificate");
+  for (const certificate of certificates) void new X509Certificate(certificate);
+  return certificates.join("");
+}
+
+/** Returns the one or two lines of a file. */
+export function linesOf(text: string): readonly string[] {
+  const lines = text.trim().split(/\s*\n\s*/);
+  if (text.trim() !== "" && lines.length <= 2) return lines;
+  throw new Error(
+    `The file has ${
+      text.trim() === "" ? 0 : lines.length
+    } lines, expected 1 or 2`,
+  );
+}

@@ -1,0 +1,57 @@
+/**
+ * Exit codes of the command line, one for each kind of failure.
+ *
+ * @module
+ */
+
+/** Exit codes of a program. Scripts rely on them. */
+export const EXIT = {
+  /** The program finished its command or was stopped by a signal. */
+  ok: 0,
+  /** The program failed or found damage. Standard error has the reason. */
+  failed: 1,
+  /** An argument, an environment variable or the configuration file is wrong. */
+  usage: 2,
+  /**
+   * The data cannot be used, and nothing was changed. For example, the data
+   * directory is locked or belongs to another member. A restart does not help.
+   */
+  data: 3,
+  /** The program cannot listen on an address. */
+  address: 4,
+} as const;
+
+/** One of the codes in {@linkcode EXIT}. */
+export type ExitCode = typeof EXIT[keyof typeof EXIT];
+
+/** Ends the program with a message and an exit code. */
+export class ExitError extends Error {
+  /** The exit code of the program. */
+  readonly exitCode: ExitCode;
+
+  /** What the program prints with `--json` instead of the message. */
+  readonly json: string;
+
+  /** Creates an error that ends the program with `exitCode`. */
+  constructor(
+    exitCode: ExitCode,
+    message: string,
+    cause?: unknown,
+    json?: string,
+  ) {
+    super(message, cause === undefined ? undefined : { cause });
+    this.name = "ExitError";
+    this.exitCode = exitCode;
+    const code = exitCode === EXIT.usage
+      ? "usage"
+      : exitCode === EXIT.data
+      ? "refused"
+      : "failed";
+    this.json = json ?? JSON.stringify({ error: { code, message } });
+  }
+}
+
+/** Creates an {@linkcode ExitError} for wrong usage. */
+export function usage(message: string): ExitError {
+  return new ExitError(EXIT.usage, message);
+}

@@ -1,0 +1,103 @@
+/**
+ * The forms of arguments and of the values of flags. A placeholder in the help,
+ * such as `TIME` or `tcp|http`, stands for the same form in every command.
+ *
+ * @module
+ */
+import { usage } from "./exit.ts";
+
+/** Says whether a text has a form, and describes the form for an error. */
+type Form = readonly [has: (text: string) => boolean, expected: string];
+
+const ID: Form = [isId, "a whole number of at least 1"];
+const COUNT: Form = [(text) => /^\d{1,15}$/.test(text), "a whole number"];
+/** An empty path would mean the working directory. */
+const TEXT: Form = [() => true, "some text"];
+
+/** Values with other placeholders can be any text, also an empty one. */
+const FORMS: Readonly<Partial<Record<string, Form>>> = {
+  DIR: TEXT,
+  FILE: TEXT,
+  NAME: TEXT,
+  "URL,…": TEXT,
+  ID,
+  INDEX: ID,
+  N: ID,
+  REVISION: COUNT,
+  VERSION: COUNT,
+  TIME: [
+    (text) => /^\d{1,9}(ms|s|m)?$/.test(text),
+    "a time such as 10s or 500ms",
+  ],
+  "HOST:PORT": [isAddress, "HOST:PORT"],
+  MEMBER: [isMember, "the id of a member, or its address as HOST:PORT"],
+  "MEMBER=HOST:PORT": [
+    (text) => isAssignment(text, isMember),
+    "a member and its new address, such as 4=10.0.0.5:9001",
+  ],
+  "[ID=]HOST:PORT": [
+    (text) => isAddress(text) || isAssignment(text, isId),
+    "HOST:PORT or ID=HOST:PORT",
+  ],
+  "[ID=]HOST:PORT,…": [
+    (text) =>
+      text.split(",").every(isAddress) ||
+      text.split(",").every((item) => isAssignment(item, isId)),
+    "HOST:PORT,HOST:PORT,… or ID=HOST:PORT,ID=HOST:PORT,…",
+  ],
+};
+
+/**
+ * Checks a value against its placeholder.
+ *
+ * @param what Names the argument or the flag in the error message.
+ * @throws {ExitError} Code 2, if the value has another form.
+ */
+export function checkForm(
+  what: string,
+  placeholder: string,
+  value: string,
+): void {
+  const choices = choicesOf(placeholder);
+  const form: Form | undefined = choices.length > 0
+    ? [(text) => choices.includes(text), choices.join(", ")]
+    : FORMS[placeholder];
+  if (form === undefined) return;
+  if (value === "") throw usage(`Cannot use ${what}: it is empty`);
+  const [has, expected] = form;
+  if (has(value)) return;
+  throw usage(`Cannot use ${what}: it is "${value}", expected ${expected}`);
+}
+
+/** Returns the words in a placeholder such as `tcp|http`. */
+export function choicesOf(placeholder: string): string[] {
+  return /^[a-z]+(\|[a-z]+)+$/.test(placeholder) ? placeholder.split("|") : [];
+}
+
+/** Parses a time such as `5s`, `500ms` or `500` into milliseconds. */
+export function parseTime(text: string): number {
+  const amount = Number.parseInt(text, 10);
+  if (text.endsWith("ms")) return amount;
+  if (text.endsWith("s")) return amount * 1_000;
+  return text.endsWith("m") ? amount * 60_000 : amount;
+}
+
+/** Returns true for the id of a member or a group. */
+export function isId(text: string): boolean {
+  return /^[1-9]\d{0,15}$/.test(text) && Number.isSafeInteger(Number(text));
+}
+
+/** Returns true for `HOST:PORT`. */
+export function isAddress(text: string): boolean {
+  const port = Number(/^[^\s,=/]+:(\d{1,5})$/.exec(text)?.[1] ?? 0);
+  return port >= 1 && port <= 65_535;
+}
+
+function isMember(text: string): boolean {
+  return isId(text) || isAddress(text);
+}
+
+function isAssignment(text: string, isName: (text: string) => boolean) {
+  const [name = "", address = "", ...rest] = text.split("=");
+  return isName(name) && isAddress(address) && rest.length === 0;
+}

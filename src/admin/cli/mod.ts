@@ -1,0 +1,44 @@
+/**
+ * The parts of `balsa` from which the package `@balsa/kv` builds its own command
+ * line. They are not part of the public API, and any release may change them.
+ *
+ * @ignore
+ * @module
+ */
+export {
+  type Call,
+  type Describe,
+  type FlagSpec,
+  inWords,
+  type Program,
+  variableOf,
+} from "./command.ts";
+export {
+  adminSections,
+  CA,
+  ENDPOINT,
+  GROUP,
+  JSON_FORM,
+  TOKEN_FILE,
+  WAIT,
+} from "./commands.ts";
+export { linesOf, parseCertificates, parseTokens } from "./credential_files.ts";
+export { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
+export { parseTime } from "./forms.ts";
+export {
+  formatMs,
+  parseOrNull,
+  tableOf,
+  writeOutput,
+} from "./output.ts";
+export { type CommandIo, openProcessIo } from "./process_io.ts";
+export { runProgram } from "./program.ts";
+export { ReloadedFiles, type ReloadedFilesOptions } from "./reloaded_files.ts";
+export {
+  type CallInit,
+  JSON_TYPE,
+  jsonPost,
+  sendRequest,
+  Servers,
+  type ServersOptions,
+} from "./servers.ts";

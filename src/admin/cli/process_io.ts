@@ -1,0 +1,86 @@
+/**
+ * The output of a process. A reader that stops reading never blocks the process.
+ *
+ * @module
+ */
+import { writeSync } from "node:fs";
+import { isatty } from "node:tty";
+import { LineWriter, MAX_WAITING_LENGTH, type WriteBytes, writerOf } from "../../util/line_writer.ts";
+
+/** The output of a command. Tests replace it. */
+export interface CommandIo {
+  /** Writes a line to standard output. Lines are never dropped. */
+  readonly out: (line: string) => void;
+  /**
+   * Writes raw bytes to standard output. Do not combine this with `out`: the
+   * bytes may overtake the lines.
+   */
+  readonly write: WriteBytes;
+  /**
+   * Writes a line to standard error without blocking. If the reader is too
+   * slow, lines are dropped and counted.
+   */
+  readonly err: (line: string) => void;
+  /**
+   * Replaces the last line of the terminal, to show progress. Absent if standard
+   * error is not a terminal.
+   */
+  readonly bar?: ((text: string) => void) | undefined;
+  /** True if people read standard output on a terminal. */
+  readonly isTerminal?: boolean | undefined;
+  /**
+   * Why `out` could not write a line, for example because the disk is full.
+   * `undefined` if it wrote all lines, or if the reader has closed the pipe.
+   */
+  readonly outputError?: unknown;
+  /** Resolves once all lines are written, or after `limitMs`. */
+  written(limitMs?: number): Promise<void>;
+}
+
+/** A longer line would wrap on most terminals, and could not be replaced. */
+const MAX_BAR_LENGTH = 79;
+
+/**
+ * Returns the output of the real process.
+ *
+ * @param format Returns the line that reports dropped lines.
+ */
+export function openProcessIo(
+  format?: (message: string) => string,
+): CommandIo & { readonly droppedLines: number } {
+  const writeOutput = writerOf("stdout");
+  const output = new LineWriter(writeOutput, Infinity);
+  const errors = new LineWriter(writerOf("stderr"), MAX_WAITING_LENGTH, format);
+  return {
+    out: (line) => output.line(line),
+    write: writeOutput,
+    err: (line) => errors.line(line),
+    bar: isatty(2) ? drawBar : undefined,
+    isTerminal: isatty(1),
+    get droppedLines() {
+      return errors.dropped;
+    },
+    get outputError() {
+      return output.failure;
+    },
+    async written(limitMs) {
+      const all = Promise.all([output.written(), errors.written()]);
+      if (limitMs === undefined) return void await all;
+      let timer: ReturnType<typeof setTimeout> | undefined;
+      const late = new Promise((resolve) => {
+        timer = setTimeout(resolve, limitMs);
+      });
+      await Promise.race([all, late]);
+      clearTimeout(timer);
+    },
+  };
+}
+
+function drawBar(text: string): void {
+  try {
+    writeSync(2, `\r\x1b[K${text.slice(0, MAX_BAR_LENGTH)}`);
+  } catch {
+    // The terminal accepts no output at the moment. The next text will replace
+    // this text anyway.
+  }
+}

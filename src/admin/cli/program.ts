@@ -1,0 +1,313 @@
+/**
+ * Runs a program from its table of commands. Commander parses the arguments and
+ * writes the help.
+ *
+ * @module
+ */
+import { Command as Parser, CommanderError, Option } from "commander";
+import { messageOf } from "../../contracts/errors.ts";
+import { escapeControls } from "../../util/log.ts";
+import {
+  argumentsOf,
+  Call,
+  type Command,
+  type Commands,
+  type FlagSpec,
+  type ParsedCommand,
+  type Program,
+} from "./command.ts";
+import { EXIT, ExitError, usage } from "./exit.ts";
+import { checkForm } from "./forms.ts";
+import { lostOutput } from "./output.ts";
+import type { CommandIo } from "./process_io.ts";
+
+/** The commands that every program has. */
+const BUILT_IN: Commands = {
+  help: {
+    takes: "[COMMAND…]",
+    help: "print the flags of a command, and examples",
+    flags: [],
+    examples: ["", "restore", "groups create"],
+    run: ({ args, io, program }) => {
+      const [first = ""] = args;
+      if (args.length > 0 && namesBelow(program, first).length === 0) {
+        throw usage(`Cannot find "${first}": unknown command`);
+      }
+      parseCommand(program, [...args, "--help"], io.out);
+      return Promise.resolve(EXIT.ok);
+    },
+  },
+  completion: {
+    takes: "bash|zsh|fish|powershell",
+    help: "print a script that completes commands in a shell",
+    flags: [],
+    examples: ["bash >> ~/.bashrc", "zsh >> ~/.zshrc"],
+    notes: "In bash, the script needs the package bash-completion.",
+    run: async ({ args: [shell = ""], io, program }) => {
+      const { completionScript } = await import("./completion.ts");
+      io.out(completionScript(program.name, shell));
+      return EXIT.ok;
+    },
+  },
+};
+
+/** Returns the sections of a program, and that of the built-in commands. */
+export function sectionsOf(program: Program): Program["sections"] {
+  return { ...program.sections, Help: BUILT_IN };
+}
+
+/** Returns all commands of a program by their names. */
+export function commandsOf(program: Program): Commands {
+  return Object.assign({}, ...Object.values(sectionsOf(program)));
+}
+
+/**
+ * Runs a program and returns its exit code. Never rejects.
+ *
+ * @param report Gets the message of a failure, unless `--json` is set.
+ */
+export async function runProgram(
+  program: Program,
+  args: readonly string[],
+  io: CommandIo,
+  report: (message: string) => void = (message) =>
+    io.err(escapeControls(message)),
+): Promise<number> {
+  try {
+    return await runCommand(program, args, io);
+  } catch (error) {
+    const { exitCode, json, message } = error instanceof ExitError
+      ? error
+      : new ExitError(EXIT.failed, messageOf(error));
+    if (args.includes("--json")) io.err(json);
+    else report(message);
+    return exitCode;
+  }
+}
+
+/**
+ * Runs the command in the arguments and returns its exit code.
+ *
+ * @throws {ExitError} If the command fails. With code 2, the message says which
+ *   help to read.
+ */
+export async function runCommand(
+  program: Program,
+  args: readonly string[],
+  io: CommandIo,
+): Promise<number> {
+  // The scripts of `completion` ask for the words that may follow.
+  if (args[0] === "complete" && args[1] === "--") {
+    const { completions } = await import("./completion.ts");
+    io.out(completions(commandsOf(program), args.slice(2)));
+    return await finish(EXIT.ok, io);
+  }
+  const parsed = parseCommand(program, args, io.out);
+  if (parsed === undefined) return await finish(EXIT.ok, io);
+  const { command, name } = parsed;
+  try {
+    const code = await command.run(new Call(parsed, io));
+    return command.isServer === true ? code : await finish(code, io);
+  } catch (error) {
+    throw withHint(error, program, name);
+  }
+}
+
+/**
+ * Finds the command in the arguments and checks them. Flags may come before,
+ * between and after the other arguments.
+ *
+ * @param print Gets the help or the version, if the arguments ask for it. The
+ *   result is then `undefined`.
+ * @throws {ExitError} Code 2, if the arguments are wrong.
+ */
+export function parseCommand(
+  program: Program,
+  words: readonly string[],
+  print: (text: string) => void,
+): ParsedCommand | undefined {
+  // `deno task` passes the separator `--` on to the program.
+  const args = words[0] === "--" ? words.slice(1) : [...words];
+  let parsed: ParsedCommand | undefined;
+  const parser = () => parserOf(program, print, (found) => parsed = found);
+  try {
+    const { operands, unknown } = parser().parseOptions(args);
+    const isUnnamed = operands.length + unknown.length === 0;
+    if (isUnnamed) args.unshift(program.defaultCommand ?? "help");
+    parser().parse(args, { from: "user" });
+    if (parsed !== undefined) checkCommand(parsed, args);
+    return parsed;
+  } catch (error) {
+    if (error instanceof CommanderError) return undefined;
+    throw parsed === undefined ? error : withHint(error, program, parsed.name);
+  }
+}
+
+/**
+ * Builds the parser of a program. After it has printed the help or the version,
+ * it throws a `CommanderError`. If the arguments are wrong, it throws an
+ * `ExitError`.
+ */
+function parserOf(
+  program: Program,
+  print: (text: string) => void,
+  found: (parsed: ParsedCommand) => void,
+): Parser {
+  const commands = commandsOf(program);
+  const names = new Map<Parser, string>();
+  const placeholders = new Map<Option, string>();
+  const commandOf = (parser: Parser) => commands[names.get(parser) ?? ""];
+  const below = (parser: Parser): Parser[] =>
+    parser.commands.flatMap((each) => [each, ...below(each)]);
+  const root = new Parser(program.name)
+    .description(program.about)
+    .usage("COMMAND [ARGUMENTS] [FLAGS]")
+    .version(program.version, "--version", "print the version")
+    .helpOption("-h, --help", "print this help")
+    .helpCommand(false)
+    .configureOutput({
+      writeOut: (text) => print(text.trimEnd()),
+      writeErr: () => {},
+    })
+    .configureHelp({
+      visibleCommands: (parser) => below(parser).filter(commandOf),
+      subcommandTerm: (parser) =>
+        `${names.get(parser)} ${commandOf(parser)?.takes}`.trimEnd(),
+      optionTerm: (option) => placeholders.get(option) ?? option.flags,
+      minWidthToWrap: 30,
+    })
+    .exitOverride(refusal(program, ""));
+
+  // The root parses the flags of all commands, so that their position does not
+  // matter. The commands only list them in their help.
+  const given: [name: string, value: string][] = [];
+  const flags = Object.values(commands).flatMap(({ flags }) => flags);
+  for (const flag of new Map(flags.map((it) => [it.name, it])).values()) {
+    const switches = flag.value === undefined ? ["true", "false"] : [];
+    const spellings = [
+      [optionOf(flag), "true"] as const,
+      ...switches.map((it) =>
+        [new Option(`--${flag.name}=${it}`), it] as const
+      ),
+    ];
+    for (const [option, implied] of spellings) {
+      root.addOption(option.hideHelp()).on(
+        `option:${option.name()}`,
+        (value?: string) => given.push([flag.name, value ?? implied]),
+      );
+    }
+  }
+
+  for (const [title, section] of Object.entries(sectionsOf(program))) {
+    for (const [name, command] of Object.entries(section)) {
+      let parser = root;
+      for (const word of name.split(" ")) {
+        const path = `${names.get(parser) ?? ""} ${word}`.trimStart();
+        parser = parser.commands.find((each) => each.name() === word) ??
+          parser.command(word).helpGroup(`${title}:`)
+            .usage("COMMAND [ARGUMENTS] [FLAGS]")
+            .exitOverride(refusal(program, path));
+        names.set(parser, path);
+      }
+      for (const { isOptional, placeholder, repeats } of argumentsOf(command)) {
+        const term = `${placeholder}${repeats ? "..." : ""}`;
+        parser.argument(isOptional ? `[${term}]` : `<${term}>`);
+      }
+      for (const flag of command.flags) {
+        const option = optionOf(flag);
+        placeholders.set(option, termOf(flag));
+        parser.addOption(option);
+      }
+      parser.description(command.help)
+        .usage(`[FLAGS] ${command.takes}`.trimEnd())
+        .addHelpText("after", afterword(`${program.name} ${name}`, command))
+        .action(() =>
+          found({ program, name, command, args: parser.args, given })
+        );
+    }
+  }
+  return root;
+}
+
+/** Returns a flag as the help shows it, for example `--wait TIME`. */
+export function termOf({ name, value }: FlagSpec): string {
+  return value === undefined ? `--${name}` : `--${name} ${value}`;
+}
+
+function optionOf({ help, name, value }: FlagSpec): Option {
+  // Commander gives a meaning to some characters of our placeholders.
+  return new Option(`--${name}${value === undefined ? "" : " <value>"}`, help);
+}
+
+function afterword(prefix: string, { examples, notes }: Command): string {
+  const lines = examples.map((example) => `  ${prefix} ${example}`.trimEnd());
+  return ["", "Examples:", ...lines, ...(notes ? ["", notes] : [])].join("\n");
+}
+
+/** Returns the function that commander calls instead of ending the process. */
+function refusal(
+  program: Program,
+  name: string,
+): (error: CommanderError) => never {
+  return (error) => {
+    if (error.exitCode === 0) throw error;
+    const reason = error.code === "commander.help"
+      ? `expected ${namesBelow(program, name).join(", ")}`
+      : error.message.replace(/^error: |\.$/g, "").replace("\n(Did", " (did");
+    const message = `Cannot run "${name || program.name}": ${reason}`;
+    throw withHint(usage(message), program, name);
+  };
+}
+
+/** Returns the commands with this name or first word. */
+function namesBelow(program: Program, name: string): string[] {
+  return Object.keys(commandsOf(program)).filter((each) =>
+    each === name || each.startsWith(`${name} `)
+  );
+}
+
+/** Checks that the flags belong to the command, and the form of all values. */
+function checkCommand(
+  { args, command, given, name }: ParsedCommand,
+  words: readonly string[],
+): void {
+  const refuse = (reason: string) => usage(`Cannot run "${name}": ${reason}`);
+  for (const [at, [flag, value]] of given.entries()) {
+    const spec = command.flags.find(({ name }) => name === flag);
+    if (spec === undefined) throw refuse(`unknown option '--${flag}'`);
+    const isRepeated = given.findIndex(([name]) => name === flag) < at;
+    if (isRepeated && !spec.repeats) throw refuse(`--${flag} appears twice`);
+    // In a script, the value may have been an empty variable.
+    if (value.startsWith("--") && !words.includes(`--${flag}=${value}`)) {
+      throw refuse(`--${flag} needs a value`);
+    }
+    if (command.isServer === true) continue;
+    if (spec.value !== undefined) checkForm(`--${flag}`, spec.value, value);
+    else if (value !== "true") throw refuse(`--${flag} takes no value`);
+  }
+  const specs = argumentsOf(command);
+  for (const [at, value] of args.entries()) {
+    const placeholder = (specs[at] ?? specs.at(-1))?.placeholder ?? "";
+    checkForm(placeholder, placeholder, value);
+  }
+}
+
+/** Adds to an error about wrong usage which help to read. */
+function withHint(error: unknown, program: Program, name: string): unknown {
+  const isUsage = error instanceof ExitError && error.exitCode === EXIT.usage;
+  if (!isUsage) return error;
+  return usage(`${error.message}; see ${program.name} help ${name}`.trimEnd());
+}
+
+/**
+ * Waits until the output is read, because it is the purpose of the command.
+ *
+ * @returns The exit code.
+ * @throws {ExitError} Code 1, if the output of a successful command is lost.
+ */
+async function finish(code: number, io: CommandIo): Promise<number> {
+  await io.written();
+  const { outputError } = io;
+  if (code !== EXIT.ok || outputError === undefined) return code;
+  throw lostOutput(outputError);
+}

@@ -1,0 +1,152 @@
+/**
+ * The commands that change a data directory: `repair` and `force-new-cluster`.
+ * Without `--yes` they only print their plan.
+ *
+ * @module
+ */
+import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
+import {
+  forceNewCluster,
+  type ForceOptions,
+  type ForcePlan,
+  planForceNewCluster,
+} from "../../../storage/tools/force_new_cluster.ts";
+import {
+  planRepair,
+  repair,
+  type RepairPlan,
+} from "../../../storage/tools/repair.ts";
+import { undoReplacement } from "../../../storage/tools/replace_directory.ts";
+import type { Call } from "./command.ts";
+import { EXIT, type ExitCode } from "./exit.ts";
+import { describeVerification } from "./inspect_commands.ts";
+import { withBar } from "./output.ts";
+
+const NOTHING_DONE =
+  "Nothing was changed. Run the command with --yes to apply the plan.";
+const FORGOTTEN_MEMBERS =
+  "  this host cannot refuse a destroyed member whose record is lost: do not start such a member again, because it would start without data. If this is the directory of a worker, the host may also no longer notice that other workers are missing";
+
+/** `repair DIR` */
+export async function runRepair(call: Call): Promise<ExitCode> {
+  const { args: [directory = ""], flags, form, io } = call;
+  // The plan needs the old directory, which an interrupted repair has renamed.
+  if (flags.has("yes")) await undoReplacement(directory);
+  const plan = await planRepair(directory);
+  if (!plan.isNeeded) {
+    call.print(plan, [
+      ...describeVerification(plan.verification),
+      "nothing to repair: all required data can be read",
+    ]);
+    return EXIT.ok;
+  }
+  if (!flags.has("yes")) {
+    call.print(plan, [...describeRepair(plan), NOTHING_DONE]);
+    return EXIT.data;
+  }
+  if (form === "words") call.print(plan, describeRepair(plan));
+  const outcome = await withBar(
+    io,
+    { what: "repair" },
+    (progress) => repair(directory, progress),
+  );
+  call.print(outcome, [
+    `repaired: the new storage id is ${outcome.storageId}; the damaged directory is now ${outcome.kept}; the report is ${outcome.report}`,
+  ]);
+  return EXIT.ok;
+}
+
+function* describeRepair(plan: RepairPlan): Generator<string> {
+  yield* describeVerification(plan.verification);
+  for (const { why } of plan.dropped) {
+    yield `would drop unreadable data: ${why}`;
+  }
+  for (const saved of plan.groups) {
+    const { group, id, lastIndex, others, needsNewCluster } = saved;
+    if (group === TOMBSTONE_GROUP) {
+      yield `would keep the records of destroyed members (group ${group}) that are intact: ${lastIndex}`;
+      yield FORGOTTEN_MEMBERS;
+      continue;
+    }
+    yield `would keep group ${group}, member ${id}, up to entry ${lastIndex}`;
+    yield others.length === 0
+      ? "  if there were acknowledged writes after that entry, they are lost"
+      : `  acknowledged writes after that entry may exist on members ${
+        others.join(",")
+      }; if these are a quorum, replace this member instead of repairing it`;
+    if (needsNewCluster) {
+      yield "  its group refuses the repaired directory; to use the data, continue with force-new-cluster";
+    }
+  }
+  for (const group of plan.lostGroups) {
+    if (group === TOMBSTONE_GROUP) {
+      yield `would lose all records of destroyed members (group ${group})`;
+      yield FORGOTTEN_MEMBERS;
+      continue;
+    }
+    yield `would lose all of group ${group}: neither its log nor a snapshot is usable`;
+    yield plan.unprotectedGroups.includes(group)
+      ? "  the id of its member is unknown, so this host cannot refuse the member: do not start it again, because it would start without data"
+      : "  its member cannot start again on this host";
+  }
+  yield "The dropped data may include votes and acknowledged entries of this member. So the repaired directory gets a new storage id, and groups that know the old one refuse this member.";
+}
+
+/** `force-new-cluster DIR` */
+export async function runForce(call: Call): Promise<ExitCode> {
+  const { args: [directory = ""], flags, io } = call;
+  const id = Number(call.required("id"));
+  const address = flags.get("address");
+  const groups = flags.has("group") ? call.all("group").map(Number) : [1];
+  const options: ForceOptions = {
+    directory,
+    groups: groups.map((group) => ({ group, id, address })),
+    asGroup: call.number("as-group"),
+    deployment: call.required("deployment"),
+    others: call.all("other"),
+    skipRevisions: call.number("skip-revisions"),
+  };
+  if (!flags.has("yes")) {
+    const plan = await planForceNewCluster(options);
+    call.print(plan, [...describeForce(plan), NOTHING_DONE]);
+    return EXIT.data;
+  }
+  const outcome = await withBar(
+    io,
+    { what: "force-new-cluster" },
+    (progress) => forceNewCluster({ ...options, progress }),
+  );
+  const starts = outcome.groups.map(({ address }) =>
+    `start member ${id} with members ${id}=${address} and deployment "${outcome.deployment}"`
+  );
+  call.print(outcome, [
+    ...describeForce(outcome),
+    `done: the new storage id is ${outcome.storageId}; the old directory is now ${outcome.kept}`,
+    ...new Set(starts),
+  ]);
+  return EXIT.ok;
+}
+
+function* describeForce(plan: ForcePlan): Generator<string> {
+  yield `${plan.directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
+  for (const group of plan.groups) {
+    const { commit, lastIndex, lastTerm } = group;
+    yield `group ${group.group}: member ${group.formerId} becomes member ${group.id} at ${group.address}, the only member`;
+    if (plan.asGroup !== null) yield `  it becomes group ${plan.asGroup}`;
+    yield `  its log up to entry ${lastIndex} of term ${lastTerm} becomes committed`;
+    if (lastIndex > commit) {
+      yield `  entries ${
+        commit + 1
+      } to ${lastIndex} of it may never have been acknowledged`;
+    }
+    yield "  acknowledged writes that this member did not receive are lost";
+    yield `  members ${
+      group.removed.join(",")
+    } are refused permanently; new members can join`;
+  }
+  for (const group of plan.leftOut) {
+    yield plan.asGroup === null
+      ? `group ${group} is dropped: it has no data yet. If the command groups lists it without a leader, delete it with: groups delete N`
+      : `group ${group} is not in the new cluster; the old directory keeps it`;
+  }
+}

@@ -1,0 +1,97 @@
+/**
+ * The command `restart-plan`. It tells which members may stop without an
+ * interruption of the cluster.
+ *
+ * @module
+ */
+import { messageOf } from "../../contracts/errors.ts";
+import { escapeControls } from "../../util/log.ts";
+import { sleep } from "../../util/timers.ts";
+import { type PlannedMember, restartPlanSchema } from "../schemas.ts";
+import { idsOf } from "./cluster_commands.ts";
+import type { Call } from "./command.ts";
+import { EXIT, type ExitCode } from "./exit.ts";
+import { tableOf } from "./output.ts";
+import { ResponseError } from "./servers.ts";
+
+/** Time until the next check. */
+const POLL_MS = 250;
+
+/** The plan, and what it means for the member that the user has named. */
+interface Verdict {
+  /** Empty if the cluster has no plan at the moment. */
+  readonly members: readonly PlannedMember[];
+  /** Why the member must not stop now, or `null` if it may. */
+  readonly reason: string | null;
+  /** True if waiting does not help. */
+  readonly permanent: boolean;
+}
+
+/**
+ * Prints all members in the order in which to restart them. With a member, first
+ * waits until this member may stop.
+ *
+ * @returns 0 if the member may stop, or without a member, if any member may stop.
+ *   Otherwise 1.
+ * @throws {ExitError} Code 1, if the cluster does not have the member or refuses
+ *   the request.
+ */
+export async function planRestart(call: Call): Promise<ExitCode> {
+  const { args: [name], io } = call;
+  const deadline = performance.now() + (call.time("wait") ?? Infinity);
+  let reported = "";
+  for (;;) {
+    const { members, permanent, reason } = await readVerdict(call);
+    const isFinal = name === undefined || permanent;
+    if (reason === null || isFinal || performance.now() >= deadline) {
+      if (members.length === 0) call.print({ members, reason }, []);
+      else call.print({ members }, [describePlan(members)]);
+      if (reason === null) return EXIT.ok;
+      io.err(
+        name === undefined
+          ? `no member may stop now: ${escapeControls(reason)}`
+          : `member ${name} must not stop now: ${escapeControls(reason)}`,
+      );
+      return EXIT.failed;
+    }
+    if (reason !== reported) io.err(`waiting: ${escapeControls(reason)}`);
+    reported = reason;
+    await sleep(POLL_MS);
+  }
+}
+
+async function readVerdict(call: Call): Promise<Verdict> {
+  const { servers } = call;
+  let members: readonly PlannedMember[];
+  let id: number | undefined;
+  try {
+    ({ members } = await servers.read("/restart-plan", restartPlanSchema));
+    [id] = await idsOf(call, call.args);
+  } catch (error) {
+    // During a restart, the asked member may be down or without a leader.
+    if (error instanceof ResponseError && error.status < 500) throw error;
+    return { members: [], reason: messageOf(error), permanent: false };
+  }
+  const asked = members.filter((member) => member.id === (id ?? member.id));
+  const found = asked.find(({ reason }) => reason === null) ?? asked[0];
+  if (found !== undefined) return { ...found, members };
+  throw new ResponseError(
+    404,
+    "unknownMember",
+    `Cannot find member ${id}: the members are ${
+      members.map((member) => member.id).join(", ")
+    }`,
+  );
+}
+
+function describePlan(members: readonly PlannedMember[]): string {
+  return tableOf([
+    ["MEMBER", "ROLE", "READY", "MAY STOP"],
+    ...members.map(({ id, leader, problem, ready, reason, role }) => [
+      `${id}`,
+      leader ? "leader" : role,
+      ready ? "yes" : problem === undefined ? "no" : "unknown",
+      reason === null ? "yes" : `no: ${escapeControls(reason)}`,
+    ]),
+  ]);
+}

@@ -1,0 +1,71 @@
+/**
+ * Runs the commands that work on files, and gives their errors an exit code.
+ *
+ * @module
+ */
+import { reasonOf } from "../../../storage/common/errors.ts";
+import { ToolError } from "../../../storage/tools/tool_error.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import {
+  runBackup,
+  runRecord,
+  runRestore,
+  runVerifyBackup,
+} from "./backup_commands.ts";
+import type { Call } from "./command.ts";
+import { EXIT, type ExitCode, ExitError } from "./exit.ts";
+import { runDump, runInspect, runVerify } from "./inspect_commands.ts";
+import { runForce, runRepair } from "./recovery_commands.ts";
+
+/** Names a command for {@linkcode runTool}. */
+export type ToolName =
+  | "backup"
+  | "dump"
+  | "force"
+  | "inspect"
+  | "record"
+  | "repair"
+  | "restore"
+  | "verify"
+  | "verifyBackup";
+
+const TOOLS: Readonly<Record<ToolName, (call: Call) => Promise<ExitCode>>> = {
+  backup: runBackup,
+  dump: runDump,
+  force: runForce,
+  inspect: runInspect,
+  record: runRecord,
+  repair: runRepair,
+  restore: runRestore,
+  verify: runVerify,
+  verifyBackup: runVerifyBackup,
+};
+
+/** @throws {ExitError} If the command fails. */
+export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
+  try {
+    return await TOOLS[name](call);
+  } catch (error) {
+    if (error instanceof ExitError) throw error;
+    // Errors of the system name only the file.
+    const isOurs = error instanceof Error &&
+      error.message.startsWith("Cannot ");
+    const message = isOurs
+      ? error.message
+      : `Cannot run "${call.name}": ${reasonOf(error)}`;
+    throw new ExitError(exitCodeOf(error), message, error, jsonOf(error));
+  }
+}
+
+function exitCodeOf(error: unknown): ExitCode {
+  if (error instanceof RangeError) return EXIT.usage;
+  const isRefused = error instanceof ToolError ||
+    isRaftError(error, "locked") || isRaftError(error, "identityMismatch");
+  return isRefused ? EXIT.data : EXIT.failed;
+}
+
+function jsonOf(error: unknown): string | undefined {
+  if (!isRaftError(error)) return undefined;
+  const { code, file, message, offset } = error;
+  return JSON.stringify({ error: { code, message, file, offset } });
+}
