@@ -30,6 +30,10 @@ const PROGRAMS: Readonly<Record<string, { command: string; entry: string }>> = {
 const TEXT_IMPORT =
   /^import (\w+) from "([^"]+)" with \{\s*type: "text"\s*\};/gm;
 
+/** The import of a package's manifest, from which a program takes its version. */
+const MANIFEST_IMPORT =
+  /^import (\w+) from "[./]+deno\.json" with \{\s*type: "json"\s*\};/gm;
+
 /** Writes the tarballs of all packages to a folder, and returns their paths. */
 export function buildNpmPackages(target: string): string[] {
   mkdirSync(target, { recursive: true });
@@ -52,7 +56,7 @@ function build(source: Package, fields: object, target: string): string {
     runIn(source.folder, process.execPath, ["pack", ...flags]);
     runIn(work, "tar", ["-xzf", packed]);
     const folder = join(work, "package");
-    inlineTextImports(folder);
+    inlineImports(folder, source);
     completeManifest(folder, fields);
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
     return join(target, runIn(folder, "npm", args).trim());
@@ -61,11 +65,12 @@ function build(source: Package, fields: object, target: string): string {
   }
 }
 
-function inlineTextImports(folder: string): void {
+function inlineImports(folder: string, { version }: Package): void {
   const paths = readdirSync(folder, { encoding: "utf8", recursive: true });
   for (const path of paths.filter((path) => path.endsWith(".js"))) {
     const file = join(folder, path);
     const code = readFileSync(file, "utf8")
+      .replace(MANIFEST_IMPORT, `const $1 = ${JSON.stringify({ version })};`)
       .replace(TEXT_IMPORT, (_, name: string, specifier: string) => {
         const text = readFileSync(join(dirname(file), specifier), "utf8");
         return `const ${name} = ${JSON.stringify(text)};`;

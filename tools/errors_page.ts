@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { spawnSync } from "node:child_process";
+import { writePage } from "./generated_page.ts";
 import { RaftError, type RaftErrorCode } from "../src/contracts/errors.ts";
 
 const PAGE = "docs/errors.md";
@@ -36,17 +36,4 @@ const oldTables = /^\| `code` .*\n(?:\|.*\n)+/gm;
 if (page.match(oldTables)?.length !== tables.length) {
   throw new Error(`Cannot write ${PAGE}: it needs ${tables.length} tables`);
 }
-const { stdout: wanted, status } = spawnSync(
-  Deno.execPath(),
-  ["fmt", "--ext=md", "-"],
-  {
-    input: page.replace(oldTables, () => tables.shift() ?? ""),
-    encoding: "utf8",
-  },
-);
-if (status !== 0) throw new Error(`Cannot format ${PAGE}`);
-if (!Deno.args.includes("--check")) {
-  Deno.writeTextFileSync(PAGE, wanted);
-} else if (wanted !== page) {
-  throw new Error(`${PAGE} is out of date: run \`deno task doc:errors\``);
-}
+writePage(PAGE, page.replace(oldTables, () => tables.shift() ?? ""));

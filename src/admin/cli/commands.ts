@@ -235,7 +235,7 @@ started with this id, as a member that joins.`,
     },
     transfer: {
       takes: "[MEMBER]",
-      help: "transfer the leadership to this or any other member",
+      help: "transfer the leadership to this or another member",
       flags: ofGroup,
       examples: ["", "2"],
       notes: MEMBER_NOTE,

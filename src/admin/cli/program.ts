@@ -38,11 +38,12 @@ const BUILT_IN: Commands = {
     },
   },
   completion: {
-    takes: "bash|zsh|fish|powershell",
+    takes: "bash|zsh|fish",
     help: "print a script that completes commands in a shell",
     flags: [],
     examples: ["bash >> ~/.bashrc", "zsh >> ~/.zshrc"],
-    notes: "In bash, the script needs the package bash-completion.",
+    notes:
+      "The program must be in your PATH. In bash, the script needs the package\nbash-completion. In zsh, it must come after compinit.",
     run: async ({ args: [shell = ""], io, program }) => {
       const { completionScript } = await import("./completion.ts");
       io.out(completionScript(program.name, shell));

@@ -66,7 +66,7 @@ const SITUATIONS: Readonly<Record<string, string>> = {
   "Lost quorum": "cluster; lose 1 2",
   "Restore": `
     cluster
-    balsa backup http://127.0.0.1:8001 kv.backup
+    kv backup kv.backup
     lose 1 2 3`,
   "Replacing a member": "cluster; lose 2",
   "Replace members automatically": `
@@ -86,7 +86,7 @@ const SITUATIONS: Readonly<Record<string, string>> = {
   "Containers": "cp -r $ROOT/examples/kv/deploy/* .",
   "Kubernetes": `
     cluster
-    balsa backup http://127.0.0.1:8001 kv.backup
+    kv backup kv.backup
     lose 1 2 3
     rm logs/*
     cp -r $ROOT/examples/kv/deploy/* .`,

@@ -44,7 +44,10 @@ it("docs/security.md creates the files for a member and its clients", async () =
     }
     assert(member !== undefined);
     // The output of `kv put`, curl and `balsa backup`.
-    assertStringIncludes(output, "written at revision 1\nhellokv.backup: ");
+    assertStringIncludes(
+      output,
+      "written at revision 1\nhellowrote and verified kv.backup: ",
+    );
   } finally {
     member?.kill("SIGKILL");
     await member?.output();

@@ -5,8 +5,9 @@ import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackages } from "../../../tools/build_npm.ts";
-import { readEntryPoints } from "../../../tools/packages.ts";
+import { readEntryPoints, readPackages } from "../../../tools/packages.ts";
 import { findBun } from "../../../tools/programs.ts";
+import { makeLog } from "../../storage/tools/logs.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const PROGRAMS = ["@balsa/raft/cli", "@balsa/kv"];
@@ -69,8 +70,9 @@ function compile(file: string, program: string, ...flags: string[]): void {
   run("node_modules/.bin/tsc", ...target, ...checks, ...flags, file);
 }
 
-before(() => {
+before(async () => {
   project = temporaryDirectory();
+  await (await makeLog(join(project, "log"))).close();
   writeFileSync(join(project, "package.json"), "{}");
   writeFileSync(join(project, "program.mjs"), PROGRAM);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
@@ -98,8 +100,16 @@ describe("The npm packages", () => {
     });
   }
 
-  it("have a command that a shell can start", () => {
-    assertStringIncludes(run("npx", "--no", "balsa", "help"), "inspect");
+  it("have a command that npx and bunx start", () => {
+    const { version } = readPackages()[0] ?? {};
+    const starts = [["npx", "--no", "--"], [findBun(), "x", "--bun"]];
+    for (const [runner = "", ...flags] of starts) {
+      const balsa = (...args: string[]) =>
+        run(runner, ...flags, "balsa", ...args);
+      assertEquals(balsa("--version"), `${version}\n`);
+      assertStringIncludes(balsa("complete", "--", "insp"), "inspect");
+      assertStringIncludes(balsa("inspect", "log"), 'deployment "orders"');
+    }
   });
 
   it("have type declarations for all entry points", () => {
