@@ -16,8 +16,8 @@ import { prepareSignals } from "./util/signals.ts";
  */
 const LAST_LINES_MS = 1_000;
 
-// The library logs through the console. On Deno, the console blocks until the
-// lines are read, so replace its methods.
+// The HTTP server of Hono logs through the console. On Deno, the console blocks
+// until the lines are read, so replace its methods.
 console.error = (...parts: readonly unknown[]) =>
   processIo.log.error(format(...parts));
 console.info = (...parts: readonly unknown[]) =>

@@ -26,6 +26,9 @@ export function completions(
 ): string {
   const root = new RootCommand();
   for (const [name, command] of Object.entries(commands)) {
+    // The library finds `lease grant` only if it knows `lease`.
+    const [family = ""] = name.split(" ");
+    if (!root.commands.has(family)) root.command(family, "");
     const completed = root.command(name, command.help);
     for (const { help, name, value } of command.flags) {
       completed.option(name, help, value === undefined ? value : offer(value));

@@ -25,12 +25,7 @@ export {
 export { linesOf, parseCertificates, parseTokens } from "./credential_files.ts";
 export { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
 export { parseTime } from "./forms.ts";
-export {
-  formatMs,
-  parseOrNull,
-  tableOf,
-  writeOutput,
-} from "./output.ts";
+export { formatMs, parseOrNull, tableOf, writeOutput } from "./output.ts";
 export { type CommandIo, openProcessIo } from "./process_io.ts";
 export { runProgram } from "./program.ts";
 export { ReloadedFiles, type ReloadedFilesOptions } from "./reloaded_files.ts";

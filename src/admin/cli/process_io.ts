@@ -5,7 +5,12 @@
  */
 import { writeSync } from "node:fs";
 import { isatty } from "node:tty";
-import { LineWriter, MAX_WAITING_LENGTH, type WriteBytes, writerOf } from "../../util/line_writer.ts";
+import {
+  LineWriter,
+  MAX_WAITING_LENGTH,
+  type WriteBytes,
+  writerOf,
+} from "../../util/line_writer.ts";
 
 /** The output of a command. Tests replace it. */
 export interface CommandIo {

@@ -134,7 +134,7 @@ describe("kv record", () => {
     const { code, err } = await new ServerProcess(args, {}, script).end();
     await server.close(0);
     assertEquals(code, 1, err);
-    assertStringIncludes(err, "Cannot write the recording");
+    assertStringIncludes(err, "EFBIG");
     assertEquals(existsSync(file), false);
   });
 });
