@@ -107,7 +107,10 @@ export function adminSections(
   const ofGroup = [GROUP, ...ofHost];
   return {
     "State of the cluster": stateCommands(ofGroup, connection),
-    "Members": memberCommands(ofGroup, ofHost),
+    "Members": {
+      ...memberCommands(ofGroup),
+      ...restartCommands(ofGroup, ofHost),
+    },
     "Groups": groupCommands(ofHost),
     "Data": dataCommands(ofGroup, ofHost),
     "Data directories": DIRECTORY_COMMANDS,
@@ -170,10 +173,7 @@ function stateCommands(
   };
 }
 
-function memberCommands(
-  ofGroup: readonly FlagSpec[],
-  ofHost: readonly FlagSpec[],
-): Commands {
+function memberCommands(ofGroup: readonly FlagSpec[]): Commands {
   const change = [EXPECT, ...ofGroup];
   return {
     members: {
@@ -233,6 +233,14 @@ started with this id, as a member that joins.`,
       notes: MEMBER_NOTE,
       run: changeMembers("demote"),
     },
+  };
+}
+
+function restartCommands(
+  ofGroup: readonly FlagSpec[],
+  ofHost: readonly FlagSpec[],
+): Commands {
+  return {
     transfer: {
       takes: "[MEMBER]",
       help: "transfer the leadership to this or another member",

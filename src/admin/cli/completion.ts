@@ -52,12 +52,14 @@ function offer(placeholder: string): (complete: Complete) => void {
 /** Collects the output of the library, which can only print to the console. */
 function printedBy(run: () => void): string[] {
   const lines: string[] = [];
-  const { log } = console;
-  console.log = (line: string) => lines.push(line);
+  // deno-lint-ignore balsa/no-console-in-library -- to keep the lines off the console
+  const printer = console;
+  const { log } = printer;
+  printer.log = (line: string) => lines.push(line);
   try {
     run();
   } finally {
-    console.log = log;
+    printer.log = log;
   }
   return lines;
 }

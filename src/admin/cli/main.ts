@@ -18,6 +18,7 @@ import { runProgram } from "./program.ts";
 
 prepareProcess(process);
 const io = openProcessIo();
-const code = await runProgram(BALSA, process.argv.slice(2), io);
-await io.written();
-process.exit(code);
+runProgram(BALSA, process.argv.slice(2), io).then(async (code) => {
+  await io.written();
+  process.exit(code);
+});

@@ -179,26 +179,7 @@ function parserOf(
     })
     .exitOverride(refusal(program, ""));
 
-  // The root parses the flags of all commands, so that their position does not
-  // matter. The commands only list them in their help.
-  const given: [name: string, value: string][] = [];
-  const flags = Object.values(commands).flatMap(({ flags }) => flags);
-  for (const flag of new Map(flags.map((it) => [it.name, it])).values()) {
-    const switches = flag.value === undefined ? ["true", "false"] : [];
-    const spellings = [
-      [optionOf(flag), "true"] as const,
-      ...switches.map((it) =>
-        [new Option(`--${flag.name}=${it}`), it] as const
-      ),
-    ];
-    for (const [option, implied] of spellings) {
-      root.addOption(option.hideHelp()).on(
-        `option:${option.name()}`,
-        (value?: string) => given.push([flag.name, value ?? implied]),
-      );
-    }
-  }
-
+  const given = collectFlags(root, commands);
   for (const [title, section] of Object.entries(sectionsOf(program))) {
     for (const [name, command] of Object.entries(section)) {
       let parser = root;
@@ -228,6 +209,37 @@ function parserOf(
     }
   }
   return root;
+}
+
+/**
+ * Lets the root parse the flags of all commands, so that their position does not
+ * matter. The commands only list them in their help.
+ *
+ * @returns A list that the root fills while it parses.
+ */
+function collectFlags(
+  root: Parser,
+  commands: Commands,
+): ParsedCommand["given"] {
+  const given: [name: string, value: string][] = [];
+  const flags = Object.values(commands).flatMap(({ flags }) => flags);
+  for (const flag of new Map(flags.map((it) => [it.name, it])).values()) {
+    const switches = flag.value === undefined ? ["true", "false"] : [];
+    const spellings = [
+      [optionOf(flag), "true"] as const,
+      ...switches.map((it) =>
+        [new Option(`--${flag.name}=${it}`), it] as const
+      ),
+    ];
+    for (const [option, implied] of spellings) {
+      root.addOption(option.hideHelp()).on(
+        `option:${option.name()}`,
+        (value?: string) => given.push([flag.name, value ?? implied]),
+      );
+    }
+  }
+
+  return given;
 }
 
 /** Returns a flag as the help shows it, for example `--wait TIME`. */
