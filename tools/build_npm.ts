@@ -28,11 +28,11 @@ const PROGRAMS: Readonly<Record<string, { command: string; entry: string }>> = {
 
 /** An import of a file as text, which Node does not support. */
 const TEXT_IMPORT =
-  /^import (\w+) from "([^"]+)" with \{\s*type: "text"\s*\};/gm;
+  /\bimport (\w+) from "([^"]+)" with \{\s*type: "text"\s*\};/gm;
 
 /** The import of a package's manifest, from which a program takes its version. */
 const MANIFEST_IMPORT =
-  /^import (\w+) from "[./]+deno\.json" with \{\s*type: "json"\s*\};/gm;
+  /\bimport (\w+) from "[./]+deno\.json" with \{\s*type: "json"\s*\};/gm;
 
 /** Writes the tarballs of all packages to a folder, and returns their paths. */
 export function buildNpmPackages(target: string): string[] {

@@ -108,7 +108,7 @@ export async function runForce(call: Call): Promise<ExitCode> {
   };
   if (!flags.has("yes")) {
     const plan = await planForceNewCluster(options);
-    call.print(plan, [...describeForce(plan), NOTHING_DONE]);
+    call.print(plan, [...describeForce(plan, call), NOTHING_DONE]);
     return EXIT.data;
   }
   const outcome = await withBar(
@@ -120,14 +120,14 @@ export async function runForce(call: Call): Promise<ExitCode> {
     `start member ${id} with members ${id}=${address} and deployment "${outcome.deployment}"`
   );
   call.print(outcome, [
-    ...describeForce(outcome),
+    ...describeForce(outcome, call),
     `done: the new storage id is ${outcome.storageId}; the old directory is now ${outcome.kept}`,
     ...new Set(starts),
   ]);
   return EXIT.ok;
 }
 
-function* describeForce(plan: ForcePlan): Generator<string> {
+function* describeForce(plan: ForcePlan, { program }: Call): Generator<string> {
   yield `${plan.directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
   for (const group of plan.groups) {
     const { commit, lastIndex, lastTerm } = group;
@@ -146,7 +146,7 @@ function* describeForce(plan: ForcePlan): Generator<string> {
   }
   for (const group of plan.leftOut) {
     yield plan.asGroup === null
-      ? `group ${group} is dropped: it has no data yet. If the command groups lists it without a leader, delete it with: groups delete N`
+      ? `group ${group} is dropped: it has no data yet. If the cluster lists it without a leader, delete it with: ${program.name} groups delete N`
       : `group ${group} is not in the new cluster; the old directory keeps it`;
   }
 }

@@ -136,9 +136,9 @@ describe("the command line", () => {
   });
 
   const wrong: readonly [readonly string[], string][] = [
-    [["--bogus"], "unknown flag --bogus"],
-    [["sevre"], `Cannot run "sevre": unknown command; see kv help`],
-    [["serve", "7"], "Cannot serve: 1 argument given, expected none"],
+    [["--bogus"], "unknown option '--bogus'"],
+    [["sevre"], "unknown command 'sevre' (did you mean serve?); see kv help"],
+    [["serve", "7"], "too many arguments"],
   ];
   for (const [args, message] of wrong) {
     it(`exits with code 2 and an error message for the arguments: ${args.join(" ")}`, async () => {
