@@ -11,34 +11,36 @@
  *
  * @module
  */
-import { startMember } from "@balsa/raft/member";
+import {
+  exitWithError,
+  shutDownOnSignal,
+  startMember,
+} from "@balsa/raft/member";
 import { appFor } from "./app.ts";
 import { newQueue } from "./machine.ts";
 
 const members = ["127.0.0.1:7021", "127.0.0.1:7022", "127.0.0.1:7023"];
 const httpPorts = [8021, 8022, 8023];
 
-async function serve(id: number): Promise<void> {
+/** Returns the exit code. */
+async function serve(id: number): Promise<number> {
   const queue = await startMember({
     id,
     members,
     directory: `queue-data/${id}`,
     machine: newQueue(),
-  });
+  }).catch(exitWithError);
   const port = Number(httpPorts[id - 1]);
   const server = Deno.serve(
     { hostname: "127.0.0.1", port },
     appFor(queue).fetch,
   );
-  // The member stops first, because this ends the feeds and the waiting claims.
-  for (const signal of ["SIGINT", "SIGTERM"] as const) {
-    Deno.addSignalListener(signal, () => queue.stop());
-  }
-  const reason = await queue.closed;
-  await server.shutdown();
-  if (reason.code !== "stopped") throw reason;
+  // The other members in this process may need more time, so do not exit yet.
+  return await shutDownOnSignal(queue, {
+    close: () => server.shutdown(),
+    exit: false,
+  });
 }
 
 const ids = Deno.args.length > 0 ? Deno.args.map(Number) : [1, 2, 3];
-await Promise.all(ids.map(serve));
-Deno.exit();
+Deno.exit(Math.max(...await Promise.all(ids.map(serve))));

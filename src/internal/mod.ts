@@ -51,6 +51,7 @@ export {
 } from "../util/option_checks.ts";
 export { prepareProcess } from "../util/prepare_process.ts";
 export { uniqueWords } from "../util/random.ts";
+export { onStopRequest, onStopSignal } from "../util/signals.ts";
 export { noop } from "../util/tasks.ts";
 export { Throttle } from "../util/throttle.ts";
 export { ByteBuffer } from "../../transports/http/http2/byte_buffer.ts";

@@ -53,6 +53,8 @@ import {
   startWithParts,
 } from "./start_member.ts";
 
+export { type ExitCode, exitCodeOf, exitWithError } from "./exit.ts";
+export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
 export type {
   ForceAtStart,
   RestoreAtStart,

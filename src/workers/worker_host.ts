@@ -17,7 +17,7 @@ import { Outbox } from "../host/engine/outbox.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { startReloadable } from "../host/hot_reload.ts";
 import type { RaftHostOptions } from "../host/options.ts";
-import type { GroupOf } from "../host/raft_group.ts";
+import type { AnyGroup, GroupOf } from "../host/raft_group.ts";
 import type { DestroyOptions } from "../host/raft_host.ts";
 import {
   checkGroupId,
@@ -146,6 +146,8 @@ export class WorkerHost<M extends Machines = Machines>
   readonly #places = new Map<GroupId, GroupThread>();
   /** Groups that run or have data. */
   readonly #known = new Set<GroupId>();
+  /** The members that have not closed yet. */
+  readonly #members = new Map<GroupId, AnyGroup>();
   readonly #clock = systemClock();
   /** Messages on behalf of leaders that have failed. */
   readonly #outbox: Outbox;
@@ -218,6 +220,12 @@ export class WorkerHost<M extends Machines = Machines>
     return [...this.#known].sort((left, right) => left - right);
   }
 
+  /** Returns this host's member of a group, or `undefined` if none is running. */
+  member(group: GroupId): AnyGroup | undefined {
+    const member = this.#members.get(group);
+    return member?.status().stopped === null ? member : undefined;
+  }
+
   /**
    * Starts this host's member of a group, like `RaftHost.startGroup`. A new
    * group gets the worker with the fewest groups, and stays there. A worker
@@ -240,7 +248,9 @@ export class WorkerHost<M extends Machines = Machines>
       throw error;
     });
     this.#known.add(group);
+    this.#members.set(group, started);
     started.closed.then(({ code }) => {
+      if (this.#members.get(group) === started) this.#members.delete(group);
       if (code === "storageFailed") thread.hasFailedStorage = true;
       if (code !== "stopped") this.#wakeOthers(started.status());
     });

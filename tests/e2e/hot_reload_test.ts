@@ -73,7 +73,7 @@ describe("bun --hot", () => {
     await Deno.writeTextFile(
       `${cwd}/library.ts`,
       `export * from ${library[0]};
-      export { startMember } from ${library[1]};
+      export * from ${library[1]};
       export * as z from "zod";`,
     );
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, `${cwd}/library.ts`);

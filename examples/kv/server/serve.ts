@@ -17,11 +17,12 @@ import {
 } from "@balsa/raft";
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
 import { Throttle } from "@balsa/raft/internal";
+import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
 import type { RaftMetrics } from "@balsa/raft/metrics";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
-import { KvApp, type KvGroup } from "./app.ts";
+import { KvApp } from "./app.ts";
 import {
   formatHostPort,
   lacksAddress,
@@ -41,7 +42,7 @@ import { FIRST_GROUP, type Listed } from "../http/group_list.ts";
 import { Groups, type RunningGroup } from "../groups/groups.ts";
 import { httpHostsOf } from "../http/certificate.ts";
 import { joinCluster, MemberStorage } from "./join.ts";
-import { type HttpServer, listen } from "../http/listen.ts";
+import { listen } from "../http/listen.ts";
 import type { Log } from "../util/log.ts";
 import { pause } from "../util/pause.ts";
 import {
@@ -60,23 +61,11 @@ import {
 const SLEEP_TICKS = 20;
 /** Time between two checks whether the files with credentials have changed. */
 const CHECK_FILES_MS = 1_000;
-/** How long a stopping leader tries to transfer the leadership. */
-const HAND_OVER_MS = 2_000;
-/**
- * How long a member still responds to other members after it was the leader.
- */
-const LATE_WRITES_MS = 500;
 /**
  * How long a stopping server waits for unfinished requests, in addition to the
  * request timeout.
  */
 const HTTP_GRACE_MS = 1_000;
-/**
- * How long a member may take to stop, in addition to the time for unfinished
- * requests. After that, the process exits with an error.
- */
-const STOP_MS = 10_000;
-
 /**
  * How long a member that has failed still responds. Open dashboards ask for its
  * report once per second.
@@ -98,19 +87,6 @@ const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "storageFailed",
   "replacedDisk",
   "diverged",
-]);
-
-/**
- * After these errors, a restart of the same program with the same data
- * directory cannot help.
- */
-const FINAL_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
-  "corrupt",
-  "diverged",
-  "identityMismatch",
-  "removed",
-  "replacedDisk",
-  "unsupportedFormat",
 ]);
 
 /** The settings of a member whose id is known. */
@@ -297,14 +273,14 @@ export async function serve(
   const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
   io.out(`ready id=${config.id} http=${http} raft=${host.address}${etcdPart}`);
   const reason = await Promise.race([asked, group.closed, otherFailed]);
-  if (typeof reason === "string") {
-    log.info(`member ${config.id} is stopping: ${reason}`);
-  } else void keepRecording(group, config.data, warn);
   app.drain();
   connections.drain();
-  // After a failure, wait a moment before the server closes, so that the other
-  // members can still learn the reason.
-  await pause(typeof reason === "string" ? config.drainMs : LAST_REPORT_MS);
+  if (typeof reason !== "string") {
+    void keepRecording(group, config.data, warn);
+    // Wait a moment before the server closes, so that the other members can
+    // still learn the reason.
+    await pause(LAST_REPORT_MS);
+  }
   if (typeof reason !== "string" && reason.code === "removed") {
     const rest = await Promise.race([groups.removed(), asked.then(() => [])]);
     if (rest.length > 0) {
@@ -315,15 +291,21 @@ export async function serve(
       );
     }
   }
-  await handOver(config.id, group, log);
-  groups.close();
-  app.endWatches();
-  await etcd?.close();
   const graceMs = config.timeoutMs + HTTP_GRACE_MS;
-  await bounded(stopAll(host, server, graceMs), graceMs + STOP_MS);
+  const code = await shutDownOnSignal(host, {
+    signal: AbortSignal.abort(reason),
+    drainMs: typeof reason === "string" ? config.drainMs : 0,
+    graceMs,
+    exit: false,
+    async close() {
+      groups.close();
+      app.endWatches();
+      await etcd?.close();
+      await server.close(graceMs);
+    },
+  });
   app.close();
-  if (typeof reason === "string") return EXIT.ok;
-  return FINAL_CODES.has(reason.code) ? EXIT.data : EXIT.failed;
+  return code;
 }
 
 /** Returns `NaN` if the directory does not exist yet. */
@@ -508,67 +490,12 @@ function makeTransport(
   return transport;
 }
 
-/**
- * Transfers the leadership before a leader stops, so that writes do not wait
- * for an election.
- */
-async function handOver(
-  id: number,
-  group: KvGroup,
-  log: Log,
-): Promise<void> {
-  const { role, members, stopped } = group.status();
-  if (role !== "leader" || members.length < 2 || stopped !== null) return;
-  try {
-    await group.transferLeadership(undefined, { timeoutMs: HAND_OVER_MS });
-    log.info(
-      `member ${id} transferred the leadership to member ${group.status().leader}`,
-    );
-    // Other members may have sent writes to this member before they learned of
-    // the new leader. If this member stopped now, their outcome would be unknown.
-    await pause(LATE_WRITES_MS);
-  } catch (error) {
-    // Stop anyway. The other members then hold an election, which takes longer
-    // than a transfer.
-    log.warn(
-      `member ${id} could not transfer the leadership: ${messageOf(error)}`,
-    );
-  }
-}
-
-async function stopAll(
-  host: RaftHost,
-  server: HttpServer,
-  graceMs: number,
-): Promise<void> {
-  await server.close(graceMs);
-  await host.stop();
-}
-
-async function bounded(work: Promise<void>, limitMs: number): Promise<void> {
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const late = new Promise<void>((_, reject) => {
-    timer = setTimeout(() => {
-      reject(
-        new ExitError(EXIT.failed, `Cannot stop within ${limitMs} ms`),
-      );
-    }, limitMs);
-  });
-  try {
-    await Promise.race([work, late]);
-  } finally {
-    clearTimeout(timer);
-  }
-}
-
 function startError(error: unknown, config: ServeConfig): ExitError {
   if (error instanceof ExitError) return error;
   const message = messageOf(error);
   if (isRaftError(error) && DATA_CODES.has(error.code)) {
-    // A restart can help: the disk may have space again.
-    const isFinal = error.code !== "storageFailed";
     return new ExitError(
-      isFinal ? EXIT.data : EXIT.failed,
+      error.code === "locked" ? EXIT.data : exitCodeOf(error),
       `Cannot use the data directory ${config.data}: ${message}${
         error.code === "identityMismatch"
           ? ". Check --data, --id and --deployment"

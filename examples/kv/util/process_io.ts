@@ -7,10 +7,10 @@
 import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import process from "node:process";
+import { onStopRequest } from "@balsa/raft/internal";
 import { type CommandIo, openProcessIo } from "@balsa/raft/internal/cli";
 import { EXIT, ExitError } from "./exit.ts";
 import { Log } from "./log.ts";
-import { exitCodeFor, onSignal } from "./signals.ts";
 
 /**
  * Number of files and sockets for the runtime, the log, snapshots and backups.
@@ -85,14 +85,7 @@ export function stopRequested(options: {
   readonly withStdin: boolean;
 }): Promise<string> {
   return new Promise((resolve) => {
-    let isStopping = false;
-    for (const signal of ["SIGINT", "SIGTERM"] as const) {
-      onSignal(signal, () => {
-        if (isStopping) process.exit(exitCodeFor(signal));
-        isStopping = true;
-        resolve(signal);
-      });
-    }
+    onStopRequest(resolve);
     if (!options.withStdin) return;
     process.stdin.on("end", () => resolve("end of standard input"));
     process.stdin.on("error", () => resolve("end of standard input"));

@@ -6,9 +6,7 @@
 import { readFileSync } from "node:fs";
 import { constants } from "node:os";
 import process from "node:process";
-
-/** A signal to stop that repeats within this time is the same request. */
-const REPEAT_MS = 1_000;
+import { onStopSignal } from "@balsa/raft/internal";
 
 /**
  * True after `nohup`. This is known only on Linux, and not on Node, which
@@ -31,23 +29,14 @@ export function prepareSignals(): void {
 }
 
 /**
- * Calls `listener` each time the process receives a signal.
- *
- * - A SIGINT or SIGTERM for a whole process group, as systemd and `timeout` send
- *   it, can arrive twice, because wrappers such as `deno task` pass their copy
- *   on. It counts once.
- * - After `nohup`, SIGHUP stays ignored.
+ * Calls `listener` each time the process receives a signal. A SIGINT or SIGTERM
+ * that a wrapper repeats counts once. After `nohup`, SIGHUP stays ignored.
  */
 export function onSignal(signal: NodeJS.Signals, listener: () => void): void {
   if (signal === "SIGHUP" && IGNORES_HANG_UP) return;
-  const asksToStop = signal === "SIGINT" || signal === "SIGTERM";
-  let lastAt = -Infinity;
-  process.on(signal, () => {
-    const now = performance.now();
-    if (asksToStop && now - lastAt < REPEAT_MS) return;
-    lastAt = now;
-    listener();
-  });
+  if (signal === "SIGINT" || signal === "SIGTERM") {
+    onStopSignal(signal, listener);
+  } else process.on(signal, () => listener());
 }
 
 function isIgnored(signal: NodeJS.Signals): boolean {

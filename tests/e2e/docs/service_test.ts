@@ -36,7 +36,7 @@ describe("the program in docs/service.md", () => {
     const child = spawn(
       Deno.execPath(),
       [...args, `${id}`, `${http}`, ...raftAddresses()],
-      { cwd: directory, stdio: ["ignore", "inherit", "inherit"] },
+      { cwd: directory, stdio: ["ignore", "inherit", "ignore"] },
     );
     running.set(id, child);
   }
@@ -136,6 +136,7 @@ describe("the program in docs/service.md", () => {
     for (const id of [2, 3]) start(id);
     // The program cannot remove members, so member 1 runs in this process.
     const one = await startMember({
+      log: false,
       id: 1,
       members: raftAddresses(),
       directory: `${directory}/data-1`,

@@ -43,7 +43,7 @@ describe("The log of a member", () => {
     const [{ group, message, term } = {}] = leads;
     assertEquals([group, term], [1, 1]);
     assertEquals(message, "member 1 is leader in term 1");
-    assertEquals(lines.at(-1)?.message, "member 1 is stopping: SIGTERM");
+    assertMatch(`${lines.at(-1)?.message}`, /^host \S+ is stopping: SIGTERM$/);
   });
 
   it("is plain text by default, and --log-level leaves out lines", async () => {

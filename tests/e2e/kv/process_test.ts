@@ -69,6 +69,7 @@ async function get(url: string): Promise<string> {
 /** Runs a member of a later release, which activates a new feature. */
 async function activateFeature(data: string): Promise<void> {
   const host = await RaftHost.start({
+    log: false,
     deployment: "kv",
     storage: new WalStorage({ directory: data }),
     transport: new MemoryNetwork().transport(),
@@ -91,6 +92,7 @@ async function activateFeature(data: string): Promise<void> {
  */
 async function diverge(data: string, id = 1): Promise<number | undefined> {
   const host = await RaftHost.start({
+    log: false,
     deployment: "kv",
     storage: new WalStorage({ directory: data }),
     transport: new MemoryNetwork().transport(),

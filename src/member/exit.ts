@@ -1,0 +1,86 @@
+/**
+ * Ends the process with a code that tells its supervisor whether to restart it.
+ *
+ * @module
+ */
+import { messageOf, type RaftErrorCode } from "../contracts/errors.ts";
+import { logOf, logWritten } from "../util/log.ts";
+import { ownProcess } from "../util/signals.ts";
+import { sleep } from "../util/timers.ts";
+
+/**
+ * The exit code of a service. With systemd, set `Restart=on-failure` and
+ * `RestartPreventExitStatus=2 3`.
+ *
+ * - 0: the process was asked to stop.
+ * - 1: something has failed, such as a write to the disk. A restart can help.
+ * - 2: an option is wrong. A restart does not help.
+ * - 3: the member cannot continue with its data, or was removed. A restart does
+ *   not help.
+ */
+export type ExitCode = 0 | 1 | 2 | 3;
+
+/**
+ * After these errors, the same program fails again with the same data. A machine
+ * may have failed because of its own files, so `machineFailed` is not among them.
+ */
+const FINAL_CODES: ReadonlySet<unknown> = new Set<RaftErrorCode>([
+  "corrupt",
+  "diverged",
+  "identityMismatch",
+  "removed",
+  "removedMember",
+  "replacedDisk",
+  "unsupportedFormat",
+]);
+
+/** How long the process waits for the reader of its last log lines. */
+const LAST_LINES_MS = 1_000;
+
+/**
+ * Returns the exit code for the error of a start, or for the reason with which
+ * `closed` of a member resolves.
+ *
+ * @example
+ * ```ts
+ * import { RaftError } from "@balsa/raft";
+ * import { exitCodeOf } from "@balsa/raft/member";
+ * import { assertEquals } from "@std/assert";
+ *
+ * assertEquals(exitCodeOf(new RaftError("storageFailed", "The disk is full")), 1);
+ * assertEquals(exitCodeOf(new RaftError("corrupt", "The log is damaged")), 3);
+ * ```
+ */
+export function exitCodeOf(error: unknown): ExitCode {
+  const { code, name } = Object(error);
+  if (code === "stopped") return 0;
+  if (FINAL_CODES.has(code)) return 3;
+  // A `ToolError` refuses the option `restore` or `forceNewCluster`.
+  const isUsage = error instanceof TypeError || error instanceof RangeError ||
+    name === "ToolError";
+  return isUsage ? 2 : 1;
+}
+
+/**
+ * Writes the error of a start to standard error, and ends the process with
+ * {@linkcode exitCodeOf} this error.
+ *
+ * @example
+ * ```ts ignore
+ * const member = await startMember(options).catch(exitWithError);
+ * ```
+ */
+export function exitWithError(error: unknown): Promise<never> {
+  const { cause, code } = Object(error);
+  const prefix = typeof code === "string" ? `${code}: ` : "";
+  logOf().write("error", "start", prefix + messageOf(error), {
+    cause: code === "machineFailed" ? cause : undefined,
+  });
+  return exitAfterLog(exitCodeOf(error));
+}
+
+/** Ends the process, even if nobody reads its standard error. */
+export async function exitAfterLog(code: ExitCode): Promise<never> {
+  await Promise.race([logWritten(), sleep(LAST_LINES_MS)]);
+  return ownProcess().exit(code);
+}

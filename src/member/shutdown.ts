@@ -1,0 +1,314 @@
+/**
+ * The graceful shutdown of a whole service: its server, and its member or host.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  abortSignal,
+  callback,
+  type OptionShape,
+  parseOptions,
+  wholeNumber,
+  withMethods,
+} from "../codec/options.ts";
+import { messageOf } from "../contracts/errors.ts";
+import type { StopReason } from "../contracts/status.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import type { RaftHost } from "../host/raft_host.ts";
+import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
+import { type Log, logOf } from "../util/log.ts";
+import { onStopRequest } from "../util/signals.ts";
+import { sleep } from "../util/timers.ts";
+import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
+
+/** Options of {@linkcode shutDownOnSignal}. */
+export interface ShutdownOptions {
+  /**
+   * Closes your server. It returns a promise that resolves when the running
+   * requests have finished, or the server of `node:http` itself:
+   *
+   * - Deno: `() => server.shutdown()`
+   * - Bun: `() => server.stop()`
+   * - `node:http`: `() => server.close()`
+   */
+  readonly close?: (() => unknown) | undefined;
+  /**
+   * Milliseconds for which the service is no longer ready, but still accepts
+   * requests. Load balancers must notice in this time that it will stop.
+   *
+   * @default {1_000}
+   */
+  readonly drainMs?: number | undefined;
+  /**
+   * Milliseconds that running requests may take after the call of `close`. Then
+   * the member stops anyway, which also ends all streams that read from `watch`.
+   *
+   * @default {5_000}
+   */
+  readonly graceMs?: number | undefined;
+  /**
+   * Also begins the shutdown. If you abort it with an error, or with the reason
+   * why a member has stopped, the exit code reports a failure.
+   */
+  readonly signal?: AbortSignal | undefined;
+  /**
+   * Whether the process exits after the shutdown. With `false`, the call resolves
+   * with the exit code instead, so that you can clean up first.
+   *
+   * @default {true}
+   */
+  readonly exit?: boolean | undefined;
+}
+
+/**
+ * A `RaftHost` or a `WorkerHost`.
+ *
+ * @internal
+ */
+export type StoppableHost = Pick<
+  RaftHost,
+  "drain" | "events" | "groups" | "member" | "stop"
+>;
+
+type Target = AnyGroup | StoppableHost;
+
+/** How long a leader tries to transfer the leadership. */
+const HAND_OVER_MS = 2_000;
+/** How long a member still responds to other members after it was the leader. */
+const LATE_WRITES_MS = 500;
+/** How long the transfer and the stop may take together. */
+const STOP_MS = 10_000;
+/** How long the requests that the stop has ended may take to respond. */
+const LAST_RESPONSES_MS = 1_000;
+/** Time between two searches for idle connections of `node:http`. */
+const IDLE_MS = 100;
+/** Longer timers fire immediately. */
+const MAX_MS = 2 ** 31 - 1;
+
+const ACTION = "Cannot prepare the shutdown";
+
+const OPTIONS = z.strictObject(
+  {
+    close: callback<() => unknown>().optional(),
+    drainMs: wholeNumber(0, MAX_MS).default(1_000),
+    graceMs: wholeNumber(0, MAX_MS).default(5_000),
+    signal: abortSignal().optional(),
+    exit: z.boolean().default(true),
+  } satisfies OptionShape<ShutdownOptions>,
+);
+const TARGET = z.object({
+  member: withMethods<Target>("drain", "events", "stop"),
+});
+
+type Settings = z.output<typeof OPTIONS>;
+
+/**
+ * Shuts a service down gracefully on SIGTERM or SIGINT, or when its member fails,
+ * and then ends the process with an {@linkcode ExitCode}:
+ *
+ * 1. `status().ready` turns false, while all calls continue to work for `drainMs`.
+ * 2. `close` is called, and the running requests get `graceMs` to finish.
+ * 3. A leader transfers its leadership, and the member or the host stops.
+ *
+ * The last step takes 11 seconds at most. A second signal ends the process at
+ * once. A host shuts down by itself only if a failure leaves none of its members
+ * running, for example because its disk is full.
+ *
+ * If your program calls `stop()` itself, or `bun --hot` reloads it, this function
+ * only calls `close` and resolves, and the process continues.
+ *
+ * @example
+ * ```ts ignore
+ * const member = await startMember(options).catch(exitWithError);
+ * const server = Deno.serve(app.fetch);
+ * shutDownOnSignal(member, { close: () => server.shutdown() });
+ * ```
+ *
+ * @returns A promise that never rejects. You do not have to await it.
+ * @throws {TypeError | RangeError} At once, if an argument is wrong.
+ */
+export function shutDownOnSignal(
+  target: AnyGroup | StoppableHost,
+  options: ShutdownOptions = {},
+): Promise<ExitCode> {
+  parseOptions(ACTION, TARGET, { member: target });
+  return new Shutdown(target, parseOptions(ACTION, OPTIONS, options)).run();
+}
+
+class Shutdown {
+  readonly #target: Target;
+  readonly #settings: Settings;
+  readonly #log: Log;
+  /** Aborts at the end, to cancel the timers and the subscription. */
+  readonly #done = new AbortController();
+  /** Resolves with the reason, or with `null` if the program has called `stop`. */
+  readonly #begun: Promise<string | null>;
+  #begin: (reason: string | null) => void = () => {};
+  readonly #ignoreSignals: () => void;
+  #code: ExitCode = 0;
+
+  constructor(target: Target, settings: Settings) {
+    this.#target = target;
+    this.#settings = settings;
+    this.#log = logOf(target);
+    this.#begun = new Promise((resolve) => this.#begin = resolve);
+    this.#ignoreSignals = onStopRequest((signal) => this.#begin(signal));
+  }
+
+  async run(): Promise<ExitCode> {
+    const { drainMs, exit, graceMs, signal } = this.#settings;
+    const aborted = () => this.#aborted(signal?.reason);
+    if (signal?.aborted === true) aborted();
+    else if (signal !== undefined) addOnAbort(signal, aborted);
+    void this.#watch();
+    const reason = await this.#begun;
+    if (reason !== null) {
+      const line = `${this.#log.subject} is stopping: ${reason}`;
+      this.#log.write("info", "shutdown", line);
+      this.#target.drain();
+      await sleep(drainMs);
+    }
+    const closing = this.#close();
+    await this.#within(graceMs, closing);
+    if (!await this.#within(STOP_MS, this.#stop())) {
+      this.#report(`cannot stop within ${STOP_MS} ms`);
+    }
+    if (!await this.#within(LAST_RESPONSES_MS, closing)) {
+      const line = `${this.#log.subject} no longer waits for running requests`;
+      this.#log.write("warn", "shutdown", line);
+    }
+    if (signal !== undefined) removeOnAbort(signal, aborted);
+    this.#done.abort();
+    // Until the exit, a repeated signal must not replace the exit code.
+    if (exit && reason !== null) await exitAfterLog(this.#code);
+    this.#ignoreSignals();
+    return this.#code;
+  }
+
+  #aborted(reason: unknown): void {
+    const { code, message, name } = Object(reason);
+    const isFailure = typeof message === "string" && name !== "AbortError" &&
+      code !== "stopped";
+    if (isFailure) this.#failed({ code, message });
+    else this.#begin(messageOf(message ?? reason));
+  }
+
+  /** Continues during the shutdown, because a failure changes the exit code. */
+  async #watch(): Promise<void> {
+    const target = this.#target;
+    for await (const event of target.events({ signal: this.#done.signal })) {
+      if (event.type !== "stopped" || event.reason.code === "stopped") continue;
+      // The other groups of a host still have clients. And a host from which a
+      // group was moved away may get further groups.
+      const continues = "groups" in target &&
+        (event.reason.code === "removed" || membersOf(target).length > 0);
+      if (!continues) this.#failed(event.reason);
+    }
+    this.#begin(null);
+  }
+
+  #failed(reason: Pick<StopReason, "message"> & { code?: unknown }): void {
+    const isFinal = exitCodeOf(reason) === 3;
+    if (this.#code !== 3) this.#code = isFinal ? 3 : 1;
+    const what = typeof reason.code === "string" ? reason.code : reason.message;
+    this.#begin(`${what}; a restart ${isFinal ? "does not" : "can"} help`);
+  }
+
+  async #close(): Promise<void> {
+    try {
+      // No `await` here: a server without connections closes in the next tick.
+      const result = this.#settings.close?.();
+      await (isNodeServer(result) ? closed(result, this.#done.signal) : result);
+    } catch (error) {
+      this.#report(`cannot close its server: ${messageOf(error)}`);
+    }
+  }
+
+  async #stop(): Promise<void> {
+    try {
+      const led = await Promise.all(membersOf(this.#target).map(handOver));
+      // Other members may have sent writes to a former leader before they learned
+      // of the new one. If it stopped now, their outcome would be unknown.
+      if (led.includes(true)) await sleep(LATE_WRITES_MS);
+      await this.#target.stop();
+    } catch (error) {
+      this.#report(`cannot stop cleanly: ${messageOf(error)}`);
+    }
+  }
+
+  /** Returns false if `work` takes longer than `ms`. */
+  #within(ms: number, work: Promise<void>): Promise<boolean> {
+    const late = sleep(ms, { signal: this.#done.signal });
+    return Promise.race([work.then(() => true), late.then(() => false)]);
+  }
+
+  #report(problem: string): void {
+    this.#log.write("error", "shutdown", `${this.#log.subject} ${problem}`);
+    this.#code ||= 1;
+  }
+}
+
+function membersOf(target: Target): AnyGroup[] {
+  return "groups" in target
+    ? target.groups().flatMap((group) => target.member(group) ?? [])
+    : [target];
+}
+
+/**
+ * Transfers the leadership, so that writes do not wait for an election. Returns
+ * true if the member has given up its leadership.
+ */
+async function handOver(member: AnyGroup): Promise<boolean> {
+  const { conf, role, stopped } = member.status();
+  if (role !== "leader" || conf.voters.length < 2 || stopped !== null) {
+    return false;
+  }
+  const log = logOf(member);
+  try {
+    await member.transferLeadership(undefined, { timeoutMs: HAND_OVER_MS });
+    const { leader } = member.status();
+    const line =
+      `${log.subject} transferred the leadership to member ${leader}`;
+    log.write("info", "transfer", line);
+    return true;
+  } catch (error) {
+    // Stop anyway. The other members then hold an election, which takes longer.
+    const line = `${log.subject} could not transfer the leadership`;
+    log.write("warn", "transfer", `${line}: ${messageOf(error)}`);
+    return false;
+  }
+}
+
+/** A server of `node:http`, `node:http2` or `node:net`. */
+interface NodeServer {
+  once(event: "close", listener: () => void): void;
+  prependListener(
+    event: "request",
+    listener: (
+      request: { readonly httpVersionMajor: number },
+      response: { setHeader(name: string, value: string): void },
+    ) => void,
+  ): void;
+  closeIdleConnections?(): void;
+}
+
+function isNodeServer(value: unknown): value is NodeServer {
+  return "listening" in Object(value) && "prependListener" in Object(value);
+}
+
+/**
+ * Waits for a server whose `close` was called. On its own, such a server would
+ * keep serving its open connections for as long as they are busy.
+ */
+async function closed(server: NodeServer, signal: AbortSignal): Promise<void> {
+  const isClosed = new Promise<void>((resolve) => server.once("close", resolve))
+    .then(() => true);
+  server.prependListener("request", ({ httpVersionMajor }, response) => {
+    if (httpVersionMajor === 1) response.setHeader("connection", "close");
+  });
+  while (!await Promise.race([isClosed, sleep(IDLE_MS, { signal })])) {
+    if (signal.aborted) return;
+    server.closeIdleConnections?.();
+  }
+}

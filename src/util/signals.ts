@@ -1,0 +1,73 @@
+/**
+ * The signals with which supervisors and people stop a process.
+ *
+ * @module
+ */
+
+/**
+ * The global `process` of Deno, Bun and Node. Importing `node:process` instead
+ * would keep the importers from loading on edge runtimes.
+ */
+interface Process {
+  on(signal: string, listener: () => void): unknown;
+  off(signal: string, listener: () => void): unknown;
+  exit(code: number): never;
+}
+
+/** A signal to stop that repeats within this time is the same request. */
+const REPEAT_MS = 1_000;
+/** The exit codes with which a shell reports the signals. */
+const STOP_SIGNALS = { SIGINT: 130, SIGTERM: 143 } as const;
+
+type StopSignal = keyof typeof STOP_SIGNALS;
+
+/** @throws {TypeError} If the runtime has no processes. */
+export function ownProcess(): Process {
+  const process = Reflect.get(globalThis, "process");
+  if (typeof process?.on === "function") return process;
+  throw new TypeError(
+    "Cannot handle signals: the runtime has no global `process`, expected Deno, Bun or Node",
+  );
+}
+
+/**
+ * Calls `listener` each time the process receives the signal. A signal for a whole
+ * process group, as systemd and `timeout` send it, can arrive twice, because
+ * wrappers such as `deno task` pass their copy on. It counts once.
+ *
+ * @returns A function that removes the listener.
+ */
+export function onStopSignal(
+  signal: StopSignal,
+  listener: () => void,
+): () => void {
+  let lastAt = -Infinity;
+  const received = () => {
+    const now = performance.now();
+    if (now - lastAt < REPEAT_MS) return;
+    lastAt = now;
+    listener();
+  };
+  ownProcess().on(signal, received);
+  return () => ownProcess().off(signal, received);
+}
+
+/**
+ * Calls `listener` at the first SIGINT or SIGTERM. A second signal ends the
+ * process immediately, with 128 plus the number of the signal as in a shell.
+ *
+ * @returns A function that removes the listener.
+ */
+export function onStopRequest(
+  listener: (signal: StopSignal) => void,
+): () => void {
+  let isStopping = false;
+  const removers = (["SIGINT", "SIGTERM"] as const).map((signal) =>
+    onStopSignal(signal, () => {
+      if (isStopping) ownProcess().exit(STOP_SIGNALS[signal]);
+      isStopping = true;
+      listener(signal);
+    })
+  );
+  return () => removers.forEach((remove) => remove());
+}
