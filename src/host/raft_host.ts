@@ -187,6 +187,8 @@ export interface HostUse {
   readonly logSink?: LogSink | undefined;
   /** Called in each turn in which the status of a group may change. */
   readonly onWork?: (group: GroupId) => void;
+  /** Called at the end of `stop`, which waits for it. */
+  readonly onStop?: () => Promise<void> | undefined;
 }
 
 /** Lets the simulator replace parts of a host. */
@@ -505,7 +507,7 @@ export class LocalHost implements RaftHost {
   }
 
   stop(): Promise<void> {
-    this.#stopping ??= this.#stop();
+    this.#stopping ??= this.#stop().finally(this.#use.onStop);
     return this.#stopping;
   }
 

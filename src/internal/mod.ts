@@ -8,6 +8,16 @@
  * @ignore
  * @module
  */
+export { type AccessTokens, checkAccess } from "../admin/access.ts";
+export { refuseForeignPage } from "../admin/foreign_pages.ts";
+export {
+  codeOf,
+  describeFailure,
+  NOT_CACHED,
+  Problem,
+  RETRY_AFTER_SECONDS,
+  SAFE_METHODS,
+} from "../admin/problem.ts";
 export {
   decodeCbor,
   decodeStrictCbor,

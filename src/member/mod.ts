@@ -33,6 +33,7 @@
  * @module
  */
 import * as z from "zod";
+import type { AdminServerOptions } from "../admin/server.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import { type OptionShape, parseOptions, text } from "../codec/options.ts";
@@ -53,6 +54,7 @@ import {
   startWithParts,
 } from "./start_member.ts";
 
+export type { AdminServerOptions };
 export { type ExitCode, exitCodeOf, exitWithError } from "./exit.ts";
 export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
 export type {
@@ -93,6 +95,12 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
    * this member at another address, for example in a container.
    */
   readonly tcp?: Omit<TcpTransportOptions, "secret"> | undefined;
+  /**
+   * Serves the dashboard, the health checks, the metrics and the other routes of
+   * `@balsa/raft/admin` over HTTP, from before the member has its id until it is
+   * stopped. If your program has its own server, mount `adminApp` there instead.
+   */
+  readonly admin?: AdminServerOptions | undefined;
   /** Storage to use instead of the write-ahead log in `directory`. */
   readonly storage?: Storage | undefined;
   /** Transport to use instead of TCP. */
@@ -146,6 +154,14 @@ const OPTIONS = z.strictObject(
         params: { isTypeError: true, found: "is not an object" },
       },
     ).optional(),
+    admin: z.custom<AdminServerOptions>(
+      (admin) => typeof admin === "object" && admin !== null,
+      // The value may be the token.
+      {
+        error: "an object",
+        params: { isTypeError: true, found: "is not an object" },
+      },
+    ).optional(),
     storage: MEMBER_OPTIONS.storage.optional(),
     transport: MEMBER_OPTIONS.transport.optional(),
     recovery: z.strictObject({
@@ -184,11 +200,20 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
   });
   const { machine } = options;
   checkRecovery(settings);
+  const serve = settings.admin &&
+    (await import("../admin/server.ts")).prepareServer(
+      settings.admin,
+      settings.group,
+    );
   const [storage, transport] = await Promise.all([
     storageOf(settings),
     transportOf(settings),
   ]);
-  return await startWithParts({ ...settings, storage, transport }, machine);
+  return await startWithParts(
+    { ...settings, storage, transport },
+    machine,
+    serve,
+  );
 }
 
 /** Returns the given storage, or else a write-ahead log. */

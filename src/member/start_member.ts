@@ -9,7 +9,7 @@ import type { StateMachine } from "../contracts/state_machine.ts";
 import { type OptionShape, parseOptions } from "../codec/options.ts";
 import { startReloadable } from "../host/hot_reload.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
-import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
 import { LocalHost } from "../host/raft_host.ts";
 import {
   type CheckedGroupOptions,
@@ -103,7 +103,14 @@ export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const settings = parseOptions("Cannot start a member", OPTIONS, options, {
     owner: 'startMember() of "@balsa/raft/member"',
-    names: ["directory", "secret", "tcp", "restore", "forceNewCluster"],
+    names: [
+      "admin",
+      "directory",
+      "secret",
+      "tcp",
+      "restore",
+      "forceNewCluster",
+    ],
   });
   return await startWithParts(settings, options.machine);
 }
@@ -116,17 +123,26 @@ export function addressIn(
     membersOf({ id, members }).members?.find((it) => it.id === id)?.address;
 }
 
-/** Starts a member whose options are checked and complete. */
+/**
+ * Starts a member whose options are checked and complete.
+ *
+ * @param serve Starts a server before the member, which may have to wait for its
+ *   id. It returns the function that closes the server when the host stops.
+ */
 export function startWithParts<C, R, Q, A, E>(
   options: MemberSettings,
   machine: StateMachine<C, R, Q, A, E>,
+  serve?: (host: GroupHost) => Promise<() => Promise<void>>,
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const hostSettings = { ...options, address: addressIn(options) };
   // This comes first, so that contradicting options create no files.
   const onlyGroup = groupSettings(options, hostSettings);
   return startReloadable(hostSettings, async () => {
-    const host = await LocalHost.start(hostSettings, { onlyGroup });
+    let close: (() => Promise<void>) | undefined;
+    const onStop = () => close?.();
+    const host = await LocalHost.start(hostSettings, { onlyGroup, onStop });
     try {
+      close = await serve?.(host);
       return await host.startWithSettings(onlyGroup, machine);
     } catch (error) {
       // Ignore a failure of `stop`. The caller must get the original error.

@@ -54,12 +54,22 @@ const walls: Readonly<Record<string, Wall>> = {
   rsm: { code: [...common, "core", "npm:zod"] },
   host: { code: [...common, "core", "rsm", "npm:zod"] },
   member: {
-    code: [...common, "host", "storage/tools", "transports/tcp", "npm:zod"],
+    code: [
+      ...common,
+      "host",
+      "admin",
+      "storage/tools",
+      "transports/tcp",
+      "npm:zod",
+    ],
     types: ["core"],
   },
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
-  admin: { code: [...common, "npm:zod"], types: ["core"] },
+  admin: {
+    code: [...common, "host", "node:", "npm:@hono/", "npm:hono", "npm:zod"],
+    types: ["core"],
+  },
   "admin/cli": {
     code: [
       ...common,
@@ -126,7 +136,14 @@ const walls: Readonly<Record<string, Wall>> = {
     types: ["core"],
   },
   internal: {
-    code: [...common, "rsm", "machines", "transports/http", "transports/node"],
+    code: [
+      ...common,
+      "rsm",
+      "machines",
+      "admin",
+      "transports/http",
+      "transports/node",
+    ],
   },
   root: { code: [...common, "core", "rsm", "host", "member", "machines"] },
 };
@@ -177,7 +194,6 @@ const kvOrder: readonly string[] = [
   "cli/",
   "server/",
   "groups/",
-  "dashboard/",
   "http/",
   "etcd/",
   "config/",

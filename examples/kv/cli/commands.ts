@@ -10,7 +10,6 @@ import process from "node:process";
 import {
   adminSections,
   CA,
-  type Call,
   ENDPOINT,
   type FlagSpec,
   GROUP,
@@ -39,7 +38,6 @@ import {
   unlock,
   watchKeys,
 } from "./key_commands.ts";
-import { runRestartPlan } from "./restart_plan.ts";
 
 const DEFAULT_ENDPOINT = "127.0.0.1:8001";
 
@@ -286,22 +284,12 @@ ${ESCAPES}`,
   },
 };
 
-const ADMIN = adminSections(CONNECTION);
-Object.assign(ADMIN["Members"]?.["restart-plan"] ?? {}, {
-  run: (call: Call) =>
-    runRestartPlan(call.servers, {
-      id: call.args[0] === undefined ? undefined : Number(call.args[0]),
-      waitMs: call.time("wait") ?? Infinity,
-      isJson: call.form === "json",
-    }, call.io),
-});
-
 /** The program `kv`. */
 export const KV: Program = {
   name: "kv",
   version: manifest.version,
   about: "A replicated key-value store, and the client for it.",
-  sections: { ...SECTIONS, ...ADMIN },
+  sections: { ...SECTIONS, ...adminSections(CONNECTION) },
   defaultCommand: "cluster",
   defaultEndpoint: DEFAULT_ENDPOINT,
   advice: {

@@ -1,23 +1,21 @@
 /**
- * The routes that list, create and delete groups.
+ * The routes that create and delete groups.
  *
  * @module
  */
+import { isRaftError, RaftError } from "@balsa/raft";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import { addressOf } from "./admin.ts";
 import {
   createdAt,
   FIRST_GROUP,
   GROUP_PREFIX,
   groupSchema,
-  listGroups,
   raftGroupOf,
   readRaftGroup,
   TOMBSTONE_PREFIX,
 } from "./group_list.ts";
 import { retireRevisions, startRevisions } from "./group_revisions.ts";
-import { requireQuorum } from "./members.ts";
 import { pause } from "../util/pause.ts";
 import { WrongSender } from "./receiver.ts";
 import {
@@ -38,59 +36,15 @@ const statusSchema = z.object({
   group: z.int().optional(),
   leader: z.int().nullable().optional(),
 });
+const membersSchema = z.object({
+  members: z.array(
+    z.object({ id: z.int(), clientAddress: z.string().nullable() }),
+  ),
+});
 const createSchema = z.strictObject({ group: groupSchema });
-
-/**
- * `GET /groups`
- *
- * @throws {Problem} 503, if this member is a witness, which has no list.
- */
-export function listGroupStatuses(
-  { group: first, machine }: KvStore,
-  stores: ReadonlyMap<number, KvStore>,
-  call: Call,
-): Reply {
-  parametersOf(call, []);
-  const { members, id: self } = first.status();
-  if (members.find(({ id }) => id === self)?.role === "witness") {
-    throw new Problem(
-      503,
-      "witness",
-      "Cannot list the groups: a witness keeps no data. Ask another member",
-    );
-  }
-  const running = [...stores].map(([group, store]) => {
-    const { leader, members } = store.group.status();
-    const voters = members.filter(({ role }) => role === "voter");
-    return { group, leader, members: idsOf(members), voters: idsOf(voters) };
-  });
-  // This member may not have started all groups yet.
-  const others = listGroups(machine).filter(({ number }) => !stores.has(number))
-    .map(({ members, number }) => ({
-      group: number,
-      leader: null,
-      members: idsOf(members),
-      voters: idsOf(members),
-    }));
-  return jsonResponse({ groups: [...running, ...others] });
-}
 
 function idsOf(members: readonly { readonly id: number }[]): readonly number[] {
   return members.map(({ id }) => id);
-}
-
-/**
- * Returns a group that this member does not run yet, or in which this member
- * has not caught up. Returns `undefined` if no such group exists.
- */
-export function findUnready(
-  stores: ReadonlyMap<number, KvStore>,
-): number | undefined {
-  const isReady = (group: number) => stores.get(group)?.group.status().ready;
-  const machine = stores.get(FIRST_GROUP)?.machine;
-  const others = machine === undefined ? [] : listGroups(machine);
-  return [FIRST_GROUP, ...others.map(({ number }) => number)]
-    .find((group) => isReady(group) !== true);
 }
 
 /** `POST /groups` */
@@ -119,7 +73,11 @@ export async function createGroup(
   refuseTags(call.request, call.env);
   // The initial members must be the newest members. Otherwise, the group may
   // never get a leader.
-  await requireQuorum(store, `create group ${group}`);
+  await store.group.barrier({ timeoutMs: store.timeoutMs }).catch((error) => {
+    if (!isRaftError(error)) throw error;
+    const message = error.message.replace("read", `create group ${group}`);
+    throw new RaftError(error.code, message, { outcome: "notAppended" });
+  });
   // A witness does not know the list of groups, so only group 1 can use its
   // vote.
   const status = store.group.status();
@@ -332,4 +290,18 @@ async function ask(
     if (error instanceof WrongSender) onWrongSender?.(error.message);
     return undefined;
   }
+}
+
+/** A follower may not know the address of another one, but the leader does. */
+async function addressOf(
+  store: KvStore,
+  call: Call,
+  id: number,
+): Promise<string | null> {
+  const { id: self, members } = store.group.status();
+  const known = members.find((one) => one.id === id)?.clientAddress ?? null;
+  if (known !== null) return known;
+  const own = { id: self, address: "localhost", target: "/members" };
+  const body = membersSchema.parse(await (await store.ask(call, own)).json());
+  return body.members.find((one) => one.id === id)?.clientAddress ?? null;
 }

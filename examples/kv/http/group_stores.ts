@@ -7,8 +7,9 @@ import { FIRST_GROUP, readRaftGroup } from "./group_list.ts";
 import { hasStarted, startRevisions } from "./group_revisions.ts";
 import { noSuchGroup } from "./group_routes.ts";
 import { Problem, RETRY_AFTER_SECONDS, SAFE_METHODS } from "./replies.ts";
-import { ADMIN_ROUTES } from "./routes.ts";
 import type { Call, KvStore } from "./store.ts";
+
+const DIAGNOSTICS = ["/members", "/record", "/explain"];
 
 /** The groups of this member. */
 export class GroupStores {
@@ -100,10 +101,11 @@ export class GroupStores {
 /** Returns true for stale reads and diagnostics, which need no quorum. */
 function acceptsOldState({ path, request, target }: Call): boolean {
   return SAFE_METHODS.has(request.method) &&
-    (ADMIN_ROUTES.has(path) || /[?&]consistency=stale(&|$)/.test(target));
+    (DIAGNOSTICS.includes(path) || /[?&]consistency=stale(&|$)/.test(target));
 }
 
-function starting(what: string): Problem {
+/** Creates the error for a part of the server that does not run yet. */
+export function starting(what: string): Problem {
   return new Problem(503, "starting", `Cannot serve: ${what} is starting`, {
     headers: { "retry-after": RETRY_AFTER_SECONDS },
   });

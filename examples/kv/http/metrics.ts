@@ -1,12 +1,9 @@
 /**
- * Metrics of the HTTP server and its member for Prometheus.
+ * Metrics of the HTTP server for Prometheus.
  *
  * @module
  */
-import process from "node:process";
-import { RaftMetrics } from "@balsa/raft/metrics";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
-import { openFileCount, openFileLimit } from "../util/process_io.ts";
 
 /** Upper bounds of the duration buckets, in seconds. */
 const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];
@@ -55,8 +52,6 @@ export function ignoreDuration(request: Request): void {
 
 /** Counts the responses and collects the values of other components. */
 export class Metrics {
-  /** Metrics of the Raft host. The host needs this as its option `metrics`. */
-  readonly raft: RaftMetrics;
   readonly #server = new Registry();
   readonly #responses = new Map(
     METHODS.map((name) => [name, noResponses(name)]),
@@ -65,12 +60,7 @@ export class Metrics {
   readonly #errors: Counter<"code">;
   readonly #durations: Histogram<"method">;
 
-  /**
-   * @param numberOf Returns the number that clients use for a Raft group, or
-   * `null` if they cannot use it yet.
-   */
-  constructor(numberOf: (raftGroup: number) => number | null) {
-    this.raft = new RaftMetrics({ nameOf: numberOf });
+  constructor() {
     const registers = [this.#server];
     const responses = [...this.#responses.values(), this.#others];
     new Counter({
@@ -101,37 +91,6 @@ export class Metrics {
       buckets: BUCKETS,
       registers,
     });
-    const fileLimit = openFileLimit();
-    const startedAt = Date.now() / 1_000 - process.uptime();
-    this.add({
-      name: "process_start_time_seconds",
-      type: "gauge",
-      help: "Time when the process started.",
-      read: () => startedAt,
-    }, {
-      name: "process_cpu_seconds_total",
-      type: "counter",
-      help: "Processor time used.",
-      read() {
-        const { user, system } = process.cpuUsage();
-        return (user + system) / 1e6;
-      },
-    }, {
-      name: "process_resident_memory_bytes",
-      type: "gauge",
-      help: "Memory in use.",
-      read: () => process.memoryUsage().rss,
-    }, {
-      name: "process_open_fds",
-      type: "gauge",
-      help: "Open files and sockets. Only on Linux.",
-      read: openFileCount,
-    }, {
-      name: "process_max_fds",
-      type: "gauge",
-      help: "Maximum number of open files and sockets.",
-      read: () => fileLimit,
-    });
   }
 
   /** Adds metrics whose values come from other components. */
@@ -157,8 +116,8 @@ export class Metrics {
   }
 
   /** Returns all metrics in the text format of Prometheus. */
-  async render(): Promise<string> {
-    return await this.#server.metrics() + this.raft.text();
+  render(): Promise<string> {
+    return this.#server.metrics();
   }
 }
 

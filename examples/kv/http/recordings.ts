@@ -1,5 +1,5 @@
 /**
- * Recordings of the latest inputs of a member: the route, and the files that a
+ * Recordings of the latest inputs of a member: the files that a
  * member leaves after an error. `deno task sim --replay` replays them.
  *
  * @module
@@ -7,33 +7,14 @@
 import type { RaftErrorCode } from "@balsa/raft";
 import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { BACKUP_HEADERS } from "./backups.ts";
 import { messageOf } from "../util/exit.ts";
-import {
-  type Call,
-  type KvGroup,
-  type KvStore,
-  parametersOf,
-} from "./store.ts";
+import type { KvGroup } from "./store.ts";
 
 /** Why a member stops without an error. */
 export const PLANNED_STOPS: ReadonlySet<RaftErrorCode> = new Set([
   "stopped",
   "removed",
 ]);
-
-/** `GET /record` */
-export async function getRecording(
-  { group }: KvStore,
-  call: Call,
-): Promise<Response> {
-  parametersOf(call, []);
-  const recording = await group.recording();
-  // Copy the shared headers, because Hono's server adds the length of this
-  // response to the object.
-  const headers = { ...BACKUP_HEADERS };
-  return new Response(new Uint8Array(recording), { headers });
-}
 
 /** Returns the file that {@linkcode keepRecording} writes. */
 export function recordingFile(directory: string, group: number): string {

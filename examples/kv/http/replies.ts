@@ -5,6 +5,7 @@
  */
 import { Buffer } from "node:buffer";
 import { isRaftError, type ProposalOutcome, RaftError } from "@balsa/raft";
+import { describeFailure, NOT_CACHED, Problem } from "@balsa/raft/internal";
 import type {
   KvAnswer,
   KvItem,
@@ -13,52 +14,15 @@ import type {
 } from "@balsa/raft/machines/kv";
 import { messageOf } from "../util/exit.ts";
 
-/** An error with the HTTP response that it causes. */
-export class Problem extends Error {
-  /** The HTTP status. */
-  readonly status: number;
-  /** The `code` in the response body, for programs. */
-  readonly code: string;
-  /** Additional headers. */
-  readonly headers: Readonly<Record<string, string>>;
-  /** Additional fields of `error` in the response body. */
-  readonly details: Readonly<Record<string, unknown>>;
-
-  /** Creates an error. `message` is for people. */
-  constructor(
-    status: number,
-    code: string,
-    message: string,
-    { details = {}, headers = {} }: Partial<
-      Pick<Problem, "details" | "headers">
-    > = {},
-  ) {
-    super(message);
-    this.name = "Problem";
-    this.status = status;
-    this.code = code;
-    this.headers = headers;
-    this.details = details;
-  }
-}
-
-/** Methods that never change data. */
-export const SAFE_METHODS: ReadonlySet<string> = new Set([
-  "GET",
-  "HEAD",
-  "OPTIONS",
-]);
+export {
+  codeOf,
+  NOT_CACHED,
+  Problem,
+  RETRY_AFTER_SECONDS,
+  SAFE_METHODS,
+} from "@balsa/raft/internal";
 
 const JSON_TYPE = "application/json";
-
-/** `Retry-After` of temporary errors, in seconds. */
-export const RETRY_AFTER_SECONDS = "1";
-
-/**
- * `Cache-Control` of responses that caches must not store. Without this header,
- * caches may store some responses indefinitely, even errors.
- */
-export const NOT_CACHED = "no-store";
 
 /**
  * An HTTP response as a plain object with a complete body. Creating and sending
@@ -131,66 +95,18 @@ export function textResponse(
   };
 }
 
-/** Creates an error response. All errors have this format. */
-function errorResponse(
-  status: number,
-  code: string,
-  message: string,
-  options: {
-    readonly outcome?: ProposalOutcome | undefined;
-    readonly headers?: Readonly<Record<string, string>> | undefined;
-    readonly details?: Readonly<Record<string, unknown>> | undefined;
-  } = {},
-): Content {
-  const { details, headers, outcome } = options;
-  // JSON omits an undefined outcome.
-  const error = { code, message, outcome, ...details };
-  return jsonResponse(
-    { error },
-    headers === undefined ? { status } : { status, headers },
+/** Creates the response to a request that the server cannot read. */
+export function badRequest(error: unknown): Content {
+  return failureResponse(
+    new Problem(400, "badRequest", messageOf(error)),
+    "GET",
   );
 }
 
-/** Creates the response to a request that the server cannot read. */
-export function badRequest(error: unknown): Content {
-  return errorResponse(400, "badRequest", messageOf(error));
-}
-
-/** Returns the `code` in the response for a failed request. */
-export function codeOf(error: unknown): string {
-  return error instanceof Problem || isRaftError(error)
-    ? error.code
-    : "internal";
-}
-
-/**
- * Creates the response for a failed request. For a write, `outcome` tells the
- * client whether the write may still take effect. A `Problem` means that
- * nothing was written. Responses with status 412 have no `outcome`, because the
- * status already says that nothing was written.
- */
+/** Creates the response for a failed request. All errors have this format. */
 export function failureResponse(error: unknown, method: string): Content {
-  const isWrite = !SAFE_METHODS.has(method);
-  if (error instanceof Problem) {
-    return errorResponse(error.status, error.code, error.message, {
-      outcome: isWrite && error.status !== 412 ? "notAppended" : undefined,
-      headers: error.headers,
-      details: error.details,
-    });
-  }
-  if (!isRaftError(error)) {
-    return errorResponse(500, codeOf(error), messageOf(error), {
-      outcome: isWrite ? "unknown" : undefined,
-    });
-  }
-  const status = error.httpStatus;
-  return errorResponse(status, error.code, error.message, {
-    // The error of a read has no outcome, but a write may have needed the read.
-    outcome: error.outcome ?? (isWrite ? "unknown" : undefined),
-    headers: status === 503 && error.code !== "unsupported"
-      ? { "retry-after": RETRY_AFTER_SECONDS }
-      : undefined,
-  });
+  const { body, ...init } = describeFailure(error, method);
+  return jsonResponse(body, init);
 }
 
 /**

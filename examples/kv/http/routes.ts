@@ -3,13 +3,7 @@
  *
  * @module
  */
-import {
-  changeLeader,
-  clearClient,
-  getExplanation,
-  listMembers,
-  takeSnapshot,
-} from "./admin.ts";
+import { clearClient } from "./admin.ts";
 import { runBatch } from "./batch.ts";
 import { deleteKey, getKey, listKeys, putKey, runTxn } from "./keys.ts";
 import {
@@ -20,8 +14,6 @@ import {
   revokeLease,
 } from "./leases.ts";
 import { getLock, releaseLock, renewLock, takeLock } from "./locks.ts";
-import { changeMembers } from "./members.ts";
-import { getRecording } from "./recordings.ts";
 import type { Reply } from "./replies.ts";
 import type { Call, KvStore } from "./store.ts";
 import { watch, watchMany } from "./watch_routes.ts";
@@ -60,22 +52,7 @@ export const ROUTES: readonly (readonly [string, Handlers<StoreHandler>])[] = [
   ["/locks/:name{.+}/keepalive", [["POST", renewLock]]],
   ["/locks/*", [["GET", getLock], ["POST", takeLock], ["DELETE", releaseLock]]],
   ["/clients/*", [["DELETE", clearClient]]],
-  ["/members", [["GET", listMembers], ["POST", changeMembers]]],
-  ["/leader", [["POST", changeLeader]]],
-  ["/snapshot", [["POST", takeSnapshot]]],
-  ["/record", [["GET", getRecording]]],
-  ["/explain", [["GET", getExplanation]]],
 ];
-
-/** The routes that need the token of the administrator, if there is one. */
-export const ADMIN_ROUTES: ReadonlySet<string> = new Set([
-  "/clients/*",
-  "/members",
-  "/leader",
-  "/snapshot",
-  "/record",
-  "/explain",
-]);
 
 const KEY_METHODS: ReadonlyMap<string, StoreHandler> = new Map(KEY_HANDLERS);
 

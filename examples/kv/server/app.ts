@@ -3,31 +3,21 @@
  *
  * @module
  */
-import type { KvMachine } from "@balsa/raft/machines/kv";
-import { type Context, Hono } from "hono";
+import type { GroupHost } from "@balsa/raft";
 import {
   type AccessTokens,
   checkAccess,
-  needsToken,
-  type Role,
-} from "../http/access.ts";
-import { getStatus } from "../http/admin.ts";
-import { BACKUP_HEADERS, type BackupLimits, Backups } from "../http/backups.ts";
+  refuseForeignPage,
+} from "@balsa/raft/internal";
+import type { KvMachine } from "@balsa/raft/machines/kv";
+import { type Context, Hono } from "hono";
+import { GROUP_ROUTES, KvAdmin, STATE_ROUTES } from "../http/admin.ts";
 import { type BodyLimits, BodyReader } from "../http/body.ts";
 import { readCluster, startCluster, writeCluster } from "../http/clusters.ts";
-import { Dashboard, REPORT_PATH, STREAM_PATH } from "../dashboard/dashboard.ts";
 import { ETCD_PATH } from "./etcd.ts";
-import { refuseForeignPage, refuseUnknownHost } from "../http/foreign_pages.ts";
-import { backUpGroups } from "../http/group_backup.ts";
 import { FIRST_GROUP, splitPath } from "../http/group_list.ts";
-import {
-  deleteGroup,
-  findUnready,
-  listGroupStatuses,
-  noSuchGroup,
-  postGroup,
-} from "../http/group_routes.ts";
-import { GroupStores } from "../http/group_stores.ts";
+import { deleteGroup, noSuchGroup, postGroup } from "../http/group_routes.ts";
+import { GroupStores, starting } from "../http/group_stores.ts";
 import { postJoin } from "./join.ts";
 import type { RequestEnv } from "../http/listen.ts";
 import { Metrics } from "../http/metrics.ts";
@@ -44,9 +34,8 @@ import {
   textResponse,
   withHeader,
 } from "../http/replies.ts";
-import { choiceOf, headerOf, pathOf, targetOf } from "../http/request.ts";
+import { headerOf, pathOf, targetOf } from "../http/request.ts";
 import {
-  ADMIN_ROUTES,
   frequentHandler,
   type Handlers,
   ROUTES,
@@ -63,7 +52,7 @@ import { Watches, type WatchLimits } from "../http/watch.ts";
 export type { KvGroup } from "../http/store.ts";
 
 /** Settings of {@linkcode KvApp}. */
-export interface KvAppOptions extends BackupLimits, BodyLimits, WatchLimits {
+export interface KvAppOptions extends BodyLimits, WatchLimits {
   /** How long a request waits for a leader and a quorum, in milliseconds. */
   readonly timeoutMs: number;
   /** Name of the deployment. Default: unknown, so `POST /join` ignores it. */
@@ -95,7 +84,13 @@ const ALL_METHODS = "GET, HEAD, PUT, POST, DELETE, OPTIONS";
  * These routes never need a token, because load balancers and the address bars
  * of browsers do not send one. The page at `/` contains no data.
  */
-const OPEN_ROUTES: ReadonlySet<string> = new Set(["/", "/healthz", "/readyz"]);
+const OPEN_ROUTES: ReadonlySet<string> = new Set([
+  "/",
+  "/healthz",
+  "/livez",
+  "/readyz",
+  "/openapi.json",
+]);
 
 /**
  * The HTTP interface of one member. Requests that need the group wait until it
@@ -103,16 +98,13 @@ const OPEN_ROUTES: ReadonlySet<string> = new Set(["/", "/healthz", "/readyz"]);
  */
 export class KvApp {
   /** The metrics that `/metrics` returns. */
-  readonly metrics: Metrics = new Metrics((raftGroup) =>
-    this.#numbers.get(raftGroup) ?? null
-  );
+  readonly metrics: Metrics = new Metrics();
   /** The URL of this member for clients of etcd, or `null`. */
   etcdUrl: string | null = null;
   readonly #options: KvAppOptions;
   readonly #router: Hono<{ Bindings: RequestEnv }>;
   readonly #hostNames: ReadonlySet<string>;
   readonly #tokens: AccessTokens;
-  readonly #backups: Backups;
   readonly #bodies: BodyReader;
   readonly #watches: Watches;
   /** The groups of this member by their numbers. */
@@ -121,9 +113,8 @@ export class KvApp {
    * Maps the number of each Raft group to the number that clients use for it.
    */
   readonly #numbers = new Map<number, number>();
-  readonly #dashboard = new Dashboard(this.#stores);
   readonly #groups: GroupStores;
-  #draining = false;
+  #admin: KvAdmin | undefined;
   readonly #closing = new AbortController();
 
   /** Creates the routes. */
@@ -134,7 +125,6 @@ export class KvApp {
     );
     this.#tokens = options.tokens ?? {};
     this.#groups = new GroupStores(this.#stores, options.timeoutMs);
-    this.#backups = new Backups(options);
     this.#bodies = new BodyReader(options);
     this.#watches = new Watches(options);
     this.metrics.add({
@@ -170,7 +160,7 @@ export class KvApp {
         [
           method,
           async (call: Call) => {
-            if (ADMIN_ROUTES.has(path)) this.#authorize(call);
+            if (path === "/clients/*") this.#authorize(call);
             return await handler(await this.#groups.of(call), call);
           },
         ] as const
@@ -185,17 +175,9 @@ export class KvApp {
       this.#authorize(call);
       return handler(call);
     };
-    get("/backup", admin((call) => this.#backup(call)));
-    get(
-      "/status",
-      (call) => getStatus(this.#groups.attached(call.group), call),
-    );
     const other: readonly (readonly [string, Handlers<Handler>])[] = [
       ["/groups", [
-        [
-          "GET",
-          first((store, call) => listGroupStatuses(store, this.#stores, call)),
-        ],
+        ["GET", first((_, call) => this.#toAdmin(call))],
         ["POST", admin(first(postGroup))],
       ]],
       ["/groups/:id", [["DELETE", admin(first(deleteGroup))]]],
@@ -209,30 +191,20 @@ export class KvApp {
     for (const [path, handlers] of other) {
       app.all(path, (context) => dispatch(context, handlers));
     }
-    get("/", (call) => this.#dashboard.page(call));
-    get(
-      REPORT_PATH,
-      first((store, call) => {
-        this.#authorize(call, "client");
-        return this.#dashboard.report(store, call);
-      }),
-    );
-    get(
-      STREAM_PATH,
-      first((store, call) => {
-        this.#authorize(call, "client");
-        return this.#dashboard.stream(store, call);
-      }),
-    );
     get(ETCD_PATH, (call) => {
       parametersOf(call, []);
       return jsonResponse({ url: this.etcdUrl });
     });
-    get("/healthz", (call) => {
-      parametersOf(call, []);
-      return jsonResponse({ alive: true });
-    });
-    get("/readyz", (call) => this.#ready(call));
+    // The admin app does not exist until the host has read its log.
+    for (const path of ["/healthz", "/livez"]) {
+      get(path, (call) => {
+        parametersOf(call, []);
+        return jsonResponse({ alive: true });
+      });
+    }
+    for (const path of [...STATE_ROUTES, ...GROUP_ROUTES]) {
+      app.all(path, (context) => this.#toAdmin(callOf(context)));
+    }
     get("/metrics", (call) => this.#render(call));
     app.notFound((context) => {
       const { method, path } = context.req;
@@ -262,6 +234,7 @@ export class KvApp {
     const { group, path } = splitPath(target);
     const handler = frequentHandler(method, path);
     const receiver = receiverOf(target);
+    const call = { request, env, target, group, path };
     let first: KvStore | undefined;
     let reply: Reply;
     try {
@@ -272,22 +245,20 @@ export class KvApp {
       this.#checkClient(request, env);
       if (handler === undefined) reply = await this.#router.fetch(request, env);
       else {
-        const call = { request, env, target, group, path };
         const store = this.#groups.usable(group) ?? await this.#groups.of(call);
         reply = await handler(store, call);
       }
     } catch (error) {
       reply = this.#fail(error, request, env);
     }
-    const now = performance.now();
-    const ms = now - start;
+    const ms = performance.now() - start;
     const { status } = reply;
     // Do not count health checks. Otherwise, a failed health check would count
     // as a failed request of a client.
     if (handler !== undefined || !OPEN_ROUTES.has(path)) {
       this.metrics.count(request, status, ms);
     }
-    this.#dashboard.count(method, target, status, ms, now);
+    this.#admin?.count(call, status, ms);
     return first === undefined ? reply : withHeader(reply, SENDER, first.name);
   };
 
@@ -296,6 +267,13 @@ export class KvApp {
     request: Request,
     env?: RequestEnv,
   ): Promise<Response> => responseOf(await this.reply(request, env));
+
+  /** Adds the routes of operators, which also work while a member waits. */
+  serve(host: GroupHost): void {
+    const { hostNames, timeoutMs } = this.#options;
+    const parts = { stores: this.#stores, tokens: this.#tokens };
+    this.#admin ??= new KvAdmin(host, { ...parts, hostNames, timeoutMs });
+  }
 
   /**
    * Attaches a group and its machine. The first group has the number 1, and its
@@ -321,7 +299,7 @@ export class KvApp {
       timeoutMs: this.#options.timeoutMs,
     });
     this.#numbers.set(group.group, number);
-    if (number === FIRST_GROUP) this.#dashboard.follow(group);
+    this.serve(group.host);
     this.#groups.attach(number, store);
   }
 
@@ -341,11 +319,6 @@ export class KvApp {
     this.#groups.areTrusted = true;
   }
 
-  /** Makes `/readyz` respond with 503. All other routes keep working. */
-  drain(): void {
-    this.#draining = true;
-  }
-
   /**
    * Ends the watches, and the requests that wait for a lock. Call this method
    * when the server begins to close, because these requests can last very long.
@@ -358,7 +331,6 @@ export class KvApp {
   /** Stops all timers. Call it after the server has closed. */
   close(): void {
     this.endWatches();
-    this.#backups.close();
     this.#bodies.close();
   }
 
@@ -369,7 +341,10 @@ export class KvApp {
   #checkClient(request: Request, env?: RequestEnv): void {
     const { method } = request;
     if (!SAFE_METHODS.has(method)) {
-      refuseForeignPage(request, env, this.#hostNames);
+      refuseForeignPage(
+        (name) => headerOf(request, env, name),
+        this.#hostNames,
+      );
     }
     // Load balancers send OPTIONS to check that a server is running.
     if (this.#tokens.client === undefined || method === "OPTIONS") return;
@@ -395,21 +370,25 @@ export class KvApp {
     return failureResponse(error, request.method);
   }
 
-  /**
-   * Checks the token, and refuses all requests of foreign web pages, even reads.
-   * The page usually cannot see the response, but a backup would still cost the
-   * member memory and disk reads. Without tokens, this method cannot detect a
-   * foreign page that loads one of these routes over HTTP as an image, because
-   * the browser then sends no origin.
-   *
-   * @throws {Problem} 401 or 403.
-   */
-  #authorize({ env, request }: Call, need: Role = "admin"): void {
-    refuseForeignPage(request, env, this.#hostNames);
-    if (!needsToken(this.#tokens, need)) {
-      refuseUnknownHost(request, env, this.#hostNames);
+  /** @throws {Problem} 401 or 403, unless an administrator has sent the call. */
+  #authorize({ env, request }: Call): void {
+    checkAccess(this.#tokens, headerOf(request, env, "authorization"), "admin");
+  }
+
+  /** Waits for the group of a request, and lets the admin app respond. */
+  async #toAdmin(call: Call): Promise<Response> {
+    const { env, group, path, request } = call;
+    const isOfOther = path === "/explain" && group !== FIRST_GROUP;
+    if (GROUP_ROUTES.includes(path) || isOfOther) await this.#groups.of(call);
+    if (this.#admin === undefined) throw starting("the member");
+    const body = request.method === "POST"
+      ? await this.#bodies.read(request, env)
+      : null;
+    const response = await this.#admin.respond(call, body);
+    if (!response.ok && request.method !== "HEAD" && !OPEN_ROUTES.has(path)) {
+      this.metrics.countError((await response.clone().json()).error.code);
     }
-    checkAccess(this.#tokens, headerOf(request, env, "authorization"), need);
+    return response;
   }
 
   /** Returns the store of `/cluster/{id}`. */
@@ -419,66 +398,17 @@ export class KvApp {
     return await this.#groups.of({ ...call, group: Number(id) });
   }
 
-  async #backup(call: Call): Promise<Reply> {
-    const { request } = call;
-    const query = parametersOf(call, ["consistency"]);
-    const consistency = choiceOf(query, "consistency", "linearizable", "stale");
-    if (call.group !== FIRST_GROUP) {
-      throw new Problem(
-        409,
-        "notFirstGroup",
-        `Cannot back up only group ${call.group}: /backup contains all groups`,
-      );
-    }
-    if (request.method === "HEAD") {
-      return new Response(null, { headers: BACKUP_HEADERS });
-    }
-    const first = await this.#groups.first();
-    const storeOf = (group: number) => this.#groups.of({ ...call, group });
-    const { timeoutMs } = this.#options;
-    return await this.#backups.respond(
-      { backup: (options = {}) => backUpGroups(first, storeOf, options) },
-      { consistency, timeoutMs },
-    );
-  }
-
-  #ready(call: Call): Reply {
-    const query = parametersOf(call, ["groups"]);
-    const groups = choiceOf(query, "groups", "first", "all");
-    if (this.#draining) {
-      throw new Problem(
-        503,
-        "stopping",
-        "Cannot serve: the member is stopping",
-      );
-    }
-    const status = this.#groups.attached(call.group).group.status();
-    const behind = groups === "all" ? findUnready(this.#stores) : undefined;
-    const own = status.members.find(({ id }) => id === status.id);
-    if (status.ready && behind === undefined && own?.role === "witness") {
-      throw new Problem(
-        503,
-        "witness",
-        "Cannot serve: a witness keeps no data",
-      );
-    }
-    if (status.ready && behind === undefined) {
-      return jsonResponse({ ready: true });
-    }
-    throw new Problem(
-      503,
-      "notReady",
-      status.ready
-        ? `Cannot serve group ${behind}: it is not ready`
-        : status.leader === null
-        ? "Cannot serve: no leader is known"
-        : `Cannot serve: the member is not ready, applied index ${status.appliedIndex}, commit index ${status.commitIndex}`,
-    );
-  }
-
   async #render(call: Call): Promise<Reply> {
     parametersOf(call, []);
-    const text = await this.metrics.render();
+    const request = new Request(call.request.url, {
+      headers: call.request.headers,
+    });
+    const ofHost = await this.#admin?.respond({
+      ...call,
+      request,
+      target: "/metrics",
+    });
+    const text = await this.metrics.render() + (await ofHost?.text() ?? "");
     return textResponse(text, "text/plain; version=0.0.4");
   }
 
@@ -500,16 +430,18 @@ async function dispatch(
   context: KvContext,
   handlers: Handlers<Handler>,
 ): Promise<Response> {
-  const { env, req: { raw: request } } = context;
+  const { raw: request } = context.req;
   const method = request.method === "HEAD" ? "GET" : request.method;
   for (const [name, handler] of handlers) {
-    if (name !== method) continue;
-    const target = targetOf(request, env);
-    const call = { request, env, target, ...splitPath(target) };
-    return responseOf(await handler(call));
+    if (name === method) return responseOf(await handler(callOf(context)));
   }
   const names = handlers.map(([name]) => name === "GET" ? "GET, HEAD" : name);
   return otherMethod(context, names.join(", "));
+}
+
+function callOf({ env, req: { raw: request } }: KvContext): Call {
+  const target = targetOf(request, env);
+  return { request, env, target, ...splitPath(target) };
 }
 
 function envOf(env: unknown): RequestEnv | undefined {

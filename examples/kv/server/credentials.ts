@@ -15,7 +15,7 @@ import {
   usage,
 } from "@balsa/raft/internal/cli";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
-import type { AccessTokens } from "../http/access.ts";
+import type { AccessTokens } from "@balsa/raft/internal";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";
 import { messageOf } from "../util/exit.ts";
 import { HttpCertificate } from "../http/certificate.ts";

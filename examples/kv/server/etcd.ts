@@ -7,7 +7,7 @@ import { EtcdServer } from "../etcd/mod.ts";
 import { LOCK_PREFIX } from "@balsa/raft/machines/kv";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
-import { checkAccess } from "../http/access.ts";
+import { checkAccess } from "@balsa/raft/internal";
 import { formatHostPort, SCHEME, type ServeConfig } from "../config/config.ts";
 import type { Credentials } from "./credentials.ts";
 import { EXIT, ExitError, messageOf } from "../util/exit.ts";

@@ -20,7 +20,6 @@ import {
 import { WalStorage, type WalStorageOptions } from "@balsa/raft/storage/wal";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import { askLeader } from "../http/admin.ts";
 import { nameSchema, peerSchema, WANTED_REACHABLE } from "../config/config.ts";
 import { EXIT, ExitError, messageOf } from "../util/exit.ts";
 import { FIRST_GROUP } from "../http/group_list.ts";
@@ -149,6 +148,30 @@ export async function postJoin(
     // The server retries its request only after a status of 500 or higher.
     throw new Problem(503, error.code, error.message);
   }
+}
+
+/** Returns `undefined` if the leader is unknown or does not respond. */
+async function askLeader(
+  store: KvStore,
+  call: Call,
+  body: string,
+): Promise<Reply | undefined> {
+  const { leader, members } = store.group.status();
+  const { clientAddress: address, id } =
+    members.find(({ id }) => id === leader) ?? {};
+  if (!address || id === undefined) return undefined;
+  const signal = AbortSignal.timeout(store.timeoutMs);
+  const request = {
+    id,
+    address,
+    target: call.target,
+    method: "POST",
+    body,
+    signal,
+  };
+  return await store.ask(call, request)
+    .then(async (it) => jsonResponse(await it.json(), { status: it.status }))
+    .catch(() => undefined);
 }
 
 /**

@@ -4,8 +4,7 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
-import { isExposed } from "@balsa/raft/internal";
-import type { AccessTokens } from "../http/access.ts";
+import { type AccessTokens, isExposed } from "@balsa/raft/internal";
 import {
   formatHostPort,
   type HostPort,

@@ -18,7 +18,6 @@ import {
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
 import { Throttle } from "@balsa/raft/internal";
 import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
-import type { RaftMetrics } from "@balsa/raft/metrics";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
@@ -183,11 +182,11 @@ export async function serve(
     storage,
     transport,
     log,
-    metrics: app.metrics.raft,
   }).catch(async (error) => {
     await server.close(0);
     throw error;
   });
+  app.serve(host);
   const undo = async (error: unknown) => {
     // The caller must get the first error.
     await host.stop().catch(() => {});
@@ -273,7 +272,7 @@ export async function serve(
   const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
   io.out(`ready id=${config.id} http=${http} raft=${host.address}${etcdPart}`);
   const reason = await Promise.race([asked, group.closed, otherFailed]);
-  app.drain();
+  host.drain();
   connections.drain();
   if (typeof reason !== "string") {
     void keepRecording(group, config.data, warn);
@@ -325,7 +324,6 @@ async function startHost(
     readonly storage: MemberStorage;
     readonly transport: Transport;
     readonly log: Log;
-    readonly metrics: RaftMetrics;
   },
 ): Promise<RaftHost> {
   try {

@@ -5,7 +5,7 @@
  * @module
  */
 import { spawnSync } from "node:child_process";
-import { readdirSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import process from "node:process";
 import { onStopRequest } from "@balsa/raft/internal";
 import { type CommandIo, openProcessIo } from "@balsa/raft/internal/cli";
@@ -61,19 +61,6 @@ export function openFileLimit(): number {
   }
   const limit = Number.parseInt(text ?? "", 10);
   return Number.isNaN(limit) ? Infinity : limit;
-}
-
-/**
- * Returns the number of open files and sockets of this process, or NaN if the
- * system does not report the number.
- */
-export function openFileCount(): number {
-  try {
-    // Reading the directory needs one more file.
-    return readdirSync("/proc/self/fd").length - 1;
-  } catch {
-    return NaN;
-  }
 }
 
 /**

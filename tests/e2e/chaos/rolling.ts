@@ -4,8 +4,7 @@
  *
  * @module
  */
-import { runRestartPlan } from "../../../examples/kv/cli/restart_plan.ts";
-import { Servers } from "../../../src/admin/cli/servers.ts";
+import { run } from "../../examples/kv/support/run_client.ts";
 import { Connection, NotSeen } from "../kv/balancer.ts";
 import { ProcessCluster } from "./cluster.ts";
 import type { Program } from "./program.ts";
@@ -108,12 +107,10 @@ async function untilItMayStop(
   id: number,
   ports: readonly number[],
 ): Promise<void> {
-  const lines: string[] = [];
-  const io = { out: () => {}, err: (line: string) => void lines.push(line) };
   const endpoints = ports.map((port) => `127.0.0.1:${port}`).join();
-  const options = { id, waitMs: PATIENCE_MS, isJson: true };
-  const code = await runRestartPlan(new Servers({ endpoints }), options, io);
-  if (code !== 0) throw new Error(lines.join("\n"));
+  const flags = ["--endpoint", endpoints, "--wait", `${PATIENCE_MS}ms`];
+  const { code, err } = await run("restart-plan", `${id}`, ...flags);
+  if (code !== 0) throw new Error(err);
 }
 
 /** Restarts each member once. The first one is the leader. */

@@ -1,6 +1,7 @@
 /** Tests the dashboard of the key-value server in a browser. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import axe from "axe-core";
+import { Hono } from "hono";
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
@@ -9,6 +10,7 @@ import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { ServerProcess } from "./server_process.ts";
 import { bundleWorker } from "../bundle_worker.ts";
+import { Cluster, TOKEN } from "../../admin/cluster.ts";
 import { freePorts } from "../../support/ports.ts";
 import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -323,6 +325,28 @@ describe("the dashboard of a cluster", () => {
     await page.getByText("Then restart them").waitFor();
     await page.getByText("Details").click();
     await page.getByText("no quorum").waitFor();
+  });
+});
+
+describe("the dashboard below a path of a service", () => {
+  it("works with and without a slash at the end of its address", async () => {
+    const cluster = await new Cluster().start(3);
+    const { fetch } = new Hono().route("/ops/raft", cluster.at(1).app);
+    const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
+    const server = Deno.serve(options, (request) => fetch(request));
+    for (const [id, end] of [[2, ""], [3, "/"]] as const) {
+      const page = await open(
+        `http://127.0.0.1:${server.addr.port}/ops/raft${end}`,
+      );
+      await page.getByRole("dialog").getByLabel("Token").fill(TOKEN);
+      await confirm(page);
+      await verdict(page, "Writes work. All 3 members are running.");
+      await act(page, id, "Take snapshot");
+      await card(page, id).getByText(/^\d+ B$/).waitFor();
+      await page.close();
+    }
+    await cluster.stop();
+    await server.shutdown();
   });
 });
 

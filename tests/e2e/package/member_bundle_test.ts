@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { bundle, compile, run } from "../../../tools/programs.ts";
-import { freeAddress } from "../../support/ports.ts";
+import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** Classes that a bundle contains only with the write-ahead log or with TCP. */
@@ -55,11 +55,15 @@ describe("A bundle", () => {
       },
     ));
 
-  it("with startMember finds both in an executable of Bun", async () => {
-    const address = await freeAddress();
+  it("with startMember finds both, and the admin app, in an executable of Bun", async () => {
+    const [address, listen] = (await freePorts(2)).map((port) =>
+      `127.0.0.1:${port}`
+    );
     await withBundle(
       ["startMember", "src/member/mod.ts"],
-      (folder) => `members: ["${address}"], directory: "${folder}/data"`,
+      (folder) =>
+        `members: ["${address}"], directory: "${folder}/data",
+        admin: { listen: "${listen}" }`,
       async (folder, file) => {
         assert(DEFAULT_PARTS.test(await Deno.readTextFile(file)));
         compile(file, `${folder}/main`);

@@ -49,9 +49,13 @@ describe("KvApp", () => {
     it(`with ${what} responds with ${ofClient} to clients and ${ofAdmin} to operators that send "${sent}"`, async () => {
       const app = new KvApp({ timeoutMs: 1, tokens });
       const headers = { authorization: `Bearer ${sent}` };
-      const expected = { status: ofClient, explain: ofAdmin };
+      const expected = { status: ofClient, "clients/a": ofAdmin };
       for (const [path, status] of Object.entries(expected)) {
-        const request = new Request(`http://127.0.0.1/${path}`, { headers });
+        const method = path === "status" ? "GET" : "DELETE";
+        const request = new Request(`http://127.0.0.1/${path}`, {
+          method,
+          headers,
+        });
         const response = await app.fetch(request);
         assertEquals(response.status, status);
         const challenge = response.headers.get("www-authenticate");
@@ -67,7 +71,7 @@ describe("KvApp", () => {
       (await app.fetch(new Request(`http://a${path}`, { method }))).status;
     assertEquals(await statusOf("/healthz"), 200);
     assertEquals(await statusOf("/readyz"), 503);
-    assertEquals(await statusOf("/", "OPTIONS"), 204);
+    assertEquals(await statusOf("/kv", "OPTIONS"), 204);
     assertEquals(await statusOf("/metrics"), 401);
     assertEquals(await statusOf("/unknown"), 401);
     app.close();

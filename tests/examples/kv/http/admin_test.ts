@@ -10,6 +10,8 @@ import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/testing";
 import { BackupReader } from "../../../../src/codec/backup_format.ts";
+import { EventReader } from "../../../support/event_reader.ts";
+import { present } from "../../../support/present.ts";
 import { assertError, type TestResponse, Trio } from "../support/trio.ts";
 
 let trio: Trio;
@@ -71,6 +73,34 @@ describe("GET /backup", () => {
     assertEquals(head.status, 200);
     const type = head.headers.get("content-type");
     assertEquals(type, "application/octet-stream");
+  });
+});
+
+describe("the dashboard", () => {
+  it("counts requests for keys, but not those of operators", async () => {
+    const own = await Trio.start({ timeoutMs: 20_000 });
+    const paths = ["/status", "/healthz", "/kvs"];
+    paths.push("/kv/a", "/kv?prefix=a", "/groups/1/kv/a");
+    for (const path of paths) await own.call(path);
+    for (const path of ["/batch?consistency=stale", "/batch", "/snapshot"]) {
+      await own.call(path, { method: "POST", body: "{}" });
+    }
+    await own.put("/kv/a", "x");
+    const request = new Request("http://127.0.0.1/dashboard/stream");
+    const reader = new EventReader(
+      await present(own.members[0]).app.fetch(request),
+    );
+    // The charts contain only time slots that are over. A slot has 2 seconds.
+    let found = [0, 0];
+    while ((found[1] ?? 0) < 2) {
+      const { reads, writes } = Object((await reader.next())?.data);
+      found = [reads, writes].map((kind) =>
+        kind?.rate.reduce((sum: number, rate: number) => sum + 2 * rate, 0)
+      );
+    }
+    await reader.cancel();
+    await own.stop();
+    assertEquals(found, [4, 2]);
   });
 });
 

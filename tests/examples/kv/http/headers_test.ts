@@ -146,7 +146,7 @@ const costly = [
   "/backup",
   "/record",
   "/explain",
-  "/dashboard/report",
+  "/restart-plan",
   "/dashboard/stream",
 ];
 
@@ -266,23 +266,23 @@ describe("a web page", () => {
 });
 
 describe("a program that sends costly reads", () => {
-  it("gets an error that names the flag if its Host header contains an unknown name", async () => {
+  it("gets an error if its Host header contains an unknown name", async () => {
     const response = await send(["GET /explain HTTP/1.1", "Host: kv:8001"]);
     assertStringIncludes(response, `"code":"foreignPage"`);
-    assertStringIncludes(response, "--host-names");
+    assertStringIncludes(response, "configured host names");
   });
 
   it("may use any host name if the server has tokens", async () => {
     const [first] = trio.members;
     assert(first !== undefined);
-    const client = () => ["secret"];
+    const client = () => ["long-secret"];
     const guarded = new KvApp({ timeoutMs: 20_000, tokens: { client } });
     guarded.attach(first.group, first.machine);
     for (const path of costly) {
       const response = await guarded.fetch(
         new Request(`http://kv:8001${path}`, {
           method: "HEAD",
-          headers: { host: "kv:8001", authorization: "Bearer secret" },
+          headers: { host: "kv:8001", authorization: "Bearer long-secret" },
         }),
       );
       assertEquals(response.status, 200, path);

@@ -404,20 +404,13 @@ describe("the HTTP API of a member", () => {
     });
 
     it("report that a stopping member is not ready, although it still responds to requests", async () => {
-      const app = new KvApp({ timeoutMs: 10_000 });
-      for (const { group, machine } of trio.members.slice(0, 1)) {
-        app.attach(group, machine);
-      }
-      const statusOf = async (path: string) => {
-        const response = await app.fetch(new Request(`http://x${path}`));
-        await response.arrayBuffer();
-        return response.status;
-      };
-      assertEquals(await statusOf("/readyz"), 200);
-      app.drain();
-      assertEquals(await statusOf("/readyz"), 503);
+      const own = await Trio.start({ timeoutMs: 10_000 });
+      const statusOf = async (path: string) => (await own.call(path)).status;
+      own.members[0]?.host.drain();
+      assertError(await own.call("/readyz"), 503, "stopping");
       assertEquals(await statusOf("/healthz"), 200);
       assertEquals(await statusOf("/kv?prefix=x"), 200);
+      await own.stop();
     });
 
     it("return the number of errors by code to Prometheus", async () => {

@@ -6,7 +6,7 @@ import {
   put,
   readyAt,
   type ServerEvent,
-} from "../support/event_reader.ts";
+} from "../../../support/event_reader.ts";
 import {
   assertError,
   revisionOf,

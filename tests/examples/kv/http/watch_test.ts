@@ -11,7 +11,7 @@ import {
   EventReader,
   put,
   readyAt,
-} from "../support/event_reader.ts";
+} from "../../../support/event_reader.ts";
 import { RawClient } from "../support/raw_client.ts";
 import { assertError, type Call, revisionOf, Trio } from "../support/trio.ts";
 import { until } from "../../../support/waiting.ts";

@@ -8,7 +8,7 @@ import {
   EventReader,
   put,
   readyAt,
-} from "../support/event_reader.ts";
+} from "../../../support/event_reader.ts";
 import { until } from "../../../support/waiting.ts";
 
 const MIB = 1 << 20;

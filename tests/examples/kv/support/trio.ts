@@ -92,8 +92,8 @@ export class Trio {
         storage: new MemoryStorage(),
         transport: network.transport(),
         tuning: { tickMs: 10, flightRecorder: true },
-        metrics: app.metrics.raft,
       });
+      app.serve(host);
       const machine = new KvMachine({ history, maxBytes, shareValues: true });
       const group = await host.startGroup({
         group: 1,

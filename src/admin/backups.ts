@@ -1,11 +1,12 @@
 /**
  * Streams backups to clients. Each running backup keeps an old state of the
- * store alive, so their number and their duration are limited.
+ * machine alive, so their number and their duration are limited.
  *
  * @module
  */
-import type { BackupOptions, GroupBackup } from "@balsa/raft";
-import { NOT_CACHED, Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
+import type { BackupOptions } from "../host/options.ts";
+import type { GroupBackup } from "../host/snapshots/backup.ts";
+import { NOT_CACHED, unavailable } from "./problem.ts";
 
 /** Settings of {@linkcode Backups}. */
 export interface BackupLimits {
@@ -57,7 +58,12 @@ export class Backups {
     group: { backup(options?: BackupOptions): Promise<GroupBackup> },
     options: BackupOptions,
   ): Promise<Response> {
-    if (this.#count >= this.#most) throw tooMany(this.#most);
+    if (this.#count >= this.#most) {
+      throw unavailable(
+        "overloaded",
+        `Cannot back up: ${this.#most} backups are already running, which is the limit`,
+      );
+    }
     this.#count++;
     let backup: GroupBackup;
     try {
@@ -124,13 +130,4 @@ export class Backups {
       cancel: end,
     }, { highWaterMark: 0 });
   }
-}
-
-function tooMany(most: number): Problem {
-  return new Problem(
-    503,
-    "overloaded",
-    `Cannot back up: ${most} backups are already running, which is the limit`,
-    { headers: { "retry-after": RETRY_AFTER_SECONDS } },
-  );
 }

@@ -63,6 +63,9 @@ const ACTIONS = [
   ],
 ];
 
+/** The path at which the app is mounted, without a slash at its end. */
+const BASE = location.pathname.replace(/\/$/, "");
+
 const $ = (selector, parent = document) => parent.querySelector(selector);
 const dialog = $("dialog");
 const form = $("form");
@@ -130,13 +133,11 @@ function size(bytes) {
 }
 
 /** Returns the URL of another member's dashboard, or "" if it has none. */
-function pageOf({ clientAddress, id, isMisaddressed, state }) {
-  if (isMisaddressed) return "";
-  if (clientAddress === null || id === cluster.id || state === "Down") {
-    return "";
-  }
+function pageOf({ clientAddress, id, state }) {
+  if (!cluster.hasLinks || clientAddress === null) return "";
+  if (id === cluster.id || state === "Down") return "";
   const isUrl = /^https?:\/\//.test(clientAddress);
-  return `${isUrl ? "" : "http://"}${clientAddress}/`;
+  return `${isUrl ? "" : "http://"}${clientAddress}${BASE}/`;
 }
 
 /** Returns links to the dashboards of these members. */
@@ -303,8 +304,9 @@ function showEvents(events) {
 function show(state) {
   cluster = state;
   const { groupCount, groups, members, id: self, verdict } = state;
-  $("#cluster").hidden = false;
-  write($("#name"), `Key-value cluster, seen by member ${self}`);
+  $("#cluster").hidden = self === null;
+  const viewer = self === null ? "" : `, seen by member ${self}`;
+  write($("#name"), state.title + viewer);
   write($("#live"), `Live: ${timeOf(state.at)}`);
   const links = linksTo(
     members.filter(({ id }) => verdict.pages.includes(id)),
@@ -329,7 +331,8 @@ function endLive() {
 
 /** Says that this page is not live any more, and links to other members. */
 function showLost(reason) {
-  if (cluster === undefined) {
+  if (cluster === undefined || cluster.id === null) {
+    endLive();
     const title = "This page cannot show the cluster yet.";
     return showVerdict("bad", title, { advice: [reason] });
   }
@@ -392,7 +395,7 @@ async function check(response) {
 async function post(path, content, signal) {
   const body = content === undefined ? null : JSON.stringify(content);
   const options = { method: "POST", headers: headers(), body, signal };
-  await check(await fetch(path, options));
+  await check(await fetch(BASE + path, options));
 }
 
 /**
@@ -434,9 +437,12 @@ $("#cancel").onclick = () => dialog.close();
 
 $("#add").onclick = () => {
   const text =
-    `A server that you start with --join-at ${location.origin} adds itself. This form is for a server that waits to be added.`;
+    "Use this form for a server that waits to be added. A voter needs no id.";
   ask("Add a member", text, (signal) => {
     const { id, ...member } = Object.fromEntries(new FormData(form));
+    if (id === "" && member.role === "voter") {
+      return post("/members", { admit: member.address }, signal);
+    }
     const add = [{ id: Number(id), ...member }];
     return post("/members", { add, expect: cluster.version }, signal);
   }, newMember);
@@ -454,7 +460,7 @@ function askForToken() {
 
 function login() {
   const title = "This cluster needs a token.";
-  const advice = ["Enter the token of a client to see its state."];
+  const advice = ["Enter a token to see its state."];
   const button = create("button", "Enter the token", { onclick: askForToken });
   endLive();
   showVerdict("warning", title, { advice, links: [button] });
@@ -465,7 +471,7 @@ function login() {
 /** Shows the updates of the server. */
 async function follow(signal, heard) {
   const options = { headers: headers(), signal };
-  const response = await fetch("/dashboard/stream", options);
+  const response = await fetch(`${BASE}/dashboard/stream`, options);
   if (response.status === 401) return await login();
   await check(response);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -486,25 +492,29 @@ async function follow(signal, heard) {
   }
 }
 
-for (let hasFailed = false;;) {
-  const ending = new AbortController();
-  const end = () => ending.abort(new Error("The member does not respond"));
-  let timer = setTimeout(end, SILENT_MS);
-  try {
-    await follow(ending.signal, () => {
-      clearTimeout(timer);
-      timer = setTimeout(end, SILENT_MS);
-      hasFailed = false;
+async function keepFollowing() {
+  for (let hasFailed = false;;) {
+    const ending = new AbortController();
+    const end = () => ending.abort(new Error("The member does not respond"));
+    let timer = setTimeout(end, SILENT_MS);
+    try {
+      await follow(ending.signal, () => {
+        clearTimeout(timer);
+        timer = setTimeout(end, SILENT_MS);
+        hasFailed = false;
+      });
+    } catch ({ message }) {
+      // A connection can also end because the computer was asleep. So try again
+      // before you give an alarm.
+      if (hasFailed || ending.signal.aborted) showLost(message);
+      hasFailed = true;
+    }
+    clearTimeout(timer);
+    await new Promise((resolve) => {
+      document.onvisibilitychange = resolve;
+      setTimeout(resolve, document.hidden ? HIDDEN_MS : RETRY_MS);
     });
-  } catch ({ message }) {
-    // A connection can also end because the computer was asleep. So try again
-    // before you give an alarm.
-    if (hasFailed || ending.signal.aborted) showLost(message);
-    hasFailed = true;
   }
-  clearTimeout(timer);
-  await new Promise((resolve) => {
-    document.onvisibilitychange = resolve;
-    setTimeout(resolve, document.hidden ? HIDDEN_MS : RETRY_MS);
-  });
 }
+
+keepFollowing();

@@ -8,9 +8,10 @@
  *
  * @module
  */
-import type { RequestEnv } from "./listen.ts";
-import { Problem, SAFE_METHODS } from "./replies.ts";
-import { headerOf } from "./request.ts";
+import { Problem } from "./problem.ts";
+
+/** Returns a header of a request. The name is in lower case. */
+export type HeaderReader = (name: string) => string | undefined;
 
 /** Hosts that are IP addresses or names of this host. */
 const ADDRESS = /^(\[[\da-f:.]+\]|\d+(\.\d+){3}|(.+\.)?localhost)$/;
@@ -21,26 +22,26 @@ const ADDRESS = /^(\[[\da-f:.]+\]|\d+(\.\d+){3}|(.+\.)?localhost)$/;
  * Other programs send neither header. If a page uses HTTP, browsers also omit
  * both headers from some reads, see {@linkcode refuseUnknownHost}.
  *
- * @param names The host names of this server.
+ * @param names The host names of this server. `null` allows all names, which is
+ *   safe if the request needs a token: a foreign page does not have it.
  * @throws {Problem} 403.
  */
 export function refuseForeignPage(
-  request: Request,
-  env: RequestEnv | undefined,
-  names: ReadonlySet<string>,
+  header: HeaderReader,
+  names: ReadonlySet<string> | null,
 ): void {
-  const origin = headerOf(request, env, "origin");
-  const site = headerOf(request, env, "sec-fetch-site");
+  const origin = header("origin");
+  const site = header("sec-fetch-site");
   if (origin === undefined && site === undefined) return;
-  const host = hostOf(request, env);
+  const host = hostOf(header);
   const isOwn = site === undefined
     ? origin?.toLowerCase().replace(/^https?:\/\//, "") === host
     : site === "same-origin" || site === "none";
-  if (isOwn && isKnown(host, names)) return;
+  if (isOwn && (names === null || isKnown(host, names))) return;
   throw new Problem(
     403,
     "foreignPage",
-    "Cannot accept a request from this web page: the page is from another server, or --host-names does not contain the name in the Host header",
+    "Cannot accept a request from this web page: the page is from another server, or the Host header has none of the configured host names",
   );
 }
 
@@ -54,23 +55,21 @@ export function refuseForeignPage(
  * @throws {Problem} 403.
  */
 export function refuseUnknownHost(
-  request: Request,
-  env: RequestEnv | undefined,
+  header: HeaderReader,
   names: ReadonlySet<string>,
 ): void {
-  if (!SAFE_METHODS.has(request.method)) return;
-  const host = hostOf(request, env);
+  const host = hostOf(header);
   // Every browser sends the header, so allow requests without it.
   if (host === "" || isKnown(host, names)) return;
   throw new Problem(
     403,
     "foreignPage",
-    `Cannot accept the request: its Host header is "${host}", expected an IP address, localhost or a name in --host-names`,
+    `Cannot accept the request: its Host header is "${host}", expected an IP address, localhost or one of the configured host names`,
   );
 }
 
-function hostOf(request: Request, env: RequestEnv | undefined): string {
-  return headerOf(request, env, "host")?.toLowerCase() ?? "";
+function hostOf(header: HeaderReader): string {
+  return header("host")?.toLowerCase() ?? "";
 }
 
 function isKnown(host: string, names: ReadonlySet<string>): boolean {

@@ -3,8 +3,16 @@
  *
  * @module
  */
-import type { Explanation, GroupEvent, GroupStatus } from "@balsa/raft";
-import type { KvGroup } from "../http/store.ts";
+import * as z from "zod";
+import type {
+  Explanation,
+  GroupEvent,
+  GroupStatus,
+  MemberStatus,
+} from "../../contracts/status.ts";
+import type { AnyGroup } from "../../host/raft_group.ts";
+import type { HostView } from "../host_view.ts";
+import { type Slot, SLOTS, type Traffic } from "./traffic.ts";
 
 /** Number of events that a member remembers, and that a dashboard shows. */
 export const MAX_EVENTS = 100;
@@ -13,64 +21,6 @@ export const MAX_EVENTS = 100;
  * event each second.
  */
 const STALLED_MS = 10_000;
-/**
- * Length of a time slot. A report contains the sum of the requests in each
- * slot.
- */
-export const SLOT_MS = 2_000;
-/** Number of time slots in a report. Together, they cover two minutes. */
-export const SLOTS = 60;
-/** Status of a response if the store is full. */
-const STORE_FULL = 507;
-
-/** The requests of one kind that ended in a time slot. */
-export interface Slot {
-  /** Requests that did not fail. */
-  count: number;
-  /** Duration of these requests together, in milliseconds. */
-  totalMs: number;
-  /** Requests that failed because of the cluster. */
-  failed: number;
-}
-
-/** Counts the requests of one kind. */
-class Traffic {
-  /** The slots with requests, by their numbers. */
-  readonly #slots = new Map<number, Slot>();
-
-  /** Counts a request that took `ms` and ended at the time `now`. */
-  add(status: number, ms: number, now: number = performance.now()): void {
-    // A full store is not a failure of the cluster. The page shows it separately.
-    if (status === STORE_FULL) return;
-    const number = slotAt(now);
-    let slot = this.#slots.get(number);
-    if (slot === undefined) {
-      slot = { count: 0, totalMs: 0, failed: 0 };
-      this.#slots.set(number, slot);
-      for (const old of this.#slots.keys()) {
-        if (old < number - SLOTS) this.#slots.delete(old);
-      }
-    }
-    if (status >= 500) slot.failed += 1;
-    else {
-      slot.count += 1;
-      slot.totalMs += ms;
-    }
-  }
-
-  /** Returns the latest complete slots, oldest first; `null` without requests. */
-  latest(): (Slot | null)[] {
-    const first = slotAt(performance.now()) - SLOTS;
-    return Array.from(
-      { length: SLOTS },
-      (_, i) => this.#slots.get(first + i) ?? null,
-    );
-  }
-}
-
-function slotAt(time: number): number {
-  return Math.floor(time / SLOT_MS);
-}
 
 /** A snapshot that a member takes, sends, receives or restores. */
 type Transfer = Pick<
@@ -98,11 +48,9 @@ export interface Report extends
     | "commitIndex"
     | "lastIndex"
     | "snapshotBytes"
-    | "members"
   >,
   Explanation {
-  /** Version of this interface. Members ignore reports of other versions. */
-  readonly format: 3;
+  readonly members: readonly Omit<MemberStatus, "version">[];
   /** Time by the clock of the member, in milliseconds since 1970. */
   readonly at: number;
   /** Why the member has stopped, or `null` while it runs. */
@@ -119,10 +67,39 @@ export interface Report extends
   readonly events: readonly EventLine[];
 }
 
+const text = z.string();
+const number = z.number();
+const slots = z.array(
+  z.object({ count: number, totalMs: number, failed: number }).nullable(),
+).max(SLOTS);
+
+/** Validates the report of another member, which may run another release. */
+export const reportSchema: z.ZodType<Report> = z.object({
+  ...{ id: number, term: number, leader: number.nullable(), at: number },
+  ...{ commitIndex: number, lastIndex: number, snapshotBytes: number },
+  ...{ serving: z.boolean(), reasons: z.array(text) },
+  ...{ stopped: text.nullable(), snapshotProblem: text.nullable() },
+  ...{ reads: slots, writes: slots },
+  role: z.enum(["follower", "preCandidate", "candidate", "leader"]),
+  members: z.array(z.object({
+    ...{ id: number, address: text, clientAddress: text.nullable() },
+    ...{ matchIndex: number.nullable(), lastContactMs: number.nullable() },
+    ...{ lostLog: z.boolean(), lagging: z.boolean() },
+    role: z.enum(["voter", "learner", "staging", "witness"]),
+    state: z.enum(["probe", "replicate", "snapshot"]).nullable(),
+  })),
+  unready: z.object({ group: number, reasons: z.array(text) }).nullable(),
+  transfers: z.array(z.object({
+    kind: z.enum(["taking", "sending", "receiving", "restoring"]),
+    ...{ id: number.nullable(), bytes: number, total: number.nullable() },
+  })),
+  events: z.array(z.object({ at: number, id: number, text })).max(MAX_EVENTS),
+});
+
 /** Collects what the reports of a member contain. */
 export class Reporter {
-  readonly reads: Traffic = new Traffic();
-  readonly writes: Traffic = new Traffic();
+  readonly #view: HostView;
+  readonly #traffic: Traffic;
   readonly #events: EventLine[] = [];
   readonly #transfers = new Map<string, Transfer & { readonly at: number }>();
   /** The last text for each type of event. */
@@ -130,34 +107,43 @@ export class Reporter {
   /** The members to which this member has a connection. */
   readonly #connected = new Set<number>();
 
-  /** Describes the current state of the member, and problems of all `groups`. */
-  report(group: KvGroup, groups: readonly KvGroup[]): Omit<Report, "unready"> {
+  constructor(view: HostView, traffic: Traffic) {
+    this.#view = view;
+    this.#traffic = traffic;
+  }
+
+  /** Describes the current state of the member, and problems of all groups. */
+  report(group: AnyGroup): Report {
     const { commitIndex, lastIndex, leader, members, stopped, ...status } =
       group.status();
     const { id, role, snapshotBytes, term } = status;
     const { reasons, serving } = group.explain();
-    const [problem = null] = groups.flatMap((one) =>
-      one.status().snapshotProblem ?? []
+    const [problem = null] = this.#view.list().flatMap(({ member }) =>
+      member?.status().snapshotProblem ?? []
     );
+    const [unready] = this.#view.unready();
     const now = performance.now();
     return {
-      format: 3,
       ...{ id, role, term, leader, commitIndex, lastIndex, snapshotBytes },
       ...{ members, serving },
       reasons: reasons.map(withoutFolders),
       stopped: stopped === null ? null : withoutFolders(stopped.message),
       snapshotProblem: problem === null ? null : withoutFolders(problem),
       at: Date.now(),
-      reads: this.reads.latest(),
-      writes: this.writes.latest(),
+      reads: this.#traffic.latest("read"),
+      writes: this.#traffic.latest("write"),
       transfers: [...this.#transfers.values()]
         .filter(({ at }) => now - at < STALLED_MS),
       events: this.#events,
+      unready: unready === undefined ? null : {
+        group: unready.group,
+        reasons: unready.member?.explain().reasons.map(withoutFolders) ?? [],
+      },
     };
   }
 
   /** Remembers the events of a group until the group stops. */
-  async follow(group: KvGroup): Promise<void> {
+  async follow(group: Pick<AnyGroup, "events" | "id">): Promise<void> {
     const { id } = group;
     this.#add(id, "start", `Member ${id} started`);
     for await (const event of group.events()) {
@@ -221,9 +207,9 @@ export class Reporter {
 }
 
 /**
- * Removes the folders from the names of files in a message. Clients may see the
+ * Removes the folders from the names of files in a message. Readers may see the
  * dashboard, but not where the server stores its data.
  */
-export function withoutFolders(message: string): string {
+function withoutFolders(message: string): string {
   return message.replace(/[^\s"']*\/(?=[^\s"'/])/g, "");
 }

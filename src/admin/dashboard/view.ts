@@ -4,14 +4,9 @@
  *
  * @module
  */
-import {
-  type EventLine,
-  MAX_EVENTS,
-  type Report,
-  type Slot,
-  SLOT_MS,
-  SLOTS,
-} from "./report.ts";
+import type { GroupProblem } from "../options.ts";
+import { type EventLine, MAX_EVENTS, type Report } from "./report.ts";
+import { type Slot, SLOT_MS, SLOTS } from "./traffic.ts";
 
 /** The responses to the first questions of an operator. */
 export interface Verdict {
@@ -39,8 +34,7 @@ export type Reports = ReadonlyMap<number, LastReport>;
 export interface GroupView {
   readonly group: number;
   readonly leader: number | null;
-  /** Whether the group refuses new data. */
-  readonly isFull: boolean;
+  readonly problem?: GroupProblem | undefined;
 }
 
 type MemberState =
@@ -81,7 +75,7 @@ const RESTART =
 const PROBLEMS: readonly (readonly [MemberState, string, string])[] = [
   ["Down", "down", RESTART],
   ["Unreachable", "unreachable", RESTART],
-  ["Not started", "not started yet", "Start $ with --join, or remove it."],
+  ["Not started", "not started yet", "Start $, or remove it."],
   [
     "Cut off",
     "cut off",
@@ -97,14 +91,11 @@ const PROBLEMS: readonly (readonly [MemberState, string, string])[] = [
 /**
  * Describes the cluster according to one report, the `judge`. This is the
  * report of the leader, or `own` if there is no leader.
- *
- * @param misaddressed Members at whose HTTP address another server responds.
  */
 export function describeCluster(
   reports: Reports,
   own: Report,
   groups: readonly GroupView[] = [],
-  misaddressed: ReadonlySet<number> = new Set(),
 ): { readonly verdict: Verdict; readonly members: readonly unknown[] } {
   const [judge = own] = [...reports.values()]
     .filter(({ ageMs, role, stopped }) =>
@@ -112,7 +103,7 @@ export function describeCluster(
     )
     .sort((a, b) => b.term - a.term);
   const members = judge.members.map((member) =>
-    describeMember(member, judge, { groups, misaddressed, reports })
+    describeMember(member, judge, { groups, reports })
   );
   // Without a leader in the first group, `own` is cut off from all groups.
   const known = own.leader === null ? [] : groups;
@@ -145,7 +136,7 @@ function lacksDisks({ commitIndex, lastIndex, members }: Report): boolean {
  * connected. Two followers may not be connected, and then only the leader's
  * report contains both addresses.
  */
-export function clientAddressOf(
+function clientAddressOf(
   id: number,
   reports: readonly Report[],
 ): string | null {
@@ -159,9 +150,8 @@ export function clientAddressOf(
 function describeMember(
   member: Report["members"][number],
   judge: Report,
-  { groups, misaddressed, reports }: {
+  { groups, reports }: {
     readonly groups: readonly GroupView[];
-    readonly misaddressed: ReadonlySet<number>;
     readonly reports: Reports;
   },
 ) {
@@ -190,7 +180,6 @@ function describeMember(
   return {
     ...{ id, address, clientAddress, kind, state, stopped, position, behind },
     unready,
-    isMisaddressed: misaddressed.has(id),
     isLeader: id === judge.leader && !isSilent,
     silentMs: isSilent ? lastContactMs : null,
     /** The leader that this member follows, if it responds. */
@@ -278,7 +267,6 @@ function judgeCluster(
     advice.push("Until then, writes stop if one more member fails.");
   }
   judgeReadiness(members, { found, advice });
-  judgeAddresses(members, { found, advice });
   judgeSnapshots(members, { found, advice });
   judgeGroups(groups, { found, advice });
   const unknown = idsIn(members, "Unknown");
@@ -313,13 +301,19 @@ function judgeCluster(
   };
 }
 
+/** Describes a host without a member, for example while it waits for its id. */
+export function describeAbsence(reason: string): Verdict {
+  const title = "This server is not a member of the cluster yet.";
+  return { health: "warning", title, advice: [reason], pages: [], reasons: [] };
+}
+
 /** Describes a new member, which knows no cluster before it has its data. */
 function describeNewcomer({ id, reasons }: Report): Verdict {
   return {
     health: "warning",
     title: `Member ${id} has not joined the cluster yet.`,
     advice: [
-      `If member ${id} was started with --join, add it to the cluster with kv add.`,
+      `If nobody has added member ${id} yet, add it on the page of another member.`,
       "Wait until it has received all data.",
     ],
     pages: [],
@@ -397,20 +391,6 @@ function judgeReadiness(
   }
 }
 
-/** Adds the members at whose HTTP address another server responds. */
-function judgeAddresses(
-  members: readonly MemberView[],
-  { advice, found }: Findings,
-): void {
-  const ids = members.filter(({ isMisaddressed }) => isMisaddressed)
-    .map(({ id }) => id);
-  if (ids.length === 0) return;
-  found.push(`another server responds at the HTTP address of ${nameOf(ids)}`);
-  advice.push(
-    "Restart each member with --advertise and an address at which the other hosts reach it.",
-  );
-}
-
 /** Adds the members whose last snapshot has failed. */
 function judgeSnapshots(
   members: readonly MemberView[],
@@ -442,10 +422,10 @@ function judgeGroups(
       "Wait a few seconds for the leader. Until then, writes to the group fail.",
     );
   }
-  const [full] = groups.filter(({ isFull }) => isFull);
-  if (full !== undefined) {
-    found.push(`group ${full.group} is full`);
-    advice.push("Delete keys that nobody needs. Until then, puts fail.");
+  const [problem] = groups.flatMap((group) => group.problem ?? []);
+  if (problem !== undefined) {
+    found.push(problem.summary);
+    advice.push(problem.advice);
   }
 }
 

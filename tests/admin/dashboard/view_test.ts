@@ -1,36 +1,23 @@
-/** Tests the page of the dashboard, its stream, and what it says. */
+/** Tests what the dashboard says about a cluster. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import type { GroupEvent } from "@balsa/raft";
-import { createHash } from "node:crypto";
-import { after, before, describe, it } from "node:test";
-import { gunzipSync } from "node:zlib";
-import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
+import { describe, it } from "node:test";
+import type { Report } from "../../../src/admin/dashboard/report.ts";
 import {
-  type Report,
-  Reporter,
   type Slot,
   SLOT_MS,
   SLOTS,
-} from "../../../../examples/kv/dashboard/report.ts";
+} from "../../../src/admin/dashboard/traffic.ts";
 import {
   describeCluster,
   mergeEvents,
   type Reports,
   sumTraffic,
-} from "../../../../examples/kv/dashboard/view.ts";
-import { EventReader } from "../support/event_reader.ts";
-import { assertError, Trio } from "../support/trio.ts";
-import { sleep } from "../../../support/waiting.ts";
-import {
-  assertEachMentions,
-  assertMentions,
-  type Fact,
-} from "../../../support/messages.ts";
+} from "../../../src/admin/dashboard/view.ts";
+import { assertMentions, type Fact } from "../../support/messages.ts";
 
 /** Returns the report of member 1 in a cluster of three, which it leads. */
 function leading(changes: Partial<Report> = {}): Report {
   return {
-    format: 3,
     ...{ id: 1, role: "leader", term: 4, leader: 1, serving: true },
     ...{ commitIndex: 20, lastIndex: 20, snapshotBytes: 0, at: 0 },
     ...{ reasons: [], transfers: [], events: [], stopped: null, unready: null },
@@ -54,7 +41,6 @@ function member(
     lastContactMs: 50,
     lostLog: false,
     lagging: false,
-    version: null,
     ...changes,
   };
 }
@@ -232,13 +218,13 @@ describe("the verdict of the dashboard", () => {
         ],
       })],
       [WORKS, "member 4", "not started"],
-      ["member 4", "--join", "remove"],
+      ["Start member 4", "remove"],
     ],
     [
       "a new member that knows no cluster yet",
       [following(4, { leader: null, serving: false, members: [] })],
       [4, "not joined"],
-      ["member 4", "--join", "Wait"],
+      ["member 4", "add", "Wait"],
     ],
     [
       "a new member that receives a snapshot",
@@ -252,7 +238,7 @@ describe("the verdict of the dashboard", () => {
       ["Do not stop", "member 4"],
     ],
     [
-      "a follower whose HTTP requests to the others fail",
+      "a follower whose requests to the others fail",
       [following(2, { members: [member(1), member(2), member(3, silent)] })],
       [WORKS, "member 3", "unknown"],
       [/page of member 1/, "member 3"],
@@ -358,8 +344,8 @@ describe("the verdict of the dashboard", () => {
   it("names a group without a leader", () => {
     const own = leading();
     const groups = [
-      { group: 1, leader: 1, isFull: false },
-      { group: 7, leader: null, isFull: false },
+      { group: 1, leader: 1 },
+      { group: 7, leader: null },
     ];
     const { verdict } = describeCluster(fresh(own), own, groups);
     assertMentions(verdict.title, WORKS, "group 7", "no leader");
@@ -393,199 +379,5 @@ describe("the data of the dashboard", () => {
     );
     const texts = mergeEvents(reports).map(({ at, text }) => `${at} ${text}`);
     assertEquals(texts, ["40 later", "10 new leader"]);
-  });
-});
-
-describe("the dashboard", () => {
-  let trio: Trio;
-  before(async () => {
-    trio = await Trio.start({ timeoutMs: 10_000 });
-  });
-  after(() => trio.stop());
-
-  /** Starts another HTTP interface for the first member. */
-  function appWith(
-    options: Partial<ConstructorParameters<typeof KvApp>[0]>,
-    group = trio.members[0]?.group,
-  ): KvApp {
-    const [first] = trio.members;
-    assert(first !== undefined && group !== undefined);
-    const app = new KvApp({ timeoutMs: 10_000, ...options });
-    app.attach(group, first.machine);
-    return app;
-  }
-
-  async function open(app: KvApp, authorization = ""): Promise<EventReader> {
-    const url = "http://127.0.0.1/dashboard/stream";
-    const request = new Request(url, { headers: { authorization } });
-    return new EventReader(await app.fetch(request));
-  }
-
-  /** Returns the lines of a member whose group reports these events. */
-  async function linesOf(events: readonly GroupEvent[]): Promise<string[]> {
-    const group = trio.members[0]?.group;
-    assert(group !== undefined);
-    const source = async function* () {
-      yield* events;
-    };
-    const fake: KvGroup = new Proxy(group, {
-      get(target, name) {
-        if (name === "events") return source;
-        const value: unknown = Reflect.get(target, name, target);
-        return typeof value === "function" ? value.bind(target) : value;
-      },
-    });
-    const reporter = new Reporter();
-    await reporter.follow(fake);
-    return reporter.report(fake, []).events.map(({ text }) => text);
-  }
-
-  it("reports each outage of a member", async () => {
-    const peer = { type: "peer", id: 2 } as const;
-    const connected = { ...peer, state: "connected", reason: null } as const;
-    const lost = { ...peer, state: "unreachable", reason: "timeout" } as const;
-    const lines = await linesOf([connected, lost, lost, connected, lost]);
-    const problem = [/^Problem/, "member 2", "timeout"];
-    assertEachMentions(lines, ["started"], problem, problem);
-  });
-
-  it("reports only the first of several failed snapshots", async () => {
-    const failed = (index: number): GroupEvent => {
-      const reason = `cannot write /data/${index}.snapshot`;
-      return { type: "snapshotProblem", index, code: "snapshotFailed", reason };
-    };
-    const taken = {
-      type: "snapshot",
-      index: 7,
-      term: 1,
-      kind: "taken",
-    } as const;
-    const lines = await linesOf([failed(5), failed(6), taken, failed(8)]);
-    // The paths of the server are not shown.
-    assertEachMentions(lines, ["started"], [/^Problem/, " 5.snapshot"], [
-      "taken",
-      7,
-    ], [/^Problem/, " 8.snapshot"]);
-  });
-
-  it("is one page that allows only its own script, style and server", async () => {
-    const { headers, text } = await trio.call("/");
-    assertEquals(headers.get("content-type"), "text/html; charset=utf-8");
-    const policy = headers.get("content-security-policy") ?? "";
-    assertMatch(policy, /^default-src 'none'; /);
-    for (const name of ["script", "style"]) {
-      const [, content = ""] =
-        new RegExp(`<${name}[^>]*>(.+)</${name}>`, "s").exec(text) ?? [];
-      const digest = createHash("sha256").update(content).digest("base64");
-      assert(policy.includes(`; ${name}-src 'sha256-${digest}';`), name);
-    }
-    assertEquals(text.match(/(?:src|href)="(?!#|data:,")/g), null);
-    const gzip = { headers: { "accept-encoding": "gzip, br" } };
-    const compressed = await trio.call("/", gzip);
-    assertEquals(compressed.headers.get("content-encoding"), "gzip");
-    assertEquals(gunzipSync(compressed.bytes).toString(), text);
-  });
-
-  it("sends the state and the events, and then the state each second", async () => {
-    const [first] = trio.members;
-    assert(first !== undefined);
-    const reader = await open(first.app);
-    const [state, events, next] = [
-      await reader.next(),
-      await reader.next(),
-      await reader.next(),
-    ];
-    await reader.cancel();
-    assertEquals([state?.type, next?.type], ["state", "state"]);
-    assert(events?.type === "events" && Array.isArray(events.data));
-    assertMatch(JSON.stringify(events.data), /is the leader of term/);
-    assertMatch(JSON.stringify(state?.data), /"title":"Writes /);
-  });
-
-  it("computes the state once for all pages, and only while one is open", async () => {
-    const group = trio.members[0]?.group;
-    assert(group !== undefined);
-    let count = 0;
-    const counted: KvGroup = new Proxy(group, {
-      get(target, name) {
-        if (name === "explain") count += 1;
-        const value: unknown = Reflect.get(target, name, target);
-        return typeof value === "function" ? value.bind(target) : value;
-      },
-    });
-    const app = appWith({}, counted);
-    const readers = await Promise.all([1, 2, 3, 4, 5].map(() => open(app)));
-    for (let update = 1; update <= 3; update++) {
-      for (const reader of readers) {
-        // The second event of each page contains the events.
-        if (update === 2) await reader.next();
-        await reader.next();
-      }
-    }
-    assert(count <= 4, `${count} computations for 3 updates`);
-    for (const reader of readers) await reader.cancel();
-    await sleep(1_100);
-    const last = count;
-    await sleep(2_200);
-    assertEquals(count, last);
-    app.close();
-  });
-
-  it("needs the token of a client for the state, but not for the page", async () => {
-    let tokens = ["token-of-clients"];
-    const app = appWith({ tokens: { client: () => tokens } });
-    const page = await app.fetch(new Request("http://127.0.0.1/"));
-    assertEquals(page.status, 200);
-    await page.body?.cancel();
-    const url = "http://127.0.0.1/dashboard/stream";
-    const refused = await app.fetch(new Request(url));
-    assertEquals(refused.status, 401);
-    await refused.body?.cancel();
-    const reader = await open(app, "Bearer token-of-clients");
-    assertEquals((await reader.next())?.type, "state");
-    // The stream ends when the token is not valid any more.
-    tokens = ["another-token"];
-    while (await reader.next() !== undefined);
-    app.close();
-  });
-
-  it("refuses to show the state to a page of another server", async () => {
-    const headers = { "sec-fetch-site": "cross-site" };
-    const answer = await trio.call("/dashboard/stream", { headers });
-    assertError(answer, 403, "foreignPage");
-    assertEquals((await trio.call("/", { headers })).status, 200);
-  });
-
-  it("ends all streams when the server begins to close", async () => {
-    const app = appWith({});
-    const reader = await open(app);
-    await reader.next();
-    app.endWatches();
-    while (await reader.next() !== undefined);
-    app.close();
-  });
-
-  it("counts requests for keys, but not those of operators", async () => {
-    const counts = async () => {
-      const { text } = await trio.call("/dashboard/report");
-      const { reads, writes }: Report = JSON.parse(text);
-      return [reads, writes].map((slots) =>
-        slots.reduce((sum, slot) => sum + (slot?.count ?? 0), 0)
-      );
-    };
-    const paths = ["/status", "/healthz", "/kvs"];
-    paths.push("/kv/a", "/kv?prefix=a", "/groups/1/kv/a");
-    for (const path of paths) await trio.call(path);
-    for (const path of ["/batch?consistency=stale", "/batch", "/leader"]) {
-      await trio.call(path, { method: "POST", body: "{}" });
-    }
-    await trio.put("/kv/a", "x");
-    // The report contains only time slots that are over.
-    let found = [0, 0];
-    while ((found[1] ?? 0) < 2) {
-      await sleep(50);
-      found = await counts();
-    }
-    assertEquals(found, [4, 2]);
   });
 });

@@ -8,13 +8,10 @@ import { connect } from "node:net";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { GroupBackup } from "@balsa/raft";
-import { EMPTY_CONF } from "../../../../src/core/types.ts";
-import {
-  type BackupLimits,
-  Backups,
-} from "../../../../examples/kv/http/backups.ts";
-import { listen } from "../../../../examples/kv/http/listen.ts";
-import { Problem } from "../../../../examples/kv/http/replies.ts";
+import { EMPTY_CONF } from "../../src/core/types.ts";
+import { type BackupLimits, Backups } from "../../src/admin/backups.ts";
+import { listen } from "../../examples/kv/http/listen.ts";
+import { Problem } from "../../src/admin/problem.ts";
 
 const MANIFEST = {
   deployment: "orders",

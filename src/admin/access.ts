@@ -3,8 +3,7 @@
  *
  * @module
  */
-import { createHash, timingSafeEqual } from "node:crypto";
-import { Problem } from "./replies.ts";
+import { Problem } from "./problem.ts";
 
 /** The tokens that a server accepts. */
 export interface AccessTokens {
@@ -21,7 +20,7 @@ export interface AccessTokens {
 }
 
 /** Who may send a request. */
-export type Role = "client" | "admin";
+type Role = "client" | "admin";
 
 const BEARER = /^bearer +([\x21-\x7e]+) *$/i;
 
@@ -71,19 +70,24 @@ export function checkAccess(
 }
 
 /**
- * Returns true if `sent` is one of the tokens. Compares digests, which all have
- * the same length. So the duration does not show how similar the texts are.
+ * Returns true if `sent` is one of the tokens. The duration depends only on the
+ * length of `sent`, so it does not show how similar the texts are.
  */
 function includes(
   tokens: (() => readonly string[]) | undefined,
   sent: string,
 ): boolean {
-  const digest = sha256(sent);
-  return (tokens?.() ?? []).filter((token) =>
-    timingSafeEqual(sha256(token), digest)
-  ).length > 0;
+  // A missing environment variable can put `undefined` or "" into the list.
+  return (tokens?.() ?? []).filter(isToken).filter((token) => {
+    let difference = token.length ^ sent.length;
+    for (let at = 0; at < sent.length; at++) {
+      difference |= sent.charCodeAt(at) ^ token.charCodeAt(at % token.length);
+    }
+    return difference === 0;
+  }).length > 0;
 }
 
-function sha256(text: string): Uint8Array {
-  return createHash("sha256").update(text).digest();
+/** Returns true for a text that is long enough, and fits into a header. */
+export function isToken(value: unknown): value is string {
+  return typeof value === "string" && /^[\x21-\x7e]{8,1000}$/.test(value);
 }

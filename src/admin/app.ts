@@ -1,0 +1,235 @@
+/**
+ * Puts the admin app together, and adds the routes that concern the whole host.
+ *
+ * @module
+ */
+import { OpenAPIHono } from "@hono/zod-openapi";
+import type { Context, Hono } from "hono";
+import { basePath } from "hono/route";
+import * as z from "zod";
+import { isRaftError } from "../contracts/errors.ts";
+import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
+import { Dashboard } from "./dashboard/dashboard.ts";
+import { pageResponse } from "./dashboard/page.ts";
+import { Reporter } from "./dashboard/report.ts";
+import { Traffic } from "./dashboard/traffic.ts";
+import { Guard, type RemoteCheck } from "./guard.ts";
+import { HostView, isWitness } from "./host_view.ts";
+import { GROUP_PARAMETER, memberRoutes, type Parts } from "./member_routes.ts";
+import { RaftMetrics } from "./metrics/raft_metrics.ts";
+import {
+  needs,
+  NO_PARAMETERS,
+  refuseInvalid,
+  respondToError,
+  returns,
+  streams,
+} from "./middleware.ts";
+import { Operations } from "./operations.ts";
+import type { AdminSettings } from "./options.ts";
+import { NOT_CACHED, Problem } from "./problem.ts";
+import { processMetrics } from "./process_metrics.ts";
+import { restartPlanner } from "./restart_plan.ts";
+import { type GroupsBody, groupsSchema, restartPlanSchema } from "./schemas.ts";
+
+/** How an app is used. */
+export interface AppUse {
+  /** If it is set, the app serves only this member and the option `groups`. */
+  readonly member?: AnyGroup | undefined;
+  /** Only an app with its own server can know where requests come from. */
+  readonly findRemote?: RemoteCheck | undefined;
+}
+
+const NO_GROUPS = { list: () => [], member: () => undefined };
+const PROMETHEUS = "text/plain; version=0.0.4";
+
+/** Creates the app for options that were checked. */
+export function createApp(
+  host: GroupHost,
+  settings: AdminSettings,
+  { findRemote, member }: AppUse,
+): Hono {
+  const first = member?.group ?? settings.group ?? 1;
+  const others = settings.groups ?? (member && NO_GROUPS);
+  const view = new HostView(host, first, others);
+  const mounted = () => "it cannot know who reaches it";
+  const guard = new Guard(settings, findRemote ?? mounted);
+  const operations = new Operations(view, settings);
+  const parts = { guard, operations, settings, view };
+  const app = new OpenAPIHono({ defaultHook: refuseInvalid });
+  const ofMember = memberRoutes(parts);
+  app.route("/", ofMember);
+  app.route(`/groups/:${GROUP_PARAMETER}`, ofMember);
+  addHostRoutes(app, parts);
+  addMetrics(app, parts);
+  addDashboard(app, parts, { member, findRemote });
+  addDocument(app, parts);
+  refuseOtherMethods(app);
+  // Mounted at "/admin", the route "/" does not match "/admin/".
+  app.get(
+    "/*",
+    async (c, next) =>
+      c.req.path === `${basePath(c)}/` ? page(c) : await next(),
+  );
+  app.notFound((c) => {
+    const message = `Cannot find ${c.req.path}: there is no such route`;
+    return respondToError(new Problem(404, "unknownRoute", message), c);
+  });
+  return app.onError(respondToError);
+}
+
+function page(context: Context): Response {
+  return pageResponse(context.req.header("accept-encoding"));
+}
+
+function addHostRoutes(app: OpenAPIHono, parts: Parts): void {
+  const { guard, operations, settings, view } = parts;
+  app.openapi({
+    ...{ method: "get", path: "/livez", ...needs(guard, "open") },
+    summary: "Succeeds while the process responds",
+    request: NO_PARAMETERS,
+    responses: returns(z.object({ alive: z.boolean() })),
+  }, (c) => c.json({ alive: true }, 200));
+  app.openapi({
+    ...{ method: "get", path: "/groups", ...needs(guard, "read") },
+    summary: "Lists the groups of this host",
+    request: NO_PARAMETERS,
+    responses: returns(groupsSchema),
+  }, (c) => c.json(listGroups(parts), 200));
+  const plan = restartPlanner(view, settings.timeoutMs);
+  app.openapi({
+    ...{ method: "get", path: "/restart-plan", ...needs(guard, "inspect") },
+    summary: "Says which members may stop now without an interruption",
+    request: NO_PARAMETERS,
+    responses: returns(restartPlanSchema),
+  }, async (c) => {
+    return c.json(await plan(await operations.listMembers(view.first)), 200);
+  });
+}
+
+function listGroups({ settings, view }: Parts): GroupsBody {
+  if (settings.groups !== undefined && isWitness(view.get())) {
+    throw new Problem(
+      503,
+      "witness",
+      "Cannot list the groups: a witness keeps no data. Ask another member",
+    );
+  }
+  const groups = view.list().map(({ group, member }) => {
+    const { leader = null, members = [] } = member?.status() ?? {};
+    const voters = members.filter(({ role }) => role === "voter");
+    const ids = members.map(({ id }) => id);
+    return { group, leader, members: ids, voters: voters.map(({ id }) => id) };
+  });
+  return { groups };
+}
+
+function addMetrics(app: OpenAPIHono, { guard, view }: Parts): void {
+  let names = new Map<number, number>();
+  const metrics = new RaftMetrics({ nameOf: (id) => names.get(id) ?? null });
+  view.host.addMetrics(metrics);
+  app.openapi({
+    ...{ method: "get", path: "/metrics", ...needs(guard, "read") },
+    summary: "Returns the metrics of the host and of the process",
+    request: NO_PARAMETERS,
+    responses: streams(PROMETHEUS),
+  }, (c) => {
+    names = new Map(view.list().map((it) => [it.raftGroup, it.group]));
+    const text = processMetrics() + metrics.text();
+    return c.body(text, 200, { "content-type": PROMETHEUS });
+  });
+}
+
+function addDashboard(app: OpenAPIHono, parts: Parts, use: AppUse): void {
+  const { guard, settings, view } = parts;
+  const traffic = settings.traffic ?? countCalls(view.host);
+  const reporter = new Reporter(view, traffic);
+  const adopt = (member: AnyGroup | undefined) => {
+    if (member === undefined || member === view.find()) return;
+    view.adopt(member);
+    void reporter.follow(member);
+  };
+  // The host no longer returns a member that has stopped.
+  adopt(use.member);
+  view.host.addMetrics({
+    add: ({ group }) => group === view.first && adopt(view.host.member(group)),
+  });
+  // With its own server, the app is not at the address for clients.
+  const hasLinks = use.findRemote === undefined;
+  const dashboard = new Dashboard(view, reporter, { ...settings, hasLinks });
+  app.openapi({
+    ...{ method: "get", path: "/", ...needs(guard, "open") },
+    summary: "Returns the page of the dashboard, which contains no data",
+    responses: streams("text/html"),
+  }, page);
+  app.openapi(
+    {
+      ...{ method: "get", path: "/dashboard/stream", ...needs(guard, "watch") },
+      ...{
+        hide: true,
+        request: NO_PARAMETERS,
+        responses: streams("text/event-stream"),
+      },
+    },
+    ({ req }) => dashboard.stream(req.method, () => guard.allows(req, "watch")),
+  );
+}
+
+/** Counts the commands and queries of a host. */
+function countCalls(host: GroupHost): Traffic {
+  const traffic = new Traffic();
+  host.addMetrics({
+    succeeded: (kind, ms) => traffic.succeeded(kind, ms),
+    failed(kind, error) {
+      // Wrong and aborted calls say nothing about the health of the cluster.
+      if (isRaftError(error) && error.retryable) traffic.failed(kind);
+    },
+  });
+  return traffic;
+}
+
+function addDocument(app: OpenAPIHono, { guard, settings }: Parts): void {
+  app.openAPIRegistry.registerComponent("securitySchemes", "token", {
+    type: "http",
+    scheme: "bearer",
+  });
+  let document: ReturnType<typeof app.getOpenAPI31Document> | undefined;
+  const describe = () => {
+    const info = { title: `${settings.title}: administration`, version: "1" };
+    const created = app.getOpenAPI31Document({ openapi: "3.1.0", info });
+    for (const [path, item] of Object.entries(created.paths ?? {})) {
+      if (!path.includes(GROUP_PARAMETER)) continue;
+      const schema = { type: "integer" } as const;
+      const name = GROUP_PARAMETER;
+      item.parameters = [{ name, in: "path", required: true, schema }];
+    }
+    return created;
+  };
+  app.openapi({
+    ...{ method: "get", path: "/openapi.json", ...needs(guard, "open") },
+    summary: "Returns this document",
+    responses: streams("application/json"),
+  }, (c) => {
+    document ??= describe();
+    return c.json({ ...document, servers: [{ url: basePath(c) }] });
+  });
+}
+
+/** Responds to OPTIONS with the allowed methods, and other methods with 405. */
+function refuseOtherMethods(app: OpenAPIHono): void {
+  const methods = new Map<string, Set<string>>();
+  for (const { method, path } of app.routes) {
+    const name = method === "GET" ? "GET, HEAD" : method;
+    methods.set(path, (methods.get(path) ?? new Set<string>()).add(name));
+  }
+  for (const [path, names] of methods) {
+    const allow = [...names].join(", ");
+    app.all(path, (c) => {
+      const { method, path } = c.req;
+      const headers = { allow, "cache-control": NOT_CACHED };
+      if (method === "OPTIONS") return c.body(null, 204, headers);
+      const message = `Cannot ${method} ${path}: expected ${allow}`;
+      throw new Problem(405, "wrongMethod", message, { headers });
+    });
+  }
+}

@@ -1,0 +1,243 @@
+/**
+ * The stream from which the dashboard gets the state of the cluster.
+ *
+ * @module
+ */
+import * as z from "zod";
+import type { AnyGroup } from "../../host/raft_group.ts";
+import type { HostView } from "../host_view.ts";
+import type { AdminSettings } from "../options.ts";
+import { type Operation, shareOperation } from "../peers.ts";
+import { NOT_CACHED, unavailable } from "../problem.ts";
+import { type Report, type Reporter, reportSchema } from "./report.ts";
+import {
+  describeAbsence,
+  describeCluster,
+  mergeEvents,
+  type Reports,
+  sumTraffic,
+} from "./view.ts";
+
+/** Time between two updates of all pages. */
+const UPDATE_MS = 1_000;
+/** How long a member may take to report to another one. */
+const REPORT_MS = 800;
+/** Maximum number of open pages. Each of them uses a connection. */
+const MAX_PAGES = 100;
+/** A page that reads nothing for this number of updates is disconnected. */
+const MAX_MISSED = 30;
+/** Maximum number of groups on the page. */
+const MAX_GROUPS = 50;
+/** Smaller differences between the clocks of two members are ignored. */
+const CLOCK_MS = 1_000;
+
+const STREAM_HEADERS: Readonly<Record<string, string>> = {
+  "content-type": "text/event-stream",
+  // A proxy that compressed the stream would hold back the events.
+  "cache-control": `${NOT_CACHED}, no-transform`,
+  // nginx does that by default.
+  "x-accel-buffering": "no",
+};
+
+/** Settings of {@linkcode Dashboard}. */
+interface DashboardOptions extends Pick<AdminSettings, "problemOf" | "title"> {
+  /** True if the other members serve the page at their `clientAddress`. */
+  readonly hasLinks: boolean;
+}
+
+/** The last report of a member. */
+interface ReceivedReport {
+  readonly report: Report;
+  /** Time of the arrival by the monotonic clock, in milliseconds. */
+  readonly arrivedAt: number;
+  /** How far the clock of the member is behind, in milliseconds. */
+  readonly behindMs: number;
+}
+
+/** An open page. */
+interface Page {
+  /** Returns false if the token of the page is not valid any more. */
+  readonly isAllowed: () => boolean;
+  readonly controller: ReadableStreamDefaultController<Uint8Array>;
+  /** Number of updates that were left out because the page did not read. */
+  missed: number;
+}
+
+/**
+ * The dashboard of one member. While pages are open, it asks all members for
+ * their reports once per second, and sends the same text to all pages.
+ */
+export class Dashboard {
+  readonly #view: HostView;
+  readonly #options: DashboardOptions;
+  readonly #report: Operation<null, Report>;
+  readonly #pages = new Set<Page>();
+  /** The last report of each member. */
+  readonly #reports = new Map<number, ReceivedReport>();
+  #isRunning = false;
+  /** The latest events, encoded for the stream. */
+  #events = "";
+  /** The latest state, encoded for the stream. */
+  #state = "";
+
+  constructor(view: HostView, reporter: Reporter, options: DashboardOptions) {
+    this.#view = view;
+    this.#options = options;
+    this.#report = shareOperation(view, "report", {
+      input: z.null(),
+      output: reportSchema,
+      run: (member) => reporter.report(member),
+    });
+  }
+
+  /** `GET /dashboard/stream` */
+  stream(method: string, isAllowed: () => boolean): Response {
+    const options = { headers: { ...STREAM_HEADERS } };
+    if (method === "HEAD") return new Response(null, options);
+    if (this.#pages.size >= MAX_PAGES) {
+      throw unavailable(
+        "overloaded",
+        `Cannot open the dashboard: ${MAX_PAGES} are already open, which is the limit`,
+      );
+    }
+    let page: Page;
+    const stream = new ReadableStream<Uint8Array>({
+      start: (controller) => {
+        // With `missed: 1`, the first update contains the whole state and all
+        // events.
+        page = { isAllowed, controller, missed: 1 };
+        this.#pages.add(page);
+        if (this.#state !== "") this.#update(page, "");
+        if (!this.#isRunning) void this.#run();
+      },
+      cancel: () => {
+        this.#pages.delete(page);
+      },
+    });
+    return new Response(stream, options);
+  }
+
+  /**
+   * Updates all pages until the last one is closed. From the start of a
+   * shutdown, a stream ends after one update, because an HTTP server waits for
+   * its open responses before it closes.
+   */
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    let failure: unknown;
+    try {
+      while (this.#pages.size > 0) {
+        const startedAt = performance.now();
+        const events = this.#events;
+        await this.#refresh();
+        const news = events === this.#events ? "" : this.#events;
+        for (const page of this.#pages) {
+          if (page.isAllowed()) this.#update(page, this.#state + news);
+          else this.#end(page);
+        }
+        if (this.#view.isEnding) break;
+        await this.#view.pause(startedAt + UPDATE_MS - performance.now());
+      }
+    } catch (error) {
+      // A defect of the dashboard must not stop the member.
+      failure = error;
+    }
+    for (const page of this.#pages) this.#end(page, failure);
+    this.#isRunning = false;
+    this.#state = this.#events = "";
+    this.#reports.clear();
+  }
+
+  #update(page: Page, text: string): void {
+    const { controller } = page;
+    if ((controller.desiredSize ?? 0) > 0) {
+      const content = page.missed > 0 ? this.#state + this.#events : text;
+      controller.enqueue(new TextEncoder().encode(content));
+      page.missed = 0;
+    } else if (++page.missed > MAX_MISSED) {
+      this.#end(page, new Error("Cannot update a page: it does not read"));
+    }
+  }
+
+  #end(page: Page, error?: unknown): void {
+    this.#pages.delete(page);
+    if (error === undefined) page.controller.close();
+    else page.controller.error(error);
+  }
+
+  /** Asks all members for their reports, and describes the cluster. */
+  async #refresh(): Promise<void> {
+    const { hasLinks, problemOf, title } = this.#options;
+    const member = this.#view.find();
+    const reports = this.#keep(member ? await this.#askAll(member) : []);
+    const own = member && reports.get(member.id);
+    const groups = this.#view.list().flatMap(({ group, member }) =>
+      member === undefined ? [] : {
+        group,
+        leader: member.status().leader,
+        problem: problemOf?.(group),
+      }
+    );
+    this.#state = eventText("state", {
+      title,
+      hasLinks,
+      id: own?.id ?? null,
+      at: Date.now(),
+      version: member?.status().conf.version,
+      ...own === undefined
+        ? {
+          verdict: describeAbsence(this.#view.absence().message),
+          members: [],
+        }
+        : describeCluster(reports, own, groups),
+      writes: sumTraffic(reports, "writes"),
+      reads: sumTraffic(reports, "reads"),
+      // Groups without a leader come first.
+      groups: groups
+        .sort((a, b) => Number(a.leader !== null) - Number(b.leader !== null))
+        .slice(0, MAX_GROUPS),
+      groupCount: groups.length,
+    });
+    this.#events = eventText("events", mergeEvents(reports));
+  }
+
+  /** Stores new reports. Returns the last ones of all members. */
+  #keep(responses: readonly (Report | undefined)[]): Reports {
+    const arrivedAt = performance.now();
+    for (const report of responses) {
+      if (report === undefined) continue;
+      const last = this.#reports.get(report.id)?.behindMs ?? 0;
+      const now = Date.now() - report.at;
+      // Ignore small changes of the difference. Otherwise, the times of events
+      // would change with each report.
+      const behindMs = Math.abs(now - last) > CLOCK_MS ? now : last;
+      this.#reports.set(report.id, { report, arrivedAt, behindMs });
+    }
+    return new Map(
+      [...this.#reports].map(([id, { behindMs, report, ...last }]) => [id, {
+        ...report,
+        ageMs: arrivedAt - last.arrivedAt,
+        events: report.events.map((event) => ({
+          ...event,
+          at: event.at + behindMs,
+        })),
+      }]),
+    );
+  }
+
+  /** Returns `undefined` for each member that does not respond in time. */
+  #askAll(member: AnyGroup): Promise<(Report | undefined)[]> {
+    const ids = new Set(member.status().members.map(({ id }) => id));
+    const { first: group } = this.#view;
+    return Promise.all(
+      [...ids.add(member.id)].map((id) =>
+        this.#report({ group, id, timeoutMs: REPORT_MS }, null)
+          .catch(() => undefined)
+      ),
+    );
+  }
+}
+
+function eventText(type: string, data: unknown): string {
+  return `event: ${type}\ndata: ${JSON.stringify(data)}\n\n`;
+}

@@ -1,0 +1,78 @@
+/**
+ * Counts the reads and writes that the charts of the dashboard show.
+ *
+ * @module
+ */
+
+/**
+ * Length of a time slot. A report contains the sum of the requests in each
+ * slot.
+ */
+export const SLOT_MS = 2_000;
+/** Number of time slots in a report. Together, they cover two minutes. */
+export const SLOTS = 60;
+
+/** The requests of one kind that ended in a time slot. */
+export interface Slot {
+  /** Requests that did not fail. */
+  count: number;
+  /** Duration of these requests together, in milliseconds. */
+  totalMs: number;
+  /** Requests that failed because of the cluster. */
+  failed: number;
+}
+
+/**
+ * Counts the requests of the last two minutes. See the option `traffic` of
+ * `adminApp`.
+ */
+export class Traffic {
+  /** For each kind, the slots with requests, by their numbers. */
+  readonly #slots = {
+    read: new Map<number, Slot>(),
+    write: new Map<number, Slot>(),
+  };
+
+  /** Counts a request that has succeeded after `ms` milliseconds. */
+  succeeded(kind: "read" | "write", ms: number): void {
+    const slot = this.#current(kind);
+    slot.count += 1;
+    slot.totalMs += ms;
+  }
+
+  /** Counts a request that has failed because of the cluster. */
+  failed(kind: "read" | "write"): void {
+    this.#current(kind).failed += 1;
+  }
+
+  /**
+   * Returns the latest complete slots, oldest first; `null` without requests.
+   *
+   * @ignore
+   */
+  latest(kind: "read" | "write"): (Slot | null)[] {
+    const first = currentNumber() - SLOTS;
+    return Array.from(
+      { length: SLOTS },
+      (_, i) => this.#slots[kind].get(first + i) ?? null,
+    );
+  }
+
+  #current(kind: "read" | "write"): Slot {
+    const slots = this.#slots[kind];
+    const number = currentNumber();
+    let slot = slots.get(number);
+    if (slot === undefined) {
+      slot = { count: 0, totalMs: 0, failed: 0 };
+      slots.set(number, slot);
+      for (const old of slots.keys()) {
+        if (old < number - SLOTS) slots.delete(old);
+      }
+    }
+    return slot;
+  }
+}
+
+function currentNumber(): number {
+  return Math.floor(performance.now() / SLOT_MS);
+}

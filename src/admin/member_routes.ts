@@ -1,0 +1,261 @@
+/**
+ * The routes that exist for each group.
+ *
+ * @module
+ */
+import { OpenAPIHono } from "@hono/zod-openapi";
+import type { Context } from "hono";
+import * as z from "zod";
+import type { GroupStatus } from "../contracts/status.ts";
+import type { BackupOptions } from "../host/options.ts";
+import { BACKUP_HEADERS, Backups } from "./backups.ts";
+import { backUpGroups } from "./group_backup.ts";
+import type { Guard } from "./guard.ts";
+import { type HostView, isWitness } from "./host_view.ts";
+import {
+  json,
+  needs,
+  NO_PARAMETERS,
+  refuseInvalid,
+  returns,
+  streams,
+} from "./middleware.ts";
+import { describeMember, type Operations } from "./operations.ts";
+import type { AdminSettings } from "./options.ts";
+import { Problem } from "./problem.ts";
+import {
+  changedSchema,
+  changeSchema,
+  type ExplanationBody,
+  explanationSchema,
+  leaderSchema,
+  membersSchema,
+  snapshotSchema,
+  type StatusBody,
+  statusSchema,
+} from "./schemas.ts";
+
+/** What the handlers of the routes use. */
+export interface Parts {
+  readonly view: HostView;
+  readonly guard: Guard;
+  readonly operations: Operations;
+  readonly settings: AdminSettings;
+}
+
+/** The name is unusual, so that it differs from those in a mount path. */
+export const GROUP_PARAMETER = "groupNumber";
+const NUMBER = /^(0|[1-9]\d{0,14})$/;
+
+/** Creates the routes. Without the parameter, they serve the first group. */
+export function memberRoutes(parts: Parts): OpenAPIHono {
+  const app = new OpenAPIHono({ defaultHook: refuseInvalid });
+  addStatusRoutes(app, parts);
+  addChangeRoutes(app, parts);
+  addDataRoutes(app, parts);
+  return app;
+}
+
+function groupOf(context: Context, { first }: HostView): number {
+  const text = context.req.param(GROUP_PARAMETER) ?? `${first}`;
+  if (NUMBER.test(text)) return Number(text);
+  throw new Problem(404, "noSuchGroup", `Group ${text} does not exist`);
+}
+
+function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
+  const { guard, operations, view } = parts;
+  app.openapi({
+    ...{ method: "get", path: "/readyz", ...needs(guard, "open") },
+    summary: "Succeeds if this member has caught up and is not shutting down",
+    request: {
+      query: z.strictObject({ groups: z.enum(["first", "all"]).optional() }),
+    },
+    responses: returns(z.object({ ready: z.boolean() })),
+  }, (c) => {
+    checkReady(view, groupOf(c, view), c.req.valid("query").groups === "all");
+    return c.json({ ready: true }, 200);
+  });
+  app.openapi({
+    ...{ method: "get", path: "/status", ...needs(guard, "read") },
+    summary: "Returns the status of this member",
+    request: NO_PARAMETERS,
+    responses: returns(statusSchema),
+  }, (c) => c.json(describeStatus(view.get(groupOf(c, view)).status()), 200));
+  app.openapi({
+    ...{ method: "get", path: "/explain", ...needs(guard, "inspect") },
+    summary: "Explains why reads and writes do not succeed",
+    request: NO_PARAMETERS,
+    responses: returns(explanationSchema),
+  }, (c) => c.json(explain(parts, groupOf(c, view)), 200));
+  app.openapi({
+    ...{ method: "get", path: "/members", ...needs(guard, "inspect") },
+    summary: "Lists the members, as the leader sees them",
+    request: NO_PARAMETERS,
+    responses: returns(membersSchema),
+  }, async (c) => c.json(await operations.listMembers(groupOf(c, view)), 200));
+}
+
+function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
+  const { guard, operations, view } = parts;
+  const post = { method: "post", ...needs(guard, "operate") } as const;
+  app.openapi({
+    ...post,
+    path: "/members",
+    summary: "Changes the members",
+    request: { ...NO_PARAMETERS, body: json(changeSchema, "The change") },
+    responses: returns(changedSchema),
+  }, async (c) => {
+    const change = c.req.valid("json");
+    return c.json(
+      await operations.changeMembers(groupOf(c, view), change),
+      200,
+    );
+  });
+  const successor = z.strictObject({ to: z.int().min(1).optional() });
+  app.openapi({
+    ...post,
+    path: "/leader",
+    summary: "Transfers the leadership",
+    request: {
+      ...NO_PARAMETERS,
+      body: json(
+        successor,
+        "The new leader. By default, the leader chooses it",
+      ),
+    },
+    responses: returns(leaderSchema),
+  }, async (c) => {
+    const startedAt = performance.now();
+    const { to } = c.req.valid("json");
+    const leader = await operations.transfer(groupOf(c, view), to);
+    const tookMs = Math.round(performance.now() - startedAt);
+    return c.json({ leader, tookMs }, 200);
+  });
+  app.openapi({
+    ...post,
+    path: "/snapshot",
+    summary: "Takes a snapshot, by default on this member",
+    request: {
+      query: z.strictObject({ member: z.string().regex(NUMBER).optional() }),
+      body: json(z.strictObject({}), "Nothing"),
+    },
+    responses: returns(snapshotSchema),
+  }, async (c) => {
+    const { member } = c.req.valid("query");
+    const id = member === undefined ? undefined : Number(member);
+    return c.json(await operations.snapshot(groupOf(c, view), id), 200);
+  });
+}
+
+function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
+  const { guard, settings: { groups, timeoutMs }, view } = parts;
+  const backups = new Backups();
+  void view.closed.then(() => backups.close());
+  const responses = streams("application/octet-stream");
+  // A server may add the length of a response to the object with its headers.
+  const init = () => ({ headers: { ...BACKUP_HEADERS } });
+  app.openapi({
+    ...{
+      method: "get",
+      path: "/backup",
+      ...needs(guard, "operate"),
+      responses,
+    },
+    summary: "Streams a backup. That of the first group contains all groups",
+    request: {
+      query: z.strictObject({
+        consistency: z.enum(["linearizable", "stale"]).optional(),
+      }),
+    },
+  }, async (c) => {
+    const group = groupOf(c, view);
+    if (group !== view.first && groups !== undefined) {
+      throw new Problem(
+        409,
+        "notFirstGroup",
+        `Cannot back up only group ${group}: /backup contains all groups`,
+      );
+    }
+    if (c.req.method === "HEAD") return new Response(null, init());
+    const backup = (options?: BackupOptions) =>
+      backUpGroups(view, { ...options, timeoutMs });
+    const source = group === view.first ? { backup } : view.get(group);
+    return await backups.respond(source, {
+      ...c.req.valid("query"),
+      timeoutMs,
+    });
+  });
+  app.openapi({
+    ...{
+      method: "get",
+      path: "/record",
+      ...needs(guard, "operate"),
+      responses,
+    },
+    summary: "Returns the latest inputs of this member, for a replay",
+    request: NO_PARAMETERS,
+  }, async (c) => {
+    const recording = await view.get(groupOf(c, view)).recording();
+    return new Response(new Uint8Array(recording), init());
+  });
+}
+
+function describeStatus(status: GroupStatus): StatusBody {
+  const { firstIndex, group, id, lastIndex, leader, role, term } = status;
+  return {
+    ...{ id, group, role, term, leader },
+    ...{ commit: status.commitIndex, applied: status.appliedIndex },
+    ...{ lastIndex, firstIndex, logBytes: status.logBytes },
+    members: status.members.map((member) => ({
+      ...describeMember(member),
+      state: member.state,
+    })),
+  };
+}
+
+/** @throws {Problem} 503, unless clients should use this member. */
+function checkReady(view: HostView, group: number, needsAll: boolean): void {
+  const refuse = (code: string, why: string) =>
+    new Problem(503, code, `Cannot serve: ${why}`);
+  if (view.host.status().draining || view.find(group)?.status().draining) {
+    throw refuse("stopping", "the member is stopping");
+  }
+  const member = view.get(group);
+  const { appliedIndex, commitIndex, leader, ready } = member.status();
+  if (!ready) {
+    throw refuse(
+      "notReady",
+      leader === null
+        ? "no leader is known"
+        : `the member is not ready, applied index ${appliedIndex}, commit index ${commitIndex}`,
+    );
+  }
+  const [behind] = needsAll ? view.unready() : [];
+  if (behind !== undefined) {
+    const message = `Cannot serve group ${behind.group}: it is not ready`;
+    throw new Problem(503, "notReady", message);
+  }
+  if (isWitness(member)) throw refuse("witness", "a witness keeps no data");
+}
+
+function explain({ settings, view }: Parts, group: number): ExplanationBody {
+  const member = view.find(group);
+  if (member === undefined) {
+    const absence = view.absence(group);
+    if (absence.status === 404) throw absence;
+    return { serving: false, reasons: [absence.message] };
+  }
+  const { reasons: [...reasons], serving } = member.explain();
+  const problem = settings.problemOf?.(group);
+  if (problem) reasons.push(`${problem.summary}. ${problem.advice}`);
+  const others = (serving && group === view.first ? view.unready() : [])
+    .map((other) => other.group).filter((other) => other !== group);
+  if (others.length > 0) {
+    reasons.push(
+      `this member is not ready in other groups (${
+        others.slice(0, 10).join(", ")
+      }): GET /groups/${others[0]}/explain says why`,
+    );
+  }
+  return { serving, reasons };
+}

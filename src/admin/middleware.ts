@@ -1,0 +1,144 @@
+/**
+ * What all routes of the admin app have in common: access, validation and the
+ * form of errors.
+ *
+ * @module
+ */
+import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
+import { HTTPException } from "hono/http-exception";
+import * as z from "zod";
+import { joinBytes } from "../util/bytes.ts";
+import type { Access, Guard } from "./guard.ts";
+import { describeFailure, NOT_CACHED, Problem } from "./problem.ts";
+import { type ErrorBody, errorSchema } from "./schemas.ts";
+
+/** The largest valid membership change has about half of this size. */
+const MAX_BODY_BYTES = 128 << 10;
+
+/** A JSON body in the definition of a route. */
+interface JsonContent<Schema> {
+  readonly description: string;
+  readonly content: { "application/json": { schema: Schema } };
+}
+
+/** Describes a JSON body. */
+export function json<Schema extends z.ZodType>(
+  schema: Schema,
+  description = "Success",
+): JsonContent<Schema> {
+  return { description, content: { "application/json": { schema } } };
+}
+
+/** Describes the responses of a route that returns JSON. */
+export function returns<Schema extends z.ZodType>(schema: Schema): {
+  200: JsonContent<Schema>;
+  default: JsonContent<z.ZodType<ErrorBody>>;
+} {
+  return { 200: json(schema), default: json(errorSchema, "An error") };
+}
+
+/** Describes the response of a route that returns other content. */
+export function streams(type: string): { 200: { description: string } } {
+  return { 200: { description: `The content, as ${type}` } };
+}
+
+/** The request of a route without parameters. */
+export const NO_PARAMETERS: {
+  query: z.ZodObject<Record<never, never>, z.core.$strict>;
+} = { query: z.strictObject({}) };
+
+/**
+ * Returns the parts of a route that check its access. Each route has its own
+ * middleware, because a middleware for all paths would also run for the routes
+ * of the app in which this one is mounted.
+ */
+export function needs(guard: Guard, access: Access): {
+  middleware: MiddlewareHandler;
+  security: Record<string, string[]>[];
+} {
+  return {
+    security: access === "open" ? [] : [{ token: [] }],
+    async middleware(context, next) {
+      guard.check(context.req, access);
+      if (context.req.method === "POST") await readAsJson(context);
+      context.header("cache-control", NOT_CACHED);
+      await next();
+      const { headers } = context.res;
+      if (!/json|text\/plain/.test(headers.get("content-type") ?? "")) return;
+      // A response to HEAD has no body to take the length from.
+      const { byteLength } = await context.res.clone().arrayBuffer();
+      context.res.headers.set("content-length", `${byteLength}`);
+    },
+  };
+}
+
+/**
+ * Limits the size of a body, and lets the validator accept it with any content
+ * type, because `curl -d` sends that of a form. An empty body counts as `{}`.
+ */
+async function readAsJson({ req: request }: Context): Promise<void> {
+  const chunks: Uint8Array[] = [];
+  let size = 0;
+  for await (const chunk of request.raw.body ?? []) {
+    chunks.push(chunk);
+    if ((size += chunk.length) <= MAX_BODY_BYTES) continue;
+    const message =
+      `Cannot read the body: it has more than ${MAX_BODY_BYTES} bytes`;
+    throw new Problem(413, "tooLarge", message);
+  }
+  const headers = { ...request.header(), "content-type": "application/json" };
+  const body = new TextDecoder().decode(joinBytes(chunks)) || "{}";
+  request.raw = new Request(request.url, { method: "POST", headers, body });
+}
+
+/** @throws {Problem} 400, if the validation of a request has failed. */
+export function refuseInvalid(
+  result:
+    & { readonly target: keyof ValidationTargets }
+    & ({ success: true } | { success: false; error: z.ZodError }),
+  context: Context,
+): undefined {
+  if (result.success) return;
+  const { error: { issues }, target } = result;
+  const [what, part] = target === "json"
+    ? ["body", "field"]
+    : ["query", "parameter"];
+  // A misspelled field causes two issues: an unknown field and a missing field.
+  for (const issue of issues) {
+    if (issue.code !== "unrecognized_keys") continue;
+    const message = `Cannot read the ${what}: unknown ${part} "${
+      issue.keys[0]
+    }"`;
+    throw new Problem(400, "badRequest", message);
+  }
+  const [{ message, path = [] } = {}] = issues;
+  const where = path.length === 0 ? "" : `${path.join(".")}: `;
+  const code = target === "json" ? malformedCode(context) : "badRequest";
+  throw new Problem(400, code, `Cannot read the ${what}: ${where}${message}`);
+}
+
+/** Creates the response for a failed request. */
+export function respondToError(error: Error, context: Context): Response {
+  // The validator throws this if a body is not JSON.
+  const problem = error instanceof HTTPException
+    ? new Problem(error.status, malformedCode(context), error.message)
+    : error;
+  const { body, headers, status } = describeFailure(
+    problem,
+    context.req.method,
+  );
+  const bytes = new TextEncoder().encode(JSON.stringify(body));
+  return new Response(bytes, {
+    status,
+    headers: {
+      "content-type": "application/json",
+      "content-length": `${bytes.length}`,
+      "cache-control": NOT_CACHED,
+      ...headers,
+    },
+  });
+}
+
+function malformedCode({ req: { path } }: Context): string {
+  return path.endsWith("/members") ? "badChange" : "badRequest";
+}

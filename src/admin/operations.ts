@@ -1,0 +1,295 @@
+/**
+ * What operators do with a group. Each operation works through any member.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import type { MemberStatus } from "../contracts/status.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { type HostView, isWitness } from "./host_view.ts";
+import type { AdminSettings } from "./options.ts";
+import { type Operation, shareOperation, unknownMember } from "./peers.ts";
+import { codeOf, Problem, unavailable } from "./problem.ts";
+import {
+  type ChangeBody,
+  type ChangedBody,
+  changedSchema,
+  changeSchema,
+  type MemberBody,
+  type MembersBody,
+  membersSchema,
+  type SnapshotBody,
+  snapshotSchema,
+} from "./schemas.ts";
+
+/**
+ * Time limit for a snapshot, and for a membership change of a group with a
+ * quorum. Both can copy the whole state.
+ */
+const SLOW_MS = 60_000;
+/**
+ * A member waits this much longer than the member that it asks. The error of
+ * that member contains the reason, but a timeout here would not.
+ */
+const MARGIN_MS = 1_000;
+/** Time until the next check of the leader or of the other groups. */
+const POLL_MS = 50;
+
+/** The operations on the groups of one host. */
+export class Operations {
+  readonly #view: HostView;
+  readonly #timeoutMs: number;
+  /** True if the other groups follow the members of the first one. */
+  readonly #haveSameMembers: boolean;
+  readonly #members: Operation<null, MembersBody>;
+  readonly #change: Operation<ChangeBody, ChangedBody>;
+  readonly #stepDown: Operation<number, number | null>;
+  readonly #snapshot: Operation<null, SnapshotBody>;
+
+  constructor(view: HostView, { groups, timeoutMs }: AdminSettings) {
+    this.#view = view;
+    this.#timeoutMs = timeoutMs;
+    this.#haveSameMembers = groups !== undefined;
+    this.#members = shareOperation(view, "members", {
+      input: z.null(),
+      output: membersSchema,
+      run: describeMembers,
+    });
+    this.#change = shareOperation(view, "change", {
+      input: changeSchema,
+      output: changedSchema,
+      changes: true,
+      run: (member, change) => this.#changeHere(member, change),
+    });
+    this.#stepDown = shareOperation(view, "stepDown", {
+      input: z.int(),
+      output: z.int().nullable(),
+      changes: true,
+      run: (member, term) => stepDown(member, term, timeoutMs),
+    });
+    this.#snapshot = shareOperation(view, "snapshot", {
+      input: z.null(),
+      output: snapshotSchema,
+      changes: true,
+      run: takeSnapshot,
+    });
+  }
+
+  /** Asks the leader, because only it knows how much the others have stored. */
+  async listMembers(group: number): Promise<MembersBody> {
+    const own = this.#view.get(group);
+    const id = own.status().leader ?? own.id;
+    const timeoutMs = Math.min(this.#timeoutMs, MARGIN_MS);
+    return await this.#members({ group, id, timeoutMs }, null)
+      .catch(() => describeMembers(own));
+  }
+
+  async changeMembers(group: number, change: ChangeBody): Promise<ChangedBody> {
+    const { first } = this.#view;
+    if (this.#haveSameMembers && group !== first) {
+      throw new Problem(
+        409,
+        "notFirstGroup",
+        `Cannot change the members of group ${group}: change the members of group ${first}, and the other groups follow`,
+      );
+    }
+    const own = this.#view.get(group);
+    // A witness cannot confirm that it knows the newest configuration.
+    const id = isWitness(own) ? await this.#leaderOf(own) : own.id;
+    const timeoutMs = this.#timeoutMs + SLOW_MS + MARGIN_MS;
+    return await this.#change({ group, id, timeoutMs }, change);
+  }
+
+  /**
+   * Transfers the leadership, and returns the new leader.
+   *
+   * @param to Default: the leader chooses the member that is prepared best.
+   */
+  async transfer(group: number, to?: number): Promise<number | null> {
+    const own = this.#view.get(group);
+    const timeoutMs = this.#timeoutMs;
+    if (to !== undefined) {
+      if (own.status().leader === to) return to;
+      await checkSuccessor(own, to, timeoutMs);
+      await own.transferLeadership(to, { timeoutMs });
+      return to;
+    }
+    const deadline = performance.now() + timeoutMs;
+    for (;; await this.#view.pause(POLL_MS)) {
+      const id = await this.#leaderOf(own, deadline);
+      const target = { group, id, timeoutMs: timeoutMs + MARGIN_MS };
+      try {
+        return await this.#stepDown(target, own.status().term);
+      } catch (error) {
+        const isLate = performance.now() >= deadline;
+        if (isLate || codeOf(error) !== "notLeader") throw error;
+      }
+    }
+  }
+
+  /** @param id Default: the member of this host. */
+  snapshot(group: number, id?: number): Promise<SnapshotBody> {
+    id ??= this.#view.get(group).id;
+    return this.#snapshot({ group, id, timeoutMs: SLOW_MS + MARGIN_MS }, null);
+  }
+
+  /** Waits until a member knows a leader. */
+  async #leaderOf(
+    member: AnyGroup,
+    deadline = performance.now() + this.#timeoutMs,
+  ): Promise<number> {
+    for (;; await this.#view.pause(POLL_MS)) {
+      const { leader, stopped } = member.status();
+      if (stopped !== null) throw unavailable(stopped.code, stopped.message);
+      if (leader !== null) return leader;
+      if (performance.now() < deadline) continue;
+      const why = member.explain().reasons.join("; ");
+      throw unavailable("noLeader", `Cannot find the leader: ${why}`);
+    }
+  }
+
+  async #changeHere(
+    member: AnyGroup,
+    { admit, expect, ...change }: ChangeBody,
+  ): Promise<ChangedBody> {
+    await requireQuorum(member, this.#timeoutMs);
+    const deadline = performance.now() + SLOW_MS;
+    const options = { timeoutMs: SLOW_MS };
+    if (admit !== undefined) {
+      const { id, members: addresses, version } = await member.admit({
+        address: admit,
+      }, options);
+      return { id, version, voters: member.status().conf.voters, addresses };
+    }
+    const { conf: { addresses, version, voters } } = await member
+      .changeMembership(change, { ...options, expect });
+    if (this.#haveSameMembers) {
+      for (const id of change.remove ?? []) {
+        await this.#untilRemoved(id, deadline);
+      }
+    }
+    return { version, voters, addresses };
+  }
+
+  /**
+   * Waits until the other groups have removed a member too. Until then, a group
+   * may need its vote.
+   *
+   * @throws {Problem} 503, if it takes longer than the deadline.
+   */
+  async #untilRemoved(id: number, deadline: number): Promise<void> {
+    const view = this.#view;
+    // Groups that are created from now on do not contain the member.
+    let left = view.list().slice(1);
+    for (;; await view.pause(5 * POLL_MS)) {
+      const old = new Set(left.map(({ raftGroup }) => raftGroup));
+      left = view.list().filter(({ member, raftGroup }) =>
+        old.has(raftGroup) && mayContain(member, id)
+      );
+      const [{ group } = {}] = left;
+      if (group === undefined) return;
+      if (performance.now() < deadline) continue;
+      throw unavailable(
+        "timeout",
+        `Group ${view.first} has removed member ${id}, but group ${group} may still contain it. The removal continues. Keep member ${id} running until the list of groups no longer shows it in group ${group}`,
+        { outcome: "unknown" },
+      );
+    }
+  }
+}
+
+/** Returns what all responses say about a member. */
+export function describeMember(member: MemberStatus): MemberBody {
+  const { address, id, lastContactMs: ms, matchIndex: match, role } = member;
+  return { id, address, role, match, lastContactMs: ms && Math.round(ms) };
+}
+
+function describeMembers(own: AnyGroup): MembersBody {
+  const { conf, leader, members } = own.status();
+  return {
+    version: conf.version,
+    members: members.map((member) => ({
+      ...describeMember(member),
+      clientAddress: member.clientAddress,
+      leader: member.id === leader,
+    })),
+  };
+}
+
+/**
+ * Checks that a quorum confirms. This check has a shorter time limit than the
+ * change that follows, so an operator soon learns that the quorum is missing.
+ *
+ * @throws {RaftError} If no quorum responds in time.
+ */
+async function requireQuorum(
+  member: AnyGroup,
+  timeoutMs: number,
+): Promise<void> {
+  try {
+    await member.barrier({ timeoutMs });
+  } catch (error) {
+    if (!isRaftError(error)) throw error;
+    const message = error.message.replace("read", "change the members");
+    const outcome = "notAppended";
+    throw new RaftError(error.code, message, { outcome, cause: error });
+  }
+}
+
+/** Returns false if this host knows that the group has removed the member. */
+function mayContain(own: AnyGroup | undefined, member: number): boolean {
+  const status = own?.status();
+  // This host was removed from the group.
+  if (status?.stopped?.code === "removed") return false;
+  // Before a member is ready, its configuration may be old or empty.
+  return status?.ready !== true ||
+    status.members.some(({ id }) => id === member);
+}
+
+/** @throws {Problem} 400 or 409, if a member cannot become the leader. */
+async function checkSuccessor(
+  own: AnyGroup,
+  to: number,
+  timeoutMs: number,
+): Promise<void> {
+  const roleOf = () => own.status().members.find(({ id }) => id === to)?.role;
+  // This member may not know the newest configuration yet.
+  if (roleOf() !== "voter" && !isWitness(own)) await own.barrier({ timeoutMs });
+  const role = roleOf();
+  if (role === "voter") return;
+  const action = `transfer the leadership to member ${to}`;
+  if (role === undefined) throw unknownMember(action);
+  const message = `Cannot ${action}: its role is ${role}, expected a voter`;
+  throw new Problem(409, "notVoter", message);
+}
+
+/** The term keeps a late copy of the request from causing a second transfer. */
+async function stepDown(
+  member: AnyGroup,
+  term: number,
+  timeoutMs: number,
+): Promise<number | null> {
+  if (member.status().term !== term) {
+    const message = "Cannot transfer the leadership: the leader has changed";
+    throw unavailable("notLeader", message);
+  }
+  await member.transferLeadership(undefined, { timeoutMs });
+  return member.status().leader;
+}
+
+async function takeSnapshot(member: AnyGroup): Promise<SnapshotBody> {
+  try {
+    await member.snapshot({ timeoutMs: SLOW_MS });
+  } catch (error) {
+    if (!isRaftError(error, "timeout")) throw error;
+    throw unavailable(
+      "timeout",
+      `Cannot wait for the snapshot: it takes longer than ${
+        SLOW_MS / 1_000
+      } s. The member continues in the background`,
+    );
+  }
+  const { snapshotBytes: bytes, snapshotIndex: index } = member.status();
+  return { index, bytes };
+}

@@ -1,0 +1,165 @@
+/**
+ * The options of the admin app.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+  withMethods,
+} from "../codec/options.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { isToken } from "./access.ts";
+import type { Traffic } from "./dashboard/traffic.ts";
+
+/**
+ * A token of 8 to 1,000 visible ASCII characters, or a function that returns all
+ * valid tokens. The function is called for each request, so a program can
+ * replace a token while it runs.
+ */
+export type Tokens = string | (() => readonly string[]);
+
+/**
+ * The groups of a program that gives them its own numbers. All of them follow
+ * the members of the first group.
+ */
+export interface AdminGroups {
+  /** Returns all groups that should run on this host, except the first one. */
+  list(): readonly { readonly group: number; readonly raftGroup: number }[];
+  /** Returns this host's member of the group with this number, if it has one. */
+  member(group: number): AnyGroup | undefined;
+}
+
+/** A problem that only the program can detect. */
+export interface GroupProblem {
+  /** A part of a sentence, for example `the queue is full`. */
+  readonly summary: string;
+  /** Whole sentences that say what an operator can do. */
+  readonly advice: string;
+}
+
+/** Options of {@linkcode adminApp}. */
+export interface AdminOptions {
+  /**
+   * The token of operators, who send it as `Authorization: Bearer TOKEN`. Only
+   * the health checks, the empty page of the dashboard and the OpenAPI document
+   * work without it. The value `undefined` is refused, because it usually comes
+   * from a missing environment variable.
+   *
+   * @default {none, so the app changes nothing and hands out no data}
+   */
+  readonly token?: Tokens | undefined;
+  /**
+   * A second token that only shows the status, the list of groups, the metrics
+   * and the dashboard, for example for Prometheus. The value `undefined` is
+   * refused.
+   *
+   * @default {none}
+   */
+  readonly readToken?: Tokens | undefined;
+  /**
+   * What requests without a token may do. `"read"` allows as much as `readToken`.
+   * With `"all"`, everybody who reaches the app can remove members and download
+   * all data, so use it only behind your own authentication.
+   *
+   * @default {"none" with a token, and "read" without one}
+   */
+  readonly anonymous?: "none" | "read" | "all" | undefined;
+  /**
+   * The names under which browsers and other clients reach this server, without
+   * ports. They protect requests that need no token from DNS rebinding. IP
+   * addresses and `localhost` are always allowed.
+   *
+   * @default {[]}
+   */
+  readonly hostNames?: readonly string[] | undefined;
+  /**
+   * How long a request waits for a quorum or for another member, in
+   * milliseconds. Membership changes and snapshots may take up to a minute.
+   *
+   * @default {5_000}
+   */
+  readonly timeoutMs?: number | undefined;
+  /** The name of the cluster on the dashboard. @default {"Cluster"} */
+  readonly title?: string | undefined;
+  /**
+   * For a host, its first group: the one that the dashboard shows, and whose
+   * routes also exist without the prefix `/groups/N`.
+   *
+   * @default {1}
+   */
+  readonly group?: number | undefined;
+  /** The other groups. @default {for a host, all of its groups} */
+  readonly groups?: AdminGroups | undefined;
+  /**
+   * Returns a problem of a group for the dashboard and for `/explain`.
+   *
+   * @default {none}
+   */
+  readonly problemOf?:
+    | ((group: number) => GroupProblem | undefined)
+    | undefined;
+  /**
+   * The requests that the charts of the dashboard show. Count them yourself if
+   * one command of your program contains many requests.
+   *
+   * @default {the commands and queries of the host}
+   */
+  readonly traffic?: Traffic | undefined;
+}
+
+/** The checked options. */
+export interface AdminSettings extends AdminOptions {
+  readonly timeoutMs: number;
+  readonly title: string;
+}
+
+const TOKEN = "a token of 8 to 1000 visible ASCII characters, or a function";
+// With `found`, the error message does not contain the token.
+const tokens = z.custom<Tokens>(
+  (value) => isToken(value) || typeof value === "function",
+  { error: TOKEN, params: { found: "is not valid" } },
+);
+
+const OPTIONS = z.strictObject(
+  {
+    token: tokens.optional(),
+    readToken: tokens.optional(),
+    anonymous: z.enum(["none", "read", "all"]).optional(),
+    hostNames: z.array(text(255)).optional(),
+    timeoutMs: wholeNumber().default(5_000),
+    title: text(100).default("Cluster"),
+    group: wholeNumber(0).optional(),
+    groups: withMethods<AdminGroups>("list", "member").optional(),
+    problemOf: callback<(group: number) => GroupProblem | undefined>()
+      .optional(),
+    traffic: withMethods<Traffic>("succeeded", "failed", "latest").optional(),
+  } satisfies OptionShape<AdminOptions>,
+);
+
+/** The beginning of the errors for wrong options. */
+export const ACTION = "Cannot create the admin app";
+
+/** @throws {TypeError | RangeError} If an option is wrong. */
+export function parseAdminOptions(options: AdminOptions): AdminSettings {
+  const settings = parseOptions(ACTION, OPTIONS, options);
+  for (const name of ["token", "readToken"] as const) {
+    if (!(name in options)) continue;
+    if (options[name] === undefined) {
+      throw new TypeError(
+        `${ACTION}: ${name} is undefined, expected ${TOKEN}. Is an environment variable missing?`,
+      );
+    }
+    const { anonymous } = settings;
+    if (anonymous === "all" || anonymous === "read" && name === "readToken") {
+      throw new RangeError(
+        `${ACTION}: \`${name}\` would have no effect, because \`anonymous\` is "${anonymous}"`,
+      );
+    }
+  }
+  return settings;
+}

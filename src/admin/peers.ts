@@ -1,0 +1,132 @@
+/**
+ * Runs operations of the admin app on other members, over the Raft transport. So
+ * a member needs neither the HTTP address of another member nor its token.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { isRaftError, messageOf } from "../contracts/errors.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import type { HostView } from "./host_view.ts";
+import { describeFailure, Problem, unavailable } from "./problem.ts";
+import { errorSchema } from "./schemas.ts";
+
+/** The member that runs an operation, and how long the caller waits. */
+export interface Target {
+  readonly group: number;
+  readonly id: number;
+  readonly timeoutMs: number;
+}
+
+/**
+ * Runs an operation on a member, which may be that of this host.
+ *
+ * @throws {Problem} 503 `unreachable` if the member does not respond.
+ */
+export type Operation<Input, Output> = (
+  target: Target,
+  input: Input,
+) => Promise<Output>;
+
+/** What an operation does. A request can arrive twice, which must do no harm. */
+interface Definition<Input, Output> {
+  readonly input: z.ZodType<Input>;
+  readonly output: z.ZodType<Output>;
+  /** True if it changes something. Then only members of the group may ask. */
+  readonly changes?: boolean;
+  run(member: AnyGroup, input: Input): Output | Promise<Output>;
+}
+
+const requestSchema = z.object({
+  group: z.int(),
+  id: z.int(),
+  clusterId: z.number(),
+  input: z.unknown(),
+});
+const failureSchema = z.object({
+  status: z.int().min(400).max(599),
+  body: errorSchema,
+});
+
+/** Lets other members run an operation on this host, and the other way round. */
+export function shareOperation<Input, Output>(
+  view: HostView,
+  operation: string,
+  definition: Definition<Input, Output>,
+): Operation<Input, Output> {
+  const name = `balsa.admin.${view.first}.${operation}`;
+  try {
+    view.host.respond(
+      name,
+      (data, from) => handle(view, definition, data, from),
+    );
+  } catch (error) {
+    // Another admin app of this host already responds.
+    if (!(error instanceof RangeError)) throw error;
+  }
+  const responseSchema = z.union([
+    z.object({ failure: failureSchema }),
+    z.object({ value: definition.output }),
+  ]);
+  return async ({ group, id, timeoutMs }, input) => {
+    const own = view.get(group);
+    if (id === own.id) return await definition.run(own, input);
+    const { conf: { clusterId }, members } = own.status();
+    const address = members.find((member) => member.id === id)?.address;
+    if (address === undefined) throw unknownMember(`ask member ${id}`);
+    const request = { group, id, clusterId, input };
+    const response = await view.host.request(address, name, request, {
+      timeoutMs,
+    }).then(responseSchema.parse).catch((error) => {
+      const reason = isRaftError(error, "unsupported")
+        ? `it may have no admin app: ${error.message}`
+        : messageOf(error);
+      throw unavailable(
+        "unreachable",
+        `Cannot ask member ${id}: ${reason}`,
+        definition.changes ? { outcome: "unknown" } : {},
+      );
+    });
+    if ("value" in response) return response.value;
+    const { body: { error: { code, message, ...details } }, status } =
+      response.failure;
+    throw status === 503
+      ? unavailable(code, message, details)
+      : new Problem(status, code, message, { details });
+  };
+}
+
+/** Creates the error for an id that the group does not have. */
+export function unknownMember(action: string): Problem {
+  const message = `Cannot ${action}: the group has no such member`;
+  return new Problem(400, "unknownMember", message);
+}
+
+async function handle<Input, Output>(
+  view: HostView,
+  { changes = false, input: schema, run }: Definition<Input, Output>,
+  data: unknown,
+  from: string,
+): Promise<unknown> {
+  try {
+    const { clusterId, group, id, input } = requestSchema.parse(data);
+    const member = view.get(group);
+    const { conf, members } = member.status();
+    // A member knows no cluster id until it has received its first data.
+    const isSameCluster = [0, conf.clusterId].includes(clusterId) ||
+      conf.clusterId === 0;
+    if (member.id !== id || !isSameCluster) {
+      const who = isSameCluster ? `member ${member.id}` : "another cluster";
+      const message = `Cannot ask member ${id}: ${who} responds at its address`;
+      throw unavailable("unreachable", message);
+    }
+    if (changes && !members.some(({ address }) => address === from)) {
+      const message =
+        `Cannot ask member ${id}: it knows no member at "${from}"`;
+      throw unavailable("notMember", message);
+    }
+    return { value: await run(member, schema.parse(input)) };
+  } catch (error) {
+    return { failure: describeFailure(error, changes ? "POST" : "GET") };
+  }
+}

@@ -1,0 +1,104 @@
+/**
+ * The error responses of HTTP servers.
+ *
+ * @module
+ */
+import { isRaftError, messageOf } from "../contracts/errors.ts";
+import type { ErrorBody } from "./schemas.ts";
+
+/** An error with the HTTP response that it causes. */
+export class Problem extends Error {
+  /** The HTTP status. */
+  readonly status: number;
+  /** The `code` in the response body, for programs. */
+  readonly code: string;
+  /** Additional headers. */
+  readonly headers: Readonly<Record<string, string>>;
+  /** Additional fields of `error` in the response body. */
+  readonly details: Readonly<Record<string, unknown>>;
+
+  /** Creates an error. `message` is for people. */
+  constructor(
+    status: number,
+    code: string,
+    message: string,
+    { details = {}, headers = {} }: Partial<
+      Pick<Problem, "details" | "headers">
+    > = {},
+  ) {
+    super(message);
+    this.name = "Problem";
+    this.status = status;
+    this.code = code;
+    this.headers = headers;
+    this.details = details;
+  }
+}
+
+/** Methods that never change data. */
+export const SAFE_METHODS: ReadonlySet<string> = new Set([
+  "GET",
+  "HEAD",
+  "OPTIONS",
+]);
+
+/** `Retry-After` of temporary errors, in seconds. */
+export const RETRY_AFTER_SECONDS = "1";
+
+/**
+ * `Cache-Control` of responses that caches must not store. Without this header,
+ * caches may store some responses indefinitely, even errors.
+ */
+export const NOT_CACHED = "no-store";
+
+/** The parts of an error response. */
+export interface Failure {
+  readonly status: number;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: ErrorBody;
+}
+
+/** Creates an error after which the client should retry its request. */
+export function unavailable(
+  code: string,
+  message: string,
+  details: Problem["details"] = {},
+): Problem {
+  const headers = { "retry-after": RETRY_AFTER_SECONDS };
+  return new Problem(503, code, message, { details, headers });
+}
+
+/** Returns the `code` in the response for a failed request. */
+export function codeOf(error: unknown): string {
+  return error instanceof Problem || isRaftError(error)
+    ? error.code
+    : "internal";
+}
+
+/**
+ * Describes the response for a failed request. For a write, `outcome` tells the
+ * client whether the write may still take effect. A `Problem` means that
+ * nothing was written. Responses with status 412 have no `outcome`, because the
+ * status already says that nothing was written.
+ */
+export function describeFailure(error: unknown, method: string): Failure {
+  const isWrite = !SAFE_METHODS.has(method);
+  const text = { code: codeOf(error), message: messageOf(error) };
+  if (error instanceof Problem) {
+    const { details, headers, status } = error;
+    const outcome = isWrite && status !== 412 ? "notAppended" : undefined;
+    return {
+      status,
+      headers,
+      body: { error: { ...text, outcome, ...details } },
+    };
+  }
+  const known = isRaftError(error) ? error : undefined;
+  const status = known?.httpStatus ?? 500;
+  // The error of a read has no outcome, but a write may have needed the read.
+  const outcome = known?.outcome ?? (isWrite ? "unknown" : undefined);
+  const headers = status === 503 && text.code !== "unsupported"
+    ? { "retry-after": RETRY_AFTER_SECONDS }
+    : {};
+  return { status, headers, body: { error: { ...text, outcome } } };
+}

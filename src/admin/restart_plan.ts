@@ -1,0 +1,162 @@
+/**
+ * Decides which members may stop without an interruption of the cluster.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { messageOf } from "../contracts/errors.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import type { HostView } from "./host_view.ts";
+import { shareOperation } from "./peers.ts";
+import { unavailable } from "./problem.ts";
+import type { MembersBody, PlannedMember, RestartPlanBody } from "./schemas.ts";
+
+/** The state of a member. */
+export type MemberState = Omit<PlannedMember, "permanent" | "reason">;
+
+/** The state of a group, as reported by a ready member. */
+export interface GroupState {
+  readonly group: number;
+  /**
+   * The voters except witnesses, with the ids that their hosts have in the first
+   * group. A host without such an id appears as a text with its address.
+   */
+  readonly voters: readonly (number | string)[];
+}
+
+/** With fewer voters, the cluster needs all of them for every write. */
+const LEAST_VOTERS = 3;
+/** End of each reason that remains until the operator adds a voter. */
+const ADVICE = "add a voter first";
+
+const readinessSchema = z.object({
+  ready: z.boolean(),
+  groups: z.array(z.object({
+    group: z.int(),
+    voters: z.array(z.union([z.int(), z.string()])),
+  })),
+});
+
+/**
+ * Lets this host respond to the plans of other members.
+ *
+ * @returns A function that asks the members in a list, and makes the plan.
+ */
+export function restartPlanner(
+  view: HostView,
+  timeoutMs: number,
+): (list: MembersBody) => Promise<RestartPlanBody> {
+  const readiness = shareOperation(view, "readiness", {
+    input: z.null(),
+    output: readinessSchema,
+    run(first) {
+      const ready = view.unready().length === 0;
+      return { ready, groups: ready ? sampleGroups(view, first) : [] };
+    },
+  });
+  return async ({ members }) => {
+    if (members.length === 0) {
+      const message = "Cannot plan: this member has not joined a cluster";
+      throw unavailable("notMember", message);
+    }
+    const groups = new Map<string, GroupState>();
+    const states = await Promise.all(
+      members.map(async ({ id, leader, role }) => {
+        try {
+          const found = await readiness(
+            { group: view.first, id, timeoutMs },
+            null,
+          );
+          for (const one of found.groups) groups.set(JSON.stringify(one), one);
+          return { id, role, leader, ready: found.ready };
+        } catch (error) {
+          const problem = messageOf(error);
+          return { id, role, leader, ready: false, problem };
+        }
+      }),
+    );
+    return { members: planRestart(states, [...groups.values()]) };
+  };
+}
+
+/**
+ * Returns the groups of this host that decide the plan: the first two, and one
+ * with other voters than the first group. A host can have thousands of groups.
+ */
+function sampleGroups(view: HostView, first: AnyGroup): GroupState[] {
+  const hosts = first.status().members;
+  const groups = view.list().map(({ group, member }) => {
+    const voters = (member?.status().members ?? [])
+      .filter(({ role }) => role === "voter")
+      .map(({ address, id }) =>
+        hosts.find((host) => host.address === address)?.id ??
+          `${id} at ${address}`
+      );
+    return { group, voters: voters.sort((a, b) => Number(a) - Number(b) || 0) };
+  });
+  const expected = groups[0]?.voters.join();
+  return groups
+    .filter(({ voters }, at) => at < 2 || voters.join() !== expected)
+    .slice(0, 3);
+}
+
+/**
+ * Decides for each member whether it may stop. The leader is the last item of
+ * the result. Witnesses count only for the quorum of the first group.
+ *
+ * @param groups All groups. No member may stop until every group has the voters
+ *   of the first group. Until then, a group can still need a voter that the
+ *   first group has removed or demoted.
+ */
+export function planRestart(
+  members: readonly MemberState[],
+  groups: readonly GroupState[] = [],
+): readonly PlannedMember[] {
+  const voters = votersOf(members);
+  const dataVoters = voters.filter(({ role }) => role !== "witness");
+  const hasLeader = members.some(({ leader }) => leader);
+  const hasOthers = new Set(groups.map(({ group }) => group)).size > 1;
+  const change = describeChange(dataVoters, groups);
+  const planned = members.map((member) => {
+    const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);
+    const missing = absent.map(({ id }) => id);
+    const reason = !voters.includes(member)
+      ? change
+      : voters.length < LEAST_VOTERS
+      ? `a cluster of ${voters.length} voters needs all of them; ${ADVICE}`
+      : hasOthers && dataVoters.length < LEAST_VOTERS &&
+          dataVoters.includes(member)
+      ? `the other groups have no witness and need all ${dataVoters.length} voters; ${ADVICE}`
+      : !hasLeader
+      ? "the cluster has no leader"
+      : missing.length > 1
+      ? `members ${missing.join(" and ")} are not ready`
+      : missing.length > 0
+      ? `member ${missing[0]} is not ready`
+      : change;
+    return { ...member, reason, permanent: reason?.endsWith(ADVICE) === true };
+  });
+  return planned.sort((a, b) =>
+    Number(a.leader) - Number(b.leader) || a.id - b.id
+  );
+}
+
+/**
+ * Describes a group whose voters still differ from those of the first group.
+ * Returns `null` if there is no such group.
+ */
+function describeChange(
+  dataVoters: readonly MemberState[],
+  groups: readonly GroupState[],
+): string | null {
+  const expected = dataVoters.map(({ id }) => id).join(", ");
+  for (const { group, voters } of groups) {
+    const found = voters.join(", ");
+    if (found !== expected) return `group ${group} still has voters ${found}`;
+  }
+  return null;
+}
+
+function votersOf<T extends MemberState>(members: readonly T[]): readonly T[] {
+  return members.filter(({ role }) => role === "voter" || role === "witness");
+}

@@ -1,0 +1,115 @@
+/** Tests the routes of the admin app that only read, and how it is mounted. */
+import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
+import { afterEach, describe, it } from "node:test";
+import { adminApp } from "@balsa/raft/admin";
+import { WorkerHost } from "@balsa/raft/workers";
+import { Hono } from "hono";
+import { Journal } from "../host/support/machines.ts";
+import { assertMentions } from "../support/messages.ts";
+import { until } from "../support/waiting.ts";
+import { assertRefused, call, Cluster, TOKEN, untilShown } from "./cluster.ts";
+
+const cluster = new Cluster();
+
+describe("adminApp()", () => {
+  afterEach(() => cluster.stop());
+
+  it("works below any path, and leaves the other routes of a service alone", async () => {
+    const { app } = (await cluster.start(1)).at(1);
+    for (const base of ["", "/admin", "/tenants/:group/admin"]) {
+      const service = new Hono().route(base || "/", app);
+      service.get(`${base}/own`, (c) => c.text("own"));
+      const path = base.replace(":group", "7");
+      for (const page of [path || "/", `${path}/`]) {
+        assertMatch((await call(service, `GET ${page}`)).text, /^<!DOCTYPE/);
+      }
+      assertEquals((await call(service, `GET ${path}/status`)).json.id, 1);
+      const own = await call(service, `GET ${path}/own`, undefined, {});
+      assertEquals([own.text, own.headers.get("cache-control")], ["own", null]);
+      const wrong = await call(service, `PUT ${path}/members`);
+      assertRefused(wrong, 405, "wrongMethod");
+      assertEquals(wrong.headers.get("allow"), "GET, HEAD, POST");
+      const unknown = await call(service, `GET ${path}/groups/2/status`);
+      assertRefused(unknown, 404, "noSuchGroup");
+      const { json } = await call(service, `GET ${path}/openapi.json`);
+      assertEquals(json.servers, [{ url: path || "/" }]);
+    }
+  });
+
+  it("describes its routes in an OpenAPI document", async () => {
+    const { app } = (await cluster.start(1)).at(1);
+    const { paths } = (await call(app, "GET /openapi.json")).json;
+    const { parameters, post } = paths["/groups/{groupNumber}/members"];
+    assertEquals(parameters[0].name, "groupNumber");
+    const { schema } = post.requestBody.content["application/json"];
+    assertEquals(schema.properties.admit.type, "string");
+    assertEquals(post.security, [{ token: [] }]);
+    assertEquals(paths["/readyz"].get.security, []);
+  });
+
+  it("has the metrics of Raft and of the process, for a member that already runs", async () => {
+    const { member } = (await cluster.start(1)).at(1);
+    const app = adminApp(member, { token: TOKEN });
+    await member.propose("a");
+    const { text } = await call(app, "GET /metrics");
+    assertMatch(text, /^balsa_raft_role\{group="1",role="leader"\} 1$/m);
+    assertMatch(text, /^balsa_raft_disk_write_seconds_count [1-9]/m);
+    assertMatch(text, /^process_resident_memory_bytes [1-9]/m);
+  });
+
+  it("serves all groups of a host, but only the group of a member", async () => {
+    const { app, host, member } = (await cluster.start(1)).at(1);
+    const members = [1, 2].map((id) => ({ id, address: `host-${id}:1` }));
+    await host.startGroup({ group: 7, id: 1, members, machine: new Journal() });
+    assertEquals((await call(app, "GET /groups")).json.groups, [
+      { group: 1, leader: 1, members: [1], voters: [1] },
+      { group: 7, leader: null, members: [1, 2], voters: [1, 2] },
+    ]);
+    assertEquals((await call(app, "GET /readyz")).status, 200);
+    for (const path of ["/readyz?groups=all", "/groups/7/readyz"]) {
+      assertRefused(await call(app, `GET ${path}`), 503, "notReady");
+    }
+    assertMentions((await call(app, "GET /explain")).text, "/groups/7/explain");
+    const own = adminApp(member, { token: TOKEN });
+    assertRefused(await call(own, "GET /groups/7/status"), 404, "noSuchGroup");
+  });
+
+  it("is not ready from the start of a shutdown, and explains a stop", async () => {
+    const { app, member } = (await cluster.start(1)).at(1);
+    member.drain();
+    assertRefused(await call(app, "GET /readyz"), 503, "stopping");
+    assertEquals((await call(app, "GET /livez")).status, 200);
+    await member.propose("throw").catch(() => {});
+    assertMentions((await call(app, "GET /explain")).text, "machine broke");
+    assertEquals((await call(app, "GET /record")).status, 200);
+  });
+
+  it("says why a host waits for its id", async () => {
+    const host = await cluster.startHost(1);
+    const app = adminApp(host, { token: TOKEN });
+    assertRefused(await call(app, "GET /readyz"), 503, "starting");
+    const members = ["host-1:1", "host-2:1"];
+    const started = host.startGroup({
+      group: 1,
+      members,
+      machine: new Journal(),
+    });
+    await until(() => /host-2/.test(host.status().waiting[0]?.reason ?? ""));
+    const ready = await call(app, "GET /readyz");
+    assertRefused(ready, 503, "waiting");
+    assertMentions(ready.text, "host-2:1");
+    const { json: { reasons, serving } } = await call(app, "GET /explain");
+    assert(!serving);
+    assertMentions(reasons.join(), "host-2:1");
+    await untilShown(app, /not a member.*host-2:1/);
+    const other = await cluster.startHost(2);
+    await other.startGroup({ group: 1, members, machine: new Journal() });
+    await started;
+    await untilShown(app, /All 2 members are running/);
+  });
+
+  it("refuses a WorkerHost", () => {
+    const host = Object.create(WorkerHost.prototype);
+    assertThrows(() => adminApp(host), TypeError, "WorkerHost");
+  });
+});

@@ -1,0 +1,138 @@
+/** Tests the routes that may need another member than the one that is asked. */
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { afterEach, describe, it, mock } from "node:test";
+import { RaftError } from "@balsa/raft";
+import { adminApp } from "@balsa/raft/admin";
+import { Journal } from "../host/support/machines.ts";
+import { assertMentions } from "../support/messages.ts";
+import { present } from "../support/present.ts";
+import { until } from "../support/waiting.ts";
+import { assertRefused, call, Cluster, TOKEN } from "./cluster.ts";
+
+const cluster = new Cluster();
+
+function follower() {
+  return present(
+    cluster.servers.find(({ member }) => member.status().role !== "leader"),
+  );
+}
+
+describe("POST /snapshot", () => {
+  afterEach(() => cluster.stop());
+
+  it("takes the snapshot on this member, or on the one that the query names", async () => {
+    const { app, member } = (await cluster.start(3)).at(1);
+    await member.propose("x".repeat(50_000));
+    for (const [id, query] of [[1, ""], [3, "?member=3"]] as const) {
+      await cluster.at(id).member.barrier();
+      const { json } = await call(app, `POST /snapshot${query}`);
+      const { snapshotBytes, snapshotIndex } = cluster.at(id).member.status();
+      assertEquals(json, { index: snapshotIndex, bytes: snapshotBytes });
+      assert(snapshotBytes > 50_000);
+    }
+    assertEquals(cluster.at(2).member.status().snapshotIndex, 0);
+    const unknown = await call(app, "POST /snapshot?member=9");
+    assertRefused(unknown, 400, "unknownMember");
+  });
+
+  it("passes on that the snapshot of another member continues", async () => {
+    const { app } = (await cluster.start(2)).at(1);
+    const late = () => Promise.reject(new RaftError("timeout", "Too late"));
+    mock.method(cluster.at(2).member, "snapshot", late);
+    const answer = await call(app, "POST /snapshot?member=2");
+    assertRefused(answer, 503, "timeout");
+    assertMatch(answer.text, /longer than 60 s.*continues/);
+    assertEquals(answer.headers.get("retry-after"), "1");
+  });
+
+  it("says why the host at the address of a member cannot take it", async () => {
+    const { app, member } = (await cluster.start(1)).at(1);
+    const host = await cluster.startHost(2);
+    const { address } = host;
+    await member.changeMembership({
+      add: [{ id: 2, address, role: "learner" }],
+    });
+    const take = () => call(app, "POST /snapshot?member=2");
+    assertMentions((await take()).text, "no admin app");
+    const members = [{ id: 2, address }];
+    const machine = new Journal();
+    adminApp(await host.startGroup({ group: 1, id: 2, members, machine }));
+    assertMentions((await take()).text, "another cluster");
+  });
+
+  it("is refused by the other member if the sender is not a member", async () => {
+    const { host, member } = (await cluster.start(1)).at(1);
+    const request = { group: 1, id: 1, clusterId: 0, input: null };
+    const response = await (await cluster.startHost(2))
+      .request(host.address, "balsa.admin.1.snapshot", request);
+    assertMentions(JSON.stringify(response), "notMember");
+    assertEquals(member.status().snapshotIndex, 0);
+  });
+});
+
+describe("The routes that need the leader", () => {
+  afterEach(() => cluster.stop());
+
+  it("list the progress of the members through a follower", async () => {
+    await cluster.start(3);
+    await until(async () => {
+      const { json: { members } } = await call(follower().app, "GET /members");
+      return members.every(({ match }: { match: number }) => match > 0);
+    });
+  });
+
+  it("let the leader choose its successor through a follower", async () => {
+    await cluster.start(3);
+    const { app, member } = follower();
+    const { term } = member.status();
+    const { json, text } = await cluster.settle(app, "POST /leader");
+    assert([1, 2, 3].includes(json.leader), text);
+    await until(() => member.status().term > term);
+  });
+
+  it("ignore a late copy of a request to step down", async () => {
+    await cluster.start(3);
+    const { host, member } = follower();
+    const { leader: id, term } = member.status();
+    const request = { group: 1, id, clusterId: 0, input: term - 1 };
+    const name = "balsa.admin.1.stepDown";
+    const response = await host.request(`host-${id}:1`, name, request);
+    assertMentions(JSON.stringify(response), "leader has changed");
+  });
+
+  it("admit a server through a witness", async () => {
+    const { member } = (await cluster.start(2)).at(1);
+    const host = await cluster.startHost(3);
+    const machine = new Journal();
+    const witness = await host.startGroup({
+      group: 1,
+      id: 3,
+      join: true,
+      machine,
+    });
+    const { address } = host;
+    await member.changeMembership({
+      add: [{ id: 3, address, role: "witness" }],
+    });
+    await until(() => witness.status().conf.witnesses.includes(3));
+    const app = adminApp(witness, { token: TOKEN });
+    const change = { admit: "host-4:1" };
+    const { json, text } = await cluster.settle(app, "POST /members", change);
+    assertEquals(json.addresses?.at(-1), { id: 4, address: "host-4:1" }, text);
+    assertEquals(json.id, 4);
+    const code = async () => (await call(app, "GET /readyz")).json.error.code;
+    await until(async () => await code() === "witness");
+  });
+
+  it("refuse a change that is malformed or too large", async () => {
+    const { app } = (await cluster.start(1)).at(1);
+    const post = (body: unknown) => call(app, "POST /members", body);
+    for (
+      const body of ["{", {}, { admit: "0.0.0.0:1" }, {
+        admit: "a:1",
+        remove: [1],
+      }]
+    ) assertRefused(await post(body), 400, "badChange");
+    assertRefused(await post(" ".repeat(1 << 20)), 413, "tooLarge");
+  });
+});

@@ -1,0 +1,146 @@
+/** Tests the admin app over sockets. */
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { connect } from "node:net";
+import { describe, it } from "node:test";
+import { RaftError } from "@balsa/raft";
+import { type AdminServerOptions, startMember } from "@balsa/raft/member";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+import { serve } from "@hono/node-server";
+import { Hono } from "hono";
+import { Journal } from "../host/support/machines.ts";
+import { freeAddress } from "../support/ports.ts";
+import { until } from "../support/waiting.ts";
+import { Cluster, TOKEN } from "./cluster.ts";
+
+function start(admin: AdminServerOptions, others: object = { id: 1 }) {
+  return startMember({
+    address: "host-1:1",
+    members: ["host-1:1"],
+    storage: new MemoryStorage(),
+    transport: new MemoryNetwork().transport(),
+    machine: new Journal(),
+    log: false,
+    admin,
+    ...others,
+  });
+}
+
+/** Sends the lines of a request, and returns all that the server sends. */
+function send(address: string, ...lines: readonly string[]): Promise<string> {
+  return new Promise((resolve) => {
+    let text = "";
+    const socket = connect(Number(address.split(":")[1]), "127.0.0.1");
+    socket.on("data", (chunk) => text += chunk);
+    socket.on("error", () => text ||= "refused");
+    socket.on("close", () => resolve(text));
+    socket.write([...lines, "connection: close", "", ""].join("\r\n"));
+  });
+}
+
+const POST = "POST /snapshot HTTP/1.1";
+const LOCAL = "host: localhost";
+
+/** Starts the usual server of the runtime, and returns a function to close it. */
+async function serveNatively({ fetch }: Hono, port: number) {
+  const options = { fetch, hostname: "127.0.0.1", port };
+  if ("Bun" in globalThis) {
+    const server = Reflect.get(globalThis, "Bun").serve(options);
+    return () => server.stop();
+  }
+  if (Reflect.has(globalThis, "Deno")) {
+    const server = Deno.serve({ ...options, onListen() {} }, (it) => fetch(it));
+    return () => server.shutdown();
+  }
+  const server = serve(options);
+  await new Promise((resolve) => server.once("listening", resolve));
+  return () => new Promise((resolve) => server.close(resolve));
+}
+
+describe("A mounted admin app", () => {
+  it("works on the server of the runtime, and lets it close after a drain", async () => {
+    const cluster = await new Cluster().start(1);
+    const { app, member } = cluster.at(1);
+    const address = await freeAddress();
+    const port = Number(address.split(":")[1]);
+    const close = await serveNatively(new Hono().route("/admin", app), port);
+    const ask = (path: string, init: RequestInit = {}) =>
+      fetch(`http://${address}/admin${path}`, {
+        headers: { authorization: `Bearer ${TOKEN}`, connection: "close" },
+        ...init,
+      });
+    assertMatch(await (await ask("/")).text(), /^<!DOCTYPE/);
+    const led = await ask("/leader", { method: "POST", body: '{"to":1}' });
+    assertEquals(led.headers.get("cache-control"), "no-store");
+    assertEquals((await led.json()).leader, 1);
+    await member.propose("a line in the backup");
+    assertMatch(await (await ask("/backup")).text(), /a line in the backup/);
+    const stream = await ask("/dashboard/stream");
+    member.drain();
+    assertMatch(await stream.text(), /^event: state/);
+    await close();
+    await cluster.stop();
+  });
+});
+
+describe("startMember() with the option admin", () => {
+  it("lets local programs change the cluster without a token, but not the clients of a proxy", async () => {
+    const listen = await freeAddress();
+    const member = await start({ listen });
+    assertMatch(await send(listen, POST, LOCAL), /^HTTP\/1.1 200/);
+    for (
+      const lines of [
+        [POST, "host: service.example"],
+        [POST, "host: 192.0.2.1"],
+        [POST, LOCAL, "x-forwarded-for: 192.0.2.2"],
+        [POST, LOCAL, "x-real-ip: 192.0.2.2"],
+        [POST, LOCAL, "forwarded: for=192.0.2.2"],
+        ["GET /backup HTTP/1.0", LOCAL],
+      ]
+    ) assertMatch(await send(listen, ...lines), / 403 .*proxy/s, lines.join());
+    const page = await send(listen, POST, LOCAL, "origin: http://evil.example");
+    assertMatch(page, /foreignPage/);
+    await member.stop();
+  });
+
+  it("needs a token for changes if other hosts can reach it", async () => {
+    const listen = (await freeAddress()).replace("127.0.0.1", "0.0.0.0");
+    const open = await start({ listen });
+    assertMatch(await send(listen, POST, LOCAL), / 403 .*other hosts/s);
+    await open.stop();
+    const member = await start({ listen, token: TOKEN });
+    assertMatch(await send(listen, POST, LOCAL), /^HTTP\/1.1 401/);
+    const token = `authorization: Bearer ${TOKEN}`;
+    assertMatch(await send(listen, POST, LOCAL, token), /^HTTP\/1.1 200/);
+    await member.stop();
+  });
+
+  it("closes the server with the member, even while a dashboard is open", async () => {
+    const listen = await freeAddress();
+    const member = await start({ listen });
+    const response = await fetch(`http://${listen}/dashboard/stream`);
+    await member.stop();
+    assertMatch(await response.text(), /^event: state/);
+    assertEquals(await send(listen, POST, LOCAL), "refused");
+  });
+
+  it("serves while the member waits for its id, and closes if the start is aborted", async () => {
+    const listen = await freeAddress();
+    const abort = new AbortController();
+    const members = ["host-1:1", "host-2:1"];
+    const started = start({ listen }, { members, signal: abort.signal });
+    const ask = () => send(listen, "GET /readyz HTTP/1.1", LOCAL);
+    await until(async () => / 503 .*host-2:1/s.test(await ask()));
+    abort.abort();
+    await assertRejects(() => started);
+    assertEquals(await ask(), "refused");
+  });
+
+  it("refuses wrong options, and an address that is in use", async () => {
+    const listen = await freeAddress();
+    await assertRejects(() => start({ listen, token: undefined }), TypeError);
+    await assertRejects(() => start({ listen: "8001" }), RangeError, "listen");
+    const member = await start({ listen });
+    await assertRejects(() => start({ listen }), RaftError, listen);
+    await member.stop();
+  });
+});

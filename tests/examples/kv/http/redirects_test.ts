@@ -1,0 +1,65 @@
+/** Tests redirects to other members. */
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { afterEach, describe, it } from "node:test";
+import { GroupServers, type StartOptions } from "../support/group_servers.ts";
+import { sleep } from "../../../support/waiting.ts";
+
+const clusters: GroupServers[] = [];
+
+async function start(size: number, options?: StartOptions) {
+  const cluster = new GroupServers(size);
+  clusters.push(cluster);
+  await cluster.start(options);
+  await cluster.ok("PUT", "/kv/first", "1");
+  return cluster;
+}
+
+async function stopAll(): Promise<void> {
+  await Promise.all(clusters.splice(0).map((cluster) => cluster.stop()));
+}
+
+function serverOf(cluster: GroupServers, id: number) {
+  const server = cluster.running.get(id);
+  assert(server !== undefined);
+  return server;
+}
+
+/** Returns the target of a redirect by one of the followers. */
+async function redirectOf(cluster: GroupServers, path: string) {
+  for (;; await sleep(20)) {
+    for (const { address } of cluster.running.values()) {
+      const response = await fetch(`http://${address}${path}`, {
+        redirect: "manual",
+      });
+      await response.arrayBuffer();
+      const location = response.headers.get("location");
+      if (location !== null) return location;
+    }
+  }
+}
+
+describe("members whose HTTP addresses lead to another server", () => {
+  afterEach(stopAll);
+
+  it("do not redirect writes to another cluster that has a member with the leader's id", async () => {
+    const other = await start(1);
+    const { address } = serverOf(other, 1);
+    const cluster = await start(2, { advertise: () => address });
+    const transfer = () => cluster.settle("POST", "/leader", '{"to":1}');
+    let location = "";
+    while (!/receiver=1\./.test(location)) {
+      await transfer();
+      location = await redirectOf(cluster, "/kv/a?forward=no");
+    }
+    const response = await fetch(location, { method: "PUT", body: "1" });
+    assertMatch(await response.text(), /"wrongMember".*another cluster/);
+    assertEquals(response.status, 421);
+    assertEquals((await other.settle("GET", "/kv/a")).status, 404);
+  });
+
+  it("redirect to a leader that accepts the request if the addresses are right", async () => {
+    const cluster = await start(3);
+    const location = await redirectOf(cluster, "/kv/first?forward=no");
+    assertEquals(await (await fetch(location)).text(), "1");
+  });
+});
