@@ -10,7 +10,7 @@ import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { Dashboard } from "./dashboard/dashboard.ts";
-import { pageResponse } from "./dashboard/page.ts";
+import { pageResponse } from "./dashboard/page_response.ts";
 import { Reporter } from "./dashboard/report.ts";
 import { Traffic } from "./dashboard/traffic.ts";
 import { Guard, type RemoteCheck } from "./guard.ts";
