@@ -73,7 +73,8 @@ export type RaftErrorCode =
   | "changePending"
   /**
    * The configuration differs from the one that a membership change expected.
-   * Read the configuration again, then decide.
+   * Read the configuration again, then decide. If a member without entries stops
+   * with this code, start it again.
    */
   | "conflict"
   /**

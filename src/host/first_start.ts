@@ -28,7 +28,7 @@ import { addressOf } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";
 import type { Peers } from "./member/peers.ts";
 import { removalReason } from "./member/stop_reasons.ts";
-import type { FirstOptions, Seeds, StartSettings } from "./options.ts";
+import type { FirstOptions, StartSettings } from "./options.ts";
 import type { HostSettings } from "./settings.ts";
 
 /** Maximum size of the entries that one call reads from the storage. */
@@ -59,9 +59,9 @@ export function isSuperseded(
 }
 
 /**
- * Returns the id of a member from the options or from its data. Returns the
- * hosts to ask instead if the group has to choose the id. The id of a blank
- * member is asked for again, because its group may have removed it.
+ * Returns the id of a member from the options or from its data. Returns
+ * `undefined` if the group has to choose the id. The id of a blank member is
+ * asked for again, because its group may have removed it.
  *
  * @throws {RangeError} If the options tell neither.
  */
@@ -69,11 +69,11 @@ export function identify(
   { id, members, seeds }: StartSettings,
   stored: StoredGroup | undefined,
   address: string,
-): MemberId | Seeds {
+): MemberId | undefined {
   if (id !== undefined) return id;
   if (stored !== undefined && !isBlank(stored)) return stored.id;
-  const found = seeds ?? members?.find((it) => it.address === address)?.id ??
-    stored?.id;
+  if (seeds !== undefined) return undefined;
+  const found = members?.find((it) => it.address === address)?.id ?? stored?.id;
   if (found !== undefined) return found;
   throw new RangeError(
     members === undefined

@@ -412,11 +412,13 @@ export class LocalHost implements RaftHost {
     runner.knownFeatures = this.#options.features;
     const release = await this.#reserve("start", given.group, runner);
     try {
-      const old = await this.#find(given.group);
+      const kept = await this.#find(given.group);
+      const isStranded = kept && await this.#discovery.isStranded(given, kept);
+      const old = isStranded ? undefined : kept;
       const id = identify(given, old, this.address);
-      const settings: GroupSettings = typeof id === "number"
+      const settings: GroupSettings = id !== undefined
         ? { ...given, id }
-        : { ...given, ...await this.#discovery.find(given, id) };
+        : { ...given, ...await this.#discovery.find(given) };
       const log = logOf(this).ofMember(settings.group, settings.id);
       attachLog(machine, log);
       const found = old && isSuperseded(old, settings) ? undefined : old;
@@ -446,6 +448,7 @@ export class LocalHost implements RaftHost {
       member.context.announcer.events.observer = memberEventLog(log);
       const local = this.#run<C, R, Q, A, E>(settings, member);
       attachLog(local, log);
+      this.#discovery.watch(given, member);
       return local;
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.

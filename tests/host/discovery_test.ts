@@ -2,11 +2,15 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
+import { isForMember } from "../../src/contracts/envelopes.ts";
+import type { Message } from "../../src/core/message.ts";
+import { JOIN } from "../../src/host/discovery/protocol.ts";
 import { Journal } from "./support/machines.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import {
   addressOf,
   type Fate,
+  lines,
   memberAt,
   type TestGroup,
   type TestOptions,
@@ -73,6 +77,22 @@ async function assertWaits(world: World, host: number, ...parts: string[]) {
   const [waiting] = world.place(host).host.status().waiting;
   assert(waiting !== undefined, `host ${host} does not wait`);
   for (const part of parts) assertStringIncludes(waiting.reason, part);
+}
+
+/** Loses the messages of Raft for which `isLost` returns true. */
+function lose(world: World, isLost: (message: Message) => boolean): void {
+  world.network.drop = ({ envelopes }) =>
+    envelopes.some((one) => isForMember(one) && isLost(one.message));
+}
+
+async function assertGivesUp(world: World, member: TestGroup, why: string) {
+  const { code, message } = await world.value(member.closed);
+  assertEquals(code, "conflict");
+  assertStringIncludes(message, why);
+}
+
+function hasEntries(member: TestGroup): boolean {
+  return member.status().lastIndex > 0;
 }
 
 function linesOf(world: World, member: TestGroup): Promise<string[]> {
@@ -167,6 +187,25 @@ describe("Hosts without data and without ids", () => {
       assertEquals([lost, leader.status().conf.removed], [3, []]);
     }));
 
+  it("bootstrap again if the only entry of the first leader is lost", () =>
+    withWorld(3, async (world) => {
+      lose(world, ({ type }) => type === "appendEntries");
+      const all = [1, 2, 3];
+      const first = await started(world, ...all.map((it) => start(world, it)));
+      await world.until("a member leads", () => first.some(hasEntries));
+      const leader = first.findIndex(hasEntries) + 1;
+      const follower = leader % 3 + 1;
+      await wipe(world, follower);
+      world.network.isolate(addressOf(follower % 3 + 1));
+      const waiting = start(world, follower);
+      await assertWaits(world, follower, "needs a quorum");
+      await wipe(world, leader);
+      world.network.heal();
+      lose(world, () => false);
+      const again = await started(world, waiting, start(world, leader));
+      await world.until("they have entries", () => again.every(hasEntries));
+    }));
+
   it("stop waiting when the signal aborts or the host stops", () =>
     withWorld(2, async (world) => {
       const controller = new AbortController();
@@ -204,6 +243,68 @@ describe("A host without an id", () => {
       await assertVoters(world, member, [1, 3, 4]);
       assertEquals(await linesOf(world, member), ["a"]);
       assertEquals(member.status().conf.removedAddresses, undefined);
+    }));
+
+  it("gets a new id for a new disk, although the leader has not heard from the old one", () =>
+    withWorld(4, async (world) => {
+      await cluster(world);
+      lose(world, ({ from }) => from === 4);
+      assertEquals((await world.value(start(world, 4))).id, 4);
+      await wipe(world, 4);
+      assertEquals((await world.value(start(world, 4))).id, 5);
+    }));
+
+  it("gets a new id if it has lost only the data of the group", () =>
+    withWorld(3, async (world) => {
+      await cluster(world);
+      await world.restartHost(2);
+      await world.value(world.place(2).host.destroyGroup(1));
+      assertEquals((await world.value(start(world, 2))).id, 4);
+    }));
+
+  it("does not inherit the id of a staging member that has acknowledged entries", () =>
+    withWorld(4, async (world) => {
+      const tuning = { maxAppendBytes: 0 };
+      const { leader } = await cluster(world, { tuning });
+      await write(world, leader, lines("b", 200));
+      await world.value(start(world, 4, { id: 4, join: true, members: [] }));
+      // Without storage ids, the leader registers no disk.
+      world.network.tellsStorageIds = false;
+      lose(
+        world,
+        (it) => it.to === 4 && "prevLogIndex" in it && it.prevLogIndex === 3,
+      );
+      await world.value(leader.admit({ address: addressOf(4) }));
+      await world.until(
+        "member 4 has acknowledged entries",
+        () => (leader.status().members[3]?.matchIndex ?? 0) > 0,
+      );
+      await wipe(world, 4);
+      assertEquals((await world.value(start(world, 4))).id, 5);
+    }));
+
+  it("does not replace a member that responds", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await cluster(world);
+      const { version } = leader.status().conf;
+      const response = world.place(leader.id % 3 + 1).host.request(
+        addressOf(leader.id),
+        JOIN,
+        { group: 1, storageId: "another", version },
+      );
+      const text = JSON.stringify(await world.value(response));
+      assertStringIncludes(text, "has just responded");
+    }));
+
+  it("stops if it was removed before its first entry, and then waits to be admitted", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await cluster(world);
+      lose(world, ({ to }) => to === 4);
+      const member = await world.value(start(world, 4));
+      await world.value(leader.changeMembership({ remove: [4] }));
+      await assertGivesUp(world, member, "has removed it");
+      start(world, 4);
+      await assertWaits(world, 4, "was removed from the group");
     }));
 
   it("keeps the role of its old self, also in a group with a witness", () =>
@@ -324,6 +425,36 @@ describe("Hosts behind a DNS name", () => {
       await assertWaits(world, 1, "needs exactly 3 hosts", "found 4");
       world.network.names.set(DNS.dns, listOf(3, 2, 1));
       await world.leader(await started(world, ...starts));
+    }));
+
+  it("give up their initial members if the name changes before their vote", () =>
+    withWorld(4, async (world) => {
+      const startOn = (...hosts: number[]) =>
+        started(
+          world,
+          ...hosts.map((it) => start(world, it, { members: DNS })),
+        );
+      world.network.names.set(DNS.dns, listOf(1, 2, 3));
+      // Only member 1 gets as far as to vote, for itself.
+      lose(
+        world,
+        ({ from, type }) =>
+          type === "requestVote" || type === "requestPreVote" && from !== 1,
+      );
+      const [voter, second, third] = await startOn(1, 2, 3);
+      assert(voter && second && third);
+      await world.until("member 1 votes", () => voter.status().term > 0);
+      world.network.names.set(DNS.dns, listOf(1, 2, 4));
+      await assertGivesUp(world, second, "have changed");
+      await world.advance(WHILE_MS);
+      assertEquals(voter.status().stopped, null);
+
+      world.network.names.set(DNS.dns, listOf(2, 3, 4));
+      await assertGivesUp(world, third, "have changed");
+      lose(world, () => false);
+      await world.leader(await startOn(2, 3, 4));
+      await assertGivesUp(world, voter, "with other initial members");
+      assertEquals((await startOn(1)).map(({ id }) => id), [4]);
     }));
 
   it("join a running group in any number", () =>

@@ -9,6 +9,7 @@ import type { ForwardResponse } from "../../core/ready.ts";
 import type {
   ConfChange,
   ConfChangeEntry,
+  ConfChangeStep,
   ConfState,
   LogIndex,
   MemberId,
@@ -159,20 +160,26 @@ export class Memberships {
     return this.#calls.count;
   }
 
-  /** Starts a change. Resolves when it is in force on this member. */
+  /**
+   * Starts a change. Resolves when it is in force on this member.
+   *
+   * @param registrations Steps that register storage ids in the same entry.
+   */
   request(
     change: MembershipChange,
     options: MembershipOptions,
     wait: ForwardableWait,
+    registrations: readonly ConfChangeStep[] = [],
   ): Promise<MembershipOutcome> {
     const plan = planOf(change, options);
-    if (plan.steps.length === 0) {
+    const steps = [...plan.steps, ...registrations];
+    if (steps.length === 0) {
       const more = "the change is empty";
       return Promise.reject(
         refusal("invalidChange", { outcome: "notAppended", more }),
       );
     }
-    return this.#run(plan, wait);
+    return this.#run({ ...plan, steps }, wait);
   }
 
   /** Leaves a joint configuration that was entered with `leave: "explicit"`. */

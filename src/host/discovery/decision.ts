@@ -4,7 +4,12 @@
  *
  * @module
  */
-import type { MemberAddress } from "../../core/types.ts";
+import type {
+  ConfState,
+  MemberAddress,
+  MemberId,
+  Term,
+} from "../../core/types.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { Probed } from "./protocol.ts";
 
@@ -21,6 +26,20 @@ export type Decision =
   | { readonly type: "bootstrap"; readonly members: readonly MemberAddress[] }
   | { readonly type: "join"; readonly leader: FoundMember }
   | { readonly type: "wait"; readonly reason: string };
+
+/** A member that has no entries, and so depends on the place that it has found. */
+export interface EmptyMember {
+  readonly id: MemberId;
+  readonly term: Term;
+  readonly conf: ConfState;
+}
+
+/** What a host has learned in one round of probes. */
+export interface Survey {
+  /** The initial members with which it would bootstrap now; empty if with none. */
+  readonly members: readonly MemberAddress[];
+  readonly findings: readonly Finding[];
+}
 
 /** Numbers the initial members, independently of the order of the list. */
 export function initialMembers(addresses: readonly string[]): MemberAddress[] {
@@ -76,6 +95,27 @@ export function decideToBootstrap(
     it.type === "empty" && !isSame(it.members, own) ? [it.members] : []
   );
   return { type: "bootstrap", members };
+}
+
+/** Returns why a member would wait for its first entry forever, if it would. */
+export function whyStranded(
+  { conf, id, term }: EmptyMember,
+  { findings, members }: Survey,
+): string | undefined {
+  const found = findings.filter((it) => it.type === "member");
+  if (!conf.voters.includes(id)) {
+    return found.some(({ removed }) => removed.includes(id))
+      ? "the group has removed it before it had joined"
+      : undefined;
+  }
+  const other = found.find(({ clusterId }) => clusterId !== conf.clusterId);
+  if (other !== undefined) {
+    return `"${other.address}" has bootstrapped the group with other initial members`;
+  }
+  // A vote may have elected a leader, so it rules out other initial members.
+  if (term > 0 || members.length === 0) return undefined;
+  const own = initialMembers(conf.addresses.map(({ address }) => address));
+  return isSame(own, members) ? undefined : "the initial members have changed";
 }
 
 function wait(reason: string): Decision {

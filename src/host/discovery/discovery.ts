@@ -5,10 +5,14 @@
  */
 import type { GroupId } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
+import type { StoredGroup } from "../../contracts/storage.ts";
 import type { HostEngine } from "../engine/turns.ts";
-import type { FirstOptions, Seeds, StartSettings } from "../options.ts";
+import type { Member } from "../member/member.ts";
+import type { FirstOptions, StartSettings } from "../options.ts";
 import { GROUP_ID } from "../settings.ts";
-import { joinSignals } from "../../util/aborts.ts";
+import { joinSignals, unlessAborted } from "../../util/aborts.ts";
+import { sleep } from "../../util/timers.ts";
+import { whyStranded } from "./decision.ts";
 import { JOIN, JOIN_REQUEST, PROBE, type Probed } from "./protocol.ts";
 import {
   joinResponse,
@@ -16,6 +20,9 @@ import {
   type RespondingMember,
 } from "./responses.ts";
 import { Search, type SearchOptions } from "./search.ts";
+
+/** Milliseconds between the probes of a member that has no entries yet. */
+const WATCH_MS = 2_000;
 
 /** Dependencies of {@linkcode Discovery}. */
 export interface DiscoveryOptions
@@ -39,37 +46,78 @@ export class Discovery {
       (data) => this.#probed(GROUP_ID.parse(data)),
     );
     engine.requests.respond(JOIN, (data, address) => {
-      const { group, version } = JOIN_REQUEST.parse(data);
+      const request = JOIN_REQUEST.parse(data);
       engine.checkAddress(address);
-      const member = memberOf(group);
+      const member = memberOf(request.group);
       return member === undefined
         ? { reason: "the leader has stopped" }
-        : joinResponse(member, { address, version });
+        : joinResponse(member, { ...request, address });
     });
   }
 
   /** See {@linkcode Search.run}. Also ends when the host stops. */
-  async find(
-    { core, group, join, signal: given }: StartSettings,
-    seeds: Seeds,
-  ): Promise<FirstOptions> {
-    const probeMs = 2 * core.electionTicks * this.#options.engine.tickMs;
-    const { release, signal } = joinSignals(given, this.#closing.signal);
-    const search = new Search({
-      ...this.#options,
-      group,
-      join,
-      probeMs,
-      seeds,
-      signal,
-    });
-    this.#searches.set(group, search);
+  async find(settings: StartSettings): Promise<FirstOptions> {
+    const { group, signal } = settings;
     try {
-      return await search.run();
+      return await this.#withSearch(settings, signal, (search) => {
+        this.#searches.set(group, search);
+        return search.run();
+      });
     } finally {
       this.#searches.delete(group);
-      release();
     }
+  }
+
+  /**
+   * Returns true if a stored member knows a term but has no entries, and the
+   * other hosts show that it will never get any. The host then searches as if it
+   * had no data.
+   */
+  async isStranded(
+    settings: StartSettings,
+    { damage, hardState: { term }, id, lastIndex, snapshot }: StoredGroup,
+  ): Promise<boolean> {
+    const isInDoubt = term > 0 && lastIndex === 0 && damage === undefined;
+    if (settings.seeds === undefined || !isInDoubt) return false;
+    const survey = await this.#withSearch(
+      settings,
+      settings.signal,
+      (search) => search.survey(),
+    );
+    return whyStranded({ conf: snapshot.conf, id, term }, survey) !== undefined;
+  }
+
+  /**
+   * Asks the other hosts until a member has its first entry, and stops the member
+   * if it will never get one. A member cannot change its id or its initial
+   * members, so only the next start can search again.
+   */
+  watch<C, R, Q, A>(settings: StartSettings, member: Member<C, R, Q, A>): void {
+    const { core } = member;
+    if (settings.seeds === undefined || core.lastIndex > 0) return;
+    const { clock, tasks } = this.#options.engine;
+    const ending = new AbortController();
+    member.ended.then(() => ending.abort());
+    const watching = this.#withSearch(
+      settings,
+      ending.signal,
+      async (search, signal) => {
+        for (;;) {
+          await sleep(WATCH_MS, { clock, signal });
+          if (signal.aborted || core.lastIndex > 0) return;
+          const survey = await search.survey();
+          const reason = whyStranded(core, survey);
+          if (reason === undefined || core.lastIndex > 0) continue;
+          throw new RaftError(
+            "conflict",
+            `Cannot continue as member ${member.id}: ${reason}. Start it again, so that it searches for its group`,
+          );
+        }
+      },
+    );
+    tasks.start(watching, (error) => {
+      if (member.phase === "running") member.fail(error);
+    });
   }
 
   /** Ends all searches. */
@@ -77,6 +125,22 @@ export class Discovery {
     this.#closing.abort(
       new RaftError("stopped", "Cannot start a group: the host stopped"),
     );
+  }
+
+  /** Runs `work` with a search that ends with `until` or with the host. */
+  async #withSearch<T>(
+    { core, group, join, seeds = [] }: StartSettings,
+    until: AbortSignal | undefined,
+    work: (search: Search, signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const probeMs = 2 * core.electionTicks * this.#options.engine.tickMs;
+    const { release, signal } = joinSignals(until, this.#closing.signal);
+    const options = { ...this.#options, group, join, probeMs, seeds, signal };
+    try {
+      return await unlessAborted(work(new Search(options), signal), signal);
+    } finally {
+      release();
+    }
   }
 
   #probed(group: GroupId): Probed {

@@ -12,6 +12,7 @@ import type {
   Term,
 } from "../../core/types.ts";
 import { MAX_MEMBERS } from "../../core/validate_change.ts";
+import { parseStorageId } from "../../codec/schema.ts";
 import { GROUP_ID, MEMBERS } from "../settings.ts";
 
 /** Asks what a host knows about a group. The response is a {@linkcode Probed}. */
@@ -35,10 +36,14 @@ export type Probed =
     readonly clusterId: number;
     readonly term: Term;
     readonly isLeader: boolean;
+    /** False while a crash could still undo all entries. */
+    readonly hasCommitted: boolean;
     /** Version of the host's configuration. */
     readonly version: number;
     /** The members in that configuration. */
     readonly members: readonly MemberAddress[];
+    /** The ids that have been removed from it. */
+    readonly removed: readonly MemberId[];
   };
 
 /** Asks the leader to make the sender a member. */
@@ -50,6 +55,8 @@ export interface JoinRequest {
    * copy cannot replace the member that the sender has become since then.
    */
   readonly version: number;
+  /** The sender's storage. The id that it gets is valid only with this one. */
+  readonly storageId: string;
 }
 
 /** The id of the new member, or the reason why it has to wait. */
@@ -68,14 +75,17 @@ export const PROBED: z.ZodType<Probed> = z.discriminatedUnion("type", [
     clusterId: natural,
     term: natural,
     isLeader: z.boolean(),
+    hasCommitted: z.boolean(),
     version: natural,
     members,
+    removed: z.array(natural),
   }),
 ]);
 
 export const JOIN_REQUEST: z.ZodType<JoinRequest> = z.object({
   group: GROUP_ID,
   version: natural,
+  storageId: z.string().transform(parseStorageId),
 });
 
 export const JOIN_RESPONSE: z.ZodType<JoinResponse> = z.union([

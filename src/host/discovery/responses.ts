@@ -9,25 +9,38 @@ import type { GroupStatus } from "../../contracts/status.ts";
 import { unusedId } from "../calls/admission.ts";
 import type { MembershipChange } from "../calls/membership_change.ts";
 import type { Member } from "../member/member.ts";
-import type { JoinResponse, Probed } from "./protocol.ts";
+import type { JoinRequest, JoinResponse, Probed } from "./protocol.ts";
+
+/** A request to join, and the address that it came from. */
+type Applicant = JoinRequest & { readonly address: string };
 
 /** A member with any machine. */
 export type RespondingMember = Member<unknown, unknown, unknown, unknown>;
 
 /** Describes a member for a host that has no data. */
 export function probeResponse(member: RespondingMember): Probed {
-  const { conf, lastIndex, role, term } = member.status();
-  const { addresses: members, clusterId, version } = conf;
+  const { commitIndex, conf, lastIndex, role, term } = member.status();
+  const { addresses: members, clusterId, removed, version } = conf;
   if (lastIndex === 0) return { type: "empty", members };
   const isLeader = role === "leader" && member.phase === "running";
-  return { type: "member", clusterId, term, isLeader, version, members };
+  return {
+    type: "member",
+    clusterId,
+    term,
+    isLeader,
+    hasCommitted: commitIndex > 0,
+    version,
+    members,
+    removed,
+  };
 }
 
-/** Makes the host at `address`, which has no data, a member. */
+/** Makes a host that has no data a member. */
 export async function joinResponse(
   member: RespondingMember,
-  { address, version }: { readonly address: string; readonly version: number },
+  applicant: Applicant,
 ): Promise<JoinResponse> {
+  const { storageId, version } = applicant;
   const { clock, electionMs } = member.context;
   const deadline = clock.now() + 4 * electionMs;
   const wait = { deadline, forward: false, signal: undefined };
@@ -37,25 +50,30 @@ export async function joinResponse(
     if (status.role !== "leader" || status.conf.version !== version) {
       return { reason: "the group is changing its leader or its members" };
     }
-    const place = placeFor(status, address, electionMs);
+    const place = placeFor(status, applicant, electionMs);
     if ("reason" in place) return place;
-    if (place.change !== undefined) {
-      await member.memberships.request(place.change, { expect: version }, wait);
+    const { change, id } = place;
+    if (change !== undefined) {
+      // The registration keeps the id from being given to a second storage.
+      await member.memberships.request(change, { expect: version }, wait, [
+        { type: "register", id, storageId },
+      ]);
     }
-    return { id: place.id };
+    return { id };
   } catch (error) {
     return { reason: messageOf(error) };
   }
 }
 
 /**
- * Chooses the id of a host without data, and the change that adds it.
+ * Chooses the id of a host without data, and the change that adds it. There is
+ * no change if the id already belongs to the host's storage.
  *
  * @param status The status of the leader.
  */
 function placeFor(
   { conf, members }: GroupStatus,
-  address: string,
+  { address, storageId }: Applicant,
   electionMs: number,
 ):
   | { readonly id: MemberId; readonly change?: MembershipChange }
@@ -71,11 +89,15 @@ function placeFor(
   if (old === undefined) {
     return { id, change: { add: [{ id, address, role: "staging" }] } };
   }
-  // An earlier request or an operator has added the host. Its id is unused as
-  // long as it could not vote and has stored nothing.
-  const isUnused = !conf.voters.includes(old.id) && old.matchIndex === 0 &&
-    !old.lostLog && !conf.storageIds.some((it) => it.id === old.id);
-  if (isUnused) return { id: old.id };
+  const owner = conf.storageIds.find((it) => it.id === old.id)?.storageId;
+  // This is a retry. A voter cannot prove that it has forgotten no vote.
+  if (owner === storageId && !conf.voters.includes(old.id)) {
+    return { id: old.id };
+  }
+  // An operator has admitted the address, and no host has used the id yet.
+  if (owner === undefined && old.role === "staging" && old.matchIndex === 0) {
+    return { id: old.id, change: {} };
+  }
   // The request may be a delayed one, from a process that no longer runs.
   if ((old.lastContactMs ?? Infinity) < electionMs) {
     return { reason: `member ${old.id} at "${address}" has just responded` };

@@ -19,6 +19,7 @@ import {
   type Finding,
   type FoundMember,
   initialMembers,
+  type Survey,
 } from "./decision.ts";
 import { JOIN, JOIN_RESPONSE, PROBE, PROBED } from "./protocol.ts";
 
@@ -52,10 +53,12 @@ export class Search {
   readonly #options: SearchOptions;
   /**
    * The addresses in the newest configuration that a host has reported, or
-   * `undefined` if no host had data so far. They lead to a leader that is not
-   * among the seeds.
+   * `undefined` if no group is known. They lead to a leader that is not among the
+   * seeds.
    */
   #known: readonly string[] | undefined;
+  /** Whether a host has reported a committed entry. */
+  #hasCommitted = false;
 
   constructor(options: SearchOptions) {
     this.#options = options;
@@ -83,6 +86,21 @@ export class Search {
     }
   }
 
+  /** Asks the other hosts once. `obstacle` says why this host cannot bootstrap. */
+  async survey(): Promise<Survey & { readonly obstacle: string | undefined }> {
+    const { addresses, obstacle } = await this.#lookUp();
+    const mayBootstrap = obstacle === undefined && this.#known === undefined;
+    const members = this.members = mayBootstrap
+      ? initialMembers(addresses)
+      : [];
+    const others = new Set([...addresses, ...this.#known ?? []]);
+    others.delete(this.#options.address);
+    const findings = await Promise.all(
+      [...others].map((it) => this.#probe(it)),
+    );
+    return { findings, members, obstacle };
+  }
+
   /** Returns this host's place, or the reason why it has none yet. */
   async #round(): Promise<FirstOptions | string> {
     const decision = await this.#decide();
@@ -102,23 +120,17 @@ export class Search {
   }
 
   async #decide(): Promise<Decision> {
-    const { addresses, obstacle } = await this.#lookUp();
-    const mayBootstrap = obstacle === undefined && this.#known === undefined;
-    const members = this.members = mayBootstrap
-      ? initialMembers(addresses)
-      : [];
-    const others = new Set([...addresses, ...this.#known ?? []]);
-    others.delete(this.#options.address);
-    const findings = await Promise.all(
-      [...others].map((it) => this.#probe(it)),
-    );
-    const [newest] = findings.filter((it) => it.type === "member")
-      .sort((left, right) => right.version - left.version);
-    if (newest !== undefined) {
-      this.#known = newest.members.map(({ address }) => address);
+    const { findings, members, obstacle } = await this.survey();
+    const found = findings.filter((it) => it.type === "member");
+    this.#hasCommitted ||= found.some(({ hasCommitted }) => hasCommitted);
+    const [newest] = found.sort((left, right) => right.version - left.version);
+    if (newest !== undefined || this.#known !== undefined) {
+      // A group that has committed still exists if its hosts fall silent. Before
+      // that, a crash of its first leader can leave all hosts empty again.
+      const kept = this.#hasCommitted ? this.#known : undefined;
+      this.#known = newest?.members.map(({ address }) => address) ?? kept;
+      return decideToJoin(findings);
     }
-    // A group that was seen once still exists if its hosts fall silent.
-    if (this.#known !== undefined) return decideToJoin(findings);
     if (obstacle === undefined) return decideToBootstrap(members, findings);
     const silent = findings.flatMap((it) =>
       it.type === "silent" ? [it.reason] : []
@@ -178,8 +190,9 @@ export class Search {
     const { engine, group, probeMs, signal } = this.#options;
     try {
       const target = { address, group, signal, timeoutMs: 3 * probeMs };
+      const request = { group, version, storageId: engine.storageId };
       const response = JOIN_RESPONSE.parse(
-        await engine.requests.request(JOIN, { group, version }, target),
+        await engine.requests.request(JOIN, request, target),
       );
       return "id" in response
         ? { id: response.id, members: undefined, join: true }
