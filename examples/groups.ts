@@ -1,6 +1,7 @@
 // A hundred counters, each in a group of its own, on three hosts in one
 // process. Their data is in ./groups-data.
 import { defineMachine, RaftHost } from "@balsa/raft";
+import { startCatalog } from "@balsa/raft/catalog";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { TcpTransport } from "@balsa/raft/transports/tcp";
 import * as z from "zod";
@@ -10,38 +11,32 @@ const newCounter = defineMachine({
   commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
 });
 
-const GROUPS = 100;
-const members = [1, 2, 3].map((id) => ({
-  id,
-  address: `127.0.0.1:${7010 + id}`,
-}));
+const members = [1, 2, 3].map((server) => `127.0.0.1:${7010 + server}`);
 
 // The groups of a host share its connections and its log.
-const hosts = await Promise.all(
-  members.map(({ id, address }) =>
-    RaftHost.start({
-      deployment: "groups",
-      address,
-      storage: new WalStorage({ directory: `groups-data/${id}` }),
-      transport: new TcpTransport(),
-    })
-  ),
-);
-const counters = await Promise.all(
-  Array.from({ length: GROUPS }, async (_, at) => {
-    const options = { group: at + 1, members, tuning: { quiesceTicks: 20 } };
-    const [first] = await Promise.all(
-      hosts.map((host, i) =>
-        host.startGroup({ ...options, id: i + 1, machine: newCounter() })
-      ),
-    );
-    return first;
-  }),
-);
+const servers = await Promise.all(members.map(async (address, at) => {
+  const host = await RaftHost.start({
+    deployment: "groups",
+    address,
+    storage: new WalStorage({ directory: `groups-data/${at + 1}` }),
+    transport: new TcpTransport(),
+  });
+  const catalog = await startCatalog(host, {
+    members,
+    newMachine: () => newCounter(),
+    // An idle group sends nothing.
+    groupOptions: () => ({ tuning: { quiesceTicks: 20 } }),
+  });
+  return { host, catalog };
+}));
 
-// Each group has its own leader and its own log. An idle group sends nothing.
-const totals = await Promise.all(
-  counters.map((counter, at) => counter?.commands.add(at)),
-);
+// One host creates the groups, and all hosts run them.
+const totals = await Promise.all(Array.from({ length: 100 }, async (_, at) => {
+  const counter = await servers[0]?.catalog.create(`counter ${at}`, {
+    ifMissing: true,
+    timeoutMs: 60_000,
+  });
+  return await counter?.commands.add(at);
+}));
 console.log(`${totals.length} counters, the last one is at ${totals.at(-1)}`);
-await Promise.all(hosts.map((host) => host.stop()));
+await Promise.all(servers.map(({ host }) => host.stop()));

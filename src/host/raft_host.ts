@@ -21,7 +21,7 @@ import {
   type OptionTable,
   SWITCH,
 } from "../util/option_checks.ts";
-import { systemClock } from "../util/clock.ts";
+import { type Clock, systemClock } from "../util/clock.ts";
 import { attachLog, Log, logOf, type LogSink, sinkOf } from "../util/log.ts";
 import { uniqueInteger } from "../util/random.ts";
 import {
@@ -378,6 +378,16 @@ export class LocalHost implements RaftHost {
     return this.#tombstones;
   }
 
+  /** The clock of this host, for its catalog. */
+  get clock(): Clock {
+    return this.#engine.clock;
+  }
+
+  /** True if this host was started with `recovery.moved`. */
+  get isMoved(): boolean {
+    return this.#options.recovery.moved;
+  }
+
   /** Id of the storage, for `WorkerHost`. */
   get storageId(): string {
     return this.#engine.storageId ?? "";
@@ -421,8 +431,12 @@ export class LocalHost implements RaftHost {
         : { ...given, ...await this.#discovery.find(given) };
       const log = logOf(this).ofMember(settings.group, settings.id);
       attachLog(machine, log);
-      const found = old && isSuperseded(old, settings) ? undefined : old;
-      const initial = found ?? this.#bootstrap(settings);
+      // After a move, a member that has joined needs the new addresses too.
+      const first = this.isMoved && settings.join
+        ? { ...settings, members: undefined }
+        : settings;
+      const found = old && isSuperseded(old, first) ? undefined : old;
+      const initial = found ?? this.#bootstrap(first);
       checkOwner(settings, initial, {
         address: this.address,
         storageId: this.#engine.storageId,

@@ -48,8 +48,8 @@ describe("examples/groups.ts", () => {
       [line(99), line(198)],
       (code, ports) =>
         code.replace(
-          "`127.0.0.1:${7010 + id}`",
-          `\`127.0.0.1:\${[${ports}][id - 1]}\``,
+          "`127.0.0.1:${7010 + server}`",
+          `\`127.0.0.1:\${[${ports}][server - 1]}\``,
         ),
     );
   });

@@ -66,6 +66,10 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
+  catalog: {
+    code: [...common, "host", "machines", "npm:zod"],
+    types: ["core"],
+  },
   admin: {
     code: [...common, "host", "node:", "npm:@hono/", "npm:hono", "npm:zod"],
     types: ["core"],
@@ -92,6 +96,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "host",
       "member",
       "machines",
+      "catalog",
       "storage/memory",
       "transports/memory",
       "npm:zod",
@@ -206,6 +211,7 @@ const kvOrder: readonly string[] = [
  * are in none of these folders run and replay seeds, and are above all layers.
  */
 const simulatorOrder: readonly string[] = [
+  "scenarios/",
   "faults/",
   "workloads/",
   "world/",

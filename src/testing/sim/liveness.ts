@@ -12,28 +12,13 @@ import { type CheckName, fail } from "./base/violation.ts";
 import { votesIn } from "./checks/conf_model.ts";
 import { isWritten } from "./checks/confs_in_play.ts";
 import { MAX_WAIT_FACTOR } from "./checks/leader_checks.ts";
-import type {
-  NetworkOptions,
-  SimOptions,
-  TailShape,
-} from "./options/options.ts";
-import { allLinks, linksOf } from "./platform/network.ts";
+import type { SimOptions, TailShape } from "./options/options.ts";
+import { allLinks, CALM_NETWORK, linksOf } from "./platform/network.ts";
 import type { Simulation } from "./simulation.ts";
 import type { Probe } from "./workloads/clients.ts";
 import { type SimGroup, STATE_CHECK_MS } from "./world/group.ts";
 import type { SimHost } from "./world/host.ts";
 import type { SimMember } from "./world/member.ts";
-
-export const CALM_NETWORK: NetworkOptions = {
-  minDelayMs: 1,
-  spreadMs: 3,
-  slowPermille: 0,
-  slowSpreadMs: 0,
-  lossPermille: 0,
-  duplicatePermille: 0,
-  replayMs: 0,
-  duplicateProposals: false,
-};
 
 /** Number of election timeouts that a recovery may take. */
 const PATIENCE_TIMEOUTS = 60;

@@ -417,7 +417,11 @@ function workloadOf(
     : workload) as AnyWorkload;
 }
 
-function failureOf(error: unknown, simulation: Simulation): SimFailure {
+/** Describes the error that has ended a run. */
+export function failureOf(
+  error: unknown,
+  simulation: Pick<Simulation, "time">,
+): SimFailure {
   const at = {
     message: messageOf(error),
     atMs: simulation.time.now,

@@ -1,10 +1,10 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Entry, Message } from "../../../src/core/mod.ts";
-import { CALM_NETWORK } from "../../../src/testing/sim/liveness.ts";
 import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
 import {
   allLinks,
+  CALM_NETWORK,
   drawPartition,
   linksBetween,
   type Packet,

@@ -13,7 +13,14 @@ import {
   searchBySimulator,
   searchByTests,
 } from "./suites.ts";
-import { isOfCore, isOfRealParts, type Mutant, testsOf } from "./mutant.ts";
+import type { ScenarioName } from "../../../src/testing/sim/simulate_scenario.ts";
+import {
+  isOfCore,
+  isOfRealParts,
+  type Mutant,
+  scenarioOf,
+  testsOf,
+} from "./mutant.ts";
 import { Workshop } from "./workshop.ts";
 
 /** The result for one mutant. */
@@ -137,7 +144,11 @@ async function hunt(
 ): Promise<Catch | undefined> {
   const isReal = isOfRealParts(mutant);
   const simulate = (from: number, through: number) =>
-    searchBySimulator(folder, { from, through }, isReal);
+    searchBySimulator(
+      folder,
+      { from, through },
+      isReal ? "real" : scenarioOf(mutant),
+    );
   switch (by) {
     case "conformance":
       return await searchByConformance(folder);
@@ -202,17 +213,20 @@ async function checkDeadlySeeds(
   shop: Workshop | undefined,
   verdicts: readonly Verdict[],
 ): Promise<void> {
-  const deadly = new Set<number>();
+  const deadly = new Map<ScenarioName | undefined, number[]>();
   let marked = 0;
-  for (const { caught } of verdicts) {
-    if (caught === undefined || caught.seed <= BASELINE_SEEDS) continue;
+  for (const { caught, mutant } of verdicts) {
+    const scenario = scenarioOf(mutant);
+    const known = scenario === undefined ? BASELINE_SEEDS : 0;
+    if (caught === undefined || caught.seed <= known) continue;
     if (caught.by === "marks") marked = Math.max(marked, caught.seed);
-    else deadly.add(caught.seed);
+    else deadly.set(scenario, [...deadly.get(scenario) ?? [], caught.seed]);
   }
   if (shop === undefined) return;
   shop.become(undefined);
-  for (const seeds of [[...deadly], { from: 1, through: marked }]) {
-    const failed = await searchBySimulator(shop.folder, seeds);
+  const runs = [...deadly, [undefined, { from: 1, through: marked }] as const];
+  for (const [scenario, seeds] of runs) {
+    const failed = await searchBySimulator(shop.folder, seeds, scenario);
     if (failed !== undefined) throw baselineError(failed);
   }
 }

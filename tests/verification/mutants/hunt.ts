@@ -4,15 +4,23 @@
  *
  * Usage: `deno run hunt.ts FROM THROUGH` or `deno run hunt.ts SEED,SEED…`. The
  * additional last argument `real` skips all seeds that do not use the real
- * connections and the real log.
+ * connections and the real log, and the name of a scenario runs only this one.
  *
  * @module
  */
 import process from "node:process";
 import { addMarks, noMarks } from "../../../src/testing/sim/base/marks.ts";
 import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+import {
+  SCENARIO_NAMES,
+  simulateScenario,
+} from "../../../src/testing/sim/simulate_scenario.ts";
 import { MARKS, simulate } from "../../../src/testing/mod.ts";
-import { MARKED_CAMPAIGN_SEEDS } from "../simulator/campaign.ts";
+import {
+  MARKED_CAMPAIGN_SEEDS,
+  reportOf,
+  withScenarios,
+} from "../simulator/campaign.ts";
 import { REAL_PARTS } from "../simulator/real_links.ts";
 
 /** One line of the output. */
@@ -51,16 +59,23 @@ async function hunt(words: readonly string[]): Promise<void> {
   let reached = noMarks();
   let count = 0;
   const isReal = words.at(-1) === "real";
-  for (const seed of seedsOf(isReal ? words.slice(0, -1) : words)) {
+  const scenario = SCENARIO_NAMES.find((name) => name === words.at(-1));
+  for (const seed of seedsOf(isReal || scenario ? words.slice(0, -1) : words)) {
     if (isReal && !drawOptions(seed).host.realParts) continue;
     tell({ type: "seed", seed });
-    const { failure, marks } = await simulate({ seed, parts: REAL_PARTS });
+    const options = { seed, parts: REAL_PARTS };
+    const result = scenario === undefined
+      ? await simulate(options)
+      : await simulateScenario(scenario, options);
+    const { failure } = result;
     if (failure !== undefined) {
       const { check, kind, message, cause } = failure;
       const isBroken = isNoProgram(cause);
       tell({ type: "caught", seed, by: check ?? kind, message, isBroken });
       return;
     }
+    if (scenario !== undefined) continue;
+    const { marks } = await withScenarios(reportOf(result));
     reached = addMarks(reached, marks);
     if (++count !== MARKED_CAMPAIGN_SEEDS) continue;
     const missed = MARKS.filter((mark) => reached[mark] === 0);

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import type { ScenarioName } from "../../../src/testing/sim/simulate_scenario.ts";
 
 /** Replaces a text in one source file. */
 export interface Patch {
@@ -35,6 +36,7 @@ export interface Mutant {
 
 /** The test folder for each source folder. */
 const TEST_FOLDERS: Readonly<Record<string, string>> = {
+  "src/catalog/": "tests/catalog",
   "src/core/": "tests/core",
   "src/host/": "tests/host",
   "src/member/": "tests/member",
@@ -65,6 +67,13 @@ export function isOfCore({ patches }: Mutant): boolean {
  */
 export function isOfRealParts({ patches }: Mutant): boolean {
   return patches.some(({ file }) => !file.startsWith("src/"));
+}
+
+/** Returns the scenario of the simulator that runs a mutant's code, if any. */
+export function scenarioOf({ patches }: Mutant): ScenarioName | undefined {
+  return patches.some(({ file }) => file.startsWith("src/catalog/"))
+    ? "catalog"
+    : undefined;
 }
 
 /** A patch does not fit the sources any more. */

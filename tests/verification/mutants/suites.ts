@@ -9,6 +9,7 @@ import { spawn } from "node:child_process";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { chooseConfig, type ConfigName } from "../../../tools/choose_config.ts";
+import type { ScenarioName } from "../../../src/testing/sim/simulate_scenario.ts";
 import type { HuntLine } from "./hunt.ts";
 
 /** How a mutant was found. */
@@ -74,18 +75,18 @@ export type Seeds =
   | readonly number[];
 
 /**
- * Runs seeds of the simulator in `folder` until one fails. With `isReal`, skips
- * all seeds that do not use the real connections and the real log.
+ * Runs seeds of the simulator in `folder` until one fails. See `hunt.ts` for
+ * the values of `only`.
  */
 export async function searchBySimulator(
   folder: string,
   seeds: Seeds,
-  isReal = false,
+  only?: "real" | ScenarioName,
 ): Promise<Catch | undefined> {
   const words = "from" in seeds
     ? [`${seeds.from}`, `${seeds.through}`]
     : [seeds.join(",")];
-  if (isReal) words.push("real");
+  if (only !== undefined) words.push(only);
   const { lines, errors, code, hung } = await runIn(folder, [
     "tests/verification/mutants/hunt.ts",
     ...words,

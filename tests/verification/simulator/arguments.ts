@@ -7,6 +7,10 @@ import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/contracts/errors.ts";
 import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
 import { overridden } from "../../../src/testing/sim/options/overrides.ts";
+import {
+  SCENARIO_NAMES,
+  type ScenarioName,
+} from "../../../src/testing/sim/simulate_scenario.ts";
 import type { SimOverrides } from "../../../src/testing/mod.ts";
 
 /** Printed for `--help` and for invalid arguments. */
@@ -23,6 +27,10 @@ export const USAGE: string =
   --workers N    worker processes for several seeds (default 2)
   --machine kv   run the key-value store and check its locks, leases, watches
                  and transactions (default: a machine that keeps lists)
+  --scenario S   run only a scenario: ${
+    SCENARIO_NAMES.join(", ")
+  } (default: every
+                 tenth seed runs the scenarios after its main run)
   --bug NAME     enable a deliberate bug; --bug list prints all of them
   --shrink       search for a smaller run with the first failure
   --trace FILE   with --seed: record the run as lines of JSON; with --replay
@@ -41,6 +49,8 @@ export interface SimArguments {
   readonly bug: string | undefined;
   /** The state machine. */
   readonly machine: "kv" | "lists";
+  /** The only scenario to run. */
+  readonly scenario: ScenarioName | undefined;
   readonly trace: string | undefined;
   /** Whether to search for a smaller failing run. */
   readonly shrink: boolean;
@@ -66,6 +76,7 @@ const OPTIONS = {
   options: { type: "string" },
   workers: { type: "string", default: "2" },
   machine: { type: "string", default: "lists" },
+  scenario: { type: "string" },
   bug: { type: "string" },
   shrink: { type: "boolean", default: false },
   trace: { type: "string" },
@@ -91,6 +102,7 @@ export function parseArguments(words: readonly string[]): SimArguments {
     workers: parseCount("workers", values.workers),
     bug,
     machine: parseMachine(values),
+    scenario: parseScenario(values),
     trace,
     shrink,
     share: parseShare(values.share),
@@ -150,6 +162,23 @@ function parseMachine(
     );
   }
   return machine;
+}
+
+function parseScenario(values: Values): ScenarioName | undefined {
+  const { bug, replay, scenario, trace } = values;
+  if (scenario === undefined) return undefined;
+  const name = SCENARIO_NAMES.find((one) => one === scenario);
+  if (name === undefined) {
+    throw new TypeError(
+      `Cannot parse --scenario "${scenario}": expected ${
+        SCENARIO_NAMES.join(" or ")
+      }`,
+    );
+  }
+  if ((bug ?? replay ?? trace) === undefined) return name;
+  throw new TypeError(
+    "Cannot run a scenario with --bug, --replay or --trace: they only support the main run",
+  );
 }
 
 function parseCount(name: string, text: string): number {

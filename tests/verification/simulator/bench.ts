@@ -12,7 +12,6 @@ import {
   type RawNodeOptions,
 } from "../../../src/core/mod.ts";
 import { GroupDisk } from "../../../src/testing/sim/world/disk.ts";
-import { CALM_NETWORK } from "../../../src/testing/sim/liveness.ts";
 import { LogPrefix } from "../../../src/testing/sim/checks/logs.ts";
 import {
   addMarks,
@@ -26,7 +25,10 @@ import type { NetworkOptions } from "../../../src/testing/sim/options/options.ts
 import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
 import { SimRandom, type SimResult } from "../../../src/testing/mod.ts";
 import { Violation } from "../../../src/testing/sim/base/violation.ts";
-import { SimNetwork } from "../../../src/testing/sim/platform/network.ts";
+import {
+  CALM_NETWORK,
+  SimNetwork,
+} from "../../../src/testing/sim/platform/network.ts";
 import {
   type ProcessParts,
   SimClock,

@@ -14,12 +14,20 @@ import {
 } from "../../../src/testing/sim/base/marks.ts";
 import { MARKS, type SimResult } from "../../../src/testing/mod.ts";
 import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
+import {
+  SCENARIO_NAMES,
+  type ScenarioName,
+  simulateScenario,
+} from "../../../src/testing/sim/simulate_scenario.ts";
 import type { SimArguments } from "./arguments.ts";
+import { REAL_PARTS } from "./real_links.ts";
 
 /** The result of one seed, as a worker reports it. */
 export type SeedReport =
   & Omit<SimResult, "elapsedMs" | "failure" | "options" | "warnings">
   & {
+    /** The scenario that has failed, if it was not the main run. */
+    readonly scenario?: ScenarioName | undefined;
     readonly failure:
       | Pick<SimFailure, "check" | "kind" | "message">
       | undefined;
@@ -37,6 +45,31 @@ export function reportOf(
   if (failure === undefined) return { ...report, failure };
   const { check, kind, message } = failure;
   return { ...report, failure: { check, kind, message } };
+}
+
+/** Every seed that is a multiple of this number also runs the scenarios. */
+const SCENARIO_SEEDS = 10;
+
+/**
+ * Runs the scenarios that belong to a seed of a campaign, and adds their results
+ * to that of its main run.
+ */
+export async function withScenarios(main: SeedReport): Promise<SeedReport> {
+  const { seed } = main;
+  let report = main;
+  for (const scenario of seed % SCENARIO_SEEDS === 0 ? SCENARIO_NAMES : []) {
+    if (report.failure !== undefined) break;
+    const { failure, marks, steps } = reportOf(
+      await simulateScenario(scenario, { seed, parts: REAL_PARTS }),
+    );
+    report = {
+      ...report,
+      ...failure && { failure, scenario },
+      marks: addMarks(report.marks, marks),
+      steps: report.steps + steps,
+    };
+  }
+  return report;
 }
 
 /**
@@ -101,11 +134,11 @@ export interface CampaignSummary {
 
 /**
  * Summarizes reports in the order of their seeds. Only campaigns with the
- * default machine can reach all coverage marks.
+ * default machine and all scenarios can reach all coverage marks.
  */
 export function summarize(
   reports: readonly SeedReport[],
-  machine: SimArguments["machine"] = "lists",
+  { machine = "lists", scenario }: Partial<SimArguments> = {},
 ): CampaignSummary {
   const ordered = [...reports].sort((left, right) => left.seed - right.seed);
   let marks = noMarks();
@@ -128,7 +161,7 @@ export function summarize(
     failures: ordered.filter(({ failure }) => failure !== undefined),
     marks,
     missingMarks: MARKS.filter((mark) => marks[mark] === 0),
-    needsAllMarks: machine === "lists" &&
+    needsAllMarks: machine === "lists" && scenario === undefined &&
       ordered.length >= MARKED_CAMPAIGN_SEEDS,
     hash: hash.toString(16).padStart(16, "0"),
   };

@@ -33,6 +33,7 @@ import {
   runInWorkers,
   type SeedReport,
   summarize,
+  withScenarios,
 } from "./campaign.ts";
 import { REAL_PARTS } from "./real_links.ts";
 
@@ -202,7 +203,7 @@ async function printShrunk(seed: number, args: SimArguments): Promise<void> {
 
 function commandFor(
   seed: number,
-  { bug, machine, overrides }: SimArguments,
+  { bug, machine, overrides, scenario }: SimArguments,
 ): string {
   const words = [`deno task sim --seed ${seed}`];
   const { ticks, ...options } = overrides;
@@ -211,6 +212,7 @@ function commandFor(
     words.push(`--options '${JSON.stringify(options)}'`);
   }
   if (machine !== "lists") words.push("--machine", machine);
+  if (scenario !== undefined) words.push("--scenario", scenario);
   if (bug !== undefined) words.push("--bug", bug);
   return words.join(" ");
 }
@@ -225,7 +227,11 @@ async function runMany(
     for (let i = number - 1; i < seeds.length; i += of) {
       const seed = seeds[i];
       if (seed === undefined) break;
-      console.log(JSON.stringify(reportOf(await runSeed(seed, args))));
+      const report = reportOf(await runSeed(seed, args));
+      const isAlone = args.scenario !== undefined || args.machine !== "lists";
+      console.log(
+        JSON.stringify(isAlone ? report : await withScenarios(report)),
+      );
     }
     return EXIT.ok;
   }
@@ -236,9 +242,11 @@ async function runMany(
     if (report.failure === undefined) return;
     if (++failed <= MAX_PRINTED_FAILURES) printFailure(report, args);
   });
-  const summary = summarize(reports, args.machine);
+  const summary = summarize(reports, args);
   const [worst] = summary.failures;
-  if (args.shrink && worst !== undefined) await printShrunk(worst.seed, args);
+  if (args.shrink && worst !== undefined) {
+    await printShrunk(worst.seed, argumentsOf(worst, args));
+  }
   return printSummary(summary);
 }
 
@@ -259,7 +267,18 @@ function seedsOf(args: SimArguments): number[] {
   }
 }
 
-function printFailure(report: SeedReport, args: SimArguments): void {
+/** Returns the arguments that repeat the failed run of a seed. */
+function argumentsOf(
+  { scenario }: SeedReport,
+  args: SimArguments,
+): SimArguments {
+  return scenario === undefined
+    ? args
+    : { ...args, scenario, bug: undefined, overrides: {} };
+}
+
+function printFailure(report: SeedReport, given: SimArguments): void {
+  const args = argumentsOf(report, given);
   const { seed, failure } = report;
   if (failure === undefined) return;
   console.log(`seed ${seed}: ${failure.kind} ${failure.check ?? ""}`);

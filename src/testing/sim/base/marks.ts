@@ -325,6 +325,14 @@ const OTHER_MARKS = [
   "sendQueueFull",
   "connectionLostWithQueue",
   "silentConnectionEnded",
+  // The scenario of the catalog.
+  "catalogDeleted",
+  "catalogAttemptGivenUp",
+  "catalogJoinedLate",
+  "catalogResumedDeleted",
+  "catalogSnapshotInstalled",
+  "catalogHostRemoved",
+  "catalogDiskReplaced",
 ] as const;
 
 type ValueOf<Table> = Table extends unknown ? Table[keyof Table] : never;

@@ -48,6 +48,7 @@ export type CheckName =
   | "handlerBug"
   | "lostDisk"
   | "bootstrap"
+  | "catalog"
   | "stateVerdict"
   | "convergence"
   | "progress";

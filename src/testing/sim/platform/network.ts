@@ -68,6 +68,18 @@ export interface NetworkParts {
  */
 const LATE_MS = 30_000;
 
+/** The network in the phase without faults. */
+export const CALM_NETWORK: NetworkOptions = {
+  minDelayMs: 1,
+  spreadMs: 3,
+  slowPermille: 0,
+  slowSpreadMs: 0,
+  lossPermille: 0,
+  duplicatePermille: 0,
+  replayMs: 0,
+  duplicateProposals: false,
+};
+
 /** All host ids are smaller than this. */
 export const MAX_ID = 64;
 

@@ -5,6 +5,7 @@
  */
 import type { Mutant } from "../mutant.ts";
 import { CALLS } from "./calls.ts";
+import { CATALOG_BUGS } from "./catalog.ts";
 import { DISKS } from "./disks.ts";
 import { EFFECTS } from "./effects.ts";
 import { ELECTIONS } from "./elections.ts";
@@ -37,6 +38,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TABLES,
   ...CALLS,
   ...HOSTS,
+  ...CATALOG_BUGS,
   ...LINKS,
   ...LOGS,
 ];

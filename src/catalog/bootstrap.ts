@@ -1,0 +1,54 @@
+/**
+ * Decides when an entry of the catalog moves on to its next stage.
+ *
+ * A group needs all its initial members for its first election. So the catalog's
+ * leader chooses the voters that it hears from, and chooses again if one of them
+ * fails. The other hosts join the group later.
+ *
+ * @module
+ */
+import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
+import type { KvCommand } from "../machines/kv/types.ts";
+import { activation, attempt, type Entry } from "./entries.ts";
+
+/** Milliseconds of silence after which a member counts as down. */
+const SILENT_MS = 2_000;
+
+/**
+ * Returns the command that this host should propose for an entry, if any.
+ *
+ * @param catalog The status of this host's member of the catalog's group.
+ * @param own The status of this host's member of the entry's group.
+ */
+export function nextStep(
+  entry: Entry,
+  catalog: GroupStatus,
+  own: GroupStatus | undefined,
+): KvCommand | undefined {
+  if (entry.stage === "active") return undefined;
+  if (entry.stage === "bootstrapping" && own && hasBootstrapped(own)) {
+    return activation(entry, entry.group);
+  }
+  if (catalog.role !== "leader") return undefined;
+  const voters = catalog.members.filter(({ role }) => role === "voter");
+  const isHeard = ({ id, lastContactMs }: MemberStatus) =>
+    id === catalog.id || (lastContactMs ?? Infinity) < SILENT_MS;
+  const heard = voters.filter(isHeard)
+    .map(({ id, address }) => ({ id, address }));
+  const canSucceed = entry.stage === "bootstrapping" &&
+    entry.members.every(({ id, address }) =>
+      heard.some((one) => one.id === id && one.address === address)
+    );
+  // Like the catalog itself, a new group stores its data on a majority.
+  const isMajority = heard.length > voters.length / 2;
+  return !canSucceed && isMajority ? attempt(entry, heard) : undefined;
+}
+
+/**
+ * Returns true if this leader knows that all initial members have data. From
+ * then on, a host without data can join the group like any new member.
+ */
+function hasBootstrapped({ members, role, stopped }: GroupStatus): boolean {
+  return role === "leader" && stopped === null &&
+    members.every(({ matchIndex }) => (matchIndex ?? 0) > 0);
+}

@@ -1,0 +1,443 @@
+/**
+ * The calls of a catalog. They change the list, and then wait until the hosts
+ * have followed.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { callback, parseOptions, withMethods } from "../codec/options.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import type { MemberStatus } from "../contracts/status.ts";
+import {
+  BACKUP_OPTIONS,
+  deadlineOf,
+  WAIT_OPTIONS,
+} from "../host/calls/pending_call.ts";
+import type { Session } from "../host/calls/session.ts";
+import type { BackupOptions, WaitOptions } from "../host/options.ts";
+import type { RaftGroup } from "../host/raft_group.ts";
+import { LocalHost, type RaftHost } from "../host/raft_host.ts";
+import { GROUP_OPTIONS, membersOf, NAME } from "../host/settings.ts";
+import { combineBackups, type GroupBackup } from "../host/snapshots/backup.ts";
+import { KvMachine } from "../machines/kv/machine.ts";
+import type { KvCommand, KvResult } from "../machines/kv/types.ts";
+import { checkOptions, SWITCH } from "../util/option_checks.ts";
+import { noop } from "../util/tasks.ts";
+import { sleep } from "../util/timers.ts";
+import {
+  CATALOG_GROUP,
+  deletion,
+  type Entry,
+  ISSUED_ABOVE,
+  request,
+} from "./entries.ts";
+import {
+  inParallel,
+  LocalGroups,
+  type LocalGroupsOptions,
+} from "./local_groups.ts";
+import { isRemoved } from "./members.ts";
+import type {
+  Catalog,
+  CatalogChangeOptions,
+  CatalogOptions,
+  CreateGroupOptions,
+} from "./types.ts";
+
+/** Asks a host for the revision of the list on which it has acted. */
+const FOLLOWED = "balsa.catalog.followed";
+/** How long a host may take to respond before it counts as down. */
+const RESPONSE_MS = 1_000;
+/** Time between two checks of what a call waits for. */
+const POLL_MS = 25;
+/** How often a backup captures the catalog while its list keeps changing. */
+const BACKUP_ATTEMPTS = 5;
+
+const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
+const OPTIONS = z.strictObject({
+  ...OWN_GROUP_OPTIONS,
+  machine: withMethods<KvMachine>("changed", "entries").optional(),
+  newMachine: callback(),
+  groupOptions: callback().optional(),
+  onStart: callback().optional(),
+  onProblem: callback().optional(),
+});
+const NAMED = z.object({ name: NAME });
+const CHANGE_OPTIONS = { ...WAIT_OPTIONS, once: null };
+const CREATE_OPTIONS = { ...CHANGE_OPTIONS, ifMissing: SWITCH };
+
+/**
+ * Starts the catalog of a host: its member of group 1, and the groups that the
+ * catalog lists. Call it on every host. The catalog numbers its groups from
+ * 1,000,001, so the host can also run groups of your own with lower numbers.
+ *
+ * Resolves like `host.startGroup`. `catalog.ready` resolves when the host runs
+ * the current groups.
+ *
+ * @example
+ * ```ts
+ * import { defineMachine, RaftHost } from "@balsa/raft";
+ * import { startCatalog } from "@balsa/raft/catalog";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ * import { assertEquals } from "@std/assert";
+ *
+ * const newCounter = defineMachine({
+ *   state: { total: 0 },
+ *   commands: { increment: { run: (state) => ++state.total } },
+ * });
+ * const host = await RaftHost.start({
+ *   deployment: "shop",
+ *   address: "host-1:1",
+ *   storage: new MemoryStorage(),
+ *   transport: new MemoryNetwork().transport(),
+ * });
+ * const catalog = await startCatalog(host, {
+ *   members: [host.address], // in production: three or five
+ *   newMachine: () => newCounter(),
+ * });
+ * const orders = await catalog.create("orders");
+ * assertEquals(await orders.commands.increment(), 1);
+ * assertEquals(catalog.get("orders"), orders);
+ * await host.stop();
+ * ```
+ *
+ * @throws {TypeError | RangeError} If an option is wrong, or if `RaftHost.start`
+ * has not returned the host.
+ * @throws {RaftError} `corrupt` if the storage has groups of a catalog, but has
+ * lost the catalog itself. The codes of `RaftHost.startGroup`.
+ */
+export async function startCatalog<
+  C,
+  R,
+  Q = void,
+  A = unknown,
+  E = C,
+  M = unknown,
+>(
+  host: RaftHost,
+  options: CatalogOptions<C, R, Q, A, E, M>,
+): Promise<Catalog<RaftGroup<C, R, Q, A, E>>> {
+  const action = "Cannot start a catalog";
+  if (!(host instanceof LocalHost)) {
+    throw new TypeError(`${action}: expected a host from RaftHost.start()`);
+  }
+  const { limits: { timeoutMs } } = parseOptions(action, OPTIONS, options);
+  const stored = host.groups();
+  const orphan = stored.find((group) => group > ISSUED_ABOVE);
+  if (orphan !== undefined && !stored.includes(CATALOG_GROUP)) {
+    throw new RaftError(
+      "corrupt",
+      `${action}: the storage has lost group 1, which lists the other groups. Replace this member. If the other members have no quorum, create a new cluster from a group in this storage: force-new-cluster DIR --group ${orphan} --id ID --deployment NAME --as-group 1`,
+    );
+  }
+  const { groupOptions, newMachine, onProblem, onStart, ...own } = options;
+  const { machine = new KvMachine() } = own;
+  const moved = host.isMoved ? membersOf(own).members : undefined;
+  const group = CATALOG_GROUP;
+  const catalog = await host.startGroup({ ...own, group, machine });
+  const program = { groupOptions, moved, newMachine, onProblem, onStart };
+  return new LocalCatalog({ ...program, host, catalog, machine }, timeoutMs);
+}
+
+/** The limits of one call. */
+interface Wait {
+  /** Start of the call's error messages. */
+  readonly action: string;
+  readonly deadline: number;
+  readonly signal: AbortSignal | undefined;
+  /** Set if the call has changed the list. */
+  readonly outcome?: "unknown";
+}
+
+class LocalCatalog<C, R, Q, A, E, M>
+  implements Catalog<RaftGroup<C, R, Q, A, E>> {
+  readonly member: Catalog<unknown>["member"];
+  readonly ready: Promise<void>;
+  readonly #host: LocalHost;
+  readonly #groups: LocalGroups<C, R, Q, A, E, M>;
+  readonly #session: Session<KvCommand, KvResult>;
+  readonly #timeoutMs: number;
+
+  constructor(
+    options: LocalGroupsOptions<C, R, Q, A, E, M>,
+    timeoutMs: number,
+  ) {
+    this.member = options.catalog;
+    this.#host = options.host;
+    this.#session = this.member.session();
+    this.#timeoutMs = timeoutMs;
+    const groups = this.#groups = new LocalGroups(options);
+    const stopResponding = this.#host.respond(FOLLOWED, () => groups.followed);
+    groups.ended.addEventListener("abort", stopResponding);
+    this.ready = new Promise((resolve, reject) => {
+      void groups.run(resolve);
+      void this.member.closed.then(({ code, message }) =>
+        reject(new RaftError(code, message))
+      );
+    });
+    this.ready.catch(noop);
+  }
+
+  async create(
+    name: string,
+    options: CreateGroupOptions = {},
+  ): Promise<RaftGroup<C, R, Q, A, E>> {
+    const wait = this.#waitOf("create", name, options, CREATE_OPTIONS);
+    const result = await this.#propose(request(name), options);
+    const refuse = (code: "conflict" | "tooLarge", reason: string) =>
+      new RaftError(code, `${wait.action}: ${reason}`, {
+        outcome: "notAppended",
+      });
+    if (result.type === "full") throw refuse("tooLarge", "the catalog is full");
+    if (result.type !== "put" && options.ifMissing !== true) {
+      throw refuse("conflict", "it exists already");
+    }
+    const created = result.type === "put"
+      ? result.revision
+      : this.#entryOf(name)?.created;
+    const outcome = "unknown";
+    const member = await this.#running(name, created, { ...wait, outcome });
+    const { revision } = this.#entryOf(name) ?? {};
+    if (member === undefined || revision === undefined) {
+      const message = `${wait.action}: it was created, and deleted later`;
+      throw new RaftError("conflict", message, { outcome });
+    }
+    await this.#untilFollowed(revision, { ...wait, outcome });
+    return member;
+  }
+
+  get(name: string): RaftGroup<C, R, Q, A, E> | undefined {
+    if (this.#groups.followed === null) return undefined;
+    return this.#groups.activeMemberOf(this.#entryOf(name));
+  }
+
+  async open(
+    name: string,
+    options: WaitOptions = {},
+  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
+    const wait = this.#waitOf("open", name, options, WAIT_OPTIONS);
+    await this.#groups.catchUp(options);
+    return await this.#running(name, this.#entryOf(name)?.created, wait);
+  }
+
+  list(): ReturnType<Catalog<unknown>["list"]> {
+    return this.#entries().filter((entry) => entry.stage === "active")
+      .map(({ group, name }) => ({ name, group }));
+  }
+
+  async delete(
+    name: string,
+    options: CatalogChangeOptions = {},
+  ): Promise<boolean> {
+    const wait = this.#waitOf("delete", name, options, CHANGE_OPTIONS);
+    const result = await this.#propose(deletion(name), options);
+    if (result.type !== "delete" || !result.deleted) return false;
+    await this.#untilFollowed(result.revision, { ...wait, outcome: "unknown" });
+    return true;
+  }
+
+  async backup(options: BackupOptions = {}): Promise<GroupBackup> {
+    checkOptions("Cannot back up the groups", options, BACKUP_OPTIONS);
+    const { backup, entries } = await this.#captureList(options);
+    const backups = [backup];
+    let failure: { readonly error: unknown } | undefined;
+    await inParallel(entries, async (entry) => {
+      if (failure !== undefined || entry.stage !== "active") return;
+      try {
+        backups.push(await this.#capture(entry, options));
+      } catch (error) {
+        failure ??= { error };
+      }
+    });
+    backups.sort((one, other) => one.manifest.group - other.manifest.group);
+    const all = combineBackups(backups);
+    if (failure === undefined) return all;
+    all.release();
+    throw failure.error;
+  }
+
+  async untilRemoved(options: WaitOptions = {}): Promise<void> {
+    const action = "Cannot confirm the removal";
+    checkOptions(action, options, WAIT_OPTIONS);
+    const outcome = "unknown";
+    await this.#until({ action, outcome, ...this.#limitsOf(options) }, () => {
+      const entry = this.#entries().find((one) => this.#needsRemoved(one));
+      if (entry === undefined) return null;
+      const name = JSON.stringify(entry.name);
+      return `group ${name} may still contain a removed member`;
+    });
+  }
+
+  #entries(): Entry[] {
+    return [...this.#groups.entries.all.values()];
+  }
+
+  #entryOf(name: string): Entry | undefined {
+    return this.#groups.entries.all.get(name);
+  }
+
+  /** Checks the arguments of a call. */
+  #waitOf(
+    verb: string,
+    name: string,
+    options: WaitOptions,
+    table: Parameters<typeof checkOptions>[2],
+  ): Wait {
+    parseOptions(`Cannot ${verb} a group`, NAMED, { name });
+    const action = `Cannot ${verb} group ${JSON.stringify(name)}`;
+    checkOptions(action, options, table);
+    return { action, ...this.#limitsOf(options) };
+  }
+
+  #limitsOf({ signal, timeoutMs }: WaitOptions): Omit<Wait, "action"> {
+    const now = this.#host.clock.now();
+    return { signal, deadline: deadlineOf(now, timeoutMs, this.#timeoutMs) };
+  }
+
+  async #propose(
+    command: KvCommand,
+    { once, signal, timeoutMs }: CatalogChangeOptions,
+  ): Promise<KvResult> {
+    const session = once ? this.member.session(once.client) : this.#session;
+    const own = once &&
+      { sequence: once.sequence, afterIndex: once.afterIndex };
+    const options = { ...own, signal, timeoutMs };
+    return (await session.propose(command, options)).result;
+  }
+
+  /**
+   * Waits until the group that was requested at the revision `created` runs here.
+   * Returns `undefined` if it is deleted.
+   */
+  async #running(
+    name: string,
+    created: number | undefined,
+    wait: Wait,
+  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
+    let member: RaftGroup<C, R, Q, A, E> | undefined;
+    await this.#until(wait, () => {
+      const entry = this.#entryOf(name);
+      if (entry === undefined || entry.created !== created) return null;
+      if (entry.stage !== "active") return "it has not elected a leader yet";
+      member = this.get(name);
+      return member ? null : "this host has not started it yet";
+    });
+    return member;
+  }
+
+  /**
+   * Waits until the hosts that respond have acted on a revision of the list.
+   * Half of the voters must be among them, so the others are no quorum. At the
+   * deadline, these voters are enough.
+   */
+  async #untilFollowed(revision: number, wait: Wait): Promise<void> {
+    const { clock } = this.#host;
+    const hosts = this.member.status().members
+      .filter(({ role }) => role !== "witness");
+    const states = new Map<MemberStatus, "behind" | "done" | "silent">();
+    const end = new AbortController();
+    const { signal } = end;
+    // Ask each host on its own, because a host without power delays its response.
+    const poll = async (host: MemberStatus) => {
+      while (!signal.aborted) {
+        const followed = await this.#host.request(
+          host.address,
+          FOLLOWED,
+          null,
+          {
+            signal,
+            timeoutMs: RESPONSE_MS,
+          },
+        ).catch(noop);
+        const isDone = typeof followed === "number" && followed >= revision;
+        if (isDone) return void states.set(host, "done");
+        states.set(host, followed === undefined ? "silent" : "behind");
+        await sleep(POLL_MS, { clock, signal });
+      }
+    };
+    for (const host of hosts) void poll(host);
+    const voters = hosts.filter(({ role }) => role === "voter");
+    await this.#until(wait, (isLate) => {
+      const done = voters.filter((host) => states.get(host) === "done").length;
+      if (done < voters.length / 2) {
+        return `only ${done} of ${voters.length} voters have followed`;
+      }
+      const isBehind = hosts.some((host) =>
+        (states.get(host) ?? "behind") === "behind"
+      );
+      return isBehind && !isLate ? "a host is behind" : null;
+    }).finally(() => end.abort());
+  }
+
+  /** @param lacking Returns what the call still waits for, or `null`. */
+  async #until(
+    { action, deadline, outcome, signal }: Wait,
+    lacking: (isLate: boolean) => string | null,
+  ): Promise<void> {
+    const { clock } = this.#host;
+    for (;;) {
+      signal?.throwIfAborted();
+      const isLate = clock.now() >= deadline;
+      const reason = lacking(isLate);
+      if (reason === null) return;
+      if (this.#groups.ended.aborted) {
+        const message = `${action}: the catalog has stopped`;
+        throw new RaftError("stopped", message, { outcome });
+      }
+      if (isLate) {
+        const message =
+          `${action} in time: ${reason}. The hosts continue in the background`;
+        throw new RaftError("timeout", message, { outcome });
+      }
+      await sleep(POLL_MS, { clock, signal });
+    }
+  }
+
+  /** Returns false if this host knows that a group needs no removed host. */
+  #needsRemoved(entry: Entry): boolean {
+    const catalog = this.member.status();
+    const own = this.#groups.memberOf(entry)?.status();
+    if (isRemoved(catalog)) {
+      // The group cannot have made a member without data a voter.
+      return own !== undefined && own.stopped === null && own.lastIndex > 0;
+    }
+    const hasRemoved = (members: readonly { readonly id: number }[]) =>
+      members.some(({ id }) => catalog.conf.removed.includes(id));
+    // The leader may have chosen the initial members before the removal.
+    if (entry.stage === "requested") return true;
+    if (entry.stage === "bootstrapping") return hasRemoved(entry.members);
+    // Before a member is ready, its configuration may be old or empty.
+    return own?.ready !== true || hasRemoved(own.members);
+  }
+
+  /** Captures the catalog, and returns the list that the capture contains. */
+  async #captureList(
+    options: BackupOptions,
+  ): Promise<{ readonly backup: GroupBackup; readonly entries: Entry[] }> {
+    const { entries } = this.#groups;
+    for (let attempt = 0; attempt < BACKUP_ATTEMPTS; attempt++) {
+      const before = entries.all;
+      const backup = await this.member.backup(options);
+      if (entries.all === before) return { backup, entries: this.#entries() };
+      backup.release();
+    }
+    throw new RaftError(
+      "overloaded",
+      "Cannot back up the groups: their list keeps changing",
+    );
+  }
+
+  async #capture(entry: Entry, options: BackupOptions): Promise<GroupBackup> {
+    const action = `Cannot back up group ${JSON.stringify(entry.name)}`;
+    const member = this.#groups.activeMemberOf(entry);
+    if (member === undefined) {
+      const message = `${action}: it does not run on this host`;
+      throw new RaftError("overloaded", message);
+    }
+    return await member.backup(options).catch((cause) => {
+      if (!isRaftError(cause)) throw cause;
+      const message = `${action}: ${messageOf(cause)}`;
+      throw new RaftError(cause.code, message, { cause });
+    });
+  }
+}

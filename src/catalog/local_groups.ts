@@ -1,0 +1,396 @@
+/**
+ * Starts, changes and deletes the groups of one host until they match the
+ * catalog.
+ *
+ * After a restart, the catalog's group replays its log, so the list passes
+ * through old versions that contain deleted groups. Until a linearizable read has
+ * shown that the list is current, a host only resumes the active groups whose
+ * data it has. They can then vote, even if the catalog never gets a quorum.
+ *
+ * @module
+ */
+import { isRaftError, messageOf } from "../contracts/errors.ts";
+import type { GroupId, MemberAddress } from "../core/types.ts";
+import type { WaitOptions } from "../host/options.ts";
+import type { RaftGroup } from "../host/raft_group.ts";
+import type { LocalHost } from "../host/raft_host.ts";
+import type { KvMachine } from "../machines/kv/machine.ts";
+import { logOf } from "../util/log.ts";
+import { noop } from "../util/tasks.ts";
+import { sleep } from "../util/timers.ts";
+import { nextStep } from "./bootstrap.ts";
+import {
+  ANY_QUERY,
+  Entries,
+  type Entry,
+  groupOf,
+  ISSUED_ABOVE,
+} from "./entries.ts";
+import { GroupMembers, isRemoved } from "./members.ts";
+import type { Catalog, CatalogOptions, StartedGroup } from "./types.ts";
+
+/** Number of groups that start, stop or are captured at the same time. */
+const MAX_PARALLEL = 16;
+/** Time until a failed step is retried. */
+const RETRY_MS = 1_000;
+/** Time until the next check of everything if nothing changes. */
+const CHECK_MS = 30_000;
+/** Time between two looks at a group that bootstraps. */
+const POLL_MS = 50;
+/** Shortest time between two checks, because writes to any key cause one. */
+const PAUSE_MS = 20;
+/** Time until the same problem is reported again. */
+const REPORT_AGAIN_MS = 10 * 60_000;
+
+/** Dependencies of {@linkcode LocalGroups}. */
+export interface LocalGroupsOptions<C, R, Q, A, E, M> extends
+  Pick<
+    CatalogOptions<C, R, Q, A, E, M>,
+    "groupOptions" | "newMachine" | "onProblem" | "onStart"
+  > {
+  readonly host: LocalHost;
+  /** This host's member of the catalog's group, and its machine. */
+  readonly catalog: Catalog<unknown>["member"];
+  readonly machine: KvMachine;
+  /** After a move, the addresses that the groups need to elect their leaders. */
+  readonly moved: readonly MemberAddress[] | undefined;
+}
+
+/** A member that this host has started. Its group may not be active yet. */
+interface Running<Member, Machine>
+  extends Omit<StartedGroup<Member, Machine>, "signal"> {
+  /** Exists since the program was told of the group. */
+  announced?: AbortController;
+}
+
+/** The groups of the catalog on this host. */
+export class LocalGroups<C, R, Q, A, E, M> {
+  readonly entries: Entries;
+  /**
+   * The revision of the last current list on which this host has acted, or
+   * `null` if there was none yet.
+   */
+  followed: number | null = null;
+  readonly #options: LocalGroupsOptions<C, R, Q, A, E, M>;
+  readonly #running = new Map<GroupId, Running<RaftGroup<C, R, Q, A, E>, M>>();
+  readonly #members: GroupMembers;
+  readonly #ending = new AbortController();
+  /** Ends the current wait of the loop. */
+  #waking = new AbortController();
+  /** True if the list is at least as new as it was before the restart. */
+  #isCurrent = false;
+  /** True while a deletion has failed once, and is about to be retried. */
+  #isDeleting = false;
+  /** When to compare the members of all groups with those of the catalog. */
+  #membersAt = 0;
+  /** Names for which a proposal of this host is pending. */
+  readonly #proposing = new Set<string>();
+  /** When this host last failed to start each group. */
+  readonly #unstarted = new Map<GroupId, number>();
+  /** Groups whose data could not be deleted completely. */
+  readonly #undeleted = new Set<GroupId>();
+  /** When each problem was last reported. */
+  readonly #reported = new Map<string, number>();
+
+  /** Call {@linkcode run} to start the groups. */
+  constructor(options: LocalGroupsOptions<C, R, Q, A, E, M>) {
+    this.#options = options;
+    this.entries = new Entries(options.machine);
+    this.#members = new GroupMembers({
+      address: options.host.address,
+      catalog: () => options.catalog.status(),
+      onError: (name, error) =>
+        this.#failed("change the members of", name, error),
+    });
+  }
+
+  /** Aborts when this host no longer follows the catalog. */
+  get ended(): AbortSignal {
+    return this.#ending.signal;
+  }
+
+  /** Returns this host's member of an entry's group, in whatever stage. */
+  memberOf(entry: Entry | undefined): RaftGroup<C, R, Q, A, E> | undefined {
+    return this.#running.get(groupOf(entry) ?? 0)?.member;
+  }
+
+  /** Like {@linkcode memberOf}, but only if the program may use the member. */
+  activeMemberOf(
+    entry: Entry | undefined,
+  ): RaftGroup<C, R, Q, A, E> | undefined {
+    const running = this.#running.get(groupOf(entry) ?? 0);
+    return running?.announced && running.member;
+  }
+
+  /** Waits until the list contains all acknowledged changes. */
+  async catchUp(options: WaitOptions): Promise<void> {
+    await this.#options.catalog.read(ANY_QUERY, options);
+    if (!this.#isCurrent) this.#waking.abort();
+    this.#isCurrent = true;
+  }
+
+  /**
+   * Follows the catalog until the host stops or the catalog's member fails.
+   *
+   * @param onFollowed Called each time that `followed` was set.
+   */
+  async run(onFollowed: () => void): Promise<void> {
+    const { host: { clock }, machine } = this.#options;
+    const { ended } = this;
+    void this.#watchHost();
+    void this.#watchMembers();
+    void this.#untilCurrent();
+    let checked: unknown;
+    let nextAt = 0;
+    while (!ended.aborted) {
+      const isDue = this.#waking.signal.aborted || clock.now() >= nextAt;
+      const waking = this.#waking = new AbortController();
+      const { revision } = machine;
+      const { all } = this.entries;
+      const isCurrent = this.#isCurrent;
+      if (isDue || all !== checked) {
+        checked = all;
+        const waitMs = await this.#reconcile([...all.values()], isCurrent);
+        nextAt = clock.now() + waitMs;
+      }
+      if (isCurrent && !this.#isDeleting && !ended.aborted) {
+        this.followed = revision;
+        onFollowed();
+      }
+      if (machine.revision === revision) {
+        const limit = new AbortController();
+        await Promise.race([
+          sleep(nextAt - clock.now(), { clock, signal: limit.signal }),
+          machine.changed(limit.signal),
+          new Promise((resolve) => {
+            if (waking.signal.aborted) resolve(undefined);
+            waking.signal.addEventListener("abort", resolve);
+          }),
+        ]);
+        limit.abort();
+      }
+      await sleep(PAUSE_MS, { clock, signal: ended });
+    }
+    const running = [...this.#running.values()];
+    if (this.#options.catalog.status().stopped?.code !== "stopped") return;
+    await Promise.allSettled(running.map(({ member }) => member.stop()));
+  }
+
+  #end(): void {
+    this.#ending.abort();
+    this.#waking.abort();
+  }
+
+  async #watchHost(): Promise<void> {
+    for await (const _ of this.#options.host.events({ signal: this.ended })) {
+      // Only the end of the events matters.
+    }
+    this.#end();
+  }
+
+  async #watchMembers(): Promise<void> {
+    const { catalog } = this.#options;
+    for await (const { type } of catalog.events({ signal: this.ended })) {
+      if (type !== "membership" && type !== "stopped") continue;
+      // A witness answers no reads, and its list is always empty.
+      this.#isCurrent ||= catalog.status().conf.witnesses.includes(catalog.id);
+      this.#membersAt = 0;
+      this.#waking.abort();
+    }
+    // The groups of a removed host may still depend on it.
+    if (catalog.status().stopped?.code !== "removed") this.#end();
+  }
+
+  async #untilCurrent(): Promise<void> {
+    const { clock } = this.#options.host;
+    const signal = this.ended;
+    while (!this.#isCurrent && !signal.aborted) {
+      await this.catchUp({ signal })
+        .catch(() => sleep(RETRY_MS, { clock, signal }));
+    }
+  }
+
+  /** Acts on a version of the list. Returns the time until the next check. */
+  async #reconcile(
+    entries: readonly Entry[],
+    isCurrent: boolean,
+  ): Promise<number> {
+    const { catalog, host } = this.#options;
+    // Delete first. When a new group has bootstrapped, a majority has then
+    // stopped every earlier group with the same name.
+    this.#isDeleting = false;
+    await inParallel(
+      this.#deleted(entries, isCurrent),
+      (one) => this.#delete(one),
+    );
+    const stored = new Set(host.groups());
+    const unstarted = entries.filter((entry) => {
+      if (entry.stage === "requested") return false;
+      if (this.#running.has(entry.group)) return false;
+      if (entry.stage === "active") return isCurrent || stored.has(entry.group);
+      return isCurrent && entry.members.some(({ id }) => id === catalog.id);
+    });
+    await inParallel(unstarted, (entry) => this.#start(entry));
+    if (this.ended.aborted) return 0;
+    for (const entry of entries) this.#announce(entry);
+    const untilMembers = this.#correctMembers(isCurrent);
+    const pending = entries.filter(({ stage }) => stage !== "active");
+    if (isCurrent && pending.length > 0 && !isRemoved(catalog.status())) {
+      for (const entry of pending) this.#advance(entry);
+      return POLL_MS;
+    }
+    const hasFailed = this.#isDeleting || this.#unstarted.size > 0;
+    return Math.min(untilMembers, hasFailed ? RETRY_MS : CHECK_MS);
+  }
+
+  /**
+   * Returns the groups whose data this host must delete. Absence from the list
+   * is not enough: the list may be an old version, and a repair of the catalog's
+   * log can lose an entry.
+   */
+  #deleted(entries: readonly Entry[], isCurrent: boolean): GroupId[] {
+    const listed = new Set(entries.map(groupOf));
+    for (const group of this.#unstarted.keys()) {
+      if (!listed.has(group)) this.#unstarted.delete(group);
+    }
+    return this.#options.host.groups().filter((group) => {
+      if (group <= ISSUED_ABOVE || listed.has(group)) return false;
+      if (this.entries.wasIssued(group)) return true;
+      if (!isCurrent) return false;
+      this.#report(
+        null,
+        `Keeping the data of group ${group}, although the catalog lacks it: a repair of group 1 may have lost its entry`,
+      );
+      return false;
+    });
+  }
+
+  async #delete(group: GroupId): Promise<void> {
+    const running = this.#running.get(group);
+    this.#running.delete(group);
+    running?.announced?.abort();
+    try {
+      // The member has stopped even if its machine fails to close.
+      await running?.member.stop().catch(noop);
+      await this.#options.host.destroyGroup(group, { wholeGroup: true });
+      this.#undeleted.delete(group);
+    } catch (error) {
+      // Some files can never be removed. So report only the first failure, and
+      // after the second one, retry the deletion only with the regular checks.
+      if (this.#undeleted.has(group)) return;
+      this.#undeleted.add(group);
+      this.#isDeleting = true;
+      this.#failed("delete", running?.name ?? group, error);
+    }
+  }
+
+  async #start(entry: Entry): Promise<void> {
+    const { catalog, groupOptions, host, moved, newMachine } = this.#options;
+    if (entry.stage === "requested" || this.ended.aborted) return;
+    const { group, name } = entry;
+    const failedAt = this.#unstarted.get(group) ?? -Infinity;
+    if (host.clock.now() - failedAt < RETRY_MS) return;
+    // No host ever bootstraps an active group again. It would be empty.
+    const first = entry.stage === "active"
+      ? { join: true, members: moved }
+      : { members: entry.members };
+    try {
+      const machine = newMachine(name, group);
+      const own = { group, id: catalog.id, machine, ...first };
+      const member = await host.startGroup({ ...groupOptions?.(name), ...own });
+      this.#running.set(group, { name, member, machine });
+      this.#unstarted.delete(group);
+    } catch (error) {
+      this.#unstarted.set(group, host.clock.now());
+      this.#failed("start", name, error);
+    }
+  }
+
+  #announce(entry: Entry): void {
+    if (entry.stage !== "active") return;
+    const running = this.#running.get(entry.group);
+    if (running === undefined || running.announced !== undefined) return;
+    const { machine, member, name } = running;
+    const { signal } = running.announced = new AbortController();
+    this.#membersAt = Math.min(this.#membersAt, this.#now + RETRY_MS);
+    try {
+      this.#options.onStart?.({ name, member, machine, signal });
+    } catch (error) {
+      this.#failed("call onStart for", name, error);
+    }
+  }
+
+  /** Proposes the next stage of an entry in the background, if it is due. */
+  #advance(entry: Entry): void {
+    const { catalog, host: { clock } } = this.#options;
+    const { name } = entry;
+    if (this.#proposing.has(name)) return;
+    const own = this.memberOf(entry)?.status();
+    const command = nextStep(entry, catalog.status(), own);
+    if (command === undefined) return;
+    this.#proposing.add(name);
+    const backOff = () => sleep(RETRY_MS, { clock, signal: this.ended });
+    // The command is conditional, so any host can repeat it after a failure.
+    void catalog.propose(command)
+      .then(({ result }) => result.type === "full" ? backOff() : null, backOff)
+      .then(() => this.#proposing.delete(name));
+  }
+
+  /** Returns the time until the members have to be checked again. */
+  #correctMembers(isCurrent: boolean): number {
+    const isGone = isRemoved(this.#options.catalog.status());
+    if (!isCurrent && !isGone) return CHECK_MS;
+    if (this.#now >= this.#membersAt) {
+      // A removed host does not learn that a group has become active.
+      const results = [...this.#running.values()]
+        .filter(({ announced }) => announced !== undefined || isGone)
+        .map((running) => this.#members.correct(running));
+      const waitMs = results.includes(false) ? RETRY_MS : CHECK_MS;
+      this.#membersAt = this.#now + waitMs;
+    }
+    return this.#membersAt - this.#now;
+  }
+
+  get #now(): number {
+    return this.#options.host.clock.now();
+  }
+
+  #failed(action: string, group: string | GroupId, cause: unknown): void {
+    if (isRaftError(cause, "stopped")) return;
+    this.#report(
+      typeof group === "string" ? group : null,
+      `Cannot ${action} group ${JSON.stringify(group)}: ${messageOf(cause)}`,
+      cause,
+    );
+  }
+
+  /** A step can fail again every second, until an operator acts. */
+  #report(name: string | null, message: string, cause?: unknown): void {
+    for (const [old, at] of this.#reported) {
+      if (this.#now - at < REPORT_AGAIN_MS) break;
+      this.#reported.delete(old);
+    }
+    if (this.#reported.has(message)) return;
+    this.#reported.set(message, this.#now);
+    const { host, onProblem } = this.#options;
+    logOf(host).write("warn", "catalog", message);
+    try {
+      onProblem?.({ name, message, cause });
+    } catch {
+      // The problem is in the log, and the other groups must continue.
+    }
+  }
+}
+
+/** Runs a step for each item, a few at a time. The step must not throw. */
+export async function inParallel<T>(
+  items: readonly T[],
+  step: (item: T) => Promise<void>,
+): Promise<void> {
+  const rest = items.values();
+  const next = async () => {
+    for (const item of rest) await step(item);
+  };
+  const length = Math.min(items.length, MAX_PARALLEL);
+  await Promise.all(Array.from({ length }, next));
+}

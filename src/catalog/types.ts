@@ -1,0 +1,212 @@
+/**
+ * The interface of a catalog for applications.
+ *
+ * @module
+ */
+import type { StateMachine } from "../contracts/state_machine.ts";
+import type { GroupId } from "../core/types.ts";
+import type {
+  BackupOptions,
+  GroupOptions,
+  WaitOptions,
+} from "../host/options.ts";
+import type { RaftGroup } from "../host/raft_group.ts";
+import type { GroupBackup } from "../host/snapshots/backup.ts";
+import type { KvMachine } from "../machines/kv/machine.ts";
+import type {
+  KvAnswer,
+  KvCommand,
+  KvQuery,
+  KvResult,
+} from "../machines/kv/types.ts";
+
+/** The options of `host.startGroup` that can differ between named groups. */
+export type NamedGroupOptions = Pick<
+  GroupOptions<unknown, unknown, unknown, unknown>,
+  "limits" | "recovery" | "sessions" | "snapshots" | "tuning"
+>;
+
+/**
+ * Options of `startCatalog`. Those that `host.startGroup` has too, such as `id`
+ * and `members`, apply to the catalog's own group.
+ *
+ * @typeParam M The state machine of the named groups
+ */
+export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
+  Omit<
+    GroupOptions<unknown, unknown, unknown, unknown>,
+    "group" | "machine"
+  > {
+  /**
+   * Creates the state machine for each start of a group on this host. A machine
+   * with its own files should name them after `group`, the number of the Raft
+   * group, which differs each time that a name is used.
+   */
+  readonly newMachine: (
+    name: string,
+    group: GroupId,
+  ) => StateMachine<C, R, Q, A, E> & M;
+  /**
+   * Returns the options for each start of a group on this host.
+   *
+   * @default {the defaults of `host.startGroup`}
+   */
+  readonly groupOptions?: ((name: string) => NamedGroupOptions) | undefined;
+  /**
+   * Called when a group has started on this host, no matter which host created
+   * it. Before {@linkcode Catalog.ready} resolves, the host resumes the groups
+   * on its disk, so the group may turn out to be deleted.
+   */
+  readonly onStart?:
+    | ((started: StartedGroup<RaftGroup<C, R, Q, A, E>, M>) => void)
+    | undefined;
+  /**
+   * Called when this host cannot start, change or delete a group. The catalog
+   * retries the step, and reports the same problem again only after ten minutes.
+   * Each problem is also a warning in the host's log.
+   */
+  readonly onProblem?: ((problem: CatalogProblem) => void) | undefined;
+  /**
+   * The machine of the catalog's own group. Pass it if your program stores its
+   * own keys there, outside of `CATALOG_PREFIX`.
+   *
+   * @default {new KvMachine()}
+   */
+  readonly machine?: KvMachine | undefined;
+}
+
+/** A named group that runs on this host. */
+export interface StartedGroup<Member, Machine> {
+  /** The name of the group. */
+  readonly name: string;
+  /** This host's member of the group. */
+  readonly member: Member;
+  /** What `newMachine` has returned for this member. */
+  readonly machine: Machine;
+  /** Aborts when this host deletes the group. See also `member.closed`. */
+  readonly signal: AbortSignal;
+}
+
+/** A step of the catalog that has failed on this host. */
+export interface CatalogProblem {
+  /** The name of the group, or `null` if the catalog no longer knows it. */
+  readonly name: string | null;
+  /** The problem in plain words. */
+  readonly message: string;
+  /** The original error, if there is one. */
+  readonly cause: unknown;
+}
+
+/** Options of {@linkcode Catalog.delete}. */
+export interface CatalogChangeOptions extends WaitOptions {
+  /**
+   * Identifies a client's request, with the name of a session and the options of
+   * `Session.propose`. If the client retries the request on any host, it takes
+   * effect only once.
+   *
+   * @default {none, so each call takes effect once}
+   */
+  readonly once?: {
+    readonly client: string;
+    readonly sequence: number;
+    readonly afterIndex?: number | undefined;
+  } | undefined;
+}
+
+/** Options of {@linkcode Catalog.create}. */
+export interface CreateGroupOptions extends CatalogChangeOptions {
+  /**
+   * Returns the group if it exists already, so every host can make the call.
+   *
+   * @default {false}
+   */
+  readonly ifMissing?: boolean | undefined;
+}
+
+/**
+ * A replicated list of named groups. Every host runs all groups in the list, and
+ * deletes the data of the groups that were deleted. The catalog stops with its
+ * host.
+ *
+ * A name has 1 to 256 characters. A call with a wrong name or option fails with
+ * a `TypeError` or `RangeError`.
+ *
+ * @typeParam Member This host's member of a named group
+ */
+export interface Catalog<Member> {
+  /**
+   * This host's member of the catalog's own group, group 1. Change the members of
+   * this group, and all named groups follow. Witnesses run only this group.
+   */
+  readonly member: RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
+
+  /**
+   * Resolves when a quorum has confirmed this host's list for the first time since
+   * its start, and the host has acted on it. Rejects if the catalog stops first.
+   */
+  readonly ready: Promise<void>;
+
+  /**
+   * Creates an empty group, and resolves with this host's member when the group
+   * has a leader and runs on all hosts that respond. A majority of the voters is
+   * enough. The other hosts join the group when they return.
+   *
+   * @throws {RaftError} `conflict` with the outcome `notAppended` if the name
+   * exists, and with `unknown` if the new group was deleted during the call.
+   * `tooLarge` if the catalog's machine is full. The codes of `Session.propose`.
+   * After a `timeout`, the hosts may still create the group.
+   */
+  create(name: string, options?: CreateGroupOptions): Promise<Member>;
+
+  /**
+   * Returns this host's member of a group without waiting. Returns `undefined` if
+   * the group does not run here, and before the catalog is `ready`. A host that
+   * is cut off does not know of the latest creations and deletions.
+   */
+  get(name: string): Member | undefined;
+
+  /**
+   * Like {@linkcode Catalog.get}, but linearizable: asks a quorum whether the
+   * group exists, and waits until it runs on this host.
+   *
+   * @throws {RaftError} The codes of `RaftGroup.read`.
+   */
+  open(name: string, options?: WaitOptions): Promise<Member | undefined>;
+
+  /**
+   * Returns the groups in the order of their names, as far as this host knows
+   * them. A group appears when it has elected its first leader. `group` is its
+   * number in statuses, logs and the recovery tools.
+   */
+  list(): readonly { readonly name: string; readonly group: GroupId }[];
+
+  /**
+   * Deletes a group. Resolves when its data is gone from all hosts that respond,
+   * and from at least half of the voters. The other hosts delete their data when
+   * they return. A new group with the same name starts empty.
+   *
+   * @returns False if the group did not exist.
+   * @throws {RaftError} The codes of `Session.propose`. After a `timeout`, the
+   * hosts may still delete the group.
+   */
+  delete(name: string, options?: CatalogChangeOptions): Promise<boolean>;
+
+  /**
+   * Captures the catalog and exactly the groups that it lists, as one backup.
+   * The options apply to each group.
+   *
+   * @throws {RaftError} The codes of `RaftGroup.backup`. `overloaded` if a group
+   * does not run on this host yet, or if the list keeps changing.
+   */
+  backup(options?: BackupOptions): Promise<GroupBackup>;
+
+  /**
+   * Resolves when no group needs the hosts any more that were removed from
+   * {@linkcode Catalog.member}. Keep these hosts running until then. You can call
+   * this after `changeMembership`, or on the removed host itself.
+   *
+   * @throws {RaftError} `timeout` with the name of a group that may still
+   * contain a removed host.
+   */
+  untilRemoved(options?: WaitOptions): Promise<void>;
+}

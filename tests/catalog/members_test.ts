@@ -1,0 +1,192 @@
+/** Tests that all groups get the members of the catalog's group. */
+import { assertEquals } from "@std/assert";
+import { describe, it } from "node:test";
+import type { GroupStatus } from "@balsa/raft";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { GroupMembers, type NamedMember } from "../../src/catalog/members.ts";
+import { sleep, until } from "../support/waiting.ts";
+import { addressOf, has, put, untilMembers, withHosts } from "./hosts.ts";
+
+const FOURTH = { id: 4, address: addressOf(4) };
+
+describe("the groups of a catalog", () => {
+  it("get new members with their roles, and follow changes of the roles", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll();
+      const group = await catalog.create("a");
+      await hosts.start(4);
+      const { member } = catalog;
+      await member.changeMembership({ add: [{ ...FOURTH, role: "learner" }] });
+      await member.changeMembership({ demote: [3] });
+      await untilMembers(group, [1, 2], [3, 4]);
+      await member.changeMembership({ promote: [4], remove: [3] });
+      await untilMembers(group, [1, 2, 4]);
+    }));
+
+  it("follow a host without an id that returns with an empty disk", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }, , third] = await hosts.startAll(() => ({
+        id: undefined,
+      }));
+      const group = await catalog.create("a");
+      await put(group, "kept");
+      await untilMembers(group, [1, 2, 3]);
+      await third?.host.stop();
+      hosts.disks.delete(3);
+      const returned = await hosts.start(3, { id: undefined });
+      await untilMembers(group, [1, 2, returned.catalog.member.id]);
+      assertEquals(await has(await returned.catalog.open("a"), "kept"), true);
+    }));
+
+  it("do not get witnesses", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll();
+      const group = await catalog.create("a");
+      const witness = await hosts.start(4);
+      const { member } = catalog;
+      await member.changeMembership({ add: [{ ...FOURTH, role: "witness" }] });
+      await member.changeMembership({ demote: [3] });
+      await untilMembers(group, [1, 2], [3]);
+      await untilMembers(await catalog.create("b"), [1, 2], [3]);
+      await witness.catalog.ready;
+      assertEquals(witness.host.groups(), [1]);
+    }));
+
+  it("follow other changes although a new host never starts", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll();
+      const group = await catalog.create("a");
+      const added = { address: FOURTH.address, role: "staging" } as const;
+      const { member } = catalog;
+      for (const id of [4, 5]) {
+        const add = [{ id, ...added }];
+        await member.changeMembership({ add, remove: [id - 1] });
+        await untilMembers(group, [1, 2], [id]);
+      }
+    }));
+
+  it("are created although other groups wait for a new voter", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const names = Array.from({ length: 20 }, (_, at) => `old ${at}`);
+      const old = await Promise.all(names.map((name) => catalog.create(name)));
+      let isBroken = true;
+      await hosts.start(4, {
+        newMachine(name) {
+          if (isBroken && name !== "new") throw new Error("no memory");
+          return new KvMachine();
+        },
+      });
+      await catalog.member.changeMembership({ add: [FOURTH] });
+      await until(() => old.some((one) => one.status().members.length > 1));
+      await catalog.create("new");
+      isBroken = false;
+      for (const group of old) await untilMembers(group, [1, 4]);
+    }));
+
+  it("keep their quorum if removed hosts wait for them before they stop", () =>
+    withHosts(3, async (hosts) => {
+      const all = await hosts.startAll();
+      const [{ catalog }] = all;
+      const group = await catalog.create("a");
+      for (const remove of [[3], [2]]) {
+        const last = all.pop();
+        await catalog.member.changeMembership({ remove });
+        await last?.catalog.member.closed;
+        await last?.catalog.untilRemoved();
+        await last?.host.stop();
+      }
+      await untilMembers(group, [1]);
+      await catalog.untilRemoved();
+    }));
+
+  it("do not delay a removal after they were deleted", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      await (await catalog.create("a")).stop();
+      let isOver = false;
+      const waiting = catalog.untilRemoved().then(() => isOver = true);
+      await catalog.create("b");
+      assertEquals(isOver, false);
+      await catalog.delete("a");
+      await waiting;
+    }));
+});
+
+/** Runs a test with the status of a leader, and a list that adds a learner. */
+function withStatuses(
+  test: (own: GroupStatus, wanted: GroupStatus) => Promise<void>,
+): Promise<void> {
+  return withHosts(1, async (hosts) => {
+    const { catalog: { member, ready } } = await hosts.start(1);
+    await ready;
+    const own = member.status();
+    await member.changeMembership({ add: [{ ...FOURTH, role: "learner" }] });
+    await test(own, { ...member.status(), ready: true });
+  });
+}
+
+function membersFor(wanted: GroupStatus): GroupMembers {
+  const address = addressOf(1);
+  return new GroupMembers({ address, catalog: () => wanted, onError() {} });
+}
+
+describe("the leader of a group", () => {
+  it("changes at most 16 groups at the same time, in turn", () =>
+    withStatuses(async (own, wanted) => {
+      const turns: string[] = [];
+      /** Each function makes a running change fail. */
+      const running: (() => void)[] = [];
+      const groups = Array.from({ length: 40 }, (_, at): NamedMember => ({
+        name: `${at}`,
+        member: {
+          status: () => own,
+          transferLeadership: () => Promise.resolve(),
+          changeMembership() {
+            turns.push(`${at}`);
+            return new Promise((_, reject) => running.push(reject));
+          },
+        },
+      }));
+      const members = membersFor(wanted);
+      while (turns.length < groups.length) {
+        for (const group of groups) members.correct(group);
+        assertEquals(running.length, 16);
+        for (const fail of running.splice(0)) fail();
+        await sleep(0);
+      }
+      assertEquals(turns.slice(0, 40), groups.map(({ name }) => name));
+    }));
+
+  it("acts only if its host knows the newest members, or leaves that to another leader", () =>
+    withStatuses(async (own, wanted) => {
+      const behind = { ...wanted, ready: false };
+      const stopped = { code: "removed", message: "It was removed" } as const;
+      const moved = wanted.members.map((one) => ({ ...one, address: "old:1" }));
+      const cases: [GroupStatus, string[]][] = [
+        [wanted, ["change"]],
+        [behind, []],
+        [{ ...wanted, members: moved }, []],
+        [{ ...behind, stopped }, ["transfer"]],
+        [
+          { ...behind, conf: { ...wanted.conf, removed: [1] } },
+          ["change", "transfer"],
+        ],
+      ];
+      for (const [known, expected] of cases) {
+        const calls: string[] = [];
+        const fail = (call: string) => () => {
+          calls.push(call);
+          return Promise.reject(new Error(call));
+        };
+        const member = {
+          status: () => own,
+          changeMembership: fail("change"),
+          transferLeadership: fail("transfer"),
+        };
+        assertEquals(membersFor(known).correct({ name: "a", member }), false);
+        await sleep(0);
+        assertEquals(calls, expected);
+      }
+    }));
+});

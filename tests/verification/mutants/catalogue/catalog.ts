@@ -1,0 +1,219 @@
+/**
+ * Bugs in the catalog of groups.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const BOOTSTRAP = "src/catalog/bootstrap.ts";
+const CALLS = "src/catalog/catalog.ts";
+const ENTRIES = "src/catalog/entries.ts";
+const GROUPS = "src/catalog/local_groups.ts";
+const MEMBERS = "src/catalog/members.ts";
+const hazard = "H80";
+
+/** All mutants of this file. */
+export const CATALOG_BUGS: readonly Mutant[] = [
+  {
+    id: "catalog-bootstraps-in-replay",
+    hazard,
+    what: "a host bootstraps a deleted group while it replays old lists",
+    patches: [{
+      file: GROUPS,
+      find: `return isCurrent && entry.members.some(`,
+      replace: `return entry.members.some(`,
+    }],
+  },
+  {
+    id: "catalog-joins-in-replay",
+    hazard,
+    what: "a host starts a deleted group while it replays old lists",
+    patches: [{
+      file: GROUPS,
+      find: `return isCurrent || stored.has(entry.group);`,
+      replace: `return true;`,
+    }],
+  },
+  {
+    id: "catalog-bootstraps-again",
+    hazard,
+    what: "a host without data bootstraps an active group",
+    patches: [{
+      file: GROUPS,
+      find: `{ join: true, members: moved }`,
+      replace: `{ members: catalog.status().conf.addresses }`,
+    }],
+  },
+  {
+    id: "catalog-hands-out-an-attempt",
+    hazard,
+    what: "a program gets a group that the leader can still give up",
+    patches: [{
+      file: GROUPS,
+      find: `if (entry.stage !== "active") return;`,
+      replace: `if (entry.stage === "requested") return;`,
+    }],
+  },
+  {
+    id: "catalog-hands-out-in-replay",
+    hazard,
+    what: "a program gets a deleted group while the host replays old lists",
+    patches: [{
+      file: CALLS,
+      find: `if (this.#groups.followed === null) return undefined;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-deletes-the-unlisted",
+    hazard,
+    what: "a host deletes every group that its version of the list lacks",
+    patches: [{
+      file: GROUPS,
+      find: `if (this.entries.wasIssued(group)) return true;`,
+      replace: `if (group > 0) return true;`,
+    }],
+  },
+  {
+    id: "catalog-keeps-the-deleted",
+    hazard,
+    what: "a host stops a deleted group, but keeps its data",
+    patches: [{
+      file: GROUPS,
+      find:
+        `await this.#options.host.destroyGroup(group, { wholeGroup: true });`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-delete-does-not-wait",
+    hazard: "§6.4",
+    what: "a deletion succeeds while the group still has a quorum",
+    patches: [{
+      file: CALLS,
+      find: `if (done < voters.length / 2) {`,
+      replace: `if (voters.length > 0) return null;
+      if (done < 0) {`,
+    }],
+  },
+  {
+    id: "catalog-open-is-stale",
+    hazard: "§6.4",
+    what: "`open` does not ask a quorum",
+    patches: [{
+      file: CALLS,
+      find: `await this.#groups.catchUp(options);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-replaces-a-name",
+    hazard: "§6.4",
+    what: "a creation replaces the group that has the name",
+    patches: [{
+      file: ENTRIES,
+      find: `expect: { type: "absent" }`,
+      replace: `expect: { type: "any" }`,
+    }],
+  },
+  {
+    id: "catalog-activates-late",
+    hazard,
+    what: "a late activation brings back a deleted group or an old attempt",
+    patches: [{
+      file: ENTRIES,
+      find: `expect: { type: "revision", revision: entry.revision },`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-attempts-late",
+    hazard,
+    what: "a late attempt replaces an active group",
+    patches: [{
+      file: ENTRIES,
+      find: `if: [{ key: NAMES + entry.name, revision: entry.revision }],`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-reuses-a-number",
+    hazard,
+    what: "a new attempt has the number of the last one",
+    patches: [{
+      file: ENTRIES,
+      find: `ISSUED_ABOVE + entry.revision`,
+      replace: `ISSUED_ABOVE + entry.created`,
+    }],
+  },
+  {
+    id: "catalog-tries-once",
+    hazard,
+    what: "the leader keeps an initial member that has failed",
+    patches: [{
+      file: BOOTSTRAP,
+      find: `return !canSucceed && isMajority`,
+      replace: `return entry.stage === "requested" && isMajority`,
+    }],
+  },
+  {
+    id: "catalog-bootstraps-a-minority",
+    hazard,
+    what: "a new group stores its data on a minority of the voters",
+    patches: [{
+      file: BOOTSTRAP,
+      find: `heard.length > voters.length / 2`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "catalog-activates-early",
+    hazard,
+    what: "a group becomes active before all its initial members have data",
+    patches: [{
+      file: BOOTSTRAP,
+      find: `members.every(({ matchIndex })`,
+      replace: `members.some(({ matchIndex })`,
+    }],
+  },
+  {
+    id: "catalog-keeps-removed-members",
+    hazard: "§4.1",
+    what: "groups keep the members that the catalog has removed",
+    patches: [{
+      file: MEMBERS,
+      find: `to.conf.removed.includes(id)`,
+      replace: `to.conf.removed.includes(-id)`,
+    }],
+  },
+  {
+    id: "catalog-adds-witnesses",
+    hazard: "§4.1",
+    what: "groups get the witnesses of the catalog",
+    patches: [{
+      file: MEMBERS,
+      find: `role !== "witness"`,
+      replace: `role !== undefined`,
+    }],
+  },
+  {
+    id: "catalog-follows-old-members",
+    hazard: "§4.1",
+    what: "a host that lags gives its groups old members",
+    patches: [{
+      file: MEMBERS,
+      find: `return ready && own?.address`,
+      replace: `return own?.address`,
+    }],
+  },
+  {
+    id: "catalog-removal-does-not-wait",
+    hazard: "§4.1",
+    what: "`untilRemoved` resolves while a group needs a removed host",
+    patches: [{
+      file: CALLS,
+      find: `return own?.ready !== true || hasRemoved(own.members);`,
+      replace: `return false;`,
+    }],
+  },
+];
