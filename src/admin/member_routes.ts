@@ -53,6 +53,7 @@ export function memberRoutes(parts: Parts): OpenAPIHono {
   addStatusRoutes(app, parts);
   addChangeRoutes(app, parts);
   addDataRoutes(app, parts);
+  addClientRoute(app, parts);
   return app;
 }
 
@@ -197,6 +198,24 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const recording = await view.get(groupOf(c, view)).recording();
     return new Response(new Uint8Array(recording), init());
+  });
+}
+
+function addClientRoute(app: OpenAPIHono, parts: Parts): void {
+  const { guard, settings: { timeoutMs }, view } = parts;
+  app.openapi({
+    ...{
+      method: "delete",
+      path: "/clients/{client}",
+      ...needs(guard, "operate"),
+    },
+    summary: "Refuses all further writes of a client's session",
+    request: { ...NO_PARAMETERS, params: z.object({ client: z.string() }) },
+    responses: returns(z.object({ client: z.string(), cleared: z.boolean() })),
+  }, async (c) => {
+    const { client } = c.req.valid("param");
+    await view.get(groupOf(c, view)).clearClient(client, { timeoutMs });
+    return c.json({ client, cleared: true }, 200);
   });
 }
 

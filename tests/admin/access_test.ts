@@ -15,6 +15,7 @@ const INSPECT = ["GET /members", "GET /explain", "GET /restart-plan"];
 const OPERATE = [
   ...["POST /members", "POST /leader", "POST /groups/1/snapshot"],
   ...["GET /backup", "GET /groups/1/backup", "GET /record"],
+  "DELETE /clients/:client",
 ];
 const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];
 

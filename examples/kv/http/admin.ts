@@ -10,9 +10,9 @@ import type { AccessTokens } from "@balsa/raft/internal";
 import type { Hono } from "hono";
 import { FIRST_GROUP, listGroups } from "./group_list.ts";
 import { withoutReceiver } from "./receiver.ts";
-import { jsonResponse, type Reply, SAFE_METHODS } from "./replies.ts";
-import { headerOf, refuseTags, textOf } from "./request.ts";
-import { type Call, type KvStore, parametersOf } from "./store.ts";
+import { SAFE_METHODS } from "./replies.ts";
+import { headerOf, refuseTags } from "./request.ts";
+import type { Call, KvStore } from "./store.ts";
 
 /** The routes of the admin app that respond even while a member starts. */
 export const STATE_ROUTES: readonly string[] = [
@@ -22,7 +22,7 @@ export const STATE_ROUTES: readonly string[] = [
 /** The routes of the admin app that wait for their group. */
 export const GROUP_ROUTES: readonly string[] = [
   ...["/members", "/leader", "/snapshot"],
-  ...["/backup", "/record", "/restart-plan"],
+  ...["/backup", "/record", "/restart-plan", "/clients/*"],
 ];
 
 /** The headers that the admin app reads. */
@@ -87,7 +87,7 @@ export class KvAdmin {
     body: Uint8Array | null = null,
   ): Promise<Response> {
     const { method } = request;
-    if (method === "POST") refuseTags(request, env);
+    if (method === "POST" || method === "DELETE") refuseTags(request, env);
     const headers = new Headers();
     for (const name of HEADERS) {
       const value = headerOf(request, env, name);
@@ -107,16 +107,4 @@ export class KvAdmin {
     if (status >= 500) this.#traffic.failed(kind);
     else this.#traffic.succeeded(kind, ms);
   }
-}
-
-/** `DELETE /clients/{client}` */
-export async function clearClient(
-  { group, timeoutMs }: KvStore,
-  call: Call,
-): Promise<Reply> {
-  parametersOf(call, []);
-  refuseTags(call.request, call.env);
-  const client = textOf(call.path.slice("/clients/".length), "client");
-  await group.clearClient(client, { timeoutMs });
-  return jsonResponse({ client, cleared: true });
 }

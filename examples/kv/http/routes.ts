@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { clearClient } from "./admin.ts";
 import { runBatch } from "./batch.ts";
 import { deleteKey, getKey, listKeys, putKey, runTxn } from "./keys.ts";
 import {
@@ -51,7 +50,6 @@ export const ROUTES: readonly (readonly [string, Handlers<StoreHandler>])[] = [
   // The name of a lock may contain slashes.
   ["/locks/:name{.+}/keepalive", [["POST", renewLock]]],
   ["/locks/*", [["GET", getLock], ["POST", takeLock], ["DELETE", releaseLock]]],
-  ["/clients/*", [["DELETE", clearClient]]],
 ];
 
 const KEY_METHODS: ReadonlyMap<string, StoreHandler> = new Map(KEY_HANDLERS);

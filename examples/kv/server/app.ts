@@ -159,10 +159,8 @@ export class KvApp {
       const own = handlers.map(([method, handler]) =>
         [
           method,
-          async (call: Call) => {
-            if (path === "/clients/*") this.#authorize(call);
-            return await handler(await this.#groups.of(call), call);
-          },
+          async (call: Call) =>
+            await handler(await this.#groups.of(call), call),
         ] as const
       );
       app.all(path, (context) => dispatch(context, own));
@@ -379,7 +377,7 @@ export class KvApp {
   async #toAdmin(call: Call): Promise<Response> {
     const { env, group, path, request } = call;
     const isOfOther = path === "/explain" && group !== FIRST_GROUP;
-    if (GROUP_ROUTES.includes(path) || isOfOther) await this.#groups.of(call);
+    if (!STATE_ROUTES.includes(path) || isOfOther) await this.#groups.of(call);
     if (this.#admin === undefined) throw starting("the member");
     const body = request.method === "POST"
       ? await this.#bodies.read(request, env)

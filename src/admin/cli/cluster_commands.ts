@@ -367,7 +367,7 @@ export async function takeSnapshot(call: Call): Promise<ExitCode> {
   const { io, servers } = call;
   const response = await showProgress(
     io,
-    () => describeSnapshot(call),
+    () => "taking a snapshot",
     servers.call("/snapshot", { method: "POST" }),
   );
   return await call.show(response, snapshot);
@@ -378,19 +378,6 @@ const snapshot = inWords(
   ({ bytes, index }) =>
     `stored a snapshot of ${formatBytes(bytes)}, up to entry ${index}`,
 );
-
-/** Says how much of a snapshot the member has stored. */
-async function describeSnapshot({ servers }: Call): Promise<string> {
-  const response = await servers.call("/dashboard/report");
-  const { data } = reportSchema.safeParse(parseOrNull(await response.text()));
-  const taking = data?.transfers.find(({ kind }) => kind === "taking");
-  const size = taking === undefined ? "" : `: ${formatBytes(taking.bytes)}`;
-  return `taking a snapshot${size}`;
-}
-
-const reportSchema = z.object({
-  transfers: z.array(z.object({ kind: z.string(), bytes: z.number() })),
-});
 
 /** `clear-client` */
 export async function clearClient(call: Call): Promise<ExitCode> {

@@ -33,7 +33,6 @@ export {
   type CallInit,
   JSON_TYPE,
   jsonPost,
-  sendRequest,
   Servers,
   type ServersOptions,
 } from "./servers.ts";

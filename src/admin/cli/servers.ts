@@ -236,7 +236,7 @@ export class Servers {
  *
  * @param timeoutMs Timeout if `options` has no signal.
  */
-export async function sendRequest(
+async function sendRequest(
   url: string,
   timeoutMs: number,
   options: FetchWithCaOptions,

@@ -49,7 +49,7 @@ describe("KvApp", () => {
     it(`with ${what} responds with ${ofClient} to clients and ${ofAdmin} to operators that send "${sent}"`, async () => {
       const app = new KvApp({ timeoutMs: 1, tokens });
       const headers = { authorization: `Bearer ${sent}` };
-      const expected = { status: ofClient, "clients/a": ofAdmin };
+      const expected = { status: ofClient, "groups/7": ofAdmin };
       for (const [path, status] of Object.entries(expected)) {
         const method = path === "status" ? "GET" : "DELETE";
         const request = new Request(`http://127.0.0.1/${path}`, {
