@@ -49,6 +49,11 @@ export type {
  * @internal
  */
 type HonoApp = Hono;
+export {
+  type BackupScheduleOptions,
+  type BackupStore,
+  scheduleBackups,
+} from "./scheduled_backups.ts";
 
 /**
  * Creates a Hono app for the operators of a member, or of a host with all its

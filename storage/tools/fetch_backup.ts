@@ -6,7 +6,6 @@
 import fs from "node:fs";
 import { dirname } from "node:path";
 import * as z from "zod";
-import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
   abortSignal,
@@ -17,6 +16,7 @@ import {
 } from "../../src/codec/options.ts";
 import { errorCode } from "../common/errors.ts";
 import { nodeFileSystem } from "../node/file_system.ts";
+import { writeBackup } from "./backup_directory.ts";
 import type { ProgressListener } from "./copy_group.ts";
 import { fetchWithCa } from "./fetch_with_ca.ts";
 import { ToolError } from "./tool_error.ts";
@@ -75,7 +75,7 @@ export async function fetchBackup(
   // Use a unique name, because another process may fetch the same backup.
   const part = `${file}.${crypto.randomUUID()}.part`;
   try {
-    const checked = await store(body, part, options);
+    const checked = await writeBackup(chunksOf(body, options), part);
     // Create an empty file first. Renaming alone would replace a file that
     // another process has created meanwhile. A hard link would need only one
     // step, but not every file system supports hard links.
@@ -92,24 +92,6 @@ export async function fetchBackup(
     fs.rmSync(part, { force: true });
     if (errorCode(error) === "EEXIST") throw isThere(file);
     throw error;
-  }
-}
-
-async function store(
-  body: ReadableStream<Uint8Array>,
-  part: string,
-  options: FetchBackupOptions,
-): Promise<BackupContents> {
-  const handle = await fs.promises.open(part, "wx", 0o600);
-  try {
-    const chunks = copied(body, handle, options);
-    const contents = await readBackup(chunks, async (reader) => {
-      for await (const _ of reader.chunks());
-    });
-    await handle.sync();
-    return contents;
-  } finally {
-    await handle.close();
   }
 }
 
@@ -141,10 +123,8 @@ async function bodyOf(
   );
 }
 
-/** Writes the chunks to the file and then yields them. */
-async function* copied(
+async function* chunksOf(
   body: ReadableStream<Uint8Array>,
-  handle: fs.promises.FileHandle,
   { progress, signal }: FetchBackupOptions,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const reader = body.getReader();
@@ -158,7 +138,6 @@ async function* copied(
       const next = await readNext(reader);
       signal?.throwIfAborted();
       if (next === undefined) return;
-      await handle.writeFile(next);
       done += next.length;
       progress?.(done);
       yield next;

@@ -71,7 +71,15 @@ const walls: Readonly<Record<string, Wall>> = {
     types: ["core"],
   },
   admin: {
-    code: [...common, "host", "node:", "npm:@hono/", "npm:hono", "npm:zod"],
+    code: [
+      ...common,
+      "host",
+      "storage/tools",
+      "node:",
+      "npm:@hono/",
+      "npm:hono",
+      "npm:zod",
+    ],
     types: ["core"],
   },
   "admin/cli": {

@@ -5,25 +5,11 @@ import type { Waiting } from "../../../src/contracts/status.ts";
 import { Log, sinkOf } from "../../../src/util/log.ts";
 import { RecordingLogger } from "../../support/logger.ts";
 import { ManualClock } from "../support/manual_clock.ts";
-import { addressOf, microtasks, World } from "../support/world.ts";
-
-async function withLoggedWorld(
-  test: (world: World, logger: RecordingLogger) => Promise<void>,
-): Promise<void> {
-  const world = new World();
-  const logger = world.log = new RecordingLogger();
-  await world.start(3);
-  try {
-    await test(world, logger);
-  } finally {
-    await world.stop();
-  }
-  assertEquals(world.clock.timerCount, 0);
-}
+import { addressOf, microtasks, withLoggedWorld } from "../support/world.ts";
 
 describe("The log of a host", () => {
   it("has no warning while the members start, restart and stop normally", () =>
-    withLoggedWorld(async (world, logger) => {
+    withLoggedWorld(3, async (world, logger) => {
       const { follower, leader } = await world.ledGroup();
       await world.restart(follower.id);
       await world.advance(60_000);
@@ -34,7 +20,7 @@ describe("The log of a host", () => {
     }));
 
   it("warns once if another host stays unreachable, and again when it returns", () =>
-    withLoggedWorld(async (world, logger) => {
+    withLoggedWorld(3, async (world, logger) => {
       const [own, other] = [addressOf(1), addressOf(2)];
       for (const reason of ["refused", "timed out"]) {
         const state = { type: "unreachable", reason, refused: false } as const;
@@ -56,7 +42,7 @@ describe("The log of a host", () => {
     }));
 
   it("contains why a member has failed, with the stack of the machine's error", () =>
-    withLoggedWorld(async (world, logger) => {
+    withLoggedWorld(3, async (world, logger) => {
       const members = [{ id: 1, address: addressOf(1) }];
       const { leader } = await world.ledGroup({ group: 7, members });
       await world.error(leader.propose("throw"));

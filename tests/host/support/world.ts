@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { assertEquals } from "@std/assert";
 import process from "node:process";
 import type {
   Committed,
@@ -14,6 +15,7 @@ import type { GroupEvent, HostEvent } from "../../../src/contracts/status.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
 import type { StateMachine } from "../../../src/contracts/state_machine.ts";
+import { RecordingLogger } from "../../support/logger.ts";
 import { FakeNetwork } from "./fake_network.ts";
 import { MemoryDisk } from "./memory_disk.ts";
 import { Journal, SlowJournal } from "./machines.ts";
@@ -358,6 +360,23 @@ export async function withWorld(
   } finally {
     await world.stop();
   }
+}
+
+/** Like {@linkcode withWorld}, with a log. No timer may remain afterwards. */
+export async function withLoggedWorld(
+  count: number,
+  test: (world: World, logger: RecordingLogger) => Promise<void>,
+): Promise<void> {
+  const world = new World();
+  const logger = world.log = new RecordingLogger();
+  await world.start(count);
+  try {
+    await test(world, logger);
+  } finally {
+    await world.stop();
+  }
+  await world.settle();
+  assertEquals(world.clock.timerCount, 0);
 }
 
 /**

@@ -1,0 +1,376 @@
+/**
+ * Takes a backup in each period, and deletes old ones.
+ *
+ * The periods are aligned to the wall clock, and the names in the destination show
+ * which of them have a backup. So the schedule needs no state of its own that a
+ * restart or a new leader could lose.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  abortSignal,
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+  wholeNumber,
+  withMethods,
+} from "../codec/options.ts";
+import { messageOf } from "../contracts/errors.ts";
+import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
+import { CLOCK } from "../host/settings.ts";
+import type { GroupBackup } from "../host/snapshots/backup.ts";
+import { joinSignals, unlessAborted } from "../util/aborts.ts";
+import { type Clock, systemClock } from "../util/clock.ts";
+import { logOf } from "../util/log.ts";
+import { noop } from "../util/tasks.ts";
+import { sleep } from "../util/timers.ts";
+import { backUpGroups } from "./group_backup.ts";
+import { HostView } from "./host_view.ts";
+
+/** A place for backups, such as a bucket. */
+export interface BackupStore {
+  /**
+   * Reads the whole stream, and resolves when the backup is stored durably. If the
+   * stream fails, nothing may remain under this name.
+   *
+   * @param signal Aborts if the member stops or the backup takes too long.
+   */
+  write(
+    name: string,
+    stream: ReadableStream<Uint8Array>,
+    signal: AbortSignal,
+  ): Promise<unknown>;
+  /** Returns the names of the backups. Other names are ignored. */
+  list(): Promise<readonly string[]>;
+  /** Deletes the backup with this name. */
+  delete(name: string): Promise<unknown>;
+}
+
+/** Options of {@linkcode scheduleBackups}. */
+export interface BackupScheduleOptions {
+  /**
+   * The destination: the path of a directory, a {@linkcode BackupStore}, or only
+   * its function `write`. With only a function, nothing is deleted, and each new
+   * leader takes a backup, because it cannot see those of the others.
+   */
+  readonly to: string | BackupStore | BackupStore["write"];
+  /**
+   * Length of a period in milliseconds, at least 1,000. Periods count from 1970, so
+   * a period of a day begins at midnight UTC.
+   *
+   * @default {3_600_000}
+   */
+  readonly everyMs?: number | undefined;
+  /**
+   * Number of backups to keep, at least 1. Refused if `to` is a function.
+   *
+   * @default {48}
+   */
+  readonly keep?: number | undefined;
+  /** Ends the schedule, and aborts a running backup. */
+  readonly signal?: AbortSignal | undefined;
+  /**
+   * Provides time and timers.
+   *
+   * @default {systemClock()}
+   */
+  readonly clock?: Clock | undefined;
+}
+
+/**
+ * Groups that are backed up together, such as those of a catalog. The leader of
+ * `member` takes the backups.
+ *
+ * @internal
+ */
+export interface BackupSource {
+  readonly member: AnyGroup;
+  backup(): Promise<GroupBackup>;
+}
+
+const DEFAULT_KEEP = 48;
+/** Longest time between two checks whether a backup is due. */
+const CHECK_MS = 5_000;
+/** Pause after a failure. Each further pause is twice as long, up to a period. */
+const RETRY_MS = 30_000;
+/** A backup may take a whole period, and at least this long. */
+const LEAST_LIMIT_MS = 3_600_000;
+/** Time limit for the capture of each group of a host. */
+const CAPTURE_MS = 30_000;
+/** The time in UTC, the cluster id, and the index of the last entry. */
+const NAME =
+  /^(\d{4}-\d\d-\d\dT\d\d)(\d\d)(\d\d)Z-([\da-f]{8})-(\d{1,16})\.backup$/;
+
+const ACTION = "Cannot schedule backups";
+
+const OPTIONS = z.strictObject(
+  {
+    to: z.union([
+      text(),
+      withMethods<BackupStore>("write", "list", "delete"),
+      callback<BackupStore["write"]>(),
+    ], {
+      error:
+        "a directory, a function, or an object with the methods write, list and delete",
+    }),
+    everyMs: wholeNumber(1_000).default(3_600_000),
+    keep: wholeNumber().optional(),
+    signal: abortSignal().optional(),
+    clock: CLOCK.default(systemClock),
+  } satisfies OptionShape<BackupScheduleOptions>,
+);
+const TARGET = z.object({
+  member: withMethods<AnyGroup | GroupHost>("events", "status"),
+});
+
+type Settings = z.output<typeof OPTIONS>;
+
+/**
+ * Takes one backup in each period, and deletes the oldest ones. Call it on every
+ * member with the same options. The leader takes a backup as soon as the
+ * destination has none for the current period, so neither restarts nor elections
+ * skip a period. A failure is logged as a warning, and the backup is retried.
+ *
+ * For a host, each backup contains all its groups, and the leader of the group with
+ * the lowest number takes it. For a catalog, pass the catalog instead of its host.
+ *
+ * Old backups are deleted only after a new one was stored. Files with other names,
+ * and the backups of other clusters, are never deleted.
+ *
+ * @example
+ * ```ts ignore
+ * scheduleBackups(member, { to: "/mnt/backups", everyMs: 3_600_000, keep: 48 });
+ * ```
+ *
+ * @returns A promise that resolves when the member or the host has stopped, or the
+ * signal has aborted. You do not have to await it.
+ * @throws {TypeError | RangeError} At once, if an argument is wrong.
+ */
+export function scheduleBackups(
+  target: AnyGroup | GroupHost | BackupSource,
+  options: BackupScheduleOptions,
+): Promise<void> {
+  const settings = parseOptions(ACTION, OPTIONS, options);
+  if (typeof settings.to === "function" && settings.keep !== undefined) {
+    throw new RangeError(
+      `${ACTION}: \`keep\` is set, but \`to\` is a function, expected a directory or an object with the methods write, list and delete`,
+    );
+  }
+  const owner = isSource(target) ? target.member : target;
+  parseOptions(ACTION, TARGET, { member: owner });
+  const find = isSource(target)
+    ? () => target
+    : "groups" in target
+    ? sourceOfHost(target)
+    : () => ({ member: target, backup: () => target.backup() });
+  return run(owner, new Schedule(find, settings), settings.signal);
+}
+
+function isSource(target: object): target is BackupSource {
+  return typeof Object(target).member === "object";
+}
+
+function sourceOfHost(host: GroupHost): () => BackupSource | undefined {
+  let view: HostView | undefined;
+  return () => {
+    const [first] = host.groups();
+    const member = first === undefined ? undefined : host.member(first);
+    if (member === undefined) return undefined;
+    if (view?.first !== member.group) view = new HostView(host, member.group);
+    const groups = view;
+    groups.adopt(member);
+    const backup = () => backUpGroups(groups, { timeoutMs: CAPTURE_MS });
+    return { member, backup };
+  };
+}
+
+async function run(
+  owner: AnyGroup | GroupHost,
+  schedule: Schedule,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const stopped = new AbortController();
+  const running = schedule.run(stopped.signal);
+  for await (const _ of owner.events({ signal }));
+  stopped.abort();
+  await running;
+}
+
+/** A backup of this cluster in the destination. */
+interface Stored {
+  readonly name: string;
+  readonly atMs: number;
+  readonly index: number;
+}
+
+class Schedule {
+  readonly #find: () => BackupSource | undefined;
+  readonly #settings: Settings;
+  /** The latest period that is known to have a backup. */
+  #donePeriod: number | undefined;
+
+  constructor(find: () => BackupSource | undefined, settings: Settings) {
+    this.#find = find;
+    this.#settings = settings;
+  }
+
+  async run(signal: AbortSignal): Promise<void> {
+    const { clock, everyMs } = this.#settings;
+    for (let retryMs = 0; !signal.aborted;) {
+      // A quiesced group stays asleep, because this only reads its status.
+      await sleep(retryMs || Math.min(everyMs / 4, CHECK_MS), {
+        clock,
+        signal,
+      });
+      const source = this.#find();
+      if (source === undefined || signal.aborted || !this.#isDue(source)) {
+        retryMs = 0;
+        continue;
+      }
+      try {
+        await this.#attempt(source, signal);
+        retryMs = 0;
+      } catch (error) {
+        if (signal.aborted) return;
+        retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
+        report(source, "warn", `cannot store a backup: ${messageOf(error)}`);
+      }
+    }
+  }
+
+  #isDue({ member }: BackupSource): boolean {
+    const { draining, role, stopped } = member.status();
+    const period = this.#periodOf(this.#settings.clock.wallNow());
+    return role === "leader" && stopped === null && !draining &&
+      period !== this.#donePeriod;
+  }
+
+  /**
+   * Continues if the member loses its leadership. Otherwise, a backup whose load
+   * causes elections would never be completed.
+   */
+  async #attempt(source: BackupSource, stopped: AbortSignal): Promise<void> {
+    const { clock, everyMs, keep = DEFAULT_KEEP, to } = this.#settings;
+    const limitMs = Math.max(everyMs, LEAST_LIMIT_MS);
+    const late = new AbortController();
+    const timer = clock.setTimer(
+      () => late.abort(new Error(`It took more than ${limitMs / 1_000} s`)),
+      limitMs,
+    );
+    const { release, signal } = joinSignals(stopped, late.signal);
+    try {
+      const store = await storeOf(to);
+      const cluster = source.member.status().conf.clusterId.toString(16)
+        .padStart(8, "0");
+      const stored = backupsIn(
+        await unlessAborted(store.list(), signal),
+        cluster,
+      );
+      const nowMs = clock.wallNow();
+      const period = this.#periodOf(nowMs);
+      if (stored.some(({ atMs }) => this.#periodOf(atMs) === period)) {
+        this.#donePeriod = period;
+        return;
+      }
+      const backup = await source.backup();
+      const { index } = backup.manifest;
+      const time = new Date(nowMs).toISOString().replace(/:|\.\d+/g, "");
+      const name = `${time}-${cluster}-${index}.backup`;
+      await upload(backup, store, name, signal);
+      this.#donePeriod = period;
+      report(source, "info", `stored the backup ${name}`);
+      // A backup with a later time or index does not precede the new one. A clock
+      // was wrong, or the cluster has lost its data and was bootstrapped again.
+      const older = stored.filter((it) => it.atMs < nowMs && it.index <= index);
+      for (const old of older.slice(keep - 1)) {
+        await unlessAborted(store.delete(old.name), signal).catch((error) => {
+          signal.throwIfAborted();
+          report(
+            source,
+            "warn",
+            `cannot delete ${old.name}: ${messageOf(error)}`,
+          );
+        });
+      }
+    } finally {
+      clock.clearTimer(timer);
+      release();
+    }
+  }
+
+  #periodOf(timeMs: number): number {
+    // Names contain only whole seconds.
+    return Math.floor(
+      Math.floor(timeMs / 1_000) * 1_000 / this.#settings.everyMs,
+    );
+  }
+}
+
+async function storeOf(to: Settings["to"]): Promise<BackupStore> {
+  if (typeof to === "function") {
+    const nothing = () => Promise.resolve([]);
+    return { write: to, list: nothing, delete: nothing };
+  }
+  if (typeof to !== "string") return to;
+  // Edge runtimes have no file system.
+  const { BackupDirectory } = await import(
+    "../../storage/tools/backup_directory.ts"
+  );
+  return new BackupDirectory(to);
+}
+
+/** Returns the backups of one cluster, the newest first. */
+function backupsIn(names: readonly string[], cluster: string): Stored[] {
+  return names.flatMap((name) => {
+    const [, hour, minute, second, owner, index] = NAME.exec(name) ?? [];
+    const atMs = Date.parse(`${hour}:${minute}:${second}Z`);
+    const isOwn = owner === cluster && !Number.isNaN(atMs);
+    return isOwn ? [{ name, atMs, index: Number(index) }] : [];
+  }).sort((one, other) => other.atMs - one.atMs);
+}
+
+/** Writes a backup to a store, and releases it. */
+async function upload(
+  backup: GroupBackup,
+  store: BackupStore,
+  name: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const chunks = backup.chunks();
+  let isComplete = false;
+  let isOver = false;
+  const stream = new ReadableStream<Uint8Array>({
+    async pull(controller) {
+      const { done, value } = await chunks.next();
+      // A store that still reads must not take a part for the whole backup.
+      if (isOver || signal.aborted) throw new Error("The backup was aborted");
+      // A machine may reuse the memory of its chunks.
+      if (done !== true) return controller.enqueue(new Uint8Array(value));
+      isComplete = true;
+      controller.close();
+    },
+  }, { highWaterMark: 0 });
+  try {
+    signal.throwIfAborted();
+    const writing = Promise.resolve(store.write(name, stream, signal));
+    await unlessAborted(writing, signal);
+    if (!isComplete) {
+      throw new Error("The destination has not read the whole stream");
+    }
+  } finally {
+    isOver = true;
+    backup.release();
+    chunks.return().catch(noop);
+  }
+}
+
+function report(
+  { member }: BackupSource,
+  level: "info" | "warn",
+  text: string,
+): void {
+  const log = logOf(member);
+  log.write(level, "backup", `${log.subject} ${text}`);
+}

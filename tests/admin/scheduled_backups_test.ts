@@ -1,0 +1,170 @@
+import { readdirSync, utimesSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
+import { type BackupStore, scheduleBackups } from "@balsa/raft/admin";
+import { verifyBackup } from "@balsa/raft/tools";
+import { BackupDirectory } from "../../storage/tools/backup_directory.ts";
+import {
+  addressOf,
+  type TestGroup,
+  withLoggedWorld,
+} from "../host/support/world.ts";
+import { present } from "../support/present.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
+import { until } from "../support/waiting.ts";
+
+/** The clock of a world starts at the beginning of such a period. */
+const everyMs = 20_000;
+const ALONE = { members: [{ id: 1, address: addressOf(1) }] };
+
+class Bucket implements BackupStore {
+  readonly names = new Set<string>();
+  writeCount = 0;
+  isBroken = false;
+
+  async write(name: string, stream: ReadableStream<Uint8Array>) {
+    if (this.isBroken) throw new Error("the bucket is down");
+    for await (const _ of stream);
+    this.writeCount++;
+    this.names.add(name);
+  }
+
+  list() {
+    return Promise.resolve([...this.names]);
+  }
+
+  delete(name: string) {
+    return Promise.resolve(this.names.delete(name));
+  }
+}
+
+describe("scheduleBackups()", () => {
+  it("takes one backup per period, although the leader restarts more often", () =>
+    withLoggedWorld(3, async (world) => {
+      const to = new Bucket();
+      const schedule = (member: TestGroup) =>
+        void scheduleBackups(member, { to, everyMs, clock: world.clock });
+      const members = await world.group();
+      members.forEach(schedule);
+      while (world.clock.now() < 3.5 * everyMs) {
+        await world.advance(6_000);
+        const { id } = await world.leader(members);
+        schedule(members[id - 1] = await world.restart(id));
+      }
+      assertEquals(to.writeCount, 4);
+    }));
+
+  it("keeps the newest backups, and everything that is not an older backup of this cluster", () =>
+    withLoggedWorld(1, async (world) => {
+      const { leader } = await world.ledGroup();
+      const to = new Bucket();
+      void scheduleBackups(leader, {
+        to,
+        everyMs,
+        keep: 2,
+        clock: world.clock,
+      });
+      await world.advance(everyMs / 2);
+      const first = present([...to.names][0]);
+      assertMatch(first, /^1970-01-01T0016\d\dZ-[\da-f]{8}-\d+\.backup$/);
+      const others = [
+        "notes.txt",
+        `${first}.copy`,
+        first.replace(/Z-\w+/, "Z-00000000"),
+        first.replace("1970", "2070"),
+        first.replace(/\d+\.backup/, "1000.backup"),
+      ];
+      for (const name of others) to.names.add(name);
+      await world.advance(3 * everyMs);
+      assertEquals(to.writeCount, 4);
+      assertEquals([...to.names].slice(0, -2), others);
+    }));
+
+  it("logs a failure, deletes nothing, and retries in the same period", () =>
+    withLoggedWorld(1, async (world, logger) => {
+      const { leader } = await world.ledGroup();
+      const to = new Bucket();
+      void scheduleBackups(leader, {
+        to,
+        everyMs,
+        keep: 1,
+        clock: world.clock,
+      });
+      await world.advance(everyMs / 2);
+      const before = [...to.names];
+      to.isBroken = true;
+      while (logger.problems.length === 0) await world.advance(500);
+      assertEquals(logger.problems, [
+        "warn member 1 cannot store a backup: the bucket is down",
+      ]);
+      assertEquals([...to.names], before);
+      to.isBroken = false;
+      await world.advance(everyMs / 2);
+      assertEquals([to.writeCount, to.names.size], [2, 1]);
+    }));
+
+  it("reports a function that ignores the stream or hangs, and ends with the member", () =>
+    withLoggedWorld(1, async (world, logger) => {
+      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 10 } });
+      const signals: AbortSignal[] = [];
+      const ended = scheduleBackups(leader, {
+        to: (_name, _stream, signal) =>
+          signals.push(signal) === 1
+            ? Promise.resolve()
+            : new Promise(() => {}),
+        everyMs,
+        clock: world.clock,
+      });
+      await world.advance(3_700_000);
+      assertMatch(logger.problems.join(), /whole stream,.* more than 3600 s$/);
+      await world.value(leader.stop());
+      await world.value(ended);
+      assertEquals(signals.map(({ aborted }) => aborted), [false, true, true]);
+    }));
+
+  it("writes all groups of a host into one file", () =>
+    withLoggedWorld(1, async (world, logger) => {
+      for (const group of [3, 5]) await world.ledGroup({ ...ALONE, group });
+      const to = join(temporaryDirectory(), "new", "backups");
+      const { clock } = world;
+      void scheduleBackups(world.place(1).host, { to, clock });
+      await until(async () => {
+        await world.advance(500);
+        return logger.lines.some((line) => line.includes("stored the backup"));
+      });
+      const [name, ...rest] = readdirSync(to);
+      assertEquals(rest, []);
+      const { groups } = await verifyBackup(join(to, present(name)));
+      assertEquals(groups.map(({ group }) => group), [3, 5]);
+    }));
+
+  it("refuses `keep` for a function, and a missing destination", () =>
+    withLoggedWorld(1, async (world) => {
+      const { leader } = await world.ledGroup();
+      const to = () => Promise.resolve();
+      const wrong = () => scheduleBackups(leader, { to, keep: 3 });
+      assertThrows(wrong, RangeError, "`keep` is set");
+      const missing = () => scheduleBackups(leader, Object({}));
+      assertThrows(missing, TypeError, "to is missing");
+    }));
+});
+
+describe("BackupDirectory", () => {
+  it("leaves no file of a damaged backup, and removes only abandoned temporary files", async () => {
+    const path = temporaryDirectory();
+    const temporary = () => `.balsa-${crypto.randomUUID()}.part`;
+    const [abandoned, active] = [temporary(), temporary()];
+    for (const name of [abandoned, active, "old.part"]) {
+      writeFileSync(join(path, name), "");
+      if (name !== active) utimesSync(join(path, name), 0, 0);
+    }
+    async function* damaged() {
+      yield new Uint8Array(100);
+    }
+    const error = await new BackupDirectory(path).write("a", damaged())
+      .catch((error) => error);
+    assert(error?.code === "corrupt", `${error}`);
+    assertEquals(readdirSync(path).sort(), [active, "old.part"]);
+  });
+});
