@@ -16,6 +16,7 @@ async function documents(): Promise<string[]> {
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
+    "examples/job_queue/README.md",
     "examples/kv/README.md",
   ];
   for await (const { name } of Deno.readDir("docs")) {
