@@ -16,7 +16,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join, resolve } from "node:path";
+import { join, resolve } from "node:path";
 import process from "node:process";
 import { type Package, readPackages } from "./packages.ts";
 
@@ -25,10 +25,6 @@ const PROGRAMS: Readonly<Record<string, { command: string; entry: string }>> = {
   "@balsa/raft": { command: "balsa", entry: "./cli" },
   "@balsa/kv": { command: "kv", entry: "." },
 };
-
-/** An import of a file as text, which Node does not support. */
-const TEXT_IMPORT =
-  /\bimport (\w+) from "([^"]+)" with \{\s*type: "text"\s*\};/gm;
 
 /** The import of a package's manifest, from which a program takes its version. */
 const MANIFEST_IMPORT =
@@ -56,7 +52,7 @@ function build(source: Package, fields: object, target: string): string {
     runIn(source.folder, process.execPath, ["pack", ...flags]);
     runIn(work, "tar", ["-xzf", packed]);
     const folder = join(work, "package");
-    inlineImports(folder, source);
+    inlineVersion(folder, source);
     completeManifest(folder, fields);
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
     return join(target, runIn(folder, "npm", args).trim());
@@ -65,16 +61,12 @@ function build(source: Package, fields: object, target: string): string {
   }
 }
 
-function inlineImports(folder: string, { version }: Package): void {
+function inlineVersion(folder: string, { version }: Package): void {
   const paths = readdirSync(folder, { encoding: "utf8", recursive: true });
   for (const path of paths.filter((path) => path.endsWith(".js"))) {
     const file = join(folder, path);
     const code = readFileSync(file, "utf8")
-      .replace(MANIFEST_IMPORT, `const $1 = ${JSON.stringify({ version })};`)
-      .replace(TEXT_IMPORT, (_, name: string, specifier: string) => {
-        const text = readFileSync(join(dirname(file), specifier), "utf8");
-        return `const ${name} = ${JSON.stringify(text)};`;
-      });
+      .replace(MANIFEST_IMPORT, `const $1 = ${JSON.stringify({ version })};`);
     writeFileSync(file, code);
   }
 }

@@ -6,9 +6,7 @@
 import { createHash } from "node:crypto";
 import { gzipSync } from "node:zlib";
 import { NOT_CACHED } from "../problem.ts";
-import style from "./page.css" with { type: "text" };
-import template from "./page.html" with { type: "text" };
-import script from "./page.js" with { type: "text" };
+import { script, style, template } from "./page_files.ts";
 
 const PAGE = template
   .replace("<style></style>", () => `<style>${style}</style>`)

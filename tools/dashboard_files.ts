@@ -1,0 +1,31 @@
+/**
+ * Copies the HTML, the style and the script of the dashboard into a module:
+ * `deno task build:dashboard`. Imports with `type: "text"` would need no copy,
+ * but Node and many bundlers do not support them.
+ *
+ * @module
+ */
+import { readFileSync, writeFileSync } from "node:fs";
+
+const FOLDER = "src/admin/dashboard";
+const FILES = { template: "page.html", style: "page.css", script: "page.js" };
+
+/** The generated module, relative to the root. */
+export const MODULE: string = `${FOLDER}/page_files.ts`;
+
+/** Returns the content that {@linkcode MODULE} must have. */
+export function renderModule(): string {
+  const lines = Object.entries(FILES).map(([name, file]) => {
+    const text = JSON.stringify(readFileSync(`${FOLDER}/${file}`, "utf8"));
+    return `export const ${name}: string = ${text};\n`;
+  });
+  return `// deno-fmt-ignore-file
+/**
+ * The files of the page. \`deno task build:dashboard\` generates this module.
+ *
+ * @module
+ */
+${lines.join("")}`;
+}
+
+if (import.meta.main) writeFileSync(MODULE, renderModule());
