@@ -9,6 +9,7 @@ import { basePath } from "hono/route";
 import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
+import { addCatalogRoutes } from "./catalog_routes.ts";
 import { Dashboard } from "./dashboard/dashboard.ts";
 import { pageResponse } from "./dashboard/page_response.ts";
 import { Reporter } from "./dashboard/report.ts";
@@ -34,13 +35,12 @@ import { type GroupsBody, groupsSchema, restartPlanSchema } from "./schemas.ts";
 
 /** How an app is used. */
 export interface AppUse {
-  /** If it is set, the app serves only this member and the option `groups`. */
+  /** If it is set, the app serves only this member and the groups of its catalog. */
   readonly member?: AnyGroup | undefined;
   /** Only an app with its own server can know where requests come from. */
   readonly findRemote?: RemoteCheck | undefined;
 }
 
-const NO_GROUPS = { list: () => [], member: () => undefined };
 const PROMETHEUS = "text/plain; version=0.0.4";
 
 /** Creates the app for options that were checked. */
@@ -50,8 +50,7 @@ export function createApp(
   { findRemote, member }: AppUse,
 ): Hono {
   const first = member?.group ?? settings.group ?? 1;
-  const others = settings.groups ?? (member && NO_GROUPS);
-  const view = new HostView(host, first, others);
+  const view = new HostView(host, first, { isAlone: member !== undefined });
   const mounted = () => "it cannot know who reaches it";
   const guard = new Guard(settings, findRemote ?? mounted);
   const operations = new Operations(view, settings);
@@ -61,6 +60,7 @@ export function createApp(
   app.route("/", ofMember);
   app.route(`/groups/:${GROUP_PARAMETER}`, ofMember);
   addHostRoutes(app, parts);
+  addCatalogRoutes(app, parts);
   addMetrics(app, parts);
   addDashboard(app, parts, { member, findRemote });
   addDocument(app, parts);
@@ -107,19 +107,20 @@ function addHostRoutes(app: OpenAPIHono, parts: Parts): void {
   });
 }
 
-function listGroups({ settings, view }: Parts): GroupsBody {
-  if (settings.groups !== undefined && isWitness(view.get())) {
+function listGroups({ view }: Parts): GroupsBody {
+  if (view.catalog !== undefined && isWitness(view.get())) {
     throw new Problem(
       503,
       "witness",
       "Cannot list the groups: a witness keeps no data. Ask another member",
     );
   }
-  const groups = view.list().map(({ group, member }) => {
+  const groups = view.list().map(({ group, member, name }) => {
     const { leader = null, members = [] } = member?.status() ?? {};
     const voters = members.filter(({ role }) => role === "voter");
     const ids = members.map(({ id }) => id);
-    return { group, leader, members: ids, voters: voters.map(({ id }) => id) };
+    const own = { leader, members: ids, voters: voters.map(({ id }) => id) };
+    return { group, ...name !== undefined && { name }, ...own };
   });
   return { groups };
 }

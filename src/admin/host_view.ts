@@ -3,15 +3,22 @@
  *
  * @module
  */
+import { CATALOG_GROUP, ISSUED_ABOVE } from "../catalog/entries.ts";
+import { CATALOGS, type HostCatalog } from "../catalog/registry.ts";
+import type { Catalog } from "../catalog/types.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { sleep } from "../util/timers.ts";
-import type { AdminGroups } from "./options.ts";
 import { Problem, unavailable } from "./problem.ts";
+
+/** A name that operators use as the number of its group. Group 1 has none. */
+const NUMBER = /^(?!1$)[1-9]\d{0,14}$/;
 
 /** A group that should run on this host. */
 export interface ListedGroup {
   readonly group: number;
   readonly raftGroup: number;
+  /** The name in the catalog, unless that is the number `group`. */
+  readonly name?: string;
   /** `undefined` until the member has started. */
   readonly member: AnyGroup | undefined;
 }
@@ -23,21 +30,20 @@ export class HostView {
   readonly first: number;
   /** Resolves when the host has stopped. */
   readonly closed: Promise<void>;
-  readonly #others: AdminGroups;
+  readonly #isAlone: boolean;
   readonly #closing = new AbortController();
   /** It is kept after a stop, so that operators can still ask for the reason. */
   #firstMember: AnyGroup | undefined;
 
-  /** @param others Default: all other groups of the host. */
-  constructor(host: GroupHost, first: number, others?: AdminGroups) {
+  /** @param isAlone True if the app serves only the first group. */
+  constructor(
+    host: GroupHost,
+    first: number,
+    { isAlone = false }: { readonly isAlone?: boolean } = {},
+  ) {
     this.host = host;
     this.first = first;
-    this.#others = others ?? {
-      list: () =>
-        host.groups().filter((group) => group !== first)
-          .map((group) => ({ group, raftGroup: group })),
-      member: (group) => host.member(group),
-    };
+    this.#isAlone = isAlone;
     this.closed = this.#untilClosed();
   }
 
@@ -53,15 +59,31 @@ export class HostView {
     this.#firstMember = member;
   }
 
+  /** The catalog of the host, if the first group stores one. */
+  get catalog(): Catalog<AnyGroup> | undefined {
+    return this.#ofCatalog?.catalog;
+  }
+
+  get #ofCatalog(): HostCatalog | undefined {
+    return this.first === CATALOG_GROUP ? CATALOGS.get(this.host) : undefined;
+  }
+
   /** Returns all groups. The first group comes first. */
   list(): ListedGroup[] {
-    const { first } = this;
-    return [{ group: first, raftGroup: first }, ...this.#others.list()]
-      .map(({ group, raftGroup }) => {
-        const member = this.find(group);
-        // A deleted group with the same number may still run.
-        const isCurrent = member?.group === raftGroup;
-        return { group, raftGroup, member: isCurrent ? member : undefined };
+    const { catalog, first, host } = this;
+    const own = (this.#isAlone ? [] : host.groups()).filter((group) =>
+      group !== first && (catalog === undefined || group <= ISSUED_ABOVE)
+    );
+    const named = (catalog?.list() ?? []).map(({ group: raftGroup, name }) =>
+      NUMBER.test(name)
+        ? { group: Number(name), raftGroup }
+        : { group: raftGroup, raftGroup, name }
+    );
+    return [first, ...own].map((group) => ({ group, raftGroup: group }))
+      .concat(named).map((one) => {
+        const member = this.find(one.group);
+        const isOwn = member?.group === one.raftGroup;
+        return { ...one, member: isOwn ? member : undefined };
       });
   }
 
@@ -71,9 +93,10 @@ export class HostView {
   }
 
   find(group: number = this.first): AnyGroup | undefined {
-    return group === this.first
-      ? this.#firstMember
-      : this.#others.member(group);
+    if (group === this.first) return this.#firstMember;
+    const ofCatalog = this.#ofCatalog;
+    return ofCatalog?.named(`${group}`) ?? ofCatalog?.numbered(group) ??
+      (this.#isAlone ? undefined : this.host.member(group));
   }
 
   /** @throws {Problem} 404 or 503, if this host has no member of the group. */

@@ -149,7 +149,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
 }
 
 function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
-  const { guard, settings: { groups, timeoutMs }, view } = parts;
+  const { guard, settings: { timeoutMs }, view } = parts;
   const backups = new Backups();
   void view.closed.then(() => backups.close());
   const responses = streams("application/octet-stream");
@@ -170,7 +170,7 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
     },
   }, async (c) => {
     const group = groupOf(c, view);
-    if (group !== view.first && groups !== undefined) {
+    if (group !== view.first && view.catalog !== undefined) {
       throw new Problem(
         409,
         "notFirstGroup",

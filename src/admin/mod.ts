@@ -36,12 +36,7 @@ import { createApp } from "./app.ts";
 import { ACTION, type AdminOptions, parseAdminOptions } from "./options.ts";
 
 export { Traffic } from "./dashboard/traffic.ts";
-export type {
-  AdminGroups,
-  AdminOptions,
-  GroupProblem,
-  Tokens,
-} from "./options.ts";
+export type { AdminOptions, GroupProblem, Tokens } from "./options.ts";
 
 /**
  * An app of Hono, without types for its routes.

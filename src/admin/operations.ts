@@ -40,17 +40,14 @@ const POLL_MS = 50;
 export class Operations {
   readonly #view: HostView;
   readonly #timeoutMs: number;
-  /** True if the other groups follow the members of the first one. */
-  readonly #haveSameMembers: boolean;
   readonly #members: Operation<null, MembersBody>;
   readonly #change: Operation<ChangeBody, ChangedBody>;
   readonly #stepDown: Operation<number, number | null>;
   readonly #snapshot: Operation<null, SnapshotBody>;
 
-  constructor(view: HostView, { groups, timeoutMs }: AdminSettings) {
+  constructor(view: HostView, { timeoutMs }: AdminSettings) {
     this.#view = view;
     this.#timeoutMs = timeoutMs;
-    this.#haveSameMembers = groups !== undefined;
     this.#members = shareOperation(view, "members", {
       input: z.null(),
       output: membersSchema,
@@ -86,8 +83,9 @@ export class Operations {
   }
 
   async changeMembers(group: number, change: ChangeBody): Promise<ChangedBody> {
-    const { first } = this.#view;
-    if (this.#haveSameMembers && group !== first) {
+    const { catalog, first } = this.#view;
+    const raftGroup = this.#view.get(group).group;
+    if (catalog?.list().some(({ group }) => group === raftGroup)) {
       throw new Problem(
         409,
         "notFirstGroup",
@@ -164,38 +162,12 @@ export class Operations {
     }
     const { conf: { addresses, version, voters } } = await member
       .changeMembership(change, { ...options, expect });
-    if (this.#haveSameMembers) {
-      for (const id of change.remove ?? []) {
-        await this.#untilRemoved(id, deadline);
-      }
+    if (member.group === this.#view.first && change.remove?.length) {
+      // Until then, a group may need the votes of the removed members.
+      const timeoutMs = Math.max(1, deadline - performance.now());
+      await this.#view.catalog?.untilRemoved({ timeoutMs });
     }
     return { version, voters, addresses };
-  }
-
-  /**
-   * Waits until the other groups have removed a member too. Until then, a group
-   * may need its vote.
-   *
-   * @throws {Problem} 503, if it takes longer than the deadline.
-   */
-  async #untilRemoved(id: number, deadline: number): Promise<void> {
-    const view = this.#view;
-    // Groups that are created from now on do not contain the member.
-    let left = view.list().slice(1);
-    for (;; await view.pause(5 * POLL_MS)) {
-      const old = new Set(left.map(({ raftGroup }) => raftGroup));
-      left = view.list().filter(({ member, raftGroup }) =>
-        old.has(raftGroup) && mayContain(member, id)
-      );
-      const [{ group } = {}] = left;
-      if (group === undefined) return;
-      if (performance.now() < deadline) continue;
-      throw unavailable(
-        "timeout",
-        `Group ${view.first} has removed member ${id}, but group ${group} may still contain it. The removal continues. Keep member ${id} running until the list of groups no longer shows it in group ${group}`,
-        { outcome: "unknown" },
-      );
-    }
   }
 }
 
@@ -235,16 +207,6 @@ async function requireQuorum(
     const outcome = "notAppended";
     throw new RaftError(error.code, message, { outcome, cause: error });
   }
-}
-
-/** Returns false if this host knows that the group has removed the member. */
-function mayContain(own: AnyGroup | undefined, member: number): boolean {
-  const status = own?.status();
-  // This host was removed from the group.
-  if (status?.stopped?.code === "removed") return false;
-  // Before a member is ready, its configuration may be old or empty.
-  return status?.ready !== true ||
-    status.members.some(({ id }) => id === member);
 }
 
 /** @throws {Problem} 400 or 409, if a member cannot become the leader. */

@@ -12,7 +12,6 @@ import {
   wholeNumber,
   withMethods,
 } from "../codec/options.ts";
-import type { AnyGroup } from "../host/raft_group.ts";
 import { isToken } from "./access.ts";
 import type { Traffic } from "./dashboard/traffic.ts";
 
@@ -22,17 +21,6 @@ import type { Traffic } from "./dashboard/traffic.ts";
  * replace a token while it runs.
  */
 export type Tokens = string | (() => readonly string[]);
-
-/**
- * The groups of a program that gives them its own numbers. All of them follow
- * the members of the first group.
- */
-export interface AdminGroups {
-  /** Returns all groups that should run on this host, except the first one. */
-  list(): readonly { readonly group: number; readonly raftGroup: number }[];
-  /** Returns this host's member of the group with this number, if it has one. */
-  member(group: number): AnyGroup | undefined;
-}
 
 /** A problem that only the program can detect. */
 export interface GroupProblem {
@@ -93,8 +81,6 @@ export interface AdminOptions {
    * @default {1}
    */
   readonly group?: number | undefined;
-  /** The other groups. @default {for a host, all of its groups} */
-  readonly groups?: AdminGroups | undefined;
   /**
    * Returns a problem of a group for the dashboard and for `/explain`.
    *
@@ -134,7 +120,6 @@ const OPTIONS = z.strictObject(
     timeoutMs: wholeNumber().default(5_000),
     title: text(100).default("Cluster"),
     group: wholeNumber(0).optional(),
-    groups: withMethods<AdminGroups>("list", "member").optional(),
     problemOf: callback<(group: number) => GroupProblem | undefined>()
       .optional(),
     traffic: withMethods<Traffic>("succeeded", "failed", "latest").optional(),

@@ -96,6 +96,8 @@ export interface ExplanationBody {
 export interface GroupsBody {
   readonly groups: readonly {
     readonly group: number;
+    /** The name in the catalog, unless that is the number `group`. */
+    readonly name?: string | undefined;
     readonly leader: number | null;
     readonly members: readonly number[];
     /** The voters without the witnesses. */
@@ -228,6 +230,7 @@ export const explanationSchema: z.ZodType<ExplanationBody> = z.object({
 export const groupsSchema: z.ZodType<GroupsBody> = z.object({
   groups: z.array(z.object({
     group: z.int(),
+    name: z.string().optional(),
     leader: id.nullable(),
     members: z.array(id),
     voters: z.array(id),

@@ -6,19 +6,21 @@
  */
 import * as z from "zod";
 import { callback, parseOptions, withMethods } from "../codec/options.ts";
-import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import { RaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
+import type { GroupId } from "../core/types.ts";
 import {
   BACKUP_OPTIONS,
   deadlineOf,
   WAIT_OPTIONS,
 } from "../host/calls/pending_call.ts";
+import { backUpGroups } from "../host/group_backup.ts";
 import type { Session } from "../host/calls/session.ts";
 import type { BackupOptions, WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import { LocalHost, type RaftHost } from "../host/raft_host.ts";
 import { GROUP_OPTIONS, membersOf, NAME } from "../host/settings.ts";
-import { combineBackups, type GroupBackup } from "../host/snapshots/backup.ts";
+import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import type { KvCommand, KvResult } from "../machines/kv/types.ts";
 import { checkOptions, SWITCH } from "../util/option_checks.ts";
@@ -31,12 +33,9 @@ import {
   ISSUED_ABOVE,
   request,
 } from "./entries.ts";
-import {
-  inParallel,
-  LocalGroups,
-  type LocalGroupsOptions,
-} from "./local_groups.ts";
+import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
+import { CATALOGS } from "./registry.ts";
 import type {
   Catalog,
   CatalogChangeOptions,
@@ -50,8 +49,6 @@ const FOLLOWED = "balsa.catalog.followed";
 const RESPONSE_MS = 1_000;
 /** Time between two checks of what a call waits for. */
 const POLL_MS = 25;
-/** How often a backup captures the catalog while its list keeps changing. */
-const BACKUP_ATTEMPTS = 5;
 
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
 const OPTIONS = z.strictObject({
@@ -169,6 +166,11 @@ class LocalCatalog<C, R, Q, A, E, M>
     const groups = this.#groups = new LocalGroups(options);
     const stopResponding = this.#host.respond(FOLLOWED, () => groups.followed);
     groups.ended.addEventListener("abort", stopResponding);
+    CATALOGS.set(this.#host, {
+      catalog: this,
+      named: (name) => groups.activeMemberOf(this.#entryOf(name)),
+      numbered: (group) => groups.activeMemberAt(group),
+    });
     this.ready = new Promise((resolve, reject) => {
       void groups.run(resolve);
       void this.member.closed.then(({ code, message }) =>
@@ -238,22 +240,13 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   async backup(options: BackupOptions = {}): Promise<GroupBackup> {
     checkOptions("Cannot back up the groups", options, BACKUP_OPTIONS);
-    const { backup, entries } = await this.#captureList(options);
-    const backups = [backup];
-    let failure: { readonly error: unknown } | undefined;
-    await inParallel(entries, async (entry) => {
-      if (failure !== undefined || entry.stage !== "active") return;
-      try {
-        backups.push(await this.#capture(entry, options));
-      } catch (error) {
-        failure ??= { error };
-      }
-    });
-    backups.sort((one, other) => one.manifest.group - other.manifest.group);
-    const all = combineBackups(backups);
-    if (failure === undefined) return all;
-    all.release();
-    throw failure.error;
+    const list = () =>
+      this.list().map(({ group, name }) => ({
+        name,
+        group,
+        member: () => this.#toBackUp(group, options),
+      }));
+    return await backUpGroups(this.member, list, options);
   }
 
   async untilRemoved(options: WaitOptions = {}): Promise<void> {
@@ -410,34 +403,14 @@ class LocalCatalog<C, R, Q, A, E, M>
     return own?.ready !== true || hasRemoved(own.members);
   }
 
-  /** Captures the catalog, and returns the list that the capture contains. */
-  async #captureList(
-    options: BackupOptions,
-  ): Promise<{ readonly backup: GroupBackup; readonly entries: Entry[] }> {
-    const { entries } = this.#groups;
-    for (let attempt = 0; attempt < BACKUP_ATTEMPTS; attempt++) {
-      const before = entries.all;
-      const backup = await this.member.backup(options);
-      if (entries.all === before) return { backup, entries: this.#entries() };
-      backup.release();
-    }
-    throw new RaftError(
-      "overloaded",
-      "Cannot back up the groups: their list keeps changing",
-    );
-  }
-
-  async #capture(entry: Entry, options: BackupOptions): Promise<GroupBackup> {
-    const action = `Cannot back up group ${JSON.stringify(entry.name)}`;
-    const member = this.#groups.activeMemberOf(entry);
-    if (member === undefined) {
-      const message = `${action}: it does not run on this host`;
-      throw new RaftError("overloaded", message);
-    }
-    return await member.backup(options).catch((cause) => {
-      if (!isRaftError(cause)) throw cause;
-      const message = `${action}: ${messageOf(cause)}`;
-      throw new RaftError(cause.code, message, { cause });
-    });
+  /** Waits until a listed group has started on this host. */
+  async #toBackUp(
+    group: GroupId,
+    options: WaitOptions,
+  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
+    const find = () => this.#groups.activeMemberAt(group);
+    const wait = { action: "Cannot start it", ...this.#limitsOf(options) };
+    await this.#until(wait, (isLate) => find() || isLate ? null : "it waits");
+    return find();
   }
 }

@@ -16,7 +16,7 @@ import type { RaftGroup } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import { logOf } from "../util/log.ts";
-import { noop } from "../util/tasks.ts";
+import { inParallel, noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { nextStep } from "./bootstrap.ts";
 import {
@@ -29,7 +29,7 @@ import {
 import { GroupMembers, isRemoved } from "./members.ts";
 import type { Catalog, CatalogOptions, StartedGroup } from "./types.ts";
 
-/** Number of groups that start, stop or are captured at the same time. */
+/** Number of groups that start or stop at the same time. */
 const MAX_PARALLEL = 16;
 /** Time until a failed step is retried. */
 const RETRY_MS = 1_000;
@@ -118,7 +118,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
   activeMemberOf(
     entry: Entry | undefined,
   ): RaftGroup<C, R, Q, A, E> | undefined {
-    const running = this.#running.get(groupOf(entry) ?? 0);
+    return this.activeMemberAt(groupOf(entry) ?? 0);
+  }
+
+  /** Returns the member of an active group by its number. */
+  activeMemberAt(group: GroupId): RaftGroup<C, R, Q, A, E> | undefined {
+    const running = this.#running.get(group);
     return running?.announced && running.member;
   }
 
@@ -219,10 +224,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
     // Delete first. When a new group has bootstrapped, a majority has then
     // stopped every earlier group with the same name.
     this.#isDeleting = false;
-    await inParallel(
-      this.#deleted(entries, isCurrent),
-      (one) => this.#delete(one),
-    );
+    const deleted = this.#deleted(entries, isCurrent);
+    await inParallel(deleted, MAX_PARALLEL, (one) => this.#delete(one));
     const stored = new Set(host.groups());
     const unstarted = entries.filter((entry) => {
       if (entry.stage === "requested") return false;
@@ -230,7 +233,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       if (entry.stage === "active") return isCurrent || stored.has(entry.group);
       return isCurrent && entry.members.some(({ id }) => id === catalog.id);
     });
-    await inParallel(unstarted, (entry) => this.#start(entry));
+    await inParallel(unstarted, MAX_PARALLEL, (entry) => this.#start(entry));
     if (this.ended.aborted) return 0;
     for (const entry of entries) this.#announce(entry);
     const untilMembers = this.#correctMembers(isCurrent);
@@ -274,6 +277,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       await running?.member.stop().catch(noop);
       await this.#options.host.destroyGroup(group, { wholeGroup: true });
       this.#undeleted.delete(group);
+      logOf(this.#options.host).groupNames.delete(group);
     } catch (error) {
       // Some files can never be removed. So report only the first failure, and
       // after the second one, retry the deletion only with the regular checks.
@@ -294,6 +298,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const first = entry.stage === "active"
       ? { join: true, members: moved }
       : { members: entry.members };
+    logOf(host).groupNames.set(group, name);
     try {
       const machine = newMachine(name, group);
       const own = { group, id: catalog.id, machine, ...first };
@@ -380,17 +385,4 @@ export class LocalGroups<C, R, Q, A, E, M> {
       // The problem is in the log, and the other groups must continue.
     }
   }
-}
-
-/** Runs a step for each item, a few at a time. The step must not throw. */
-export async function inParallel<T>(
-  items: readonly T[],
-  step: (item: T) => Promise<void>,
-): Promise<void> {
-  const rest = items.values();
-  const next = async () => {
-    for (const item of rest) await step(item);
-  };
-  const length = Math.min(items.length, MAX_PARALLEL);
-  await Promise.all(Array.from({ length }, next));
 }

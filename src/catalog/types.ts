@@ -176,7 +176,7 @@ export interface Catalog<Member> {
   /**
    * Returns the groups in the order of their names, as far as this host knows
    * them. A group appears when it has elected its first leader. `group` is its
-   * number in statuses, logs and the recovery tools.
+   * number in statuses and the recovery tools.
    */
   list(): readonly { readonly name: string; readonly group: GroupId }[];
 

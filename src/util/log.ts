@@ -73,6 +73,8 @@ export function escapeControls(text: string): string {
 export class Log {
   /** Names the host or the member in messages, for example "member 1". */
   readonly subject: string;
+  /** What messages call the groups of a host, instead of their numbers. */
+  readonly groupNames: Map<number, string> = new Map();
   readonly #sink: LogSink | undefined;
   #fields: LogFields = {};
   #throttles = new Map<string, Throttle>();
@@ -89,7 +91,8 @@ export class Log {
 
   /** Returns the log of a member. All members of a host share their limits. */
   ofMember(group: number, member: number): Log {
-    const suffix = group === 1 ? "" : ` of group ${group}`;
+    const name = this.groupNames.get(group) ?? group;
+    const suffix = group === 1 ? "" : ` of group ${name}`;
     const log = new Log(this.#sink, `member ${member}${suffix}`);
     log.#fields = { group, member };
     log.#throttles = this.#throttles;

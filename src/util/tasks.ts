@@ -45,3 +45,17 @@ export class Tasks {
     while (this.#running.size > 0) await Promise.all(this.#running);
   }
 }
+
+/** Runs a step for each item, `count` at a time. The step must not throw. */
+export async function inParallel<T>(
+  items: readonly T[],
+  count: number,
+  step: (item: T) => Promise<void>,
+): Promise<void> {
+  const rest = items.values();
+  const next = async () => {
+    for (const item of rest) await step(item);
+  };
+  const length = Math.min(items.length, count);
+  await Promise.all(Array.from({ length }, next));
+}

@@ -8,7 +8,6 @@ import type { GroupHost } from "@balsa/raft";
 import { adminApp, Traffic } from "@balsa/raft/admin";
 import type { AccessTokens } from "@balsa/raft/internal";
 import type { Hono } from "hono";
-import { FIRST_GROUP, listGroups } from "./group_list.ts";
 import { withoutReceiver } from "./receiver.ts";
 import { SAFE_METHODS } from "./replies.ts";
 import { headerOf, refuseTags } from "./request.ts";
@@ -62,14 +61,6 @@ export class KvAdmin {
       anonymous: client ? "none" : admin ? "read" : "all",
       title: "Key-value cluster",
       traffic: this.#traffic,
-      groups: {
-        list() {
-          const machine = stores.get(FIRST_GROUP)?.machine;
-          return (machine === undefined ? [] : listGroups(machine))
-            .map(({ number, raftGroup }) => ({ group: number, raftGroup }));
-        },
-        member: (group) => stores.get(group)?.group,
-      },
       problemOf(group) {
         const machine = stores.get(group)?.machine;
         return machine?.isFull !== true ? undefined : {

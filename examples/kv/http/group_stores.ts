@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { FIRST_GROUP, readRaftGroup } from "./group_list.ts";
+import { FIRST_GROUP } from "./group_list.ts";
 import { hasStarted, startRevisions } from "./group_revisions.ts";
 import { noSuchGroup } from "./group_routes.ts";
 import { Problem, RETRY_AFTER_SECONDS, SAFE_METHODS } from "./replies.ts";
@@ -13,8 +13,6 @@ const DIAGNOSTICS = ["/members", "/record", "/explain"];
 
 /** The groups of this member. */
 export class GroupStores {
-  /** False while an attached group may be one that was deleted. */
-  areTrusted = false;
   readonly #stores: Map<number, KvStore>;
   readonly #timeoutMs: number;
   /** Callbacks that resume the requests that wait for a group. */
@@ -46,13 +44,16 @@ export class GroupStores {
   usable(group: number): KvStore | undefined {
     const store = this.#stores.get(group);
     if (store === undefined || group === FIRST_GROUP) return store;
-    return this.areTrusted && hasStarted(store) ? store : undefined;
+    // Until the catalog is ready, an attached group may be a deleted one.
+    const first = this.#stores.get(FIRST_GROUP);
+    const isListed = first?.catalog.get(`${group}`) === store.group;
+    return isListed && hasStarted(store) ? store : undefined;
   }
 
   /**
    * Returns the store of the request's group. A new group does not start on all
    * members at the same time, and a member that has just started may still run
-   * a deleted group. In both cases, the list in the first group decides.
+   * a deleted group. In both cases, the catalog decides.
    */
   async of(call: Call): Promise<KvStore> {
     const { group } = call;
@@ -60,11 +61,9 @@ export class GroupStores {
     const isStale = acceptsOldState(call);
     const known = isStale ? this.#stores.get(group) : this.usable(group);
     if (known !== undefined) return known;
-    const listed = await readRaftGroup(first, group);
-    if (listed === undefined) throw noSuchGroup(`${group}`);
-    const runs = () => (this.#stores.get(group)?.group.group ?? 0) >= listed;
-    await this.#until(runs);
-    if (!runs()) throw starting(`group ${group}`);
+    const wait = { timeoutMs: this.#timeoutMs };
+    const member = await first.catalog.open(`${group}`, wait);
+    if (member === undefined) throw noSuchGroup(`${group}`);
     const store = this.attached(group);
     if (!isStale && !hasStarted(store)) {
       await startRevisions(first, store, group);

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { CATALOG_PREFIX } from "@balsa/raft/catalog";
 import { Buffer } from "node:buffer";
 import {
   isKvKey,
@@ -16,7 +17,6 @@ import {
   LOCK_PREFIX,
 } from "@balsa/raft/machines/kv";
 import * as z from "zod";
-import { GROUP_PREFIX } from "./group_list.ts";
 import { nextTask } from "../util/pause.ts";
 import {
   conflict,
@@ -51,7 +51,7 @@ import {
 
 const GET_QUERY = [...READ_QUERY, "revision"];
 const LIST_QUERY = [...GET_QUERY, "prefix", "after", "limit"];
-const MANAGED_PREFIXES = [LOCK_PREFIX, GROUP_PREFIX];
+const MANAGED_PREFIXES = [LOCK_PREFIX, CATALOG_PREFIX];
 const PUT_QUERY = [...WRITE_QUERY, "lease"];
 /**
  * Maximum length of the JSON of a transaction: enough for four values of the

@@ -22,6 +22,7 @@ import {
   type KvResult,
 } from "@balsa/raft/machines/kv";
 import { fetchWithCa, type FetchWithCaOptions } from "@balsa/raft/tools";
+import type { Catalog } from "@balsa/raft/catalog";
 import type { BodyReader } from "./body.ts";
 import { SCHEME } from "../config/config.ts";
 import type { RequestEnv } from "./listen.ts";
@@ -83,6 +84,8 @@ export interface KvStoreOptions {
   readonly group: KvGroup;
   /** The member's machine. Reports changes and the remaining time of leases. */
   readonly machine: KvMachine;
+  /** Returns the catalog of this member's host. */
+  readonly catalog: () => Catalog<KvGroup>;
   /** All groups of this member, by their numbers. */
   readonly groups: ReadonlyMap<number, KvStore>;
   readonly bodies: BodyReader;
@@ -97,8 +100,6 @@ export interface KvStoreOptions {
   readonly isAllowed: (call: Call) => boolean;
   /** Returns the authorities of the other members, in PEM. */
   readonly ca?: (() => string) | undefined;
-  /** Returns the first group, whose cluster id identifies the cluster. */
-  readonly first: () => KvGroup;
   /** Name of the deployment, if known. */
   readonly deployment?: string | undefined;
 }
@@ -125,7 +126,7 @@ export class KvStore {
   readonly isAllowed: (call: Call) => boolean;
   readonly #batcher: KvBatcher;
   readonly #bodies: BodyReader;
-  readonly #first: () => KvGroup;
+  readonly #catalog: () => Catalog<KvGroup>;
   readonly #fetch: KvStoreOptions["fetch"];
   readonly #ca: (() => string) | undefined;
   /** The status for stale reads. */
@@ -144,15 +145,23 @@ export class KvStore {
     const { group, timeoutMs } = options;
     this.#batcher = new KvBatcher(group, { timeoutMs });
     this.#bodies = options.bodies;
-    this.#first = options.first;
+    this.#catalog = options.catalog;
     this.#fetch = options.fetch;
     this.#ca = options.ca;
     this.#status = { status: group.status(), takenAt: -Infinity };
   }
 
+  /** The catalog of the groups. Its own group is the first group. */
+  get catalog(): Catalog<KvGroup> {
+    return this.#catalog();
+  }
+
   /** The id of the cluster. */
   get cluster(): string {
-    return clusterOf(this.#first().status().conf.clusterId, this.deployment);
+    return clusterOf(
+      this.catalog.member.status().conf.clusterId,
+      this.deployment,
+    );
   }
 
   /** The name of this member in the parameter `receiver`. */

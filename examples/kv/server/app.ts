@@ -4,6 +4,7 @@
  * @module
  */
 import type { GroupHost } from "@balsa/raft";
+import type { Catalog, StartedGroup } from "@balsa/raft/catalog";
 import {
   type AccessTokens,
   checkAccess,
@@ -109,11 +110,8 @@ export class KvApp {
   readonly #watches: Watches;
   /** The groups of this member by their numbers. */
   readonly #stores = new Map<number, KvStore>();
-  /**
-   * Maps the number of each Raft group to the number that clients use for it.
-   */
-  readonly #numbers = new Map<number, number>();
   readonly #groups: GroupStores;
+  #catalog: Catalog<KvGroup> | undefined;
   #admin: KvAdmin | undefined;
   readonly #closing = new AbortController();
 
@@ -274,14 +272,28 @@ export class KvApp {
   }
 
   /**
-   * Attaches a group and its machine. The first group has the number 1, and its
-   * routes also exist without the prefix `/groups/1`.
+   * Attaches the first group, which stores the catalog. Its routes also exist
+   * without the prefix `/groups/1`.
    */
-  attach(
-    group: KvGroup,
-    machine: KvMachine,
-    number: number = FIRST_GROUP,
+  attach(catalog: Catalog<KvGroup>, machine: KvMachine): void {
+    this.#catalog = catalog;
+    this.serve(catalog.member.host);
+    this.#attach(catalog.member, machine, FIRST_GROUP);
+  }
+
+  /** Serves a group of the catalog until it is deleted. */
+  attachGroup(
+    { machine, member, name, signal }: StartedGroup<KvGroup, KvMachine>,
   ): void {
+    this.#attach(member, machine, Number(name));
+    // The catalog deletes a group before it starts another one with its name.
+    signal.addEventListener("abort", () => {
+      this.#stores.delete(Number(name));
+      this.#watches.end(machine);
+    });
+  }
+
+  #attach(group: KvGroup, machine: KvMachine, number: number): void {
     const store = new KvStore({
       group,
       machine,
@@ -289,32 +301,17 @@ export class KvApp {
       bodies: this.#bodies,
       watches: this.#watches,
       closing: this.#closing.signal,
-      first: () => this.#stores.get(FIRST_GROUP)?.group ?? group,
+      catalog: () => {
+        if (this.#catalog === undefined) throw starting("the member");
+        return this.#catalog;
+      },
       fetch: this.fetch,
       isAllowed: (call) => this.#isAllowed(call),
       ca: this.#options.ca,
       deployment: this.#options.deployment,
       timeoutMs: this.#options.timeoutMs,
     });
-    this.#numbers.set(group.group, number);
-    this.serve(group.host);
     this.#groups.attach(number, store);
-  }
-
-  /** Removes a deleted group. Keeps a new group that has the same number. */
-  detach({ group, machine }: Pick<KvStore, "group" | "machine">): void {
-    const number = this.#numbers.get(group.group) ?? 0;
-    this.#numbers.delete(group.group);
-    if (this.#stores.get(number)?.group === group) this.#stores.delete(number);
-    this.#watches.end(machine);
-  }
-
-  /**
-   * Declares that the attached groups follow a current list. Until then, each
-   * request checks its group in the list with a linearizable read.
-   */
-  trustGroups(): void {
-    this.#groups.areTrusted = true;
   }
 
   /**

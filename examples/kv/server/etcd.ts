@@ -3,6 +3,8 @@
  *
  * @module
  */
+import { CATALOG_PREFIX } from "@balsa/raft/catalog";
+import type { KvMachine } from "@balsa/raft/machines/kv";
 import { EtcdServer } from "../etcd/mod.ts";
 import { LOCK_PREFIX } from "@balsa/raft/machines/kv";
 import { fetchWithCa } from "@balsa/raft/tools";
@@ -11,8 +13,7 @@ import { checkAccess } from "@balsa/raft/internal";
 import { formatHostPort, SCHEME, type ServeConfig } from "../config/config.ts";
 import type { Credentials } from "./credentials.ts";
 import { EXIT, ExitError, messageOf } from "../util/exit.ts";
-import { GROUP_PREFIX } from "../http/group_list.ts";
-import type { RunningGroup } from "../groups/groups.ts";
+import type { KvGroup } from "../http/store.ts";
 import { parseOrNull } from "@balsa/raft/internal/cli";
 import { askMember, clusterOf } from "../http/receiver.ts";
 
@@ -28,7 +29,9 @@ const MAX_RESPONSE_BYTES = 10_000;
 const responseSchema = z.object({ url: z.string().nullable() });
 
 /** Dependencies of {@linkcode startEtcd}. */
-export interface EtcdParts extends RunningGroup {
+export interface EtcdParts {
+  readonly group: KvGroup;
+  readonly machine: KvMachine;
   /** Gets the URL at which clients of etcd reach this member. */
   readonly app: { etcdUrl: string | null };
   /** The address of this member for HTTP, with `https://` if it uses TLS. */
@@ -66,7 +69,7 @@ export async function startEtcd(
       ...etcd,
       timeoutMs,
       tls: credentials.http,
-      readOnly: [LOCK_PREFIX, GROUP_PREFIX],
+      readOnly: [LOCK_PREFIX, CATALOG_PREFIX],
       authenticate: tokens.client && allows("client"),
       authenticateAdmin: tokens.admin && allows("admin"),
       clientUrls: (member) => urls.get(member),
@@ -95,7 +98,7 @@ function urlOf(clientAddress: string): string {
 /** The URLs at which etcd clients reach the members. */
 class MemberUrls {
   own = "";
-  readonly #group: RunningGroup["group"];
+  readonly #group: KvGroup;
   readonly #credentials: Credentials;
   readonly #deployment: string;
   readonly #known = new Map<number, {
@@ -107,7 +110,7 @@ class MemberUrls {
   }>();
 
   constructor(
-    { group }: Pick<RunningGroup, "group">,
+    { group }: Pick<EtcdParts, "group">,
     credentials: Credentials,
     deployment: string,
   ) {

@@ -42,8 +42,6 @@ const RETRY_MS = 1_000;
  * failure.
  */
 const JOIN_MS = 5 * 60_000;
-/** In this group, a host records which members were destroyed. */
-const TOMBSTONE_GROUP = Number.MAX_SAFE_INTEGER;
 
 /** The response to a server that asks to join. */
 export type Joined = Pick<Admission, "id" | "members">;
@@ -89,9 +87,6 @@ export class MemberStorage extends WalStorage {
    *
    * @throws {RaftError} `identityMismatch` if the data belongs to another
    * member. The server would otherwise listen at the address of that member.
-   * `corrupt` if only the first group is missing. The server would otherwise
-   * create an empty one, and delete the other groups because it does not list
-   * them.
    */
   override async open(identity: StorageIdentity): Promise<OpenedStorage> {
     const opened = await super.open(identity);
@@ -100,17 +95,6 @@ export class MemberStorage extends WalStorage {
     const id = first?.id;
     this.id = id;
     this.knowsMembers = (first?.snapshot.conf.voters.length ?? 0) > 0;
-    const others = opened.groups.map(({ group }) => group)
-      .filter((group) => group !== FIRST_GROUP && group !== TOMBSTONE_GROUP);
-    if (first === undefined && others.length > 0) {
-      await this.close();
-      throw new RaftError(
-        "corrupt",
-        `Cannot start: the directory has lost group 1, which lists the other groups. Replace this member. If the other members have no quorum, create a new cluster from a group in this directory: kv force-new-cluster DIR --group ${
-          others[0]
-        } --id ID --deployment NAME --as-group 1`,
-      );
-    }
     const isOwn = id === undefined || this.#id === null || id === this.#id;
     if (isOwn) return opened;
     await this.close();

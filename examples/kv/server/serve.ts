@@ -7,7 +7,6 @@ import { statfsSync } from "node:fs";
 import { setInterval } from "node:timers";
 import {
   isRaftError,
-  type MemberAddress,
   RaftError,
   type RaftErrorCode,
   RaftHost,
@@ -15,13 +14,18 @@ import {
   type StopReason,
   type Transport,
 } from "@balsa/raft";
+import {
+  type Catalog,
+  type NamedGroupOptions,
+  startCatalog,
+} from "@balsa/raft/catalog";
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
 import { Throttle } from "@balsa/raft/internal";
 import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
-import { KvApp } from "./app.ts";
+import { KvApp, type KvGroup } from "./app.ts";
 import {
   formatHostPort,
   lacksAddress,
@@ -37,8 +41,7 @@ import {
 import { startEtcd } from "./etcd.ts";
 import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
 import { usage } from "@balsa/raft/internal/cli";
-import { FIRST_GROUP, type Listed } from "../http/group_list.ts";
-import { Groups, type RunningGroup } from "../groups/groups.ts";
+import { FIRST_GROUP } from "../http/group_list.ts";
 import { httpHostsOf } from "../http/certificate.ts";
 import { joinCluster, MemberStorage } from "./join.ts";
 import { listen } from "../http/listen.ts";
@@ -49,7 +52,7 @@ import {
   shareFiles,
   stopRequested,
 } from "../util/process_io.ts";
-import { keepRecording } from "../http/recordings.ts";
+import { keepRecording, PLANNED_STOPS } from "../http/recordings.ts";
 import {
   findOpenAddresses,
   isUnreachable,
@@ -58,6 +61,8 @@ import {
 
 /** Ticks without a request after which a group pauses its heartbeats. */
 const SLEEP_TICKS = 20;
+/** How long a removed host waits for groups that have no leader. */
+const REMOVAL_MS = 60_000;
 /** Time between two checks whether the files with credentials have changed. */
 const CHECK_FILES_MS = 1_000;
 /**
@@ -96,6 +101,9 @@ interface MemberConfig extends ServeConfig {
 /** The parts of the server that run before its member. */
 interface StartedHost {
   readonly host: RaftHost;
+  readonly app: KvApp;
+  /** Ends the server because another group than the first one has failed. */
+  readonly fail: (reason: StopReason) => void;
   readonly storage: MemberStorage;
   readonly credentials: Credentials;
   /** Resolves with the reason when the process must stop. */
@@ -193,49 +201,20 @@ export async function serve(
     await server.close(0);
     throw error;
   };
-  const { config, group, machine } = await startMember(
+  let fail: (reason: StopReason) => void = () => {};
+  const otherFailed = new Promise<StopReason>((resolve) => fail = resolve);
+  const { catalog, config, machine } = await startMember(
     given,
-    { asked, credentials, host, storage },
+    { app, asked, credentials, fail, host, storage },
     io,
   ).catch(undo);
+  const group = catalog.member;
   const warn = (line: string) => log.warn(`member ${config.id}: ${line}`);
-  app.attach(group, machine);
+  app.attach(catalog, machine);
   const etcd = await startEtcd(config, {
     ...{ app, clientAddress, credentials, group, machine },
     maxConnections: shares.etcd,
   }).catch(undo);
-  // If the disk fails, thousands of groups can stop at once.
-  const recordings = new Throttle(warn);
-  // A new voter that does not respond delays the changes of all groups.
-  const steps = new Throttle(warn);
-  let fail: (reason: StopReason) => void = () => {};
-  const otherFailed = new Promise<StopReason>((resolve) => fail = resolve);
-  const groups = new Groups({
-    host,
-    first: { group, machine },
-    start: (listed, bootstrap) =>
-      startKvGroup(config, host, listed, bootstrap).catch((error) => {
-        // Another attempt cannot help.
-        if (isRaftError(error, "diverged")) {
-          const { code, message } = error;
-          log.error(`member ${config.id} failed: ${code}: ${message}`, {
-            code,
-          });
-          fail(error);
-        }
-        throw error;
-      }),
-    onStart(running, number) {
-      app.attach(running.group, running.machine, number);
-      const report = (line: string) => recordings.line(line);
-      void keepRecording(running.group, config.data, report);
-    },
-    onDelete: (deleted) => app.detach(deleted),
-    onCurrent: () => app.trustGroups(),
-    onFailure: fail,
-    log: (line) => steps.line(line),
-  });
-  void groups.run();
   if (config.autopilot !== null) {
     // The other groups follow the members of the first one.
     void runAutopilot(group, config.autopilot);
@@ -281,13 +260,12 @@ export async function serve(
     await pause(LAST_REPORT_MS);
   }
   if (typeof reason !== "string" && reason.code === "removed") {
-    const rest = await Promise.race([groups.removed(), asked.then(() => [])]);
-    if (rest.length > 0) {
-      log.warn(
-        `member ${config.id} stops, but these groups have not removed it yet and may need its vote: ${
-          rest.join(", ")
-        }`,
-      );
+    const problem = await Promise.race([
+      untilRemoved(catalog),
+      asked.then(() => null),
+    ]);
+    if (problem !== null) {
+      warn(`stops, but a group may need its vote: ${problem}`);
     }
   }
   const graceMs = config.timeoutMs + HTTP_GRACE_MS;
@@ -297,7 +275,6 @@ export async function serve(
     graceMs,
     exit: false,
     async close() {
-      groups.close();
       app.endWatches();
       await etcd?.close();
       await server.close(graceMs);
@@ -378,26 +355,9 @@ async function identify(
   return { ...config, ...joined };
 }
 
-/** Starts this host's member of a group, with the settings of the server. */
-async function startKvGroup(
-  config: MemberConfig,
-  host: RaftHost,
-  { number, raftGroup }: Pick<Listed, "number" | "raftGroup">,
-  bootstrap: { members: readonly MemberAddress[] } | { join: true },
-): Promise<RunningGroup> {
-  const machine = new KvMachine({
-    history: config.history,
-    historyBytes: config.historyBytes,
-    maxBytes: config.maxStoreBytes,
-    shareValues: true,
-  });
-  // The addresses in `bootstrap` are as old as the group.
-  const hasMoved = config.moved && host.groups().includes(raftGroup);
-  const group = await host.startGroup({
-    group: raftGroup,
-    id: config.id,
-    ...(hasMoved ? { members: config.members } : bootstrap),
-    machine,
+/** Returns the options of this host's member of a group. */
+function optionsOf(config: MemberConfig, number: number): NamedGroupOptions {
+  return {
     // Watches use the machine's own history, and not the change feed.
     limits: { timeoutMs: config.timeoutMs, maxFeedEntries: 0 },
     // Clients may create thousands of groups, so let the idle ones sleep.
@@ -410,17 +370,36 @@ async function startKvGroup(
       trailing: config.snapshotTrailing,
     },
     recovery: { recheck: config.recheck?.[number] },
-  }).catch((error) => {
-    if (!isRaftError(error, "diverged")) throw error;
-    const { code, index, message } = error;
-    const advice = `add ${number}=${index} to --recheck`;
-    throw new RaftError(code, `${message}: ${advice}`, { index });
-  });
-  return { group, machine };
+  };
 }
 
-interface StartedMember extends RunningGroup {
+/** Tells the operator how to start a group whose state was wrong. */
+function withAdvice(error: RaftError, group: number | string): RaftError {
+  const { code, index, message } = error;
+  const advice = `add ${group}=${index} to --recheck`;
+  return new RaftError(code, `${message}: ${advice}`, { index });
+}
+
+/**
+ * Waits until all groups have removed this host, and returns `null`. A group that
+ * has no leader for a minute may have been deleted. Returns the problem then.
+ */
+async function untilRemoved(catalog: Catalog<KvGroup>): Promise<string | null> {
+  for (;;) {
+    const problem = await catalog.untilRemoved({ timeoutMs: REMOVAL_MS })
+      .then(() => null, messageOf);
+    const isLed = catalog.list().some(({ group }) =>
+      (catalog.member.host.member(group)?.status().leader ?? null) !== null
+    );
+    if (problem === null || !isLed) return problem;
+  }
+}
+
+interface StartedMember {
   readonly config: MemberConfig;
+  readonly catalog: Catalog<KvGroup>;
+  /** The machine of the first group. */
+  readonly machine: KvMachine;
 }
 
 async function startMember(
@@ -428,12 +407,23 @@ async function startMember(
   started: StartedHost,
   io: ProcessIo,
 ): Promise<StartedMember> {
-  const { host, storage: { id } } = started;
+  const { app, fail, host, storage: { id } } = started;
   const config = await identify(given, started, io);
   io.log.fields = { member: config.id };
   const bootstrap = config.join || config.joinAt !== null
     ? { join: true } as const
     : { members: config.members };
+  const newMachine = () =>
+    new KvMachine({
+      history: config.history,
+      historyBytes: config.historyBytes,
+      maxBytes: config.maxStoreBytes,
+      shareValues: true,
+    });
+  // If the disk fails, thousands of groups can stop at once.
+  const recordings = new Throttle((line) =>
+    io.log.warn(`member ${config.id}: ${line}`)
+  );
   try {
     // The cluster has given the server a new id, because the old member was
     // removed or has another address.
@@ -445,15 +435,46 @@ async function startMember(
         `member ${config.id} replaces member ${id}, which had received no data; if member ${id} is still in the cluster, run: kv remove ${id}`,
       );
     }
-    const { group, machine } = await startKvGroup(
-      config,
-      host,
-      { number: FIRST_GROUP, raftGroup: FIRST_GROUP },
-      bootstrap,
-    );
-    return { config, group, machine };
+    const machine = newMachine();
+    const hasMoved = config.moved && id === config.id;
+    const catalog = await startCatalog(host, {
+      id: config.id,
+      ...hasMoved ? { members: config.members } : bootstrap,
+      ...optionsOf(config, FIRST_GROUP),
+      machine,
+      newMachine,
+      groupOptions: (name) => optionsOf(config, Number(name)),
+      onStart(group) {
+        const { member, name } = group;
+        app.attachGroup(group);
+        void keepRecording(
+          member,
+          config.data,
+          (line) => recordings.line(line),
+        );
+        void member.closed.then((reason) => {
+          if (PLANNED_STOPS.has(reason.code)) return;
+          fail({ ...reason, message: `group ${name}: ${reason.message}` });
+        });
+      },
+      onProblem({ cause, name }) {
+        // Another attempt cannot help.
+        if (name === null || !isRaftError(cause, "diverged")) return;
+        const error = withAdvice(cause, name);
+        const { code, message } = error;
+        io.log.error(`member ${config.id} failed: ${code}: ${message}`, {
+          code,
+        });
+        fail(error);
+      },
+    });
+    return { config, catalog, machine };
   } catch (error) {
-    throw startError(error, config);
+    const isDiverged = isRaftError(error, "diverged");
+    throw startError(
+      isDiverged ? withAdvice(error, FIRST_GROUP) : error,
+      config,
+    );
   }
 }
 

@@ -232,8 +232,8 @@ const groupTable = inWords(
   ({ groups }) =>
     tableOf([
       ["GROUP", "LEADER", "MEMBERS"],
-      ...groups.map(({ group, leader, members }) => [
-        `${group}`,
+      ...groups.map(({ group, leader, members, name }) => [
+        name === undefined ? `${group}` : `${group} (${name})`,
         `${leader ?? "none"}`,
         members.join(", "),
       ]),
@@ -242,16 +242,18 @@ const groupTable = inWords(
 
 /** `groups create` */
 export async function createGroup(call: Call): Promise<ExitCode> {
-  const group = Number(call.args[0]);
+  const [name = ""] = call.args;
+  const group = /^[1-9]\d{0,14}$/.test(name) ? Number(name) : name;
   const done: Describe = () => `created group ${group}`;
   return await call.send("/groups", done, jsonPost({ group }));
 }
 
 /** `groups delete` */
 export async function deleteGroup(call: Call): Promise<ExitCode> {
-  const [group] = call.args;
+  const [group = ""] = call.args;
+  const path = `/groups/${encodeURIComponent(group)}`;
   const done: Describe = () => `deleted group ${group} and its data`;
-  return await call.send(`/groups/${group}`, done, { method: "DELETE" });
+  return await call.send(path, done, { method: "DELETE" });
 }
 
 /** `status` */

@@ -270,14 +270,14 @@ function groupCommands(flags: readonly FlagSpec[]): Commands {
       run: listGroups,
     },
     "groups create": {
-      takes: "N",
-      help: "create a group, for the flag --group",
+      takes: "NAME",
+      help: "create a group in the program's catalog",
       flags,
       examples: ["7"],
       run: createGroup,
     },
     "groups delete": {
-      takes: "N",
+      takes: "NAME",
       help: "delete a group and its data",
       flags,
       examples: ["7"],

@@ -32,7 +32,6 @@ describe("Wrong arguments", () => {
     ["staus", "", "unknown", "did you mean status"],
     ["constructor", "", "unknown", "constructor"],
     ["help unpack", "help", "unknown", "unpack"],
-    ["groups create 0", "groups create", "N", '"0"', "at least 1"],
     ["promote 1 x", "promote", "MEMBER", '"x"', "HOST:PORT"],
     ["ready --wait soon", "ready", "--wait", '"soon"', "10s"],
     ["backup f --consistency new", "backup", '"new"', "linearizable, stale"],

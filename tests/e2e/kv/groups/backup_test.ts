@@ -110,7 +110,7 @@ it("a backup fails instead of leaving out a group", async () => {
     await servers.ok("POST", "/groups", '{"group":7}');
     const single = await servers.call("GET", "/groups/7/backup");
     assertEquals(single.status, 409);
-    await servers.running.get(1)?.groups.get(7)?.group.stop();
+    await servers.running.get(1)?.groups.get(7)?.member.stop();
     for (const query of ["", "?consistency=stale"]) {
       const { status, text } = await servers.call("GET", `/backup${query}`);
       assertEquals(status, 503);

@@ -7,6 +7,7 @@ import {
   type KvRequest,
 } from "../../../../examples/kv/client/mod.ts";
 import { RaftHost } from "../../../../mod.ts";
+import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
@@ -293,8 +294,8 @@ async function startWitness({ members: [first], network }: Trio) {
     tuning: { tickMs: 10 },
   });
   const machine = new KvMachine();
-  const group = await host.startGroup({
-    group: 1,
+  const catalog = await startCatalog(host, {
+    newMachine: () => new KvMachine(),
     id: 4,
     join: true,
     machine,
@@ -302,10 +303,10 @@ async function startWitness({ members: [first], network }: Trio) {
   await first?.group.changeMembership({
     add: [{ id: 4, address, role: "witness" }],
   });
-  for await (const event of group.events()) {
+  for await (const event of catalog.member.events()) {
     if (event.type === "membership" && event.conf.witnesses.includes(4)) break;
   }
   const app = new KvApp({ timeoutMs: 10_000 });
-  app.attach(group, machine);
+  app.attach(catalog, machine);
   return { app, host };
 }

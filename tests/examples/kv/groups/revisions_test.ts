@@ -76,7 +76,7 @@ for (const size of [1, 3]) {
       withSeventh(async (servers) => {
         const old = await use(servers);
         for (const { groups } of servers.running.values()) {
-          await groups.get(7)?.group.stop();
+          await groups.get(7)?.member.stop();
         }
         await assertNewNumbers(servers, old);
       }));

@@ -204,31 +204,6 @@ describe("POST /members", () => {
     await host.stop();
   });
 
-  it("does not wait for a group that was deleted after the removal", async () => {
-    const { leader } = trio;
-    const { group, machine } = trio.members[leader - 1] ?? {};
-    assert(group !== undefined && machine !== undefined);
-    const address = "member-7:1";
-    const add = [{ id: 7, address, role: "learner" } as const];
-    await group.changeMembership({ add });
-    // No member runs this group, so nobody knows whether it contains member 7.
-    const key = "/groups/7";
-    const value = new TextEncoder().encode('{"members":[]}');
-    await group.propose({ type: "put", key, value });
-    const query = machine.query.bind(machine);
-    const listed = new Promise<void>((resolve) => {
-      machine.query = (request) => {
-        if (request.type === "list") resolve();
-        return query(request);
-      };
-    });
-    const removed = post('{"remove":[7]}', leader);
-    await listed;
-    await group.propose({ type: "delete", key });
-    assertEquals((await removed).status, 200);
-    machine.query = query;
-  });
-
   it("refuses a change while another one waits for a new voter", async () => {
     const { leader } = trio;
     const add = (id: number) =>

@@ -6,6 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
+import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { Readable } from "node:stream";
@@ -69,13 +70,13 @@ describe("a PUT request with an incomplete body", () => {
     });
     const machine = new KvMachine();
     const members = [{ id: 1, address }];
-    const group = await host.startGroup({
-      group: 1,
+    const catalog = await startCatalog(host, {
+      newMachine: () => new KvMachine(),
       id: 1,
       members,
       machine,
     });
-    app.attach(group, machine);
+    app.attach(catalog, machine);
     server = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
   });
   after(async () => {

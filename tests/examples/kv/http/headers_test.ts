@@ -25,8 +25,8 @@ let server: HttpServer;
 before(async () => {
   trio = await Trio.start({ timeoutMs: 20_000 });
   app = new KvApp({ timeoutMs: 20_000, hostNames: ["KV.example"] });
-  for (const { group, machine } of trio.members.slice(0, 1)) {
-    app.attach(group, machine);
+  for (const { catalog, machine } of trio.members.slice(0, 1)) {
+    app.attach(catalog, machine);
   }
   server = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
 });
@@ -277,7 +277,7 @@ describe("a program that sends costly reads", () => {
     assert(first !== undefined);
     const client = () => ["long-secret"];
     const guarded = new KvApp({ timeoutMs: 20_000, tokens: { client } });
-    guarded.attach(first.group, first.machine);
+    guarded.attach(first.catalog, first.machine);
     for (const path of costly) {
       const response = await guarded.fetch(
         new Request(`http://kv:8001${path}`, {

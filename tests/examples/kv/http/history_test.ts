@@ -1,7 +1,8 @@
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
+import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { startMember } from "@balsa/raft/member";
+import { RaftHost } from "@balsa/raft";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import {
@@ -239,18 +240,23 @@ describe("a read before the history", () => {
     const history = 5;
     const start = async () => {
       const machine = new KvMachine({ history });
-      const group = await startMember({
+      const host = await RaftHost.start({
         log: false,
-        id: 1,
-        members: ["only:1"],
+        deployment: "history",
+        address: "only:1",
         storage,
         transport: network.transport(),
         tuning: { tickMs: 10 },
+      });
+      const catalog = await startCatalog(host, {
+        members: [host.address],
         snapshots: { trailing: 0 },
         machine,
+        newMachine: () => new KvMachine(),
       });
+      const group = catalog.member;
       const app = new KvApp({ timeoutMs: 20_000 });
-      app.attach(group, machine);
+      app.attach(catalog, machine);
       const read = async (revision: number) => {
         const url = `http://127.0.0.1/kv/a?revision=${revision}`;
         const response = await app.fetch(new Request(url));
@@ -258,7 +264,7 @@ describe("a read before the history", () => {
           ? await response.text()
           : response.status;
       };
-      return { app, group, read };
+      return { app, group, host, read };
     };
     const first = await start();
     for (let revision = 1; revision <= 30; revision++) {
@@ -277,11 +283,11 @@ describe("a read before the history", () => {
     assertEquals(readable, expected);
     await first.group.snapshot();
     first.app.close();
-    await first.group.stop();
+    await first.host.stop();
     const second = await start();
     assertEquals(await readAll(second), before);
     second.app.close();
-    await second.group.stop();
+    await second.host.stop();
   });
 });
 

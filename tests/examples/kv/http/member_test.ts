@@ -391,15 +391,13 @@ describe("the HTTP API of a member", () => {
     });
 
     it("report that a member is not ready for all groups until it runs all of them", async () => {
-      const { group } = trio.members[0] ?? {};
-      const key = "/groups/7";
-      const value = new TextEncoder().encode('{"members":[],"clusterId":1}');
-      await group?.propose({ type: "put", key, value });
+      const { catalog } = trio.members[0] ?? {};
+      await (await catalog?.create("7"))?.stop();
       assertEquals((await trio.call("/readyz")).status, 200);
       const response = await trio.call("/readyz?groups=all");
       assertError(response, 503, "notReady");
       assertStringIncludes(response.text, "Cannot serve group 7");
-      await group?.propose({ type: "delete", key });
+      await catalog?.delete("7");
       assertEquals((await trio.call("/readyz?groups=all")).status, 200);
     });
 

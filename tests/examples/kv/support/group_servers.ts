@@ -6,15 +6,11 @@
  */
 import { assertEquals } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
+import { startCatalog, type StartedGroup } from "@balsa/raft/catalog";
 import type { MemberAddress } from "@balsa/raft/core";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
-import {
-  Groups,
-  type GroupsOptions,
-  type RunningGroup,
-} from "../../../../examples/kv/groups/groups.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
 import { sleep } from "../../../support/waiting.ts";
 
@@ -32,8 +28,6 @@ export interface StartOptions {
   readonly timeoutMs?: number;
   /** Returns the HTTP address that a server announces. Default: its own. */
   readonly advertise?: (own: string) => string;
-  /** Creates the machine of group 1. */
-  readonly newFirst?: () => KvMachine;
 }
 
 /** A running server. */
@@ -41,7 +35,7 @@ interface Server {
   readonly app: KvApp;
   readonly host: RaftHost;
   /** The last group that has started with each number. */
-  readonly groups: ReadonlyMap<number, RunningGroup>;
+  readonly groups: ReadonlyMap<number, StartedGroup<KvGroup, KvMachine>>;
   /** The member of group 1. */
   readonly group: KvGroup;
   readonly storage: MemoryStorage;
@@ -112,7 +106,7 @@ export class GroupServers {
   }
 
   async #start(id: number, options: StartOptions): Promise<Server> {
-    const { newFirst = () => new KvMachine(), timeoutMs = 20_000 } = options;
+    const { timeoutMs = 20_000 } = options;
     const app = new KvApp({ timeoutMs });
     const http = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
     const storage = this.#disks.get(id)?.attach() ?? new MemoryStorage();
@@ -127,42 +121,25 @@ export class GroupServers {
       transport: this.#network.transport(),
       tuning: { tickMs: 10 },
     });
-    const start: GroupsOptions["start"] = async (
-      { raftGroup: group },
-      bootstrap,
-    ) => {
-      const machine = group === 1 ? newFirst() : new KvMachine();
-      const options = { group, id, machine, ...bootstrap };
-      return { group: await host.startGroup(options), machine };
-    };
-    const first = await start({ number: 1, raftGroup: 1 }, {
-      members: this.#members,
-    });
-    app.attach(first.group, first.machine);
-    const started = new Map<number, RunningGroup>();
-    const groups = new Groups({
-      host,
-      first,
-      start,
-      onStart: (running, number) => {
-        started.set(number, running);
-        app.attach(running.group, running.machine, number);
+    const machine = new KvMachine();
+    const started = new Map<number, StartedGroup<KvGroup, KvMachine>>();
+    const catalog = await startCatalog(host, {
+      ...{ id, machine, members: this.#members },
+      newMachine: () => new KvMachine(),
+      onStart(group) {
+        started.set(Number(group.name), group);
+        app.attachGroup(group);
       },
-      onDelete: (deleted) => app.detach(deleted),
-      onCurrent: () => app.trustGroups(),
-      onFailure: () => {},
-      log: () => {},
     });
-    const ended = groups.run();
+    app.attach(catalog, machine);
     const stop = async () => {
-      groups.close();
       app.close();
-      await Promise.all([ended, http.close(0), host.stop()]);
+      await Promise.all([http.close(0), host.stop()]);
     };
     return {
       address,
       app,
-      group: first.group,
+      group: catalog.member,
       groups: started,
       host,
       stop,

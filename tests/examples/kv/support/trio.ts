@@ -5,6 +5,7 @@
  */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { RaftHost } from "@balsa/raft";
+import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import {
@@ -17,6 +18,7 @@ import {
 export interface TrioMember {
   readonly id: number;
   readonly app: KvApp;
+  readonly catalog: Catalog<KvGroup>;
   readonly group: KvGroup;
   readonly host: RaftHost;
   readonly machine: KvMachine;
@@ -95,15 +97,16 @@ export class Trio {
       });
       app.serve(host);
       const machine = new KvMachine({ history, maxBytes, shareValues: true });
-      const group = await host.startGroup({
-        group: 1,
+      const catalog = await startCatalog(host, {
+        newMachine: () => new KvMachine(),
+        onStart: (started) => app.attachGroup(started),
         id,
         members,
         machine,
         snapshots: { entries: snapshotEntries, trailing: snapshotTrailing },
       });
-      app.attach(group, machine);
-      started.push({ id, app, group, host, machine });
+      app.attach(catalog, machine);
+      started.push({ id, app, catalog, group: catalog.member, host, machine });
     }
     const trio = new Trio(started, network);
     await Promise.all(started.map((member) => trio.#ready(member)));

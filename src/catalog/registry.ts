@@ -1,0 +1,17 @@
+/**
+ * Lets the admin app find the catalog of a host, which may start after the app.
+ *
+ * @module
+ */
+import type { GroupId } from "../core/types.ts";
+import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
+import type { Catalog } from "./types.ts";
+
+/** A catalog as operators see it: its members also appear before it is ready. */
+export interface HostCatalog {
+  readonly catalog: Catalog<AnyGroup>;
+  named(name: string): AnyGroup | undefined;
+  numbered(group: GroupId): AnyGroup | undefined;
+}
+
+export const CATALOGS: WeakMap<GroupHost, HostCatalog> = new WeakMap();

@@ -1,0 +1,54 @@
+/** Tests the admin app of a host with a catalog. */
+import { assertEquals, assertStringIncludes } from "@std/assert";
+import { it } from "node:test";
+import { adminApp } from "@balsa/raft/admin";
+import { untilMembers, withHosts } from "../catalog/hosts.ts";
+import { assertRefused, call, Cluster, TOKEN } from "./cluster.ts";
+
+const OPTIONS = { token: TOKEN, timeoutMs: 60_000 };
+
+it("operators create, list and delete the groups of a catalog", () =>
+  withHosts(1, async (hosts) => {
+    const { catalog, host } = await hosts.start(1);
+    const app = adminApp(host, OPTIONS);
+    const create = (group: unknown) => call(app, "POST /groups", { group });
+    const { json: { group }, status } = await create("a/b");
+    assertEquals([status, group], [201, catalog.get("a/b")?.group]);
+    assertEquals((await create(7)).json, { group: 7, name: "7" });
+    assertRefused(await create("a/b"), 409, "groupExists");
+    const own = { leader: 1, members: [1], voters: [1] };
+    assertEquals((await call(app, "GET /groups")).json.groups, [
+      { group: 1, ...own },
+      { group: 7, ...own },
+      { group, name: "a/b", ...own },
+    ]);
+    const change = await call(app, `POST /groups/${group}/members`, {
+      remove: [1],
+    });
+    assertRefused(change, 409, "notFirstGroup");
+    assertEquals((await call(app, "DELETE /groups/7", null, {})).status, 401);
+    assertEquals((await call(app, "DELETE /groups/a%2Fb")).status, 200);
+    assertRefused(await call(app, "DELETE /groups/a%2Fb"), 404, "noSuchGroup");
+    await catalog.get("7")?.stop();
+    const backup = await call(app, "GET /backup");
+    assertStringIncludes(backup.text, "Cannot back up group 7: ");
+  }));
+
+it("a removal succeeds only when the groups of the catalog have followed", () =>
+  withHosts(2, async (hosts) => {
+    const [{ catalog, host }, second] = await hosts.startAll();
+    const group = await catalog.create("a");
+    await untilMembers(group, [1, 2]);
+    const app = adminApp(host, OPTIONS);
+    const { text, status } = await call(app, "POST /members", { remove: [2] });
+    assertEquals(status, 200, text);
+    assertEquals(group.status().members.map(({ id }) => id), [1]);
+    await second?.host.stop();
+  }));
+
+it("a program without a catalog refuses to create a group", async () => {
+  const cluster = await new Cluster().start(1);
+  const answer = await call(cluster.at(1).app, "POST /groups", { group: "a" });
+  await cluster.stop();
+  assertRefused(answer, 409, "noCatalog");
+});
