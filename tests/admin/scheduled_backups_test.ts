@@ -10,6 +10,7 @@ import {
   type TestGroup,
   withLoggedWorld,
 } from "../host/support/world.ts";
+import { withHosts } from "../catalog/hosts.ts";
 import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { until } from "../support/waiting.ts";
@@ -137,6 +138,22 @@ describe("scheduleBackups()", () => {
       assertEquals(rest, []);
       const { groups } = await verifyBackup(join(to, present(name)));
       assertEquals(groups.map(({ group }) => group), [3, 5]);
+    }));
+
+  it("writes the groups of a catalog into one file", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const { group } = await catalog.create("orders");
+      const to = temporaryDirectory();
+      const end = new AbortController();
+      const { signal } = end;
+      const ended = scheduleBackups(catalog, { to, everyMs: 1_000, signal });
+      const find = () => readdirSync(to).find((it) => it.endsWith(".backup"));
+      await until(() => find() !== undefined);
+      end.abort();
+      await ended;
+      const { groups } = await verifyBackup(join(to, present(find())));
+      assertEquals(groups.map((one) => one.group), [1, group]);
     }));
 
   it("refuses `keep` for a function, and a missing destination", () =>
