@@ -4,6 +4,10 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
 import { isForMember } from "../../src/contracts/envelopes.ts";
 import type { Message } from "../../src/core/message.ts";
+import {
+  decideToJoin,
+  type FoundMember,
+} from "../../src/host/discovery/decision.ts";
 import { JOIN } from "../../src/host/discovery/protocol.ts";
 import { Journal } from "./support/machines.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
@@ -295,6 +299,30 @@ describe("A host without an id", () => {
       const text = JSON.stringify(await world.value(response));
       assertStringIncludes(text, "has just responded");
     }));
+
+  it("gets no id from a leader that has no quorum", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await cluster(world);
+      lose(world, ({ to }) => to === 4);
+      await world.value(start(world, 4));
+      await world.restartHost(4);
+      lose(world, () => true);
+      start(world, 4);
+      await assertWaits(world, 4, "needs a quorum");
+      assertEquals(leader.status().conf.staging, [4]);
+    }));
+
+  it("asks the newest of several leaders", () => {
+    const leaderOf = (term: number): FoundMember => ({
+      ...{ address: addressOf(term), clusterId: 1, term, version: 0 },
+      ...{ hasCommitted: true, isLeader: true, members: [], removed: [] },
+      type: "member",
+    });
+    assertEquals(decideToJoin([1, 3, 2].map(leaderOf)), {
+      type: "join",
+      leader: leaderOf(3),
+    });
+  });
 
   it("stops if it was removed before its first entry, and then waits to be admitted", () =>
     withWorld(4, async (world) => {

@@ -7,18 +7,19 @@ import { drawOptions } from "./options/draw_options.ts";
 import type { SimOptions, SimOverrides } from "./options/options.ts";
 import { overridden } from "./options/overrides.ts";
 import { CatalogScenario } from "./scenarios/catalog.ts";
+import { DiscoveryScenario } from "./scenarios/discovery.ts";
 import { runScenario, type Scenario } from "./scenarios/scenario.ts";
 import { failureOf, type SimFailure, type SimResult } from "./simulate.ts";
 import type { SimParts } from "./world/context.ts";
 
 /** The names of the scenarios. */
-export const SCENARIO_NAMES = ["catalog"] as const;
+export const SCENARIO_NAMES = ["catalog", "discovery"] as const;
 
 export type ScenarioName = (typeof SCENARIO_NAMES)[number];
 
 const SCENARIOS: Readonly<
   Record<ScenarioName, new (options: SimOptions, parts: SimParts) => Scenario>
-> = { catalog: CatalogScenario };
+> = { catalog: CatalogScenario, discovery: DiscoveryScenario };
 
 /** Length of the phase with faults. */
 const TICKS = 900;

@@ -30,6 +30,8 @@ export interface Mutant {
    * @default {all tests of the folders that the mutant patches}
    */
   readonly tests?: readonly string[] | undefined;
+  /** The only scenario of the simulator that runs the code with the bug. */
+  readonly scenario?: ScenarioName | undefined;
   /** The replacements that create the bug. All of them are applied. */
   readonly patches: readonly Patch[];
 }
@@ -70,10 +72,12 @@ export function isOfRealParts({ patches }: Mutant): boolean {
 }
 
 /** Returns the scenario of the simulator that runs a mutant's code, if any. */
-export function scenarioOf({ patches }: Mutant): ScenarioName | undefined {
+export function scenarioOf(
+  { patches, scenario }: Mutant,
+): ScenarioName | undefined {
   return patches.some(({ file }) => file.startsWith("src/catalog/"))
     ? "catalog"
-    : undefined;
+    : scenario;
 }
 
 /** A patch does not fit the sources any more. */

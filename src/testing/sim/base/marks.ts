@@ -333,6 +333,17 @@ const OTHER_MARKS = [
   "catalogSnapshotInstalled",
   "catalogHostRemoved",
   "catalogDiskReplaced",
+  // The scenario of hosts without ids.
+  "hostJoined",
+  "voterRejoined",
+  "nonVoterRejoined",
+  "leaderWiped",
+  "wipedBeforeCommit",
+  "wipedWhileJoining",
+  "removedAddressWaited",
+  "removedAddressAdmitted",
+  "placeGivenUp",
+  "waitedForQuorum",
 ] as const;
 
 type ValueOf<Table> = Table extends unknown ? Table[keyof Table] : never;

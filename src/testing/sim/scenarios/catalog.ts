@@ -35,8 +35,6 @@ export class CatalogScenario implements Scenario {
   readonly #checks = new CatalogChecks();
   readonly #hosts: CatalogHosts;
   #lastKey = 0;
-  /** Number of clients and operators that have not ended. */
-  #actorCount = 0;
 
   constructor(options: SimOptions, parts: SimParts) {
     this.deployment = new Deployment(
@@ -50,32 +48,27 @@ export class CatalogScenario implements Scenario {
   start(): void {
     const { random, servers } = this.deployment;
     for (const server of servers) server.start();
-    this.#spawn(() => this.#hosts.operate());
+    this.deployment.spawnUser(() => this.#hosts.operate());
     for (let count = 0; count < CLIENT_COUNT; count++) {
-      this.#spawn(() => this.#runClient(random.fork("client")));
+      this.deployment.spawnUser(() => this.#runClient(random.fork("client")));
     }
   }
 
   async finish(): Promise<void> {
     const { deployment } = this;
-    const busy = (what: string) => this.#actorCount > 0 ? what : null;
     await deployment.runUntil(
       "convergence",
       CONVERGENCE_MS,
-      () => this.#hosts.difference() ?? busy("the operator still waits"),
+      () =>
+        this.#hosts.difference() ?? deployment.busy("the operator still waits"),
     );
-    this.#spawn(() => this.#useAll());
+    this.deployment.spawnUser(() => this.#useAll());
     await deployment.runUntil(
       "progress",
       CONVERGENCE_MS,
-      () => busy("a call still fails") ?? this.#hosts.difference(),
+      () => deployment.busy("a call still fails") ?? this.#hosts.difference(),
     );
     this.#checks.checkHistories();
-  }
-
-  #spawn(actor: () => Promise<void>): void {
-    this.#actorCount++;
-    this.deployment.spawn(() => actor().finally(() => this.#actorCount--));
   }
 
   async #runClient(random: SimRandom): Promise<void> {

@@ -5,6 +5,8 @@
  *
  * @module
  */
+import { copyEnvelope } from "../../../contracts/envelopes.ts";
+import type { TransportHandler } from "../../../contracts/transport.ts";
 import { isRaftError, type RaftErrorCode } from "../../../contracts/errors.ts";
 import { LocalHost } from "../../../host/raft_host.ts";
 import { parseHostOptions } from "../../../host/settings.ts";
@@ -45,11 +47,14 @@ const STEP_ALLOWANCE = 100_000;
 const CHECK_MS = 100;
 /** Longest time until a supervisor restarts a process whose disk has failed. */
 const RESTART_MS = 1_000;
+/** Longest delay of a request that arrives a second time. */
+const REPLAY_MS = 20_000;
 /** Why members stop if no disk has failed. */
 const PLANNED: readonly RaftErrorCode[] = [
   "stopped",
   "removed",
   "replacedDisk",
+  "conflict",
 ];
 
 export class Deployment {
@@ -65,7 +70,12 @@ export class Deployment {
   readonly servers: Server[] = [];
   /** Whether the phase with faults is over. */
   isCalm = false;
+  /** Called after each event of a server. If it throws, the run fails. */
+  afterEvent: ((server: Server) => void) | undefined;
+  /** Looks up a DNS name for a server. */
+  resolve: ((server: Server) => Promise<readonly string[]>) | undefined;
   readonly #hash = new TraceHash();
+  #userCount = 0;
 
   constructor(options: SimOptions, parts: SimParts, program: Program) {
     this.options = options;
@@ -74,6 +84,8 @@ export class Deployment {
     const time = this.time = new VirtualTime({
       observe: ({ host = 0, type }) => {
         for (const part of [time.now, host, type.length]) this.#hash.add(part);
+        const server = this.servers[host - 1];
+        if (server !== undefined) this.afterEvent?.(server);
       },
       maxSteps: (timeMs) => STEP_ALLOWANCE + MAX_STEPS_PER_MS * timeMs,
     });
@@ -111,6 +123,17 @@ export class Deployment {
   /** Runs an actor, such as a client. If it throws, the run fails. */
   spawn(actor: () => Promise<void>): void {
     actor().catch((error) => this.time.fail(error));
+  }
+
+  /** Like `spawn`, for a client or an operator that has to end. */
+  spawnUser(actor: () => Promise<void>): void {
+    this.#userCount++;
+    this.spawn(() => actor().finally(() => this.#userCount--));
+  }
+
+  /** Returns `reason` while an actor of `spawnUser` runs, and else `null`. */
+  busy(reason: string): string | null {
+    return this.#userCount > 0 ? reason : null;
   }
 
   /** Lets an actor wait. */
@@ -167,6 +190,7 @@ export class Server {
   readonly #deployment: Deployment;
   readonly #random: SimRandom;
   #life = 0;
+  #handler: TransportHandler | undefined;
 
   constructor(number: number, deployment: Deployment) {
     const { marks, options, parts, random, time } = deployment;
@@ -199,7 +223,7 @@ export class Server {
     const process = this.process = this.#newProcess();
     this.#run(process).catch((error) => {
       if (process.isOver || isRaftError(error, "stopped")) return;
-      if (isRaftError(error, "storageFailed")) this.#restart();
+      if (isRaftError(error, "storageFailed")) this.restart();
       else this.#deployment.time.fail(error);
     });
   }
@@ -212,6 +236,13 @@ export class Server {
     this.host = undefined;
     this.disk.crash();
     this.#deployment.wiring.crashed(this.number);
+  }
+
+  /** Kills the process, and starts another one soon, as a supervisor does. */
+  restart(): void {
+    this.crash();
+    void this.#deployment.sleep(this.#random.below(RESTART_MS))
+      .then(() => this.start());
   }
 
   /** Kills the process, and replaces the disk by an empty one. */
@@ -235,12 +266,16 @@ export class Server {
   }
 
   async #run(process: SimProcess): Promise<void> {
-    const { options, program, wiring } = this.#deployment;
+    const { options, program, resolve, wiring } = this.#deployment;
+    const transport = wiring.transport(this.number, process);
+    if (resolve) transport.resolve = () => process.outside(resolve(this));
+    const start = transport.start.bind(transport);
+    transport.start = (own, handler) => start(own, this.#replaying(handler));
     const host = await LocalHost.start(parseHostOptions({
       deployment: "simulation",
       address: this.address,
       storage: this.disk.open(process),
-      transport: wiring.transport(this.number, process),
+      transport,
       clock: process,
       log: false,
       tuning: { tickMs: options.clock.tickMs },
@@ -251,24 +286,49 @@ export class Server {
     await program(this, host);
   }
 
+  /**
+   * Delivers some requests of other hosts again much later, even to the next
+   * process. The network alone never does that.
+   */
+  #replaying(handler: TransportHandler): TransportHandler {
+    const deployment = this.#deployment;
+    const { duplicatePermille } = deployment.options.network;
+    this.#handler = handler;
+    return {
+      receive: (address, envelopes, storageId) => {
+        for (const envelope of envelopes) {
+          const { message } = envelope;
+          if (message.type !== "host" || message.kind !== "request") continue;
+          if (!this.#random.chance(2 * duplicatePermille)) continue;
+          const copy = copyEnvelope(envelope);
+          const delayMs = this.#random.below(REPLAY_MS);
+          deployment.time.later(delayMs, { type: "replay" }, () => {
+            if (deployment.isCalm || this.host === undefined) return;
+            this.process.enter(() =>
+              this.#handler?.receive(address, [copy], storageId)
+            );
+          });
+        }
+        handler.receive(address, envelopes, storageId);
+      },
+      ...handler.snapshot && { snapshot: handler.snapshot.bind(handler) },
+      ...handler.refused && { refused: handler.refused.bind(handler) },
+      peerState: handler.peerState.bind(handler),
+    };
+  }
+
   async #supervise(host: LocalHost, process: SimProcess): Promise<void> {
     for await (const event of host.events()) {
       if (process.isOver) return;
       if (event.type !== "stopped") continue;
       const { cause, code, message } = event.reason;
-      if (code === "storageFailed") return this.#restart();
+      if (code === "storageFailed") return this.restart();
       if (PLANNED.includes(code)) continue;
       const who = `Member ${event.id} of group ${event.group}`;
       this.#deployment.time.fail(
         new Error(`${who} stopped: ${code}: ${message}`, { cause }),
       );
     }
-  }
-
-  #restart(): void {
-    this.crash();
-    void this.#deployment.sleep(this.#random.below(RESTART_MS))
-      .then(() => this.start());
   }
 
   #newProcess(): SimProcess {

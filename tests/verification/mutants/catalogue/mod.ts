@@ -6,6 +6,7 @@
 import type { Mutant } from "../mutant.ts";
 import { CALLS } from "./calls.ts";
 import { CATALOG_BUGS } from "./catalog.ts";
+import { DISCOVERY_BUGS } from "./discovery.ts";
 import { DISKS } from "./disks.ts";
 import { EFFECTS } from "./effects.ts";
 import { ELECTIONS } from "./elections.ts";
@@ -29,6 +30,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FLOW,
   ...MEMBERSHIP_MUTANTS,
   ...DISKS,
+  ...DISCOVERY_BUGS,
   ...SERVICES,
   ...SESSIONS,
   ...TIME,
