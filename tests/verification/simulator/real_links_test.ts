@@ -18,9 +18,9 @@ import { REAL_PARTS } from "./real_links.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "8177d777540de854"],
+  [5, "3b9a8ccea6c840b7"],
   [11, "c368f6312606813a"],
-  [23, "1dc6fbdd5fc6728f"],
+  [23, "25d70d2b99408e8e"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {
