@@ -39,6 +39,8 @@ export class CatalogHosts {
   readonly #catalogs = new Map<LocalHost | undefined, Catalog<KvGroup>>();
   /** The catalog's machines of all processes, also of those that have ended. */
   readonly #machines: KvMachine[] = [];
+  /** The id of a storage and the number of a group that it has deleted. */
+  readonly #deleted = new Set<string>();
   #lastId = 0;
 
   constructor(deployment: Deployment, checks: CatalogChecks) {
@@ -84,6 +86,7 @@ export class CatalogHosts {
     const snapshots = { entries: everyCount || undefined, trailing };
     const machine = new KvMachine({ history: 5 });
     this.#machines.push(machine);
+    this.#watchStarts(host);
     this.#watchDeletions(host);
     let isReady = false;
     const catalog = await startCatalog(host, {
@@ -203,10 +206,28 @@ export class CatalogHosts {
       : { id, join: true };
   }
 
+  #watchStarts(host: LocalHost): void {
+    const start = host.startGroup.bind(host);
+    host.startGroup = (options) => {
+      const { group, join } = options;
+      const isNew = !host.groups().includes(group);
+      const problem = this.#deleted.has(`${host.storageId} ${group}`)
+        ? "which it has deleted"
+        : isNew && !join && this.#checks.hasStarted(group)
+        ? "as an initial member without data, although it is active"
+        : null;
+      if (problem !== null) {
+        const message = `${host.address} starts group ${group}, ${problem}`;
+        this.#deployment.time.fail(new Violation("catalog", message));
+      }
+      return start(options);
+    };
+  }
+
   #watchDeletions(host: LocalHost): void {
     const { marks, time } = this.#deployment;
     const destroy = host.destroyGroup.bind(host);
-    host.destroyGroup = (group, options) => {
+    host.destroyGroup = async (group, options) => {
       const live = [...this.entries.all.values()]
         .find((entry) => groupOf(entry) === group);
       if (live !== undefined) {
@@ -216,7 +237,8 @@ export class CatalogHosts {
       }
       const wasActive = this.#checks.hasStarted(group);
       marks.hit(wasActive ? "catalogDeleted" : "catalogAttemptGivenUp");
-      return destroy(group, options);
+      await destroy(group, options);
+      this.#deleted.add(`${host.storageId} ${group}`);
     };
   }
 

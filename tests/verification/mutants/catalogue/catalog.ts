@@ -158,6 +158,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-bootstraps-a-minority",
+    tests: ["tests/catalog/bootstrap_test.ts"],
     hazard,
     what: "a new group stores its data on a minority of the voters",
     patches: [{
@@ -168,6 +169,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-activates-early",
+    tests: ["tests/catalog/bootstrap_test.ts"],
     hazard,
     what: "a group becomes active before all its initial members have data",
     patches: [{

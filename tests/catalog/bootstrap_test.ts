@@ -1,0 +1,62 @@
+/** Tests when an entry of the catalog moves on to its next stage. */
+import { assertEquals } from "@std/assert";
+import { it } from "node:test";
+import type { GroupStatus, MemberStatus } from "@balsa/raft";
+import { nextStep } from "../../src/catalog/bootstrap.ts";
+import { activation, attempt } from "../../src/catalog/entries.ts";
+import { addressOf, withHosts } from "./hosts.ts";
+
+const NAME = { name: "a", created: 1, revision: 2 };
+
+function membersOf(...ids: number[]) {
+  return ids.map((id) => ({ id, address: addressOf(id) }));
+}
+
+/** Passes a function that returns the status of member 1 as one of three. */
+function withLeader(
+  test: (
+    leader: (
+      third: Partial<MemberStatus>,
+      second?: Partial<MemberStatus>,
+    ) => GroupStatus,
+  ) => void,
+): Promise<void> {
+  return withHosts(1, async (hosts) => {
+    const { catalog: { member, ready } } = await hosts.start(1);
+    await ready;
+    const status = member.status();
+    test((third, second = {}) => ({
+      ...status,
+      members: status.members.flatMap((own) =>
+        membersOf(1, 2, 3).map((one, at) => ({
+          ...{ ...own, ...one, lastContactMs: 0, matchIndex: 1 },
+          ...[{}, second, third][at],
+        }))
+      ),
+    }));
+  });
+}
+
+it("the leader chooses the voters that it hears from, if they are a majority", () =>
+  withLeader((leader) => {
+    const entry = { ...NAME, stage: "requested" } as const;
+    const step = (status: GroupStatus) => nextStep(entry, status, undefined);
+    const silent = { lastContactMs: 60_000 };
+    assertEquals(step(leader({})), attempt(entry, membersOf(1, 2, 3)));
+    assertEquals(step(leader(silent)), attempt(entry, membersOf(1, 2)));
+    assertEquals(step(leader(silent, silent)), undefined);
+  }));
+
+it("a group becomes active only when all its initial members have data", () =>
+  withLeader((leader) => {
+    const members = membersOf(1, 2, 3);
+    const entry = {
+      ...NAME,
+      stage: "bootstrapping",
+      group: 9,
+      members,
+    } as const;
+    const step = (own: GroupStatus) => nextStep(entry, leader({}), own);
+    assertEquals(step(leader({ matchIndex: 0 })), undefined);
+    assertEquals(step(leader({})), activation(entry, 9));
+  }));
