@@ -21,9 +21,10 @@ import type {
 } from "../contracts/status.ts";
 import {
   type Admission,
+  admittedId,
   NEWCOMER,
   type Newcomer,
-  placeOf,
+  unusedId,
   whileBusy,
 } from "./calls/admission.ts";
 import {
@@ -367,7 +368,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const { engine, member: { memberships } } = this.#options;
     checkOptions("Cannot admit a member", options, FORWARD_OPTIONS);
     checkOptions("Cannot admit a member", newcomer, NEWCOMER);
-    const { address, storageId } = newcomer;
+    const { address } = newcomer;
     assertAddress("Cannot admit a member: its address", address);
     engine.checkAddress(address);
     const wait = this.#wait(options);
@@ -380,12 +381,13 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
           throw refusal("notLeader", { leader, outcome: "notAppended" });
         }
         const status = this.status();
-        const before = status.conf;
-        const { change, id } = placeOf(status, { address, storageId });
-        const expect = before.version;
-        const { conf } = change === undefined
-          ? { conf: before }
-          : await memberships.request(change, { expect }, forwardable);
+        const admitted = admittedId(status, address);
+        const id = admitted ?? unusedId(status);
+        const change = { add: [{ id, address, role: "staging" }] } as const;
+        const expect = status.conf.version;
+        const { conf } = admitted === undefined
+          ? await memberships.request(change, { expect }, forwardable)
+          : status;
         return { id, members: conf.addresses, version: conf.version };
       });
     });

@@ -376,15 +376,15 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   ): Promise<MembershipOutcome>;
 
   /**
-   * Adds a server to the group as a new member, and chooses an id that the
-   * group has never used. Afterwards, start the member on this server with the
-   * new id and `join: true`. The member votes as soon as it has caught up. If
-   * the server never starts, the group continues to work.
+   * Lets the server at an address into the group, even if the group has removed
+   * a member there. The server becomes a new member, with an id that the group
+   * has never used, and votes as soon as it has caught up. A server without the
+   * option `id` finds this id by itself. If the server never starts, the group
+   * continues to work.
    *
    * You can call this method on any member, and retry the call. Until the new
-   * member votes, each call with the same `address` and `storageId` returns
-   * the same id. While other membership changes are in progress, the call
-   * waits.
+   * member votes, each call with the same `address` returns the same id. While
+   * other membership changes are in progress, the call waits.
    *
    * @throws {RaftError} `addressInUse` if a voter, a learner or a witness has
    * the address, or a code of {@linkcode RaftGroup.changeMembership}.

@@ -117,8 +117,9 @@ const SECTIONS: Program["sections"] = {
       help: "run one member",
       flags: SERVE_FLAGS,
       examples: [
+        "--raft 10.0.0.1:9001 --members 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001 --http 10.0.0.1:8001 --secret-file secret",
+        "--raft kv-1.kv:9001 --members kv:9001 --expect 3 --http kv-1.kv:8001 --secret-file secret",
         "--id 1 --members 1=127.0.0.1:9001",
-        "--join-at 10.0.0.1:8001 --raft 10.0.0.4:9001 --http 10.0.0.4:8001 --data data/new --secret-file secret",
       ],
       notes: SOURCES,
       isServer: true,

@@ -6,7 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import type { AutopilotOptions, MemberAddress } from "@balsa/raft";
+import type { AutopilotOptions, DnsMembers, MemberAddress } from "@balsa/raft";
 import { parseTime, usage, variableOf } from "@balsa/raft/internal/cli";
 import * as z from "zod";
 import type { ExitError } from "../util/exit.ts";
@@ -76,8 +76,11 @@ export interface SharedConfig {
 export interface ServeConfig extends SharedConfig {
   /** `null` if the data directory or the cluster determines the id. */
   readonly id: number | null;
-  /** The members that `--members` lists, ascending by id. */
-  readonly members: readonly MemberAddress[];
+  /**
+   * With `id`, the members and their ids. Without it, the addresses of the
+   * members, or their DNS name.
+   */
+  readonly members: readonly (string | MemberAddress)[] | DnsMembers;
   /** Address for clients. Port 0 selects a free port. */
   readonly http: HostPort;
   /** Address for clients of etcd, or `null`. Port 0 selects a free port. */
@@ -113,13 +116,8 @@ export interface ServeConfig extends SharedConfig {
   /** The group option `recheck`, by the number of the group. */
   readonly recheck: Readonly<Record<number, number>> | undefined;
   readonly data: string;
-  /** True if this member joins a running group. */
+  /** True if this member never bootstraps a cluster. */
   readonly join: boolean;
-  /**
-   * HTTP addresses of members, separated by commas. If this host has no data
-   * yet, it asks these members to add it to the cluster. `null` if `id` is set.
-   */
-  readonly joinAt: string | null;
   /** `null` if the autopilot is off. */
   readonly autopilot:
     | Pick<AutopilotOptions, "dryRun" | "goneMs" | "keep" | "voters">
@@ -151,8 +149,7 @@ export const SCHEME: RegExp = /^https?:\/\//;
 
 const HOST_PORT = /^(?:\[([0-9A-Fa-f:.]+)\]|([^\s:\[\]/?#@]+)):(\d{1,5})$/;
 const WANTED_HOST_PORT = "expected HOST:PORT";
-/** Describes the values that {@linkcode peerSchema} accepts. */
-export const WANTED_REACHABLE =
+const WANTED_REACHABLE =
   "expected a HOST:PORT that others can reach, not 0.0.0.0 or [::]";
 const WANTED_ID = "expected a whole number of at least 1";
 const WANTED_TIME =
@@ -160,8 +157,10 @@ const WANTED_TIME =
 const WANTED_DRAIN = "expected a time from 0 to 10m, such as 10s or 500ms";
 const WANTED_RECHECK =
   "expected GROUP=INDEX,GROUP=INDEX,… with each group once, or an INDEX of group 1";
+const WANTED_ADDRESSES =
+  "expected HOST:PORT,HOST:PORT,… with addresses that others can reach, not 0.0.0.0 or [::]; a list with ids needs --id";
 const WANTED_MEMBERS =
-  "expected ID=HOST:PORT,ID=HOST:PORT,… with addresses that others can reach, not 0.0.0.0 or [::]";
+  "expected ID=HOST:PORT,ID=HOST:PORT,… with addresses that others can reach, not 0.0.0.0 or [::]; for a list without ids, leave out --id";
 /** Wildcard hosts for listening on every address, as `URL` formats them. */
 const WILDCARDS: ReadonlySet<string> = new Set([
   "0.0.0.0",
@@ -179,8 +178,7 @@ const segmentSchema = wholeNumber.pipe(
 const idSchema = wholeNumber.pipe(z.int().min(1));
 const memberIdSchema = digits.pipe(z.int().min(1));
 const portSchema = wholeNumber.pipe(z.int().min(1).max(65_535));
-/** Accepts the names of deployments. */
-export const nameSchema: z.ZodType<string, string> = z.string().regex(
+const nameSchema = z.string().regex(
   /^[\x21-\x7e]{1,200}$/,
 );
 const pathSchema = z.string().min(1).max(4096);
@@ -201,17 +199,18 @@ const listenSchema = hostPortSchema.refine(({ port }) => port > 0);
  * An address that other members can reach. It is normalized, because members
  * compare addresses as text.
  */
-export const peerSchema: z.ZodType<string, string> = listenSchema
+const peerSchema = listenSchema
   .refine((address) =>
     URL.canParse(`http://${formatHostPort(address)}`) && !isWildcard(address)
   )
   .transform(formatHostPort);
 
-/** HTTP addresses of members, separated by commas. */
-const endpointsSchema = z.string().refine((text) =>
-  text.split(",").every((one) =>
-    peerSchema.safeParse(one.replace(SCHEME, "")).success
-  )
+/** `--members` without ids. */
+const addressesSchema = z.union([
+  z.array(z.string()),
+  z.string().transform((text) => text.split(",")),
+]).pipe(
+  z.array(z.string().regex(/^[^=]*$/).pipe(peerSchema)).min(1).max(MAX_MEMBERS),
 );
 
 /** Host names as in the `Host` header, but without a port. */
@@ -239,7 +238,7 @@ const durationSchema = anyTimeSchema.pipe(
 );
 const timeSchema = durationSchema.pipe(z.int().min(LEAST_TIMEOUT_MS));
 
-/** The members in `--members`, ascending by id. */
+/** `--members` with ids, ascending by id. */
 const membersSchema: z.ZodType<MemberAddress[]> = z.union([
   z.record(z.string(), z.string()).transform((record) =>
     Object.entries(record)
@@ -288,32 +287,18 @@ function isWildcard(address: HostPort): boolean {
  */
 export function readServeConfig(sources: ConfigSources): ServeConfig {
   const settings = new Settings(SERVE_FLAGS, sources);
-  const joinAt = settings.read(
-    "join-at",
-    endpointsSchema,
-    "expected HOST:PORT or HOST:PORT,HOST:PORT,…, each with https:// if the server uses TLS",
-  ) ?? null;
-  if (joinAt !== null) checkJoining(settings);
-  const id = joinAt === null
-    ? settings.required("id", idSchema, WANTED_ID)
-    : null;
-  const members = settings.read("members", membersSchema, WANTED_MEMBERS) ??
-    [];
-  checkMembers(members);
-  const listed = members.find((member) => member.id === id)?.address;
-  const raft = settings.read("raft", peerSchema, WANTED_REACHABLE) ?? listed;
-  if (listed !== undefined && raft !== listed) {
-    throw usage(
-      `Cannot use --raft: it is "${raft}", but --members has member ${id} at "${listed}"; use --raft-listen to listen on another address`,
-    );
-  }
+  const id = settings.read("id", idSchema, WANTED_ID) ?? null;
+  const { members, raft } = id === null
+    ? readAddresses(settings)
+    : readMembers(settings, id);
   const data = settings.read("data", pathSchema, "expected a directory") ??
-    join("data", `member-${id}`);
-  if (raft === undefined && !existsSync(data)) {
+    join("data", id === null ? "member" : `member-${id}`);
+  const isComplete = raft !== undefined && (id !== null || hasMembers(members));
+  if (!isComplete && !existsSync(data)) {
     throw lacksAddress({ id, members });
   }
   const http = settings.read("http", hostPortSchema, WANTED_HOST_PORT) ??
-    { host: "127.0.0.1", port: 8000 + (id ?? 0) };
+    { host: "127.0.0.1", port: 8000 + (id ?? 1) };
   const advertise = settings.read("advertise", peerSchema, WANTED_REACHABLE) ??
     null;
   if (advertise === null && isWildcard(http)) {
@@ -342,7 +327,6 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
       settings.read("host-names", hostNamesSchema, "expected NAME,NAME") ?? [],
     data,
     join: settings.isOn("join"),
-    joinAt,
     autopilot: readAutopilot(settings),
     drainMs: settings.read("drain", durationSchema, WANTED_DRAIN) ?? 1_000,
     exitWithStdin: settings.isOn("exit-with-stdin"),
@@ -489,21 +473,52 @@ function readFiles(settings: Settings): CredentialFiles {
   return files;
 }
 
-/**
- * Checks the flags that `--join-at` excludes or requires. Without `--join-at`,
- * the server can derive missing values from `--id` and `--members`.
- */
-function checkJoining(settings: Settings): void {
-  for (const name of ["id", "members"]) {
-    if (!settings.has(name)) continue;
-    throw usage(
-      `Cannot use --join-at with --${name}: the cluster chooses the id and knows its members`,
-    );
+/** The settings that tell where this member and the others are. */
+interface Places extends Pick<ServeConfig, "members"> {
+  readonly raft: string | undefined;
+}
+
+/** Reads the places of a member without `--id`. */
+function readAddresses(settings: Settings): Places {
+  const raft = settings.read("raft", peerSchema, WANTED_REACHABLE);
+  const list = settings.read("members", addressesSchema, WANTED_ADDRESSES) ??
+    [];
+  const twin = list.find((address, at) => list.indexOf(address) < at);
+  if (twin !== undefined) {
+    throw usage(`Cannot use --members: "${twin}" appears twice`);
   }
-  for (const name of ["raft", "http", "data"]) {
-    if (settings.has(name)) continue;
-    throw usage(`Cannot use --join-at without --${name}`);
+  const expect = settings.read(
+    "expect",
+    positiveSchema.pipe(z.int().max(MAX_MEMBERS)),
+    `expected a whole number from 1 to ${MAX_MEMBERS}`,
+  );
+  if (expect === undefined) return { members: list, raft };
+  const [dns] = list;
+  if (dns !== undefined && list.length === 1) {
+    return { members: { dns, expect }, raft };
   }
+  throw usage(
+    `Cannot use --expect: --members has ${list.length} addresses, expected one DNS name with a port`,
+  );
+}
+
+/** Reads the places of a member with `--id`. */
+function readMembers(settings: Settings, id: number): Places {
+  if (settings.has("expect")) {
+    throw usage("Cannot use --expect with --id: the cluster chooses the ids");
+  }
+  const members = settings.read("members", membersSchema, WANTED_MEMBERS) ?? [];
+  checkMembers(members);
+  const listed = members.find((member) => member.id === id)?.address;
+  const raft = settings.read("raft", peerSchema, WANTED_REACHABLE) ?? listed;
+  if (listed === undefined || raft === listed) return { members, raft };
+  throw usage(
+    `Cannot use --raft: it is "${raft}", but --members has member ${id} at "${listed}"; use --raft-listen to listen on another address`,
+  );
+}
+
+function hasMembers(members: ServeConfig["members"]): boolean {
+  return "dns" in members || members.length > 0;
 }
 
 function checkMembers(members: readonly MemberAddress[]): void {
@@ -530,16 +545,18 @@ export function lacksAddress(
   { id, members }: Pick<ServeConfig, "id" | "members">,
   data: "empty" | "withoutAddress" = "empty",
 ): ExitError {
-  if (members.length > 0) {
+  const isListed = hasMembers(members);
+  if (isListed && id !== null) {
     return usage(
       `Cannot use --members: the list does not contain this member (--id ${id})`,
     );
   }
+  const name = isListed ? "raft" : "members";
   return usage(
     data === "empty"
-      ? `Cannot start: --members (or ${
-        variableOf("members")
+      ? `Cannot start: --${name} (or ${
+        variableOf(name)
       }) is missing, and this member has no data yet`
-      : `Cannot start: the data does not contain the current address of member ${id}; use --members ${id}=HOST:PORT`,
+      : "Cannot start: the data does not contain the current address of this member; use --raft HOST:PORT",
   );
 }

@@ -136,17 +136,34 @@ const SHARED: readonly FlagSpec[] = [
 
 /** Flags of `serve`: one member. */
 export const SERVE_FLAGS: readonly FlagSpec[] = [
-  { name: "id", value: "N", help: "id of this member, at least 1" },
+  {
+    name: "raft",
+    value: "HOST:PORT",
+    help:
+      "address at which other members reach this member (with --id, its address in --members)",
+  },
   {
     name: "members",
-    value: "N=HOST:PORT,…",
+    value: "[ID=]HOST:PORT,…",
     help:
-      "ids and Raft addresses of the first members, as other members reach them",
+      "Raft addresses of the members, with ids only for --id; a server without data bootstraps a cluster with them, joins theirs, or replaces its old member",
+  },
+  {
+    name: "expect",
+    value: "N",
+    help:
+      "number of servers that bootstrap a cluster, if --members is one DNS name for all of them",
+  },
+  {
+    name: "id",
+    value: "N",
+    help: "id of this member, at least 1 (chosen by the cluster)",
   },
   {
     name: "http",
     value: "HOST:PORT",
-    help: "address for clients; port 0 selects a free port (127.0.0.1:8000+N)",
+    help:
+      "address for clients; port 0 selects a free port (127.0.0.1:8001, or 8000 + --id)",
   },
   {
     name: "etcd",
@@ -158,11 +175,6 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
     value: "HOST:PORT",
     help:
       "address of this member in `etcdctl member list` (host of --advertise, port of --etcd)",
-  },
-  {
-    name: "raft",
-    value: "HOST:PORT",
-    help: "Raft address of this member (its address in --members)",
   },
   {
     name: "raft-listen",
@@ -190,22 +202,18 @@ export const SERVE_FLAGS: readonly FlagSpec[] = [
   {
     name: "data",
     value: "DIR",
-    help: "data directory of this member, created if missing (data/member-N)",
+    help:
+      "data directory of this member, created if missing (data/member, or data/member-ID with --id)",
   },
   {
     name: "join",
-    help: "wait until an operator adds this member with `kv add`",
-  },
-  {
-    name: "join-at",
-    value: "HOST:PORT,…",
     help:
-      "join the running cluster with a member at this HTTP address; replaces --id and --members",
+      "never bootstrap a cluster; with --id, wait until an operator adds this member with `kv add`",
   },
   {
     name: "moved",
     help:
-      "use the new addresses in --members after this member, or all members, moved",
+      "use the new addresses in --raft and --members after this member, or all members, moved",
   },
   {
     name: "recheck",

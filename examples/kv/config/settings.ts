@@ -65,17 +65,6 @@ export class Settings {
     return this.#find(name) !== undefined;
   }
 
-  /** @throws {ExitError} Code 2, if the setting is missing or wrong. */
-  required<T>(name: string, schema: z.ZodType<T>, wanted: string): T {
-    const value = this.read(name, schema, wanted);
-    if (value !== undefined) return value;
-    throw usage(
-      `Cannot start: --${name} is missing; it can also be set by ${
-        variableOf(name)
-      } or as "${name}" in the --config file`,
-    );
-  }
-
   #find(name: string): { value: unknown; from: string } | undefined {
     const flag = this.#sources.flags.get(name);
     if (flag !== undefined) return { value: flag, from: "" };

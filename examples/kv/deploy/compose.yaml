@@ -9,7 +9,7 @@ x-member: &member
     dockerfile: examples/kv/deploy/Dockerfile
   command:
     - serve
-    - --members=1=kv-1:9001,2=kv-2:9001,3=kv-3:9001
+    - --members=kv-1:9001,kv-2:9001,kv-3:9001
     - --raft-listen=0.0.0.0:9001
     - --http=0.0.0.0:8000
     - --data=/data/member
@@ -35,17 +35,17 @@ x-member: &member
 services:
   kv-1:
     <<: *member
-    environment: { BALSA_ID: "1", BALSA_ADVERTISE: "kv-1:8000" }
+    environment: { BALSA_RAFT: "kv-1:9001", BALSA_ADVERTISE: "kv-1:8000" }
     ports: ["127.0.0.1:8001:8000"]
     volumes: ["data-1:/data", "./secrets/member:/secrets:ro"]
   kv-2:
     <<: *member
-    environment: { BALSA_ID: "2", BALSA_ADVERTISE: "kv-2:8000" }
+    environment: { BALSA_RAFT: "kv-2:9001", BALSA_ADVERTISE: "kv-2:8000" }
     ports: ["127.0.0.1:8002:8000"]
     volumes: ["data-2:/data", "./secrets/member:/secrets:ro"]
   kv-3:
     <<: *member
-    environment: { BALSA_ID: "3", BALSA_ADVERTISE: "kv-3:8000" }
+    environment: { BALSA_RAFT: "kv-3:9001", BALSA_ADVERTISE: "kv-3:8000" }
     ports: ["127.0.0.1:8003:8000"]
     volumes: ["data-3:/data", "./secrets/member:/secrets:ro"]
 

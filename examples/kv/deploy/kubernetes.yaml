@@ -1,10 +1,11 @@
-# Three members. Needs Kubernetes 1.28, the image `balsa-kv` and the secret `kv`.
+# Three members. Needs the image `balsa-kv` and the secret `kv`.
 apiVersion: v1
 kind: Service
 metadata:
   name: kv-members
 spec:
-  # Each pod gets a name, such as kv-1.kv-members. Its IP address may change.
+  # This name resolves to all pods. Each pod also gets a name of its own, such as
+  # kv-0.kv-members, which stays the same when its IP address changes.
   clusterIP: None
   # A member is ready only after it has found the others.
   publishNotReadyAddresses: true
@@ -45,9 +46,6 @@ metadata:
 spec:
   serviceName: kv-members
   replicas: 3
-  # The ids of members begin with 1.
-  ordinals:
-    start: 1
   # No member becomes ready alone, so all of them must start together.
   podManagementPolicy: Parallel
   # With the default strategy, Kubernetes could replace a healthy pod while another pod is down. See
@@ -84,10 +82,9 @@ spec:
           image: balsa-kv
           args:
             - serve
-            # When the cluster runs, replace this line by
-            # --join-at=https://kv:8000 and delete BALSA_ID below. After that,
-            # new pods join by themselves.
-            - --members=1=kv-1.kv-members:9001,2=kv-2.kv-members:9001,3=kv-3.kv-members:9001
+            - --members=kv-members:9001
+            # The same number as in `replicas`.
+            - --expect=3
             - --raft=$(POD).kv-members:9001
             - --raft-listen=0.0.0.0:9001
             - --http=0.0.0.0:8000
@@ -113,10 +110,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            - name: BALSA_ID
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
           ports:
             - name: https
               containerPort: 8000

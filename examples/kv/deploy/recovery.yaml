@@ -19,7 +19,7 @@ spec:
       image: balsa-kv
       args: [inspect, /data/member]
       # args: [force-new-cluster, /data/member, --group=1, --id=4, --deployment=kv-2, --yes]
-      # args: [restore, /data/kv.backup, --id=4, --members=4=kv-1.kv-members:9001, --deployment=kv-2, --data=/data/member]
+      # args: [restore, /data/kv.backup, --members=kv-0.kv-members:9001, --address=kv-0.kv-members:9001, --deployment=kv-2, --data=/data/member]
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -31,4 +31,4 @@ spec:
   volumes:
     - name: data
       persistentVolumeClaim:
-        claimName: data-kv-3
+        claimName: data-kv-0

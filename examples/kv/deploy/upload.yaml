@@ -1,9 +1,9 @@
-# Creates a new volume for the pod kv-1, and a pod with which you can copy a
+# Creates a new volume for the pod kv-0, and a pod with which you can copy a
 # backup to this volume. See "Kubernetes" in the operations guide.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: data-kv-1
+  name: data-kv-0
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -41,4 +41,4 @@ spec:
   volumes:
     - name: data
       persistentVolumeClaim:
-        claimName: data-kv-1
+        claimName: data-kv-0

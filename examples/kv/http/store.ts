@@ -21,14 +21,12 @@ import {
   type KvQuery,
   type KvResult,
 } from "@balsa/raft/machines/kv";
-import { fetchWithCa, type FetchWithCaOptions } from "@balsa/raft/tools";
 import type { Catalog } from "@balsa/raft/catalog";
 import type { BodyReader } from "./body.ts";
 import { SCHEME } from "../config/config.ts";
 import type { RequestEnv } from "./listen.ts";
 import {
   addressTo,
-  askMember,
   clusterOf,
   findMismatch,
   MISDIRECTED,
@@ -94,24 +92,10 @@ export interface KvStoreOptions {
   readonly closing: AbortSignal;
   /** How long a request waits for a leader and a quorum, in milliseconds. */
   readonly timeoutMs: number;
-  /** Handles the requests of this member to itself. */
-  readonly fetch: (request: Request) => Promise<Response>;
   /** Returns false if the token of a call is not valid any more. */
   readonly isAllowed: (call: Call) => boolean;
-  /** Returns the authorities of the other members, in PEM. */
-  readonly ca?: (() => string) | undefined;
   /** Name of the deployment, if known. */
   readonly deployment?: string | undefined;
-}
-
-/** A request to a member of the group. */
-export interface MemberRequest extends Omit<FetchWithCaOptions, "ca"> {
-  /** Id of the member. */
-  readonly id: number;
-  /** The `clientAddress` of the member. */
-  readonly address: string;
-  /** The path and query. */
-  readonly target: string;
 }
 
 /** Reads and writes one group for the HTTP handlers. */
@@ -127,8 +111,6 @@ export class KvStore {
   readonly #batcher: KvBatcher;
   readonly #bodies: BodyReader;
   readonly #catalog: () => Catalog<KvGroup>;
-  readonly #fetch: KvStoreOptions["fetch"];
-  readonly #ca: (() => string) | undefined;
   /** The status for stale reads. */
   #status: TimedStatus;
 
@@ -146,8 +128,6 @@ export class KvStore {
     this.#batcher = new KvBatcher(group, { timeoutMs });
     this.#bodies = options.bodies;
     this.#catalog = options.catalog;
-    this.#fetch = options.fetch;
-    this.#ca = options.ca;
     this.#status = { status: group.status(), takenAt: -Infinity };
   }
 
@@ -310,33 +290,6 @@ export class KvStore {
   ): Promise<Uint8Array> {
     if (!isForwarded(query)) refuseFollower(this, target);
     return this.#bodies.read(request, env, mostBytes);
-  }
-
-  /**
-   * Sends a request to a member, with the token of the client that `call` comes
-   * from. A request to this member does not use the network, because a member
-   * behind NAT may not reach its own address.
-   *
-   * @throws {WrongSender} If another server responds at the member's address.
-   */
-  async ask(
-    { env, request }: Call,
-    member: MemberRequest,
-  ): Promise<Response> {
-    const { address, id, target, ...options } = member;
-    const url = urlOf(address, target);
-    const authorization = headerOf(request, env, "authorization");
-    const headers = {
-      ...options.headers,
-      ...(authorization === undefined ? {} : { authorization }),
-    };
-    return id === this.group.id
-      ? await this.#fetch(new Request(url, { headers }))
-      : await askMember(
-        { id, cluster: this.cluster },
-        url,
-        (url) => fetchWithCa(url, { ...options, headers, ca: this.#ca?.() }),
-      );
   }
 }
 

@@ -19,7 +19,6 @@ import { ETCD_PATH } from "./etcd.ts";
 import { FIRST_GROUP, splitPath } from "../http/group_list.ts";
 import { deleteGroup, noSuchGroup, postGroup } from "../http/group_routes.ts";
 import { GroupStores, starting } from "../http/group_stores.ts";
-import { postJoin } from "./join.ts";
 import type { RequestEnv } from "../http/listen.ts";
 import { Metrics } from "../http/metrics.ts";
 import { receiverOf, SENDER } from "../http/receiver.ts";
@@ -56,7 +55,7 @@ export type { KvGroup } from "../http/store.ts";
 export interface KvAppOptions extends BodyLimits, WatchLimits {
   /** How long a request waits for a leader and a quorum, in milliseconds. */
   readonly timeoutMs: number;
-  /** Name of the deployment. Default: unknown, so `POST /join` ignores it. */
+  /** Name of the deployment. Default: unknown. */
   readonly deployment?: string | undefined;
   /**
    * Host names of this server. Browsers need one of them for writes. Without
@@ -69,11 +68,6 @@ export interface KvAppOptions extends BodyLimits, WatchLimits {
    * Default: none, so every client may change the cluster.
    */
   readonly tokens?: AccessTokens | undefined;
-  /**
-   * Returns the authorities, in PEM, that this member trusts in HTTPS requests
-   * to other members. Default: the authorities that the system trusts.
-   */
-  readonly ca?: (() => string) | undefined;
 }
 
 type KvContext = Context<{ Bindings: RequestEnv }>;
@@ -177,7 +171,6 @@ export class KvApp {
         ["POST", admin(first(postGroup))],
       ]],
       ["/groups/:id", [["DELETE", admin(first(deleteGroup))]]],
-      ["/join", [["POST", admin(first(postJoin))]]],
       ["/clusters", [["POST", admin(first(startCluster))]]],
       ["/cluster/*", [
         ["GET", async (call) => readCluster(await this.#cluster(call), call)],
@@ -305,9 +298,7 @@ export class KvApp {
         if (this.#catalog === undefined) throw starting("the member");
         return this.#catalog;
       },
-      fetch: this.fetch,
       isAllowed: (call) => this.#isAllowed(call),
-      ca: this.#options.ca,
       deployment: this.#options.deployment,
       timeoutMs: this.#options.timeoutMs,
     });

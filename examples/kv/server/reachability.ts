@@ -49,10 +49,10 @@ export async function isUnreachable(
   own: string,
 ): Promise<boolean> {
   if (!await isLoopback(own)) return false;
-  const others = members.filter(({ address }) => address !== own);
-  const areLocal = await Promise.all(
-    others.map(({ address }) => isLoopback(address)),
-  );
+  const others = ("dns" in members ? [members.dns] : members)
+    .map((member) => typeof member === "string" ? member : member.address)
+    .filter((address) => address !== own);
+  const areLocal = await Promise.all(others.map(isLoopback));
   return areLocal.includes(false);
 }
 

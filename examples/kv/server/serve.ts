@@ -43,7 +43,7 @@ import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
 import { usage } from "@balsa/raft/internal/cli";
 import { FIRST_GROUP } from "../http/group_list.ts";
 import { httpHostsOf } from "../http/certificate.ts";
-import { joinCluster, MemberStorage } from "./join.ts";
+import { MemberStorage } from "./member_storage.ts";
 import { listen } from "../http/listen.ts";
 import type { Log } from "../util/log.ts";
 import { pause } from "../util/pause.ts";
@@ -93,19 +93,12 @@ const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "diverged",
 ]);
 
-/** The settings of a member whose id is known. */
-interface MemberConfig extends ServeConfig {
-  readonly id: number;
-}
-
 /** The parts of the server that run before its member. */
 interface StartedHost {
   readonly host: RaftHost;
   readonly app: KvApp;
   /** Ends the server because another group than the first one has failed. */
   readonly fail: (reason: StopReason) => void;
-  readonly storage: MemberStorage;
-  readonly credentials: Credentials;
   /** Resolves with the reason when the process must stop. */
   readonly asked: Promise<string>;
 }
@@ -117,37 +110,37 @@ interface StartedHost {
  * @throws {ExitError} If the member cannot start.
  */
 export async function serve(
-  given: ServeConfig,
+  config: ServeConfig,
   io: ProcessIo,
 ): Promise<ExitCode> {
   const { log } = io;
-  log.settings = given.log;
+  log.settings = config.log;
+  if (config.id !== null) log.fields = { member: config.id };
   // Listen for signals before the first await, so that an early signal does not
   // interrupt the start.
-  const asked = stopRequested({ withStdin: given.exitWithStdin });
-  const advertised = parseHostPort(given.advertise ?? "")?.host ?? [];
-  const shares = shareFiles(given.etcd !== null);
+  const asked = stopRequested({ withStdin: config.exitWithStdin });
+  const advertised = parseHostPort(config.advertise ?? "")?.host ?? [];
+  const shares = shareFiles(config.etcd !== null);
   const credentials = readCredentials(
-    given.files,
+    config.files,
     (line, level) => log[level](`the member ${line}`),
-    httpHostsOf(given),
+    httpHostsOf(config),
   );
   await credentials.readChanged();
-  const transport = makeTransport(given, credentials, shares.peers);
+  const transport = makeTransport(config, credentials, shares.peers);
   setInterval(credentials.readChanged, CHECK_FILES_MS).unref();
   const app = new KvApp({
-    timeoutMs: given.timeoutMs,
-    deployment: given.deployment,
-    hostNames: given.hostNames.concat(given.http.host, advertised),
+    timeoutMs: config.timeoutMs,
+    deployment: config.deployment,
+    hostNames: config.hostNames.concat(config.http.host, advertised),
     tokens: credentials.tokens,
-    ca: credentials.ca,
     maxWatches: Math.floor(
       (shares.clients - reservedOf(shares.clients)) * WATCH_SHARE,
     ),
   });
   // Start HTTP first, because the other members need its port for redirects. If
   // the port is 0, the system chooses it now.
-  const server = await listen(given.http, app.reply, {
+  const server = await listen(config.http, app.reply, {
     tls: credentials.http,
     maxConnections: shares.clients,
     maxWaiting: shares.waiting,
@@ -167,7 +160,7 @@ export async function serve(
     name: "balsa_kv_disk_free_bytes",
     type: "gauge",
     help: "Free space on the disk of the data directory.",
-    read: () => freeBytes(given.data),
+    read: () => freeBytes(config.data),
   }, {
     name: "balsa_kv_http_connections",
     type: "gauge",
@@ -181,11 +174,11 @@ export async function serve(
     read: () => connections.evictedCount,
   });
   const http = formatHostPort(server.address);
-  const { data: directory, id, segmentBytes } = given;
+  const { data: directory, id, segmentBytes } = config;
   const storage = new MemberStorage({ directory, segmentBytes }, id);
   const scheme = credentials.http === undefined ? "" : "https://";
-  const clientAddress = `${scheme}${given.advertise ?? http}`;
-  const host = await startHost(given, {
+  const clientAddress = `${scheme}${config.advertise ?? http}`;
+  const host = await startHost(config, {
     clientAddress,
     storage,
     transport,
@@ -203,13 +196,14 @@ export async function serve(
   };
   let fail: (reason: StopReason) => void = () => {};
   const otherFailed = new Promise<StopReason>((resolve) => fail = resolve);
-  const { catalog, config, machine } = await startMember(
-    given,
-    { app, asked, credentials, fail, host, storage },
+  const { catalog, machine } = await startMember(
+    config,
+    { app, asked, fail, host },
     io,
   ).catch(undo);
   const group = catalog.member;
-  const warn = (line: string) => log.warn(`member ${config.id}: ${line}`);
+  log.fields = { member: group.id };
+  const warn = (line: string) => log.warn(`member ${group.id}: ${line}`);
   app.attach(catalog, machine);
   const etcd = await startEtcd(config, {
     ...{ app, clientAddress, credentials, group, machine },
@@ -226,12 +220,12 @@ export async function serve(
   }
   if (config.moved) {
     log.info(
-      `member ${config.id} moved to ${host.address}; if the other members are running, also run: kv move ${config.id}=${host.address}`,
+      `member ${group.id} moved to ${host.address}; if the other members are running, also run: kv move ${group.id}=${host.address}`,
     );
   }
   if (config.raftListen === null && await isUnreachable(config, host.address)) {
     log.warn(
-      `member ${config.id} listens at ${host.address}, a loopback address that other hosts cannot reach; see --raft-listen`,
+      `member ${group.id} listens at ${host.address}, a loopback address that other hosts cannot reach; see --raft-listen`,
     );
   }
   const open = await findOpenAddresses(credentials.tokens, [
@@ -245,11 +239,11 @@ export async function serve(
       } can change all data and remove members; see --token-file`,
     );
   }
-  const page = `${scheme || "http://"}${given.advertise ?? http}/`;
+  const page = `${scheme || "http://"}${config.advertise ?? http}/`;
   // The launcher prints the address of the dashboard itself.
   if (!config.exitWithStdin) log.info(`the dashboard is at ${page}`);
   const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
-  io.out(`ready id=${config.id} http=${http} raft=${host.address}${etcdPart}`);
+  io.out(`ready id=${group.id} http=${http} raft=${host.address}${etcdPart}`);
   const reason = await Promise.race([asked, group.closed, otherFailed]);
   host.drain();
   connections.drain();
@@ -320,43 +314,15 @@ async function startHost(
     }
     if (error instanceof RangeError && config.raft === null) {
       // After `force-new-cluster`, only the log contains the new address.
-      const hasData = parts.storage.id !== undefined;
+      const { hasData } = parts.storage;
       throw lacksAddress(config, hasData ? "withoutAddress" : "empty");
     }
     throw startError(error, config);
   }
 }
 
-/**
- * Determines the id of the member: from the settings, from the data directory,
- * or from the cluster that this server joins.
- *
- * Until a joining server has received data, it asks the cluster for its id at
- * each start. The stored id may be outdated, because the cluster may have
- * removed the member, or the server may have a new address.
- */
-async function identify(
-  config: ServeConfig,
-  { asked, credentials, host, storage }: StartedHost,
-  io: ProcessIo,
-): Promise<MemberConfig> {
-  const id = config.id ?? (storage.knowsMembers ? storage.id : undefined);
-  if (id !== undefined) return { ...config, id };
-  const { ca, tokens: { admin, client } } = credentials;
-  const joined = await joinCluster({
-    joinAt: config.joinAt ?? "",
-    address: host.address,
-    storageId: storage.storageId,
-    deployment: config.deployment,
-    token: () => (admin ?? client)?.()[0],
-    ca,
-    asked,
-  }, io);
-  return { ...config, ...joined };
-}
-
 /** Returns the options of this host's member of a group. */
-function optionsOf(config: MemberConfig, number: number): NamedGroupOptions {
+function optionsOf(config: ServeConfig, number: number): NamedGroupOptions {
   return {
     // Watches use the machine's own history, and not the change feed.
     limits: { timeoutMs: config.timeoutMs, maxFeedEntries: 0 },
@@ -396,23 +362,27 @@ async function untilRemoved(catalog: Catalog<KvGroup>): Promise<string | null> {
 }
 
 interface StartedMember {
-  readonly config: MemberConfig;
   readonly catalog: Catalog<KvGroup>;
   /** The machine of the first group. */
   readonly machine: KvMachine;
 }
 
 async function startMember(
-  given: ServeConfig,
-  started: StartedHost,
+  config: ServeConfig,
+  { app, asked, fail, host }: StartedHost,
   io: ProcessIo,
 ): Promise<StartedMember> {
-  const { app, fail, host, storage: { id } } = started;
-  const config = await identify(given, started, io);
-  io.log.fields = { member: config.id };
-  const bootstrap = config.join || config.joinAt !== null
-    ? { join: true } as const
-    : { members: config.members };
+  const { id, join, members, moved } = config;
+  let ownId = id;
+  const waiting = new AbortController();
+  void asked.then((reason) =>
+    waiting.abort(
+      new ExitError(
+        EXIT.ok,
+        `Stopped before the member has joined the cluster: ${reason}`,
+      ),
+    )
+  );
   const newMachine = () =>
     new KvMachine({
       history: config.history,
@@ -422,24 +392,16 @@ async function startMember(
     });
   // If the disk fails, thousands of groups can stop at once.
   const recordings = new Throttle((line) =>
-    io.log.warn(`member ${config.id}: ${line}`)
+    io.log.warn(`member ${ownId}: ${line}`)
   );
   try {
-    // The cluster has given the server a new id, because the old member was
-    // removed or has another address.
-    if (id !== undefined && id !== config.id) {
-      // With `wholeGroup`, the server can use its old id again. The cluster
-      // assigns this id again if the server returns to its old address.
-      await host.destroyGroup(FIRST_GROUP, { wholeGroup: true });
-      io.log.info(
-        `member ${config.id} replaces member ${id}, which had received no data; if member ${id} is still in the cluster, run: kv remove ${id}`,
-      );
-    }
     const machine = newMachine();
-    const hasMoved = config.moved && id === config.id;
     const catalog = await startCatalog(host, {
-      id: config.id,
-      ...hasMoved ? { members: config.members } : bootstrap,
+      id: id ?? undefined,
+      // With `--id` and `--join`, the list only tells this member's address.
+      members: id !== null && join && !moved ? undefined : members,
+      join: join && (id === null || !moved),
+      signal: waiting.signal,
       ...optionsOf(config, FIRST_GROUP),
       machine,
       newMachine,
@@ -462,13 +424,14 @@ async function startMember(
         if (name === null || !isRaftError(cause, "diverged")) return;
         const error = withAdvice(cause, name);
         const { code, message } = error;
-        io.log.error(`member ${config.id} failed: ${code}: ${message}`, {
+        io.log.error(`member ${ownId} failed: ${code}: ${message}`, {
           code,
         });
         fail(error);
       },
     });
-    return { config, catalog, machine };
+    ownId = catalog.member.id;
+    return { catalog, machine };
   } catch (error) {
     const isDiverged = isRaftError(error, "diverged");
     throw startError(

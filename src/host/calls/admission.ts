@@ -6,9 +6,8 @@
 import type { MemberAddress, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { OptionTable } from "../../util/option_checks.ts";
-import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
+import type { GroupStatus } from "../../contracts/status.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { MembershipChange } from "./membership_change.ts";
 import type { Wait } from "./pending_call.ts";
 import { sleep } from "../../util/timers.ts";
 
@@ -19,19 +18,9 @@ const BUSY_MS = 50;
 export interface Newcomer {
   /** The address at which other hosts will reach the server. */
   readonly address: string;
-  /**
-   * Id of the server's data directory, if known. This is the `storageId` of
-   * the opened storage. If the server loses its data before it can vote, its
-   * new data directory has another `storageId`. The group then gives the
-   * server a new id.
-   */
-  readonly storageId?: string | undefined;
 }
 
-export const NEWCOMER: OptionTable<Newcomer> = {
-  address: null,
-  storageId: null,
-};
+export const NEWCOMER: OptionTable<Newcomer> = { address: null };
 
 /** The place of a new member in its group. */
 export interface Admission {
@@ -74,48 +63,31 @@ export async function whileBusy<T>(
   }
 }
 
-/** Returns the lowest id that a group has never used. */
-export function unusedId(
-  members: readonly { readonly id: MemberId }[],
-  removed: readonly MemberId[],
-): MemberId {
-  const used = new Set([...members.map(({ id }) => id), ...removed]);
-  let id = 1;
-  while (used.has(id)) id++;
-  return id;
-}
-
 /**
- * Returns the id for a new server, and the change that adds it. The change is
- * `undefined` if an earlier request has already added the server.
- *
- * If the staging member at this address has another data directory, the server
- * lost its data before it could vote. The change then replaces the old member
- * with a new member, which has a new id.
+ * Returns the id of the member that an earlier call has admitted at an address.
  *
  * @throws {RaftError} `addressInUse` if a voter, a learner or a witness has the
  * address.
  */
-export function placeOf(
-  { conf, members }: {
-    readonly conf: GroupStatus["conf"];
-    readonly members: readonly Pick<MemberStatus, "id" | "address" | "role">[];
-  },
-  { address, storageId }: Newcomer,
-): { readonly id: MemberId; readonly change?: MembershipChange } {
+export function admittedId(
+  { members }: GroupStatus,
+  address: string,
+): MemberId | undefined {
   const found = members.find((member) => member.address === address);
-  if (found !== undefined && found.role !== "staging") {
-    throw new RaftError(
-      "addressInUse",
-      `Cannot add a member at "${address}": this is the address of member ${found.id}. If member ${found.id} has lost its data, remove it first`,
-      { outcome: "notAppended" },
-    );
-  }
-  const registered = conf.storageIds.find(({ id }) => id === found?.id);
-  const isSame = registered === undefined || storageId === undefined ||
-    registered.storageId === storageId;
-  if (found !== undefined && isSame) return { id: found.id };
-  const id = unusedId(members, conf.removed);
-  const remove = found === undefined ? [] : [found.id];
-  return { id, change: { add: [{ id, address, role: "staging" }], remove } };
+  if (found === undefined || found.role === "staging") return found?.id;
+  throw new RaftError(
+    "addressInUse",
+    `Cannot add a member at "${address}": this is the address of member ${found.id}. If it has lost its data, start it without an id, and it replaces itself`,
+    { outcome: "notAppended" },
+  );
+}
+
+/** Returns the lowest id that a group has never used. */
+export function unusedId(
+  { conf, members }: Pick<GroupStatus, "conf" | "members">,
+): MemberId {
+  const used = new Set([...members.map(({ id }) => id), ...conf.removed]);
+  let id = 1;
+  while (used.has(id)) id++;
+  return id;
 }

@@ -72,19 +72,20 @@ export async function joinResponse(
  * @param status The status of the leader.
  */
 function placeFor(
-  { conf, members }: GroupStatus,
+  status: GroupStatus,
   { address, storageId }: Applicant,
   electionMs: number,
 ):
   | { readonly id: MemberId; readonly change?: MembershipChange }
   | { readonly reason: string } {
+  const { conf, members } = status;
   if (conf.removedAddresses?.includes(address) === true) {
     return {
       reason:
         `the member at "${address}" was removed from the group. To let it return, run \`balsa add ${address}\` or call admit()`,
     };
   }
-  const id = unusedId(members, conf.removed);
+  const id = unusedId(status);
   const old = members.find((member) => member.address === address);
   if (old === undefined) {
     return { id, change: { add: [{ id, address, role: "staging" }] } };

@@ -68,7 +68,8 @@ const SITUATIONS: Readonly<Record<string, string>> = {
     cluster
     kv backup kv.backup
     lose 1 2 3`,
-  "Replacing a member": "cluster; lose 2",
+  "Replacing a member": "cluster",
+  "Adding and removing servers": "cluster",
   "Replace members automatically": `
     export BALSA_AUTOPILOT=3 BALSA_AUTOPILOT_AFTER=10s BALSA_AUTOPILOT_DRY_RUN=true
     cluster
@@ -127,7 +128,7 @@ const ADDRESSES = ["127.0.0.1:800", "127.0.0.1:900", "127.0.0.1:910"] as const;
 const PORT_COUNT = 10 * ADDRESSES.length;
 
 /** Commands that only read, so that the test can repeat them. */
-const READS = /^kv (explain|list|members|restart-plan)[^;]*$/;
+const READS = /^(balsa|kv) (explain|list|members|restart-plan)[^;]*$/;
 
 /** Values that differ between runs. */
 const VARYING: readonly RegExp[] = [

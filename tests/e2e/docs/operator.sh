@@ -5,7 +5,7 @@
 exec 2>&1 </dev/null
 mkdir -p data logs pids units
 
-balsa() { $BALSA "$@"; }
+balsa() { BALSA_ENDPOINT=127.0.0.1:8001 $BALSA "$@"; }
 
 deno() {
   if [ "$2" = sim ]; then shift 2; $SIMULATOR "$@"; fi
@@ -47,10 +47,14 @@ systemctl() {
   if [ "$1" != start ]; then end TERM "$(cat "$unit")"; fi
   if [ "$1" = stop ]; then return; fi
   # As with systemd, the command does not tell whether the service fails.
-  kv serve --id "$machine" --http "127.0.0.1:800$machine" \
-    --members 1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003 \
-    --data "data/member-$machine" || true
-  echo "$log" >"$unit"
+  (
+    export BALSA_HTTP="127.0.0.1:800$machine" BALSA_RAFT="127.0.0.1:900$machine" \
+      BALSA_MEMBERS=127.0.0.1:9001,127.0.0.1:9002,127.0.0.1:9003 \
+      BALSA_DATA="data/member-$machine"
+    if [ -e "member-$machine.env" ]; then export $(cat "member-$machine.env"); fi
+    kv serve || true
+    echo "$log" >"$unit"
+  )
 }
 
 # Sends a request to the first member until it succeeds.
@@ -124,9 +128,11 @@ END
 }
 
 # Replaces the addresses and paths in the files of examples/kv/deploy by those of
-# member $1 on this host.
+# member $1 on this host. The members differ in their ports here, so a list
+# replaces their DNS name.
 localize() {
-  sed -e "s/\$(POD)/kv-$1/g" -e "s/0\.0\.0\.0\|localhost/kv-$1/g" \
+  sed -e '/--expect=/d' -e 's/=kv-members:9001/=kv-1:9001,kv-2:9001,kv-3:9001/' \
+    -e "s/\$(POD)\|%H/kv-$1/g" -e "s/0\.0\.0\.0\|localhost/kv-$1/g" \
     -e 's/kv-\([1-3]\)[a-z.-]*:8000/127.0.0.1:800\1/g' \
     -e 's/kv-\([1-3]\)[a-z.-]*:9001/127.0.0.1:900\1/g' \
     -e "s:/data/member\|/var/lib/kv/member:data/member-$1:g" \
@@ -136,8 +142,13 @@ localize() {
 # Starts three members with the flags in the file $1.
 deploy() {
   for id in 1 2 3; do
-    kv serve --id "$id" \
-      $(localize "$id" <"$1" | sed -n 's/^ *-* *\(--[^ ]*=[^ ]*\).*/\1/p') &
+    (
+      file=$(localize "$id" <"$1")
+      # compose.yaml has the variables of all members, each with its own port.
+      export BALSA_DRAIN $(echo "$file" | sed 's/: "/=/g' |
+        grep -o "BALSA_[A-Z]*=127.0.0.1:[0-9]*$id\b")
+      kv serve $(echo "$file" | sed -n 's/^ *-* *\(--[^ ]*=[^ ]*\).*/\1/p')
+    ) &
   done
   wait
   ! grep '^exit code' logs/*

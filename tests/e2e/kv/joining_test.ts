@@ -1,11 +1,6 @@
-/** Tests machines that join a running cluster by the address of a member. */
-import {
-  assert,
-  assertEquals,
-  assertMatch,
-  assertStringIncludes,
-} from "@std/assert";
-import { writeFileSync } from "node:fs";
+/** Tests servers that bootstrap, join and rejoin a cluster without ids. */
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { ServerProcess } from "./server_process.ts";
@@ -52,17 +47,46 @@ function withToken(): string[] {
   return ["--admin-token-file", join(directory, "token")];
 }
 
-function startFirst(): ServerProcess {
-  return start(0, "--id", "1", "--members", `1=${raft[0]}`, ...withToken());
+/** Starts a machine without an id. `listed` are the machines in `--members`. */
+function serve(
+  machine: number,
+  listed: readonly number[],
+  ...args: string[]
+): ServerProcess {
+  const members = ["--members", listed.map((at) => raft[at]).join()];
+  const own = ["--raft", `${raft[machine]}`, ...withToken()];
+  return start(machine, ...members, ...own, ...args);
 }
 
-/** Starts a machine that joins at the HTTP address of another one. */
-function joinAt(other: number, machine: number): ServerProcess {
-  return start(
-    machine,
-    ...["--join-at", `${http[other]}`, "--raft", `${raft[machine]}`],
-    ...withToken(),
-  );
+/** Kills a server, and deletes the data of its machine. */
+async function wipe(
+  server: ServerProcess | undefined,
+  machine: number,
+): Promise<void> {
+  await server?.signal("SIGKILL");
+  rmSync(join(directory, `machine-${machine}`), { recursive: true });
+}
+
+/** Sends a request until it succeeds, and returns the body of the response. */
+async function call(
+  machine: number,
+  path: string,
+  init: RequestInit = {},
+): Promise<string> {
+  for (;;) {
+    const url = `http://${http[machine]}${path}`;
+    const headers = { ...HEADERS, ...init.headers };
+    const response = await fetch(url, { ...init, headers });
+    const text = await response.text();
+    if (response.ok) return text;
+    // The leader refuses a change while it does not hear from a quorum.
+    assert(response.status >= 500 || text.includes("quorumAtRisk"), text);
+    await sleep(20);
+  }
+}
+
+function changeMembers(change: object): Promise<string> {
+  return call(0, "/members", { method: "POST", body: JSON.stringify(change) });
 }
 
 /** Waits until a machine reports these members with their roles. */
@@ -80,161 +104,113 @@ async function untilMembers(machine: number, expected: string): Promise<void> {
   }
 }
 
-describe("serve --join-at", () => {
-  it("adds the server through any member, and later continues without the cluster's help", async () => {
-    const second = joinAt(0, 1);
-    await second.errorLine(/^cannot join yet, trying again: Cannot reach/);
-    startFirst();
-    assertMatch((await second.line(/^ready/)).input, /^ready id=2 /);
-    await untilMembers(0, "1 voter,2 voter");
-
-    // An earlier process of machine 2 was killed after its request. It has left
-    // a member that does not exist, which must not vote.
-    const response = await fetch(`http://${http[0]}/join`, {
-      method: "POST",
-      headers: HEADERS,
-      body: JSON.stringify({ address: raft[2] }),
-    });
-    assertEquals([response.status, (await response.json()).id], [200, 3]);
-    await untilMembers(1, "1 voter,2 voter,3 staging");
-
-    const third = joinAt(1, 2);
-    await third.line(/^ready id=3 /);
-    await untilMembers(0, "1 voter,2 voter,3 voter");
-    const url = `http://${http[2]}/kv/a`;
-    const put = await fetch(url, {
-      method: "PUT",
-      body: "kept",
-      // With this key, the members retry the write if the leader changes.
-      headers: { "idempotency-key": "writer/1" },
-    });
-    assertEquals(put.status, 200, await put.text());
-
-    // The address in its --join-at does not respond any more.
-    await Promise.all([second.signal("SIGKILL"), third.signal("SIGKILL")]);
-    await joinAt(1, 2).line(/^ready id=3 /);
-    assertEquals(await (await fetch(url)).text(), "kept");
+describe("serve without --id", () => {
+  it("returns to all groups with their data after it has lost its disk", async () => {
+    const all = [0, 1, 2];
+    const servers = all.map((machine) => serve(machine, all));
+    await Promise.all(servers.map((server) => server.line(/^ready/)));
+    const groups = [1, 7, 8];
+    for (const group of groups.slice(1)) {
+      const body = JSON.stringify({ group });
+      const headers = { "idempotency-key": `operator/${group}` };
+      await call(0, "/groups", { method: "POST", body, headers });
+    }
+    for (const group of groups) {
+      const init = { method: "PUT", body: `value ${group}` };
+      await call(0, `/groups/${group}/kv/a`, init);
+    }
+    // In the end, no disk is left that has received the writes themselves.
+    for (const machine of all) {
+      await wipe(servers[machine], machine);
+      const id = 4 + machine;
+      await serve(machine, all).line(new RegExp(`^ready id=${id} `));
+      for (;;) {
+        const listed: { voters: number[] }[] =
+          JSON.parse(await call(machine, "/groups")).groups;
+        const done = listed.filter(({ voters }) =>
+          voters.length === 3 && voters.includes(id)
+        );
+        if (done.length === groups.length) break;
+        await sleep(20);
+      }
+      for (const group of groups) {
+        const value = await call(machine, `/groups/${group}/kv/a`);
+        assertEquals(value, `value ${group}`);
+      }
+    }
   });
 
-  it("also works with the address of a witness", async () => {
+  it("joins through any member, and later continues without that member", async () => {
+    const second = serve(1, [0]);
+    serve(0, [0]);
+    await second.line(/^ready id=2 /);
+    await untilMembers(0, "1 voter,2 voter");
+    const third = serve(2, [1]);
+    await untilMembers(0, "1 voter,2 voter,3 voter");
+    await third.line(/^ready id=3 /);
+    await call(2, "/kv/a", { method: "PUT", body: "kept" });
+    await Promise.all([second.signal("SIGKILL"), third.signal("SIGKILL")]);
+    await serve(2, [1]).line(/^ready id=3 /);
+    assertEquals(await call(2, "/kv/a"), "kept");
+  });
+
+  it("also joins through a witness", async () => {
     const witness = ["--id", "3", "--members", `3=${raft[2]}`, "--join"];
-    const servers = [
-      startFirst(),
-      joinAt(0, 1),
-      start(2, ...witness, ...withToken()),
-    ];
+    const servers = [serve(0, [0]), serve(1, [0]), start(2, ...witness)];
     await Promise.all(servers.map((server) => server.line(/^ready/)));
     await untilMembers(0, "1 voter,2 voter");
-    const add = [{ id: 3, address: raft[2], role: "witness" }];
-    let status: number;
-    let text: string;
-    do {
-      const response = await fetch(`http://${http[0]}/members`, {
-        method: "POST",
-        headers: HEADERS,
-        body: JSON.stringify({ add }),
-      });
-      status = response.status;
-      text = await response.text();
-      // The leader refuses a change while it does not hear from a quorum.
-    } while (text.includes("quorumAtRisk"));
-    assertEquals(status, 200, text);
-    await joinAt(2, 3).line(/^ready id=4 /);
+    await changeMembers({
+      add: [{ id: 3, address: raft[2], role: "witness" }],
+    });
+    await serve(3, [2]).line(/^ready id=4 /);
     await untilMembers(0, "1 voter,2 voter,3 witness,4 voter");
   });
 
-  it("exits with the reason if the cluster refuses the server", async () => {
-    await startFirst().line(/^ready/);
-    const args = ["--join-at", `${http[0]}`, "--raft", `${raft[0]}`];
-    const [listen] = raft.slice(1);
-    const anonymous = await start(1, ...args, "--raft-listen", `${listen}`)
-      .end();
-    assertEquals(anonymous.code, 1);
-    assertStringIncludes(anonymous.err, "the administrator's token");
-    const twin = await start(
-      1,
-      ...[...args, "--raft-listen", `${listen}`, ...withToken()],
-    ).end();
-    assertEquals(twin.code, 1);
-    assertStringIncludes(twin.err, "this is the address of member 1");
+  it("finds the members by a DNS name", async () => {
+    const name = `${raft[0]}`.replace("127.0.0.1", "localhost");
+    const args = ["--raft", `${raft[0]}`, "--members", name, "--expect", "1"];
+    await start(0, ...args).line(/^ready id=1 /);
   });
 
-  it("can join with the right --deployment after the cluster refused the wrong one", async () => {
+  it("can join with the right --deployment after it has tried a wrong one", async () => {
     const right = ["--deployment", "kv-2"];
-    const bootstrap = ["--id", "1", "--members", `1=${raft[0]}`];
-    await start(0, ...bootstrap, ...right).line(/^ready/);
-    const args = ["--join-at", `${http[0]}`, "--raft", `${raft[1]}`];
-    const { code, err } = await start(1, ...args).end();
-    assertEquals(code, 1);
-    assertStringIncludes(err, "use --deployment kv-2");
-    await start(1, ...args, ...right).line(/^ready id=2 /);
+    await serve(0, [0], ...right).line(/^ready/);
+    const wrong = serve(1, [0]);
+    await wrong.errorLine(/"kv-2"/);
+    await wrong.signal("SIGTERM");
+    await serve(1, [0], ...right).line(/^ready id=2 /);
   });
 
-  it("ends with code 3 when the server is removed, so that no supervisor starts it again", async () => {
-    await startFirst().line(/^ready/);
-    const second = joinAt(0, 1);
+  it("ends with code 3 when it is removed, and stays out until its address is admitted", async () => {
+    serve(0, [0]);
+    const second = serve(1, [0]);
+    await second.line(/^ready/);
     await untilMembers(0, "1 voter,2 voter");
-    const response = await fetch(`http://${http[0]}/members`, {
-      method: "POST",
-      headers: HEADERS,
-      body: JSON.stringify({ remove: [2] }),
-    });
-    assertEquals(response.status, 200, await response.text());
+    await changeMembers({ remove: [2] });
     const { code, err } = await second.end();
     assertEquals(code, 3, err);
     assertStringIncludes(err, "It was removed from group 1");
     assert(!err.includes("recording"), err);
+    await wipe(second, 1);
+    const empty = serve(1, [0]);
+    await empty.errorLine(/was removed from the group/);
+    await changeMembers({ admit: raft[1] });
+    await empty.line(/^ready id=3 /);
+    await untilMembers(0, "1 voter,3 voter");
   });
 
-  it("asks again after a restart if it has received no data, and gets a new id if its member was removed", async () => {
-    await startFirst().line(/^ready/);
-    const join = ["--join-at", `${http[0]}`, ...withToken()];
-    // The cluster cannot reach the machine, because nobody listens there.
-    const wrong = ["--raft", `${raft[2]}`, "--raft-listen", `${raft[1]}`];
-    for (let run = 0; run < 2; run++) {
-      const second = start(1, ...join, ...wrong);
-      await second.line(/^ready id=2 /);
-      await second.signal("SIGKILL");
+  it("answers health checks and stops on a signal while --join keeps it from bootstrapping", async () => {
+    const server = serve(0, [0], "--join");
+    const reason = "has a group that this host could join";
+    await server.errorLine(new RegExp(reason));
+    for (const path of ["/livez", "/healthz"]) {
+      assertEquals((await fetch(`http://${http[0]}${path}`)).status, 200);
     }
-    // At another address, the machine joins as a new member.
-    const other = ["--raft", `${raft[3]}`, "--raft-listen", `${raft[1]}`];
-    for (const [address, id] of [[other, 3], [wrong, 2]] as const) {
-      const machine = start(1, ...join, ...address);
-      await machine.line(new RegExp(`^ready id=${id} `));
-      await machine.signal("SIGKILL");
-    }
-    const response = await fetch(`http://${http[0]}/members`, {
-      method: "POST",
-      headers: HEADERS,
-      body: JSON.stringify({ remove: [2, 3] }),
-    });
-    assertEquals(response.status, 200, await response.text());
-    const last = joinAt(0, 1);
-    await last.errorLine(/^member 4 replaces member 2, .* kv remove 2$/);
-    await last.line(/^ready id=4 /);
-    await untilMembers(0, "1 voter,4 voter");
-  });
-
-  it("uses the new token if it changes while the server waits for the cluster", async () => {
-    const file = join(directory, "changing-token");
-    writeFileSync(file, "old-token");
-    const second = start(
-      1,
-      ...["--join-at", `${http[0]}`, "--raft", `${raft[1]}`],
-      ...["--admin-token-file", file],
-    );
-    await second.errorLine(/^cannot join yet/);
-    writeFileSync(file, TOKEN);
-    await second.errorLine(/uses the new content of .*changing-token$/);
-    startFirst();
-    await second.line(/^ready id=2 /);
-  });
-
-  it("stops on a signal while it waits for the cluster", async () => {
-    const server = joinAt(0, 1);
-    await server.errorLine(/^cannot join yet/);
+    const ready = await fetch(`http://${http[0]}/readyz`);
+    assertEquals(ready.status, 503);
+    assertStringIncludes(await ready.text(), reason);
     const { code, err } = await server.signal("SIGTERM");
-    assertEquals(code, 0);
+    assertEquals(code, 0, err);
     assertStringIncludes(err, "Stopped before the member has joined");
   });
 });

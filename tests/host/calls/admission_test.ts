@@ -1,9 +1,5 @@
 import { describe, it } from "node:test";
-import { assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { RaftError } from "../../../src/contracts/errors.ts";
-import { placeOf } from "../../../src/host/calls/admission.ts";
-import type { MemberStatus } from "../../../src/contracts/status.ts";
+import { assertEquals, assertRejects } from "@std/assert";
 import { Journal } from "../support/machines.ts";
 import {
   addressOf,
@@ -133,42 +129,4 @@ describe("admit()", () => {
         await assertRejects(() => leader.admit({ address }), TypeError);
       }
     }));
-});
-
-describe("the id of a machine that asks to join", () => {
-  const address = "four:1";
-  const [firstDisk, otherDisk] = ["0".repeat(32), "1".repeat(32)];
-  const newcomer = { address, storageId: firstDisk };
-
-  /** Returns the status of a group with member 4 at `four:1`. */
-  function statusWith(role: MemberStatus["role"], disk: string | undefined) {
-    const storageIds = disk === undefined ? [] : [{ id: 4, storageId: disk }];
-    return {
-      conf: { ...EMPTY_CONF, removed: [5], storageIds },
-      members: [
-        ...INITIAL_MEMBERS.map((one) => ({ ...one, role: "voter" } as const)),
-        { id: 4, address, role },
-      ],
-    };
-  }
-
-  it("stays the same if the machine retries its request", () => {
-    for (const disk of [undefined, firstDisk]) {
-      assertEquals(placeOf(statusWith("staging", disk), newcomer), { id: 4 });
-    }
-  });
-
-  it("is new if the machine has lost its data before it could vote", () => {
-    assertEquals(placeOf(statusWith("staging", otherDisk), newcomer), {
-      id: 6,
-      change: { add: [{ id: 6, address, role: "staging" }], remove: [4] },
-    });
-  });
-
-  it("is not assigned if a voter, a learner or a witness already has the address", () => {
-    for (const role of ["voter", "learner", "witness"] as const) {
-      const status = statusWith(role, otherDisk);
-      assertThrows(() => placeOf(status, newcomer), RaftError, "remove it");
-    }
-  });
 });

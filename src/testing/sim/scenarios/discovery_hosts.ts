@@ -238,7 +238,7 @@ export class DiscoveryHosts implements Fleet {
         const { conf, members } = member.status();
         const { address } = second;
         if (members.some((it) => it.address === address)) return true;
-        const add = [{ id: unusedId(members, conf.removed), address, role }];
+        const add = [{ id: unusedId({ conf, members }), address, role }];
         await member.changeMembership({ add }, { expect: conf.version });
         return true;
       });

@@ -185,7 +185,7 @@ describe("groups of the KV server", () => {
       ["POST", "/groups", '{"group":5}'],
       ["DELETE", "/groups/7"],
       ["DELETE", "/clients/a"],
-      ["POST", "/join", '{"address":"127.0.0.1:1"}'],
+      ["POST", "/members", '{"admit":"127.0.0.1:1"}'],
       ["GET", "/members"],
       ["POST", "/leader", '{"to":1}'],
       ["POST", "/snapshot"],

@@ -47,6 +47,6 @@ describe("kv", () => {
         ...["serve", ...member, "--data", directory, "--http", "127.0.0.1:0"],
       ]).end();
       assertEquals(code, 2, err);
-      assertStringIncludes(err, "use --members 7=HOST:PORT");
+      assertStringIncludes(err, "use --raft HOST:PORT");
     }));
 });

@@ -73,7 +73,6 @@ describe("readServeConfig()", () => {
       segmentBytes: 64 << 20,
       log: { format: "text", level: "info" },
       join: false,
-      joinAt: null,
       autopilot: null,
       drainMs: 1_000,
       exitWithStdin: false,
@@ -142,7 +141,6 @@ describe("readServeConfig()", () => {
       segmentBytes: 65_536,
       log: { format: "json", level: "warn" },
       join: true,
-      joinAt: null,
       autopilot: { voters: 5, goneMs: 5_400_000, keep: [6, 7], dryRun: true },
       drainMs: 0,
       exitWithStdin: true,
@@ -170,7 +168,16 @@ describe("readServeConfig()", () => {
   }
 
   const missing: readonly [Record<string, string>, string][] = [
-    [{ members: MEMBERS }, "--id is missing; it can also be set by BALSA_ID"],
+    [{ members: MEMBERS }, "a list with ids needs --id"],
+    [{ members: "a:1" }, "--raft (or BALSA_RAFT) is missing"],
+    [{ raft: "a:1" }, "--members (or BALSA_MEMBERS) is missing, and"],
+    [{ members: "a:1,b:1,a:01" }, '"a:1" appears twice'],
+    [{ members: "a:1,0.0.0.0:1" }, "not 0.0.0.0"],
+    [{ members: "a:1,b:1", expect: "2" }, "has 2 addresses, expected one DNS"],
+    [{ raft: "a:1", expect: "2" }, "has 0 addresses"],
+    [{ members: "a:1", expect: "0" }, 'Cannot use --expect: it is "0"'],
+    [{ id: "1", members: "a:1" }, "for a list without ids, leave out --id"],
+    [{ id: "1", expect: "3" }, "Cannot use --expect with --id"],
     [{ id: "1" }, "--members (or BALSA_MEMBERS) is missing"],
     [{ id: "4", members: MEMBERS }, "does not contain this member (--id 4)"],
   ];
@@ -187,29 +194,19 @@ describe("readServeConfig()", () => {
     assertEquals(config.members, []);
   });
 
-  it("needs no --id and no --members with --join-at", () => {
-    const flags = {
-      "join-at": "10.0.0.1:8001,10.0.0.2:8001",
-      raft: "10.0.0.4:9001",
-      http: "10.0.0.4:8001",
-      data: "four",
-    };
-    const { id, joinAt, members, raft } = readServeConfig(sources(flags));
+  it("needs only addresses without --id", () => {
+    const flags = { raft: "b:1", members: "a:1,b:1" };
+    const { data, http, id, members, raft } = readServeConfig(sources(flags));
     assertEquals(
-      [id, joinAt, members, raft],
-      [null, flags["join-at"], [], flags.raft],
+      [id, raft, members, http.port, data],
+      [null, "b:1", ["a:1", "b:1"], 8001, join("data", "member")],
     );
-    for (const name of ["raft", "http", "data"] as const) {
-      const { [name]: _, ...others } = flags;
-      const message = `Cannot use --join-at without --${name}`;
-      assertUsage(() => readServeConfig(sources(others)), message);
-    }
-    for (const other of [{ id: "4" }, { members: MEMBERS }]) {
-      const read = () => readServeConfig(sources({ ...flags, ...other }));
-      assertUsage(read, "the cluster chooses the id");
-    }
-    const wrong = { ...flags, "join-at": "10.0.0.1:8001," };
-    assertUsage(() => readServeConfig(sources(wrong)), "Cannot use --join-at:");
+  });
+
+  it("reads --members as a DNS name if there is --expect", () => {
+    const env = { BALSA_MEMBERS: "kv:9001", BALSA_EXPECT: "3" };
+    const { members } = readServeConfig(sources({ raft: "kv-1.kv:9001" }, env));
+    assertEquals(members, { dns: "kv:9001", expect: 3 });
   });
 
   for (const host of ["0.0.0.0", "[::]", "0", "[::ffff:0.0.0.0]"]) {
@@ -326,6 +323,12 @@ describe("the configuration file", () => {
     writeFileSync(path, text);
     return path;
   }
+
+  it("accepts a list of addresses", () => {
+    const members = ["b:1", "a:1"];
+    const config = file({ raft: "a:1", members });
+    assertEquals(readServeConfig(sources({ config })).members, members);
+  });
 
   it("accepts JSON numbers, booleans and member objects", () => {
     const config = file({

@@ -1,6 +1,6 @@
 /**
- * Checks the time and memory limits in the files of `examples/kv/deploy`, and
- * their flags for members that join. operations_document_test.ts runs the files.
+ * Checks that the numbers in the files of `examples/kv/deploy` fit together.
+ * tests/e2e/docs/operations_test.ts runs the files.
  */
 import { readFileSync } from "node:fs";
 import { it } from "node:test";
@@ -18,17 +18,17 @@ const STOP_MS = 15_000;
 /** Reads the settings of one member from a file, as the program does. */
 function configIn(text: string, env: Record<string, string>): ServeConfig {
   const args = [...text.matchAll(/^ +(?:- )?(--\S+)/gm)].map(([, flag]) =>
-    `${flag}`.replaceAll("$(POD)", `kv-${env["BALSA_ID"]}`)
+    `${flag}`.replaceAll("$(POD)", "kv-0")
   );
   assert(args.length > 0);
   const parsed = parseCommand(KV, ["serve", ...args], () => {});
   return readServeConfig({ flags: new Map(parsed?.given), env });
 }
 
-/** The settings that differ between members. */
+/** The settings that come from the environment. */
 const OWN = {
-  BALSA_ID: "1",
-  BALSA_MEMBERS: "1=10.0.0.1:9001,2=10.0.0.2:9001,3=10.0.0.3:9001",
+  BALSA_RAFT: "10.0.0.1:9001",
+  BALSA_MEMBERS: "10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001",
   BALSA_ADVERTISE: "10.0.0.1:8000",
 };
 
@@ -62,13 +62,13 @@ for (const [name, limit] of Object.entries(memory)) {
   });
 }
 
-it("examples/kv/deploy/kubernetes.yaml has valid settings for pods that join by themselves", () => {
+it("examples/kv/deploy/kubernetes.yaml expects all replicas at the name of its headless service", () => {
   const text = readFileSync("examples/kv/deploy/kubernetes.yaml", "utf8");
-  const joinAt = /# (--join-at=\S+)/.exec(text)?.[1];
-  assertExists(joinAt);
-  const changed = text.replace(/--members=\S+/, joinAt);
-  const config = configIn(changed, {});
-  assertEquals([config.id, config.joinAt], [null, "https://kv:8000"]);
+  const service = /serviceName: (\S+)/.exec(text)?.[1];
+  const expect = Number(/replicas: (\d+)/.exec(text)?.[1]);
+  const { members, raft } = configIn(text, {});
+  assertEquals(members, { dns: `${service}:9001`, expect });
+  assertEquals(raft, `kv-0.${service}:9001`);
 });
 
 it("examples/kv/deploy/recovery.yaml has valid commands", () => {
