@@ -36,6 +36,7 @@ import {
 import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
 import { CATALOGS } from "./registry.ts";
+import { OVERVIEW, overviewOf } from "./removed_host.ts";
 import type {
   Catalog,
   CatalogChangeOptions,
@@ -164,8 +165,17 @@ class LocalCatalog<C, R, Q, A, E, M>
     this.#session = this.member.session();
     this.#timeoutMs = timeoutMs;
     const groups = this.#groups = new LocalGroups(options);
-    const stopResponding = this.#host.respond(FOLLOWED, () => groups.followed);
-    groups.ended.addEventListener("abort", stopResponding);
+    const stops = [
+      this.#host.respond(FOLLOWED, () => groups.followed),
+      this.#host.respond(
+        OVERVIEW,
+        () => overviewOf(this.member.status(), this.list()),
+      ),
+    ];
+    groups.ended.addEventListener(
+      "abort",
+      () => stops.forEach((stop) => stop()),
+    );
     CATALOGS.set(this.#host, {
       catalog: this,
       named: (name) => groups.activeMemberOf(this.#entryOf(name)),
@@ -254,10 +264,11 @@ class LocalCatalog<C, R, Q, A, E, M>
     checkOptions(action, options, WAIT_OPTIONS);
     const outcome = "unknown";
     await this.#until({ action, outcome, ...this.#limitsOf(options) }, () => {
-      const entry = this.#entries().find((one) => this.#needsRemoved(one));
-      if (entry === undefined) return null;
-      const name = JSON.stringify(entry.name);
-      return `group ${name} may still contain a removed member`;
+      const name = isRemoved(this.member.status())
+        ? this.#groups.findDependent()
+        : this.#entries().find((entry) => this.#needsRemoved(entry))?.name;
+      if (name === undefined) return null;
+      return `group ${JSON.stringify(name)} may still contain a removed member`;
     });
   }
 
@@ -390,10 +401,6 @@ class LocalCatalog<C, R, Q, A, E, M>
   #needsRemoved(entry: Entry): boolean {
     const catalog = this.member.status();
     const own = this.#groups.memberOf(entry)?.status();
-    if (isRemoved(catalog)) {
-      // The group cannot have made a member without data a voter.
-      return own !== undefined && own.stopped === null && own.lastIndex > 0;
-    }
     const hasRemoved = (members: readonly { readonly id: number }[]) =>
       members.some(({ id }) => catalog.conf.removed.includes(id));
     // The leader may have chosen the initial members before the removal.

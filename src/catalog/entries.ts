@@ -30,7 +30,7 @@ const ISSUED = `${CATALOG_PREFIX}issued/`;
 /** A query that costs nothing, for reads that only wait for the log. */
 export const ANY_QUERY: KvQuery = { type: "get", key: NAMES };
 
-type Stage =
+export type Stage =
   | { readonly stage: "requested" }
   | {
     readonly stage: "bootstrapping";

@@ -25,12 +25,16 @@ import {
   type Entry,
   groupOf,
   ISSUED_ABOVE,
+  type Stage,
 } from "./entries.ts";
 import { GroupMembers, isRemoved } from "./members.ts";
+import { askForOverview, type Overview } from "./removed_host.ts";
 import type { Catalog, CatalogOptions, StartedGroup } from "./types.ts";
 
 /** Number of groups that start or stop at the same time. */
 const MAX_PARALLEL = 16;
+/** Number of addresses that a host remembers, to ask them after its removal. */
+const MAX_PEERS = 256;
 /** Time until a failed step is retried. */
 const RETRY_MS = 1_000;
 /** Time until the next check of everything if nothing changes. */
@@ -83,6 +87,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
   #isDeleting = false;
   /** When to compare the members of all groups with those of the catalog. */
   #membersAt = 0;
+  /** The hosts of which this one has heard, and what one has told it. */
+  readonly #peers = new Set<string>();
+  #overview: Overview | undefined;
   /** Names for which a proposal of this host is pending. */
   readonly #proposing = new Set<string>();
   /** When this host last failed to start each group. */
@@ -99,6 +106,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     this.#members = new GroupMembers({
       address: options.host.address,
       catalog: () => options.catalog.status(),
+      told: () => this.#overview,
       onError: (name, error) =>
         this.#failed("change the members of", name, error),
     });
@@ -125,6 +133,27 @@ export class LocalGroups<C, R, Q, A, E, M> {
   activeMemberAt(group: GroupId): RaftGroup<C, R, Q, A, E> | undefined {
     const running = this.#running.get(group);
     return running?.announced && running.member;
+  }
+
+  /** Returns the name or number of a group that may need this removed host. */
+  findDependent(): string | GroupId | undefined {
+    for (const [group, { member, name }] of this.#running) {
+      const { lastIndex, stopped } = member.status();
+      const isListed = this.#overview?.groups.some((it) => it.group === group);
+      // The group cannot have made a member without data a voter.
+      if (stopped === null && lastIndex > 0 && isListed !== false) return name;
+    }
+    if (this.#overview !== undefined) return this.#unresumed()[0]?.name;
+    return this.#options.host.groups()
+      .find((group) => group > ISSUED_ABOVE && !this.#running.has(group));
+  }
+
+  /** Returns the stored groups that only another host has told this one of. */
+  #unresumed(): Overview["groups"] {
+    if (this.#overview === undefined) return [];
+    const stored = new Set(this.#options.host.groups());
+    return this.#overview.groups
+      .filter(({ group }) => stored.has(group) && !this.#running.has(group));
   }
 
   /** Waits until the list contains all acknowledged changes. */
@@ -187,8 +216,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   async #watchHost(): Promise<void> {
-    for await (const _ of this.#options.host.events({ signal: this.ended })) {
-      // Only the end of the events matters.
+    const events = this.#options.host.events({ signal: this.ended });
+    for await (const event of events) {
+      const isPeer = event.type === "peer" || event.type === "ignored";
+      if (isPeer && this.#peers.size < MAX_PEERS) {
+        this.#peers.add(event.address);
+      }
     }
     this.#end();
   }
@@ -203,7 +236,20 @@ export class LocalGroups<C, R, Q, A, E, M> {
       this.#waking.abort();
     }
     // The groups of a removed host may still depend on it.
-    if (catalog.status().stopped?.code !== "removed") this.#end();
+    if (catalog.status().stopped?.code !== "removed") return this.#end();
+    const { host } = this.#options;
+    for (const { address } of catalog.status().members) {
+      this.#peers.add(address);
+    }
+    while (!this.ended.aborted) {
+      const overview = await askForOverview(host, catalog.id, this.#peers);
+      if (overview !== undefined) {
+        this.#overview = overview;
+        this.#membersAt = 0;
+        this.#waking.abort();
+      }
+      await sleep(RETRY_MS, { clock: host.clock, signal: this.ended });
+    }
   }
 
   async #untilCurrent(): Promise<void> {
@@ -234,6 +280,11 @@ export class LocalGroups<C, R, Q, A, E, M> {
       return isCurrent && entry.members.some(({ id }) => id === catalog.id);
     });
     await inParallel(unstarted, MAX_PARALLEL, (entry) => this.#start(entry));
+    await inParallel(
+      this.#unresumed(),
+      MAX_PARALLEL,
+      (one) => this.#start({ ...one, stage: "active" }),
+    );
     if (this.ended.aborted) return 0;
     for (const entry of entries) this.#announce(entry);
     const untilMembers = this.#correctMembers(isCurrent);
@@ -288,7 +339,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     }
   }
 
-  async #start(entry: Entry): Promise<void> {
+  async #start(entry: Stage & { readonly name: string }): Promise<void> {
     const { catalog, groupOptions, host, moved, newMachine } = this.#options;
     if (entry.stage === "requested" || this.ended.aborted) return;
     const { group, name } = entry;

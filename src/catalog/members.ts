@@ -3,7 +3,8 @@
  *
  * @module
  */
-import type { GroupStatus } from "../contracts/status.ts";
+import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
+import type { MemberId } from "../core/types.ts";
 import type { MembershipChange } from "../host/calls/membership_change.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import { noop } from "../util/tasks.ts";
@@ -23,12 +24,20 @@ export interface NamedMember {
   >;
 }
 
+/** The members that all groups should have. */
+export interface WantedMembers {
+  readonly members: readonly Pick<MemberStatus, "address" | "id" | "role">[];
+  readonly removed: readonly MemberId[];
+}
+
 /** Dependencies of {@linkcode GroupMembers}. */
 export interface GroupMembersOptions {
   /** The address of this host. */
   readonly address: string;
   /** Returns the status of this host's member of the catalog's group. */
   readonly catalog: () => GroupStatus;
+  /** Returns what another host has told this removed host. */
+  readonly told?: () => WantedMembers | undefined;
   readonly onError: (name: string, error: unknown) => void;
 }
 
@@ -59,13 +68,14 @@ export class GroupMembers {
   correct(group: NamedMember): boolean {
     const status = group.member.status();
     if (status.stopped !== null) return true;
-    const wanted = this.#options.catalog();
-    const change = this.#knowsMembers(wanted)
-      ? changeBetween(status, wanted)
-      : undefined;
+    const catalog = this.#options.catalog();
+    const own = { members: catalog.members, removed: catalog.conf.removed };
+    const wanted = this.#options.told?.() ??
+      (this.#knowsMembers(catalog) ? own : undefined);
+    const change = wanted && changeBetween(status, wanted);
     if (change === null) return true;
     if (status.role !== "leader" || this.#changing.has(group)) return false;
-    if (change === undefined && !isRemoved(wanted)) return false;
+    if (change === undefined && !isRemoved(catalog)) return false;
     if (this.#changing.size < MAX_PARALLEL) void this.#change(group, change);
     else this.#waiting.add(group);
     return false;
@@ -128,7 +138,7 @@ export function isRemoved({ conf, id, stopped }: GroupStatus): boolean {
  */
 function changeBetween(
   from: GroupStatus,
-  to: GroupStatus,
+  to: WantedMembers,
 ): MembershipChange | null {
   const pairs = to.members.filter(({ role }) => role !== "witness")
     .map(({ address, id, role }) => {
@@ -143,7 +153,7 @@ function changeBetween(
     add: pairs.filter(({ address, own }) =>
       own === undefined && isFree(address)
     ).map(({ address, id, role }) => ({ id, address, role })),
-    remove: from.members.filter(({ id }) => to.conf.removed.includes(id)).map((
+    remove: from.members.filter(({ id }) => to.removed.includes(id)).map((
       { id },
     ) => id),
     promote: idsOf(

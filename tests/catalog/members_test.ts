@@ -100,6 +100,29 @@ describe("the groups of a catalog", () => {
       await catalog.untilRemoved();
     }));
 
+  it("move away from their only voter, although it restarts after its removal", () =>
+    withHosts(1, async (hosts) => {
+      const old = await hosts.start(1);
+      const group = await old.catalog.create("a");
+      await put(group, "kept");
+      await group.stop();
+      const { catalog } = await hosts.start(4);
+      await old.catalog.member.changeMembership({ add: [FOURTH] });
+      await catalog.member.changeMembership({ remove: [1] });
+      await old.host.stop();
+      // The member learns of its removal before it has replayed the list.
+      const machine = new KvMachine();
+      const apply = (commands: readonly unknown[]) =>
+        commands.map(() => ({ type: "setFull" } as const));
+      const removed = await hosts.start(1, {
+        machine: Object.assign(machine, { apply }),
+      });
+      await removed.catalog.member.closed;
+      await removed.catalog.untilRemoved();
+      await removed.host.stop();
+      assertEquals(await has(await catalog.open("a"), "kept"), true);
+    }));
+
   it("do not delay a removal after they were deleted", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);

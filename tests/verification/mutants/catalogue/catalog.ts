@@ -184,8 +184,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "groups keep the members that the catalog has removed",
     patches: [{
       file: MEMBERS,
-      find: `to.conf.removed.includes(id)`,
-      replace: `to.conf.removed.includes(-id)`,
+      find: `to.removed.includes(id)`,
+      replace: `to.removed.includes(-id)`,
     }],
   },
   {
@@ -216,6 +216,18 @@ export const CATALOG_BUGS: readonly Mutant[] = [
       file: CALLS,
       find: `return own?.ready !== true || hasRemoved(own.members);`,
       replace: `return false;`,
+    }],
+  },
+  {
+    id: "catalog-forgets-after-removal",
+    hazard: "H79",
+    what:
+      "a removed host that restarts does not resume the groups that need it",
+    tests: ["tests/catalog/members_test.ts"],
+    patches: [{
+      file: GROUPS,
+      find: `this.#overview = overview;`,
+      replace: ``,
     }],
   },
 ];

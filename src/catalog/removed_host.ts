@@ -1,0 +1,63 @@
+/**
+ * Keeps a removed host informed until its groups have removed it too.
+ *
+ * Its member of the catalog stops when it learns of the removal, possibly before
+ * it has replayed the list after a restart. But a group may still need this host,
+ * even as its only voter. So the host asks the others for the groups and members.
+ *
+ * @module
+ */
+import * as z from "zod";
+import type { GroupStatus } from "../contracts/status.ts";
+import type { GroupId } from "../core/types.ts";
+import type { GroupHost } from "../host/raft_group.ts";
+import { noop } from "../util/tasks.ts";
+import type { WantedMembers } from "./members.ts";
+
+/** Name of the request. */
+export const OVERVIEW = "balsa.catalog.overview";
+const RESPONSE_MS = 2_000;
+
+/** What a host that has caught up knows of the catalog. */
+export interface Overview extends WantedMembers {
+  readonly groups: readonly {
+    readonly name: string;
+    readonly group: GroupId;
+  }[];
+}
+
+const SCHEMA: z.ZodType<Overview> = z.object({
+  groups: z.array(z.object({ name: z.string(), group: z.int() })),
+  removed: z.array(z.int()),
+  members: z.array(z.object({
+    id: z.int(),
+    address: z.string(),
+    role: z.enum(["voter", "learner", "staging", "witness"]),
+  })),
+});
+
+/** Returns the response to the request, or `null` if this host cannot tell. */
+export function overviewOf(
+  { conf, id, members, ready }: GroupStatus,
+  groups: Overview["groups"],
+): Overview | null {
+  if (!ready || conf.witnesses.includes(id)) return null;
+  const own = members.map(({ id, address, role }) => ({ id, address, role }));
+  return { groups, members: own, removed: conf.removed };
+}
+
+/** Returns the overview of any host that knows of the removal of member `id`. */
+export async function askForOverview(
+  host: Pick<GroupHost, "request">,
+  id: number,
+  addresses: Iterable<string>,
+): Promise<Overview | undefined> {
+  const responses = await Promise.all(
+    [...addresses].map((address) =>
+      host.request(address, OVERVIEW, null, { timeoutMs: RESPONSE_MS })
+        .catch(noop)
+    ),
+  );
+  return responses.map((response) => SCHEMA.safeParse(response).data)
+    .find((overview) => overview?.removed.includes(id));
+}
