@@ -449,10 +449,17 @@ function closingEntries(
   const { hardState, lastIndex, prevTerm, termRuns } = stored;
   const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
   const term = Math.max(hardState.term, lastTerm) + 1;
+  const { removed: earlier } = newestConf(stored).conf;
+  const remaining = removed.filter((id) => !earlier.includes(id));
   const steps: ConfChangeStep[] = [
     { type: "addVoter", id, address },
     { type: "register", id, storageId },
-    ...removed.map((id): ConfChangeStep => ({ type: "remove", id })),
+    // The addresses of removed members stay out of a group, but the lost servers
+    // should be able to return empty. So their members give them up first.
+    ...remaining.flatMap((id): ConfChangeStep[] => [
+      { type: "update", id, address },
+      { type: "remove", id },
+    ]),
   ];
   const leave = { transition: "auto", steps: [] } as const;
   const changes = [leave, { transition: "explicit", steps } as const, leave];

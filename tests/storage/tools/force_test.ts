@@ -120,6 +120,7 @@ describe("force-new-cluster", () => {
       const { conf } = await alone.group.changeMembership({ add });
       assertEquals(conf.voters, [4, 5, 6]);
       assertEquals(conf.removed, [1, 2, 3]);
+      assertEquals(conf.removedAddresses, undefined);
       assertEquals(
         conf.storageIds.find(({ id }) => id === 4)?.storageId,
         storageId,

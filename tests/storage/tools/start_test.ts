@@ -238,7 +238,7 @@ describe("startMember() with restore", () => {
       const wrong: readonly (readonly [object, string])[] = [
         [{ tuning: { electionTicks: "10" } }, "electionTicks"],
         [{ join: true }, "`join` is true"],
-        [{ members: undefined }, "`members` does not contain member 4"],
+        [{ members: undefined }, "not a list that contains member 4"],
         [{ members: [{ id: 4, address: "" }] }, "members[0].address"],
         [
           { recovery: { restore, forceNewCluster: { storageId: "" } } },
