@@ -130,13 +130,13 @@ export class DiscoveryHosts implements Fleet {
   }
 
   /**
-   * Lets the DNS name show exactly the first servers until they have a group,
+   * Lets the DNS name show exactly the first servers until their first commit,
    * and then all servers.
    */
   settleDns(): void {
     const { servers, time } = this.#deployment;
     const first = servers.slice(0, this.#initialSize);
-    this.#dns?.publish(this.checks.hasElected ? servers : first);
+    this.#dns?.publish(this.checks.conf === undefined ? first : servers);
     this.#calmSince ??= time.now;
     if (this.checks.hasElected || time.now < this.#calmSince + DEADLOCK_MS) {
       return;
