@@ -165,7 +165,8 @@ function showVerdict(health, title, { advice, links = [], reasons = [] }) {
     $("#links").replaceChildren(...links);
   }
   mark(verdict, health);
-  write($("h1"), title);
+  // A line break must not separate a member from its id.
+  write($("h1"), title.replace(/(?<=members?) (?=\d)/gi, "\u00a0"));
   writeRows($("#advice"), advice.map((text) => [text]));
   writeRows($("#reasons ul"), reasons.map((text) => [text]));
   $("#reasons").hidden = reasons.length === 0;
@@ -435,9 +436,16 @@ function ask(title, text, run, fields) {
 
 $("#cancel").onclick = () => dialog.close();
 
+// The cluster chooses ids only for voters.
+form.oninput = form.onreset = ({ type }) => {
+  const isVoter = type === "reset" || $("[name=role]").value === "voter";
+  $("[name=id]").required = !isVoter;
+  $("[name=id]").placeholder = isVoter ? "automatic" : "";
+};
+
 $("#add").onclick = () => {
   const text =
-    "Use this form for a server that waits to be added. A voter needs no id.";
+    "A new server usually joins by itself. Use this form for one that was removed before, or that was started with an id.";
   ask("Add a member", text, (signal) => {
     const { id, ...member } = Object.fromEntries(new FormData(form));
     if (id === "" && member.role === "voter") {
@@ -503,7 +511,11 @@ async function keepFollowing() {
         timer = setTimeout(end, SILENT_MS);
         hasFailed = false;
       });
-    } catch ({ message }) {
+    } catch (error) {
+      // Each browser has its own words for this, such as "Failed to fetch".
+      const message = error instanceof TypeError
+        ? "The connection has failed"
+        : error.message;
       // A connection can also end because the computer was asleep. So try again
       // before you give an alarm.
       if (hasFailed || ending.signal.aborted) showLost(message);
