@@ -5,6 +5,7 @@
  * @module
  */
 import { spawnSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import {
   existsSync,
   mkdirSync,
@@ -75,6 +76,19 @@ export function bundleOf(source: string): string {
   return file;
 }
 
+/** Like {@linkcode bundleOf}, but returns the path of a compiled executable. */
+export function executableOf(source: string): string {
+  const file = bundleOf(source);
+  const executable = join(dirname(file), basename(file, ".js"));
+  if (existsSync(executable)) return executable;
+  // Other processes must not start a file that is only partly written.
+  const temporary = `${executable}-${randomUUID()}`;
+  // With bytecode, a start needs little more than half of the processor time.
+  compile(file, temporary, "--bytecode", "--format=esm");
+  renameSync(temporary, executable);
+  return executable;
+}
+
 /** Returns the latest modification time at or below the paths. */
 function lastChangeMs(paths: readonly string[]): number {
   const times = paths.map((path) => {
@@ -89,8 +103,12 @@ function lastChangeMs(paths: readonly string[]): number {
 }
 
 /** Compiles a bundle into an executable, like `deno task build:bun`. */
-export function compile(bundle: string, executable: string): void {
-  const files = [bundle, "--outfile", executable];
+export function compile(
+  bundle: string,
+  executable: string,
+  ...flags: readonly string[]
+): void {
+  const files = [...flags, bundle, "--outfile", executable];
   run(findBun(), ["build", "--compile", "--minify", ...files]);
 }
 

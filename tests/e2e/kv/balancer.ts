@@ -138,11 +138,14 @@ export class Connection {
     if (end < 0) return undefined;
     const head = this.#text.slice(0, end);
     const body = this.#text.slice(end + 4);
-    const length = Number(/^content-length: (\d+)$/im.exec(head)?.[1]);
+    const status = Number(head.slice(9, 12));
+    const length = status === 204
+      ? 0
+      : Number(/^content-length: (\d+)$/im.exec(head)?.[1]);
     if (!(body.length >= length)) return undefined;
     this.#answers += 1;
     if (/^connection: close$/im.test(head)) this.end();
-    return { status: Number(head.slice(9, 12)), body };
+    return { status, body };
   }
 
   /**
@@ -156,7 +159,7 @@ export class Connection {
       this.#error?.message ?? "the connection closed"
     } after "${this.#text}"`;
     return isRefused || isClosedBetween
-      ? new NotSeen(message)
+      ? new NotSeen(message, { cause: this.#error })
       : new Error(message);
   }
 }

@@ -2,122 +2,20 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import axe from "axe-core";
 import { Hono } from "hono";
-import { existsSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import { type Browser, chromium, type Page } from "playwright-core";
+import type { Page } from "playwright-core";
 import { ProcessCluster } from "../chaos/cluster.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { ServerProcess } from "./server_process.ts";
+import { act, card, confirm, finish, useBrowser, verdict } from "../browser.ts";
 import { bundleWorker } from "../bundle_worker.ts";
 import { Cluster, TOKEN } from "../../admin/cluster.ts";
 import { freePorts } from "../../support/ports.ts";
-import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
-const PATIENCE_MS = 60_000;
-/** Installs Chromium from the npm registry, and prints its path. */
-const INSTALL = `
-import chromium from "npm:@sparticuz/chromium@153.0.0";
-console.log(await chromium.executablePath());`;
-
-/**
- * Starts the browser in `BALSA_BROWSER`, or an installed one. If there is none,
- * installs Chromium, which works on Linux for x64.
- *
- * @throws {Error} If this is impossible, so that the tests fail.
- */
-async function startBrowser(): Promise<Browser> {
-  const names = ["chromium", "chromium-browser", "google-chrome", "chrome"];
-  const folders = (Deno.env.get("PATH") ?? "").split(":");
-  const found = Deno.env.get("BALSA_BROWSER") ??
-    folders.flatMap((folder) => names.map((name) => join(folder, name)))
-      .find((path) => existsSync(path));
-  const args = ["--no-sandbox"];
-  if (found !== undefined) {
-    return await chromium.launch({ executablePath: found, args });
-  }
-  const executablePath = await installBrowser();
-  const env = { ...Deno.env.toObject(), LD_LIBRARY_PATH: "/tmp/al2023/lib" };
-  return await chromium.launch({ executablePath, args, env });
-}
-
-/** Returns the path. The libraries of the browser are in `/tmp/al2023/lib`. */
-async function installBrowser(): Promise<string> {
-  const { stdout, stderr, success } = await new Deno.Command(Deno.execPath(), {
-    args: ["eval", "--no-lock", INSTALL],
-    // With this variable, the package also installs the libraries.
-    env: { AWS_EXECUTION_ENV: "AWS_Lambda_nodejs22.x" },
-  }).output();
-  if (success) return new TextDecoder().decode(stdout).trim();
-  throw new Error(
-    `Cannot find a browser: install Chromium, or set BALSA_BROWSER to its path. ${
-      new TextDecoder().decode(stderr)
-    }`,
-  );
-}
-
-let browser: Browser;
-
-/** Opens a page. Fails if the browser reports an error. */
-async function open(url: string): Promise<Page> {
-  const page = await browser.newPage();
-  page.setDefaultTimeout(PATIENCE_MS);
-  page.on("pageerror", (error) => errors.push(error.message));
-  await page.goto(url);
-  return page;
-}
-
-const errors: string[] = [];
-
-/** Waits until the page shows this verdict. */
-async function verdict(page: Page, name: string | RegExp): Promise<void> {
-  await page.getByRole("heading", { level: 1, name, exact: true }).waitFor();
-}
-
-function card(page: Page, id: number) {
-  const heading = page.getByRole("heading", { name: `Member ${id}` });
-  return page.getByRole("listitem").filter({ has: heading });
-}
-
-/** Chooses an action on a member, and confirms it. */
-async function act(page: Page, id: number, label: string): Promise<void> {
-  const isOpen = await card(page, id).locator("details[open]").count() > 0;
-  if (!isOpen) await card(page, id).getByText(`Change member ${id}`).click();
-  await card(page, id).getByRole("button", { name: label }).click();
-  await confirm(page);
-}
-
-/** Confirms the dialog and waits until its action has succeeded. */
-async function confirm(page: Page): Promise<void> {
-  await page.locator("#confirm").click();
-  await finish(page);
-}
-
-/**
- * Waits until the action of the dialog has succeeded. An action can fail if the
- * leader changes, or if the page does not know the last change of the members
- * yet. Then the dialog stays open, and this function retries the action.
- */
-async function finish(page: Page): Promise<void> {
-  const deadline = performance.now() + PATIENCE_MS;
-  const failed = page.locator("#confirm:enabled");
-  while (await page.getByRole("dialog").isVisible()) {
-    const outcome = await page.locator("#outcome").textContent();
-    assert(performance.now() < deadline, `${outcome}`);
-    if (await failed.isVisible()) await failed.click();
-    await sleep(100);
-  }
-}
-
-before(async () => {
-  browser = await startBrowser();
-});
-
-after(async () => {
-  await browser.close();
-  assertEquals(errors, []);
-});
+const { browser, open } = useBrowser();
 
 /** Returns the first event of a stream: its beginning and its data. */
 async function firstState(url: string) {
@@ -150,7 +48,7 @@ describe("the dashboard of a cluster", () => {
 
   /** Opens a page that receives only this part of the stream. */
   async function openOnce(body: string): Promise<Page> {
-    const page = await browser.newPage();
+    const page = await browser().newPage();
     await page.route("**/dashboard/stream", (route) => route.abort());
     await page.route(
       "**/dashboard/stream",
@@ -192,7 +90,7 @@ describe("the dashboard of a cluster", () => {
       "../../../examples/kv/client/mod.ts",
       import.meta.url,
     );
-    const context = await browser.newContext({ bypassCSP: true });
+    const context = await browser().newContext({ bypassCSP: true });
     const other = await context.newPage();
     await other.route("**/client.mjs", async (route) => {
       const body = await bundleWorker(client);
@@ -263,7 +161,7 @@ describe("the dashboard of a cluster", () => {
       ],
     });
     state.verdict.advice = [script];
-    const changed = await browser.newPage();
+    const changed = await browser().newPage();
     await changed.route(
       "**/dashboard/stream",
       (route) => route.fulfill({ body: `${head}${JSON.stringify(state)}\n\n` }),

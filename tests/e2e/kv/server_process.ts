@@ -24,8 +24,9 @@ const PATIENCE_MS = 30_000;
 
 /** A running process of the program. */
 export class ServerProcess {
+  /** Resolves when the process ends, however long this takes. */
+  readonly ended: Promise<Ended>;
   readonly #child: ChildProcess;
-  readonly #ended: Promise<Ended>;
   readonly #lines: string[] = [];
   readonly #errors: string[] = [];
   /** Callbacks that are called after each new line and at the end. */
@@ -50,7 +51,7 @@ export class ServerProcess {
     child.stdin.on("error", () => {});
     eachLine(child.stdout, (line) => this.#add(this.#lines, line));
     eachLine(child.stderr, (line) => this.#add(this.#errors, line));
-    this.#ended = new Promise((resolve) => {
+    this.ended = new Promise((resolve) => {
       child.on("close", (code, signal) => {
         const out = this.#lines.join("\n");
         resolve({ code, signal, out, err: this.#errors.join("\n") });
@@ -71,7 +72,7 @@ export class ServerProcess {
 
   /** Waits until the process ends. */
   async end(): Promise<Ended> {
-    return await withTimeout(this.#ended, PATIENCE_MS, "see the process end");
+    return await withTimeout(this.ended, PATIENCE_MS, "see the process end");
   }
 
   /** Sends a signal and waits until the process ends. */
@@ -106,7 +107,7 @@ export class ServerProcess {
     pattern: RegExp,
   ): Promise<RegExpExecArray> {
     let ended = false;
-    this.#ended.then(() => ended = true);
+    this.ended.then(() => ended = true);
     for (let seen = 0;;) {
       for (; seen < lines.length; seen += 1) {
         const match = pattern.exec(lines[seen] ?? "");
