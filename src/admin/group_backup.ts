@@ -1,33 +1,84 @@
 /**
- * Captures the groups that the admin app serves.
+ * Captures all groups of a host for one backup.
  *
  * @module
  */
-import { backUpGroups as backUp } from "../host/group_backup.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { BackupOptions } from "../host/options.ts";
-import type { GroupBackup } from "../host/snapshots/backup.ts";
-import type { HostView } from "./host_view.ts";
+import { combineBackups, type GroupBackup } from "../host/snapshots/backup.ts";
+import { inParallel } from "../util/tasks.ts";
+import type { HostView, ListedGroup } from "./host_view.ts";
 
+/** Number of groups that are woken and captured at the same time. */
+const MAX_PARALLEL = 16;
+/** How often to capture the first group while the list keeps changing. */
+const ATTEMPTS = 5;
 /** Time until the next check whether a new group has started. */
 const POLL_MS = 50;
 
-/** @throws {RaftError} If a group cannot be captured. */
+/** The options apply to each group. */
+type Options = BackupOptions & { readonly timeoutMs: number };
+
+/**
+ * Captures the first group, and exactly the groups that were listed meanwhile.
+ *
+ * @throws {RaftError} If a group cannot be captured.
+ */
 export async function backUpGroups(
   view: HostView,
-  options: BackupOptions & { readonly timeoutMs: number },
+  options: Options,
 ): Promise<GroupBackup> {
-  const list = () =>
-    view.list().slice(1).map(({ group, name, raftGroup }) => ({
-      name: name ?? group,
-      group: raftGroup,
-      async member() {
-        const deadline = performance.now() + options.timeoutMs;
-        while (view.find(group)?.group !== raftGroup) {
-          if (performance.now() >= deadline) return undefined;
-          await view.pause(POLL_MS);
-        }
-        return view.find(group);
-      },
-    }));
-  return await backUp(view.get(), list, options);
+  const { backup, listed } = await captureList(view, options);
+  const backups = [backup];
+  const errors: unknown[] = [];
+  await inParallel(listed, MAX_PARALLEL, async (one) => {
+    if (errors.length > 0) return;
+    await capture(view, one, options).then(
+      (captured) => backups.push(captured),
+      (error) => errors.push(error),
+    );
+  });
+  backups.sort((one, other) => one.manifest.group - other.manifest.group);
+  const all = combineBackups(backups);
+  if (errors.length === 0) return all;
+  all.release();
+  throw errors[0];
+}
+
+async function capture(
+  view: HostView,
+  { group, name, raftGroup }: ListedGroup,
+  options: Options,
+): Promise<GroupBackup> {
+  const deadline = performance.now() + options.timeoutMs;
+  try {
+    for (;; await view.pause(POLL_MS)) {
+      const member = view.find(group);
+      if (member?.group === raftGroup) return await member.backup(options);
+      if (performance.now() >= deadline) break;
+    }
+    throw new RaftError("overloaded", "Its member does not run on this host");
+  } catch (cause) {
+    if (!isRaftError(cause)) throw cause;
+    const action = `Cannot back up group ${JSON.stringify(name ?? group)}`;
+    throw new RaftError(cause.code, `${action}: ${cause.message}`, { cause });
+  }
+}
+
+/** The first group may contain the list, so both must be from the same moment. */
+async function captureList(
+  view: HostView,
+  options: Options,
+): Promise<{ backup: GroupBackup; listed: readonly ListedGroup[] }> {
+  const keyOf = (all: readonly ListedGroup[]) =>
+    `${all.map((it) => it.raftGroup)}`;
+  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+    const before = view.list().slice(1);
+    const backup = await view.get().backup(options);
+    const listed = view.list().slice(1);
+    if (keyOf(listed) === keyOf(before)) return { backup, listed };
+    backup.release();
+  }
+  const message = "Cannot back up the groups: their list keeps changing";
+  throw new RaftError("overloaded", message);
 }

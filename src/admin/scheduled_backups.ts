@@ -8,6 +8,7 @@
  * @module
  */
 import * as z from "zod";
+import { CATALOGS } from "../catalog/registry.ts";
 import {
   abortSignal,
   callback,
@@ -79,13 +80,8 @@ export interface BackupScheduleOptions {
   readonly clock?: Clock | undefined;
 }
 
-/**
- * Groups that are backed up together, such as those of a catalog. The leader of
- * `member` takes the backups.
- *
- * @internal
- */
-export interface BackupSource {
+/** Groups that are backed up together. The leader of `member` takes the backups. */
+interface BackupSource {
   readonly member: AnyGroup;
   backup(): Promise<GroupBackup>;
 }
@@ -134,7 +130,7 @@ type Settings = z.output<typeof OPTIONS>;
  * skip a period. A failure is logged as a warning, and the backup is retried.
  *
  * For a host, each backup contains all its groups, and the leader of the group with
- * the lowest number takes it. For a catalog, pass the catalog instead of its host.
+ * the lowest number takes it. The member of a catalog stands for its host.
  *
  * Old backups are deleted only after a new one was stored. Files with other names,
  * and the backups of other clusters, are never deleted.
@@ -149,7 +145,7 @@ type Settings = z.output<typeof OPTIONS>;
  * @throws {TypeError | RangeError} At once, if an argument is wrong.
  */
 export function scheduleBackups(
-  target: AnyGroup | GroupHost | BackupSource,
+  target: AnyGroup | GroupHost,
   options: BackupScheduleOptions,
 ): Promise<void> {
   const settings = parseOptions(ACTION, OPTIONS, options);
@@ -158,27 +154,25 @@ export function scheduleBackups(
       `${ACTION}: \`keep\` is set, but \`to\` is a function, expected a directory or an object with the methods write, list and delete`,
     );
   }
-  const owner = isSource(target) ? target.member : target;
-  parseOptions(ACTION, TARGET, { member: owner });
-  const find = isSource(target)
-    ? () => target
-    : "groups" in target
-    ? sourceOfHost(target)
-    : () => ({ member: target, backup: () => target.backup() });
-  return run(owner, new Schedule(find, settings), settings.signal);
+  parseOptions(ACTION, TARGET, { member: target });
+  return run(target, new Schedule(finderOf(target), settings), settings.signal);
 }
 
-function isSource(target: object): target is BackupSource {
-  return typeof Object(target).member === "object";
-}
-
-function sourceOfHost(host: GroupHost): () => BackupSource | undefined {
+/** Returns a function that finds the groups to back up, once they run. */
+function finderOf(
+  target: AnyGroup | GroupHost,
+): () => BackupSource | undefined {
+  if (!("groups" in target)) {
+    // Without its groups, the backup of a catalog would contain only their names.
+    if (CATALOGS.has(target)) return finderOf(target.host);
+    return () => ({ member: target, backup: () => target.backup() });
+  }
   let view: HostView | undefined;
   return () => {
-    const [first] = host.groups();
-    const member = first === undefined ? undefined : host.member(first);
+    const [first] = target.groups();
+    const member = first === undefined ? undefined : target.member(first);
     if (member === undefined) return undefined;
-    if (view?.first !== member.group) view = new HostView(host, member.group);
+    if (view?.first !== member.group) view = new HostView(target, member.group);
     const groups = view;
     groups.adopt(member);
     const backup = () => backUpGroups(groups, { timeoutMs: CAPTURE_MS });

@@ -8,19 +8,12 @@ import * as z from "zod";
 import { callback, parseOptions, withMethods } from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
-import type { GroupId } from "../core/types.ts";
-import {
-  BACKUP_OPTIONS,
-  deadlineOf,
-  WAIT_OPTIONS,
-} from "../host/calls/pending_call.ts";
-import { backUpGroups } from "../host/group_backup.ts";
+import { deadlineOf, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
 import type { Session } from "../host/calls/session.ts";
-import type { BackupOptions, WaitOptions } from "../host/options.ts";
+import type { WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import { LocalHost, type RaftHost } from "../host/raft_host.ts";
 import { GROUP_OPTIONS, membersOf, NAME } from "../host/settings.ts";
-import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import type { KvCommand, KvResult } from "../machines/kv/types.ts";
 import { checkOptions, SWITCH } from "../util/option_checks.ts";
@@ -35,7 +28,7 @@ import {
 } from "./entries.ts";
 import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
-import { CATALOGS } from "./registry.ts";
+import { CATALOGS, type HostCatalog } from "./registry.ts";
 import { OVERVIEW, overviewOf } from "./removed_host.ts";
 import type {
   Catalog,
@@ -176,11 +169,12 @@ class LocalCatalog<C, R, Q, A, E, M>
       "abort",
       () => stops.forEach((stop) => stop()),
     );
-    CATALOGS.set(this.#host, {
+    const found: HostCatalog = {
       catalog: this,
       named: (name) => groups.activeMemberOf(this.#entryOf(name)),
       numbered: (group) => groups.activeMemberAt(group),
-    });
+    };
+    CATALOGS.set(this.#host, found).set(this.member, found);
     this.ready = new Promise((resolve, reject) => {
       void groups.run(resolve);
       void this.member.closed.then(({ code, message }) =>
@@ -246,17 +240,6 @@ class LocalCatalog<C, R, Q, A, E, M>
     if (result.type !== "delete" || !result.deleted) return false;
     await this.#untilFollowed(result.revision, { ...wait, outcome: "unknown" });
     return true;
-  }
-
-  async backup(options: BackupOptions = {}): Promise<GroupBackup> {
-    checkOptions("Cannot back up the groups", options, BACKUP_OPTIONS);
-    const list = () =>
-      this.list().map(({ group, name }) => ({
-        name,
-        group,
-        member: () => this.#toBackUp(group, options),
-      }));
-    return await backUpGroups(this.member, list, options);
   }
 
   async untilRemoved(options: WaitOptions = {}): Promise<void> {
@@ -408,16 +391,5 @@ class LocalCatalog<C, R, Q, A, E, M>
     if (entry.stage === "bootstrapping") return hasRemoved(entry.members);
     // Before a member is ready, its configuration may be old or empty.
     return own?.ready !== true || hasRemoved(own.members);
-  }
-
-  /** Waits until a listed group has started on this host. */
-  async #toBackUp(
-    group: GroupId,
-    options: WaitOptions,
-  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
-    const find = () => this.#groups.activeMemberAt(group);
-    const wait = { action: "Cannot start it", ...this.#limitsOf(options) };
-    await this.#until(wait, (isLate) => find() || isLate ? null : "it waits");
-    return find();
   }
 }

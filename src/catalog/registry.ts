@@ -14,4 +14,6 @@ export interface HostCatalog {
   numbered(group: GroupId): AnyGroup | undefined;
 }
 
-export const CATALOGS: WeakMap<GroupHost, HostCatalog> = new WeakMap();
+/** The catalogs by their hosts, and by the members of their own groups. */
+export const CATALOGS: WeakMap<GroupHost | AnyGroup, HostCatalog> =
+  new WeakMap();

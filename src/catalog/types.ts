@@ -5,13 +5,8 @@
  */
 import type { StateMachine } from "../contracts/state_machine.ts";
 import type { GroupId } from "../core/types.ts";
-import type {
-  BackupOptions,
-  GroupOptions,
-  WaitOptions,
-} from "../host/options.ts";
+import type { GroupOptions, WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
-import type { GroupBackup } from "../host/snapshots/backup.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type {
   KvAnswer,
@@ -190,15 +185,6 @@ export interface Catalog<Member> {
    * hosts may still delete the group.
    */
   delete(name: string, options?: CatalogChangeOptions): Promise<boolean>;
-
-  /**
-   * Captures the catalog and exactly the groups that it lists, as one backup.
-   * The options apply to each group.
-   *
-   * @throws {RaftError} The codes of `RaftGroup.backup`. `overloaded` if a group
-   * does not run on this host yet, or if the list keeps changing.
-   */
-  backup(options?: BackupOptions): Promise<GroupBackup>;
 
   /**
    * Resolves when no group needs the hosts any more that were removed from

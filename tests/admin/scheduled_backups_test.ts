@@ -140,14 +140,18 @@ describe("scheduleBackups()", () => {
       assertEquals(groups.map(({ group }) => group), [3, 5]);
     }));
 
-  it("writes the groups of a catalog into one file", () =>
+  it("writes all groups of a catalog, even if it gets only the member of the catalog", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       const { group } = await catalog.create("orders");
       const to = temporaryDirectory();
       const end = new AbortController();
       const { signal } = end;
-      const ended = scheduleBackups(catalog, { to, everyMs: 1_000, signal });
+      const ended = scheduleBackups(catalog.member, {
+        to,
+        everyMs: 1_000,
+        signal,
+      });
       const find = () => readdirSync(to).find((it) => it.endsWith(".backup"));
       await until(() => find() !== undefined);
       end.abort();

@@ -87,19 +87,6 @@ describe("a catalog", () => {
       await untilMembers(group, [1, 2, 3]);
     }));
 
-  it("backs up itself and exactly its groups, or fails", () =>
-    withHosts(1, async (hosts) => {
-      const { catalog } = await hosts.start(1);
-      const group = await catalog.create("a");
-      const chunks = [];
-      for await (const chunk of (await catalog.backup()).chunks()) {
-        chunks.push(new TextDecoder().decode(chunk));
-      }
-      assertEquals(chunks.join("").match(/BALSA(?!SET)/g)?.length, 2);
-      await group.stop();
-      await assertRejects(() => catalog.backup(), RaftError, 'group "a": ');
-    }));
-
   it("stops its groups together with its own member", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);

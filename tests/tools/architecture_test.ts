@@ -172,7 +172,6 @@ const hostOrder: readonly (readonly string[])[] = [
     "autopilot.ts",
     "discovery/",
     "first_start.ts",
-    "group_backup.ts",
     "hot_reload.ts",
     "leader_balance.ts",
     "local_group.ts",
