@@ -28,7 +28,7 @@ import {
 } from "./middleware.ts";
 import { Operations } from "./operations.ts";
 import type { AdminSettings } from "./options.ts";
-import { NOT_CACHED, Problem } from "./problem.ts";
+import { otherMethod, Problem } from "./problem.ts";
 import { processMetrics } from "./process_metrics.ts";
 import { restartPlanner } from "./restart_plan.ts";
 import { type GroupsBody, groupsSchema, restartPlanSchema } from "./schemas.ts";
@@ -225,12 +225,6 @@ function refuseOtherMethods(app: OpenAPIHono): void {
   }
   for (const [path, names] of methods) {
     const allow = [...names].join(", ");
-    app.all(path, (c) => {
-      const { method, path } = c.req;
-      const headers = { allow, "cache-control": NOT_CACHED };
-      if (method === "OPTIONS") return c.body(null, 204, headers);
-      const message = `Cannot ${method} ${path}: expected ${allow}`;
-      throw new Problem(405, "wrongMethod", message, { headers });
-    });
+    app.all(path, ({ req }) => otherMethod(req.method, req.path, allow));
   }
 }

@@ -8,7 +8,7 @@ import { CATALOGS, type HostCatalog } from "../catalog/registry.ts";
 import type { Catalog } from "../catalog/types.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { sleep } from "../util/timers.ts";
-import { Problem, unavailable } from "./problem.ts";
+import { noSuchGroup, type Problem, unavailable } from "./problem.ts";
 
 /** A name that operators use as the number of its group. Group 1 has none. */
 const NUMBER = /^(?!1$)[1-9]\d{0,14}$/;
@@ -118,7 +118,7 @@ export class HostView {
         "starting",
         `Group ${this.first} has not started on this host`,
       )
-      : new Problem(404, "noSuchGroup", `Group ${group} does not exist`);
+      : noSuchGroup(group);
   }
 
   /** Waits, but not beyond the stop of the host. */

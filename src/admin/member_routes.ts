@@ -22,7 +22,7 @@ import {
 } from "./middleware.ts";
 import { describeMember, type Operations } from "./operations.ts";
 import type { AdminSettings } from "./options.ts";
-import { Problem } from "./problem.ts";
+import { noSuchGroup, Problem } from "./problem.ts";
 import {
   changedSchema,
   changeSchema,
@@ -60,7 +60,7 @@ export function memberRoutes(parts: Parts): OpenAPIHono {
 function groupOf(context: Context, { first }: HostView): number {
   const text = context.req.param(GROUP_PARAMETER) ?? `${first}`;
   if (NUMBER.test(text)) return Number(text);
-  throw new Problem(404, "noSuchGroup", `Group ${text} does not exist`);
+  throw noSuchGroup(text);
 }
 
 function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {

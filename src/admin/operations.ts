@@ -4,13 +4,13 @@
  * @module
  */
 import * as z from "zod";
-import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { isRaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import type { AdminSettings } from "./options.ts";
 import { type Operation, shareOperation, unknownMember } from "./peers.ts";
-import { codeOf, Problem, unavailable } from "./problem.ts";
+import { codeOf, Problem, requireQuorum, unavailable } from "./problem.ts";
 import {
   type ChangeBody,
   type ChangedBody,
@@ -33,7 +33,7 @@ const SLOW_MS = 60_000;
  * that member contains the reason, but a timeout here would not.
  */
 const MARGIN_MS = 1_000;
-/** Time until the next check of the leader or of the other groups. */
+/** Time until the next check of the leader. */
 const POLL_MS = 50;
 
 /** The operations on the groups of one host. */
@@ -151,7 +151,8 @@ export class Operations {
     member: AnyGroup,
     { admit, expect, ...change }: ChangeBody,
   ): Promise<ChangedBody> {
-    await requireQuorum(member, this.#timeoutMs);
+    // With this shorter time limit, an operator soon learns of a missing quorum.
+    await requireQuorum(member, "change the members", this.#timeoutMs);
     const deadline = performance.now() + SLOW_MS;
     const options = { timeoutMs: SLOW_MS };
     if (admit !== undefined) {
@@ -187,26 +188,6 @@ function describeMembers(own: AnyGroup): MembersBody {
       leader: member.id === leader,
     })),
   };
-}
-
-/**
- * Checks that a quorum confirms. This check has a shorter time limit than the
- * change that follows, so an operator soon learns that the quorum is missing.
- *
- * @throws {RaftError} If no quorum responds in time.
- */
-async function requireQuorum(
-  member: AnyGroup,
-  timeoutMs: number,
-): Promise<void> {
-  try {
-    await member.barrier({ timeoutMs });
-  } catch (error) {
-    if (!isRaftError(error)) throw error;
-    const message = error.message.replace("read", "change the members");
-    const outcome = "notAppended";
-    throw new RaftError(error.code, message, { outcome, cause: error });
-  }
 }
 
 /** @throws {Problem} 400 or 409, if a member cannot become the leader. */

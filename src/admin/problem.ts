@@ -3,7 +3,8 @@
  *
  * @module
  */
-import { isRaftError, messageOf } from "../contracts/errors.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
 import type { ErrorBody } from "./schemas.ts";
 
 /** An error with the HTTP response that it causes. */
@@ -43,7 +44,7 @@ export const SAFE_METHODS: ReadonlySet<string> = new Set([
 ]);
 
 /** `Retry-After` of temporary errors, in seconds. */
-export const RETRY_AFTER_SECONDS = "1";
+const RETRY_AFTER_SECONDS = "1";
 
 /**
  * `Cache-Control` of responses that caches must not store. Without this header,
@@ -66,6 +67,46 @@ export function unavailable(
 ): Problem {
   const headers = { "retry-after": RETRY_AFTER_SECONDS };
   return new Problem(503, code, message, { details, headers });
+}
+
+/** Creates the error for a group that does not exist. */
+export function noSuchGroup(group: number | string): Problem {
+  return new Problem(404, "noSuchGroup", `Group ${group} does not exist`);
+}
+
+/**
+ * Responds to OPTIONS with the allowed methods.
+ *
+ * @throws {Problem} 405 for other methods.
+ */
+export function otherMethod(
+  method: string,
+  path: string,
+  allow: string,
+): Response {
+  const headers = { allow, "cache-control": NOT_CACHED };
+  if (method === "OPTIONS") return new Response(null, { status: 204, headers });
+  const message = `Cannot ${method} ${path}: expected ${allow}`;
+  throw new Problem(405, "wrongMethod", message, { headers });
+}
+
+/**
+ * Makes a linearizable read before a change. If it fails, the client knows that
+ * nothing has changed.
+ *
+ * @param action What the error calls the change, such as `create group 7`.
+ * @throws {RaftError} If no quorum responds in time.
+ */
+export async function requireQuorum(
+  member: Pick<AnyGroup, "barrier">,
+  action: string,
+  timeoutMs: number,
+): Promise<void> {
+  await member.barrier({ timeoutMs }).catch((cause) => {
+    if (!isRaftError(cause)) throw cause;
+    const message = cause.message.replace("read", action);
+    throw new RaftError(cause.code, message, { outcome: "notAppended", cause });
+  });
 }
 
 /** Returns the `code` in the response for a failed request. */

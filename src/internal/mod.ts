@@ -13,10 +13,13 @@ export { refuseForeignPage } from "../admin/foreign_pages.ts";
 export {
   codeOf,
   describeFailure,
+  noSuchGroup,
   NOT_CACHED,
+  otherMethod,
   Problem,
-  RETRY_AFTER_SECONDS,
+  requireQuorum,
   SAFE_METHODS,
+  unavailable,
 } from "../admin/problem.ts";
 export {
   decodeCbor,

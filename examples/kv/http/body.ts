@@ -7,7 +7,7 @@
 import { Readable } from "node:stream";
 import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import type { RequestEnv } from "./listen.ts";
-import { Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
+import { Problem, unavailable } from "./replies.ts";
 import { headerOf } from "./request.ts";
 
 /** Settings of {@linkcode BodyReader}. */
@@ -343,10 +343,8 @@ function bodyTimeout(timeoutMs: number): Problem {
 }
 
 function overloaded(budgetBytes: number): Problem {
-  return new Problem(
-    503,
+  return unavailable(
     "overloaded",
     `Cannot read the body: all unfinished bodies together would use more than ${budgetBytes} bytes`,
-    { headers: { "retry-after": RETRY_AFTER_SECONDS } },
   );
 }

@@ -3,20 +3,23 @@
  *
  * @module
  */
-import { isRaftError, RaftError } from "@balsa/raft";
+import { isRaftError } from "@balsa/raft";
 import type { CatalogChangeOptions } from "@balsa/raft/catalog";
 import * as z from "zod";
+import { requireQuorum } from "@balsa/raft/internal";
 import { FIRST_GROUP, GROUP_PREFIX, groupSchema } from "./group_list.ts";
 import { retireRevisions, startRevisions } from "./group_revisions.ts";
-import { jsonResponse, Problem, type Reply, storeFull } from "./replies.ts";
+import {
+  jsonResponse,
+  noSuchGroup,
+  Problem,
+  type Reply,
+  storeFull,
+} from "./replies.ts";
 import { jsonOf, refuseTags } from "./request.ts";
 import { type Call, keyOfCall, type KvStore, parametersOf } from "./store.ts";
 
 const createSchema = z.strictObject({ group: groupSchema });
-
-function idsOf(members: readonly { readonly id: number }[]): readonly number[] {
-  return members.map(({ id }) => id);
-}
 
 /** `POST /groups` */
 export async function postGroup(
@@ -48,7 +51,7 @@ export async function createGroup(
     `Cannot create group ${group}: it exists already`,
   );
   if (group === FIRST_GROUP) throw exists;
-  await requireQuorum(store, `create group ${group}`);
+  await requireQuorum(store.group, `create group ${group}`, store.timeoutMs);
   const member = await store.catalog.create(`${group}`, optionsOf(store, call))
     .catch((error) => {
       if (isRaftError(error, "tooLarge")) throw storeFull();
@@ -63,23 +66,8 @@ export async function createGroup(
     await startRevisions(store, started, group).catch(() => {});
   }
   const { leader, members } = member.status();
-  const body = { group, leader, members: idsOf(members) };
+  const body = { group, leader, members: members.map(({ id }) => id) };
   return jsonResponse(body, { status: 201 });
-}
-
-/**
- * Makes a linearizable read. If it fails, the client knows that nothing has
- * changed.
- */
-async function requireQuorum(
-  { group, timeoutMs }: KvStore,
-  what: string,
-): Promise<void> {
-  await group.barrier({ timeoutMs }).catch((error) => {
-    if (!isRaftError(error)) throw error;
-    const message = error.message.replace("read", what);
-    throw new RaftError(error.code, message, { outcome: "notAppended" });
-  });
 }
 
 function optionsOf({ timeoutMs }: KvStore, call: Call): CatalogChangeOptions {
@@ -103,18 +91,9 @@ export async function deleteGroup(
   }
   refuseTags(call.request, call.env);
   const options = optionsOf(store, call);
-  await requireQuorum(store, `delete group ${group}`);
+  await requireQuorum(store.group, `delete group ${group}`, store.timeoutMs);
   const listed = store.catalog.list().find(({ name }) => name === `${group}`);
   if (listed) await retireRevisions(store, group, listed.group);
   if (!await store.catalog.delete(`${group}`, options)) throw noSuchGroup(text);
   return jsonResponse({ group, deleted: true });
-}
-
-/** Creates the error for a group that does not exist. */
-export function noSuchGroup(group: string): Problem {
-  return new Problem(
-    404,
-    "noSuchGroup",
-    `Group ${group} does not exist`,
-  );
 }

@@ -5,8 +5,12 @@
  */
 import { FIRST_GROUP } from "./group_list.ts";
 import { hasStarted, startRevisions } from "./group_revisions.ts";
-import { noSuchGroup } from "./group_routes.ts";
-import { Problem, RETRY_AFTER_SECONDS, SAFE_METHODS } from "./replies.ts";
+import {
+  noSuchGroup,
+  type Problem,
+  SAFE_METHODS,
+  unavailable,
+} from "./replies.ts";
 import type { Call, KvStore } from "./store.ts";
 
 const DIAGNOSTICS = ["/members", "/record", "/explain"];
@@ -63,7 +67,7 @@ export class GroupStores {
     if (known !== undefined) return known;
     const wait = { timeoutMs: this.#timeoutMs };
     const member = await first.catalog.open(`${group}`, wait);
-    if (member === undefined) throw noSuchGroup(`${group}`);
+    if (member === undefined) throw noSuchGroup(group);
     const store = this.attached(group);
     if (!isStale && !hasStarted(store)) {
       await startRevisions(first, store, group);
@@ -75,7 +79,7 @@ export class GroupStores {
   attached(group: number): KvStore {
     const store = this.#stores.get(group);
     if (store !== undefined) return store;
-    if (this.#stores.has(FIRST_GROUP)) throw noSuchGroup(`${group}`);
+    if (this.#stores.has(FIRST_GROUP)) throw noSuchGroup(group);
     throw starting("the member");
   }
 
@@ -105,7 +109,5 @@ function acceptsOldState({ path, request, target }: Call): boolean {
 
 /** Creates the error for a part of the server that does not run yet. */
 export function starting(what: string): Problem {
-  return new Problem(503, "starting", `Cannot serve: ${what} is starting`, {
-    headers: { "retry-after": RETRY_AFTER_SECONDS },
-  });
+  return unavailable("starting", `Cannot serve: ${what} is starting`);
 }

@@ -22,7 +22,7 @@ import {
   jsonResponse,
   Problem,
   type Reply,
-  RETRY_AFTER_SECONDS,
+  unavailable,
   unexpected,
   withOutcome,
 } from "./replies.ts";
@@ -424,10 +424,8 @@ function lockLost(name: string): Problem {
 }
 
 function stopping(name: string): Problem {
-  return new Problem(
-    503,
+  return unavailable(
     "stopping",
     `Cannot wait for the lock ${JSON.stringify(name)}: the member is stopping`,
-    { headers: { "retry-after": RETRY_AFTER_SECONDS } },
   );
 }

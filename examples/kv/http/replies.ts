@@ -16,10 +16,11 @@ import { messageOf } from "../util/exit.ts";
 
 export {
   codeOf,
+  noSuchGroup,
   NOT_CACHED,
   Problem,
-  RETRY_AFTER_SECONDS,
   SAFE_METHODS,
+  unavailable,
 } from "@balsa/raft/internal";
 
 const JSON_TYPE = "application/json";

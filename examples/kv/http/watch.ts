@@ -6,7 +6,7 @@
 import type { KvMachine, KvWatchFilter } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import { nextTask, pause } from "../util/pause.ts";
-import { NOT_CACHED, Problem, RETRY_AFTER_SECONDS } from "./replies.ts";
+import { NOT_CACHED, type Problem, unavailable } from "./replies.ts";
 import { EventEncoder, eventText } from "./watch_events.ts";
 import type { Selection } from "./watch_selection.ts";
 
@@ -282,11 +282,9 @@ export class Watches {
   /** @throws {Problem} 503, if there are too many clients. */
   #checkRoom(action: string): void {
     if (this.#places + this.lockCount < this.#most) return;
-    throw new Problem(
-      503,
+    throw unavailable(
       "overloaded",
       `Cannot ${action}: ${this.#most} clients watch or wait for locks already, which is the limit`,
-      { headers: { "retry-after": RETRY_AFTER_SECONDS } },
     );
   }
 
@@ -572,7 +570,5 @@ async function rest(startedAt: number, signal: AbortSignal): Promise<void> {
 }
 
 function stopping(): Problem {
-  return new Problem(503, "stopping", "Cannot watch: the member is stopping", {
-    headers: { "retry-after": RETRY_AFTER_SECONDS },
-  });
+  return unavailable("stopping", "Cannot watch: the member is stopping");
 }

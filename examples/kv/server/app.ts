@@ -8,6 +8,7 @@ import type { Catalog, StartedGroup } from "@balsa/raft/catalog";
 import {
   type AccessTokens,
   checkAccess,
+  otherMethod,
   refuseForeignPage,
 } from "@balsa/raft/internal";
 import type { KvMachine } from "@balsa/raft/machines/kv";
@@ -17,7 +18,7 @@ import { type BodyLimits, BodyReader } from "../http/body.ts";
 import { readCluster, startCluster, writeCluster } from "../http/clusters.ts";
 import { ETCD_PATH } from "./etcd.ts";
 import { FIRST_GROUP, splitPath } from "../http/group_list.ts";
-import { deleteGroup, noSuchGroup, postGroup } from "../http/group_routes.ts";
+import { deleteGroup, postGroup } from "../http/group_routes.ts";
 import { GroupStores, starting } from "../http/group_stores.ts";
 import type { RequestEnv } from "../http/listen.ts";
 import { Metrics } from "../http/metrics.ts";
@@ -26,7 +27,7 @@ import {
   codeOf,
   failureResponse,
   jsonResponse,
-  NOT_CACHED,
+  noSuchGroup,
   Problem,
   type Reply,
   responseOf,
@@ -199,7 +200,7 @@ export class KvApp {
       const { method, path } = context.req;
       // Load balancers send OPTIONS to check that a server is running.
       if (method === "OPTIONS" && path === "/*") {
-        return otherMethod(context, ALL_METHODS);
+        return otherMethod(method, path, ALL_METHODS);
       }
       throw new Problem(
         404,
@@ -422,7 +423,11 @@ async function dispatch(
     if (name === method) return responseOf(await handler(callOf(context)));
   }
   const names = handlers.map(([name]) => name === "GET" ? "GET, HEAD" : name);
-  return otherMethod(context, names.join(", "));
+  return otherMethod(
+    request.method,
+    pathOf(context.req.path),
+    names.join(", "),
+  );
 }
 
 function callOf({ env, req: { raw: request } }: KvContext): Call {
@@ -432,19 +437,4 @@ function callOf({ env, req: { raw: request } }: KvContext): Call {
 
 function envOf(env: unknown): RequestEnv | undefined {
   return typeof env === "object" && env !== null ? env : undefined;
-}
-
-/** Responds to OPTIONS with the allowed methods, and other methods with 405. */
-function otherMethod(context: KvContext, allow: string): Response {
-  const { method } = context.req.raw;
-  if (method === "OPTIONS") {
-    const headers = { allow, "cache-control": NOT_CACHED };
-    return new Response(null, { status: 204, headers });
-  }
-  throw new Problem(
-    405,
-    "wrongMethod",
-    `Cannot ${method} ${pathOf(context.req.path)}: expected ${allow}`,
-    { headers: { allow } },
-  );
 }
