@@ -19,11 +19,11 @@ import { HostView, isWitness } from "./host_view.ts";
 import { GROUP_PARAMETER, memberRoutes, type Parts } from "./member_routes.ts";
 import { RaftMetrics } from "./metrics/raft_metrics.ts";
 import {
-  needs,
   NO_PARAMETERS,
   refuseInvalid,
   respondToError,
   returns,
+  route,
   streams,
 } from "./middleware.ts";
 import { Operations } from "./operations.ts";
@@ -85,20 +85,20 @@ function page(context: Context): Response {
 function addHostRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, operations, settings, view } = parts;
   app.openapi({
-    ...{ method: "get", path: "/livez", ...needs(guard, "open") },
+    ...route("get", "/livez", guard, "open"),
     summary: "Succeeds while the process responds",
     request: NO_PARAMETERS,
     responses: returns(z.object({ alive: z.boolean() })),
   }, (c) => c.json({ alive: true }, 200));
   app.openapi({
-    ...{ method: "get", path: "/groups", ...needs(guard, "read") },
+    ...route("get", "/groups", guard, "read"),
     summary: "Lists the groups of this host",
     request: NO_PARAMETERS,
     responses: returns(groupsSchema),
   }, (c) => c.json(listGroups(parts), 200));
   const plan = restartPlanner(view, settings.timeoutMs);
   app.openapi({
-    ...{ method: "get", path: "/restart-plan", ...needs(guard, "inspect") },
+    ...route("get", "/restart-plan", guard, "inspect"),
     summary: "Says which members may stop now without an interruption",
     request: NO_PARAMETERS,
     responses: returns(restartPlanSchema),
@@ -130,7 +130,7 @@ function addMetrics(app: OpenAPIHono, { guard, view }: Parts): void {
   const metrics = new RaftMetrics({ nameOf: (id) => names.get(id) ?? null });
   view.host.addMetrics(metrics);
   app.openapi({
-    ...{ method: "get", path: "/metrics", ...needs(guard, "read") },
+    ...route("get", "/metrics", guard, "read"),
     summary: "Returns the metrics of the host and of the process",
     request: NO_PARAMETERS,
     responses: streams(PROMETHEUS),
@@ -159,21 +159,18 @@ function addDashboard(app: OpenAPIHono, parts: Parts, use: AppUse): void {
   const hasLinks = use.findRemote === undefined;
   const dashboard = new Dashboard(view, reporter, { ...settings, hasLinks });
   app.openapi({
-    ...{ method: "get", path: "/", ...needs(guard, "open") },
+    ...route("get", "/", guard, "open"),
     summary: "Returns the page of the dashboard, which contains no data",
     responses: streams("text/html"),
   }, page);
-  app.openapi(
-    {
-      ...{ method: "get", path: "/dashboard/stream", ...needs(guard, "watch") },
-      ...{
-        hide: true,
-        request: NO_PARAMETERS,
-        responses: streams("text/event-stream"),
-      },
-    },
-    ({ req }) => dashboard.stream(req.method, () => guard.allows(req, "watch")),
-  );
+  app.openapi({
+    ...route("get", "/dashboard/stream", guard, "watch"),
+    hide: true,
+    request: NO_PARAMETERS,
+    responses: streams("text/event-stream"),
+  }, ({ req }) => {
+    return dashboard.stream(req.method, () => guard.allows(req, "watch"));
+  });
 }
 
 /** Counts the commands and queries of a host. */
@@ -207,7 +204,7 @@ function addDocument(app: OpenAPIHono, { guard, settings }: Parts): void {
     return created;
   };
   app.openapi({
-    ...{ method: "get", path: "/openapi.json", ...needs(guard, "open") },
+    ...route("get", "/openapi.json", guard, "open"),
     summary: "Returns this document",
     responses: streams("application/json"),
   }, (c) => {

@@ -11,7 +11,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import { NAME } from "../host/settings.ts";
 import type { HostView } from "./host_view.ts";
 import type { Parts } from "./member_routes.ts";
-import { json, needs, NO_PARAMETERS, returns } from "./middleware.ts";
+import { json, NO_PARAMETERS, returns, route } from "./middleware.ts";
 import { Problem } from "./problem.ts";
 
 const named = z.object({ name: z.string() });
@@ -21,7 +21,7 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
   const body = z.strictObject({ group: z.union([NAME, z.int().min(2)]) });
   const { 200: created, ...errors } = returns(named.extend({ group: z.int() }));
   app.openapi({
-    ...{ method: "post", path: "/groups", ...needs(guard, "operate") },
+    ...route("post", "/groups", guard, "operate"),
     summary: "Creates a group in the catalog of the program",
     request: { ...NO_PARAMETERS, body: json(body, "The name of the group") },
     responses: { 201: created, ...errors },
@@ -41,7 +41,7 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
     return c.json({ group, name }, 201);
   });
   app.openapi({
-    ...{ method: "delete", path: "/groups/{name}", ...needs(guard, "operate") },
+    ...route("delete", "/groups/{name}", guard, "operate"),
     summary: "Deletes a group of the catalog, and its data",
     request: { ...NO_PARAMETERS, params: z.object({ name: NAME }) },
     responses: returns(named.extend({ deleted: z.boolean() })),

@@ -14,10 +14,10 @@ import type { Guard } from "./guard.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import {
   json,
-  needs,
   NO_PARAMETERS,
   refuseInvalid,
   returns,
+  route,
   streams,
 } from "./middleware.ts";
 import { describeMember, type Operations } from "./operations.ts";
@@ -66,7 +66,7 @@ function groupOf(context: Context, { first }: HostView): number {
 function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, operations, view } = parts;
   app.openapi({
-    ...{ method: "get", path: "/readyz", ...needs(guard, "open") },
+    ...route("get", "/readyz", guard, "open"),
     summary: "Succeeds if this member has caught up and is not shutting down",
     request: {
       query: z.strictObject({ groups: z.enum(["first", "all"]).optional() }),
@@ -77,19 +77,19 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     return c.json({ ready: true }, 200);
   });
   app.openapi({
-    ...{ method: "get", path: "/status", ...needs(guard, "read") },
+    ...route("get", "/status", guard, "read"),
     summary: "Returns the status of this member",
     request: NO_PARAMETERS,
     responses: returns(statusSchema),
   }, (c) => c.json(describeStatus(view.get(groupOf(c, view)).status()), 200));
   app.openapi({
-    ...{ method: "get", path: "/explain", ...needs(guard, "inspect") },
+    ...route("get", "/explain", guard, "inspect"),
     summary: "Explains why reads and writes do not succeed",
     request: NO_PARAMETERS,
     responses: returns(explanationSchema),
   }, (c) => c.json(explain(parts, groupOf(c, view)), 200));
   app.openapi({
-    ...{ method: "get", path: "/members", ...needs(guard, "inspect") },
+    ...route("get", "/members", guard, "inspect"),
     summary: "Lists the members, as the leader sees them",
     request: NO_PARAMETERS,
     responses: returns(membersSchema),
@@ -98,10 +98,8 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
 
 function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, operations, view } = parts;
-  const post = { method: "post", ...needs(guard, "operate") } as const;
   app.openapi({
-    ...post,
-    path: "/members",
+    ...route("post", "/members", guard, "operate"),
     summary: "Changes the members",
     request: { ...NO_PARAMETERS, body: json(changeSchema, "The change") },
     responses: returns(changedSchema),
@@ -114,8 +112,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   });
   const successor = z.strictObject({ to: z.int().min(1).optional() });
   app.openapi({
-    ...post,
-    path: "/leader",
+    ...route("post", "/leader", guard, "operate"),
     summary: "Transfers the leadership",
     request: {
       ...NO_PARAMETERS,
@@ -133,8 +130,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
     return c.json({ leader, tookMs }, 200);
   });
   app.openapi({
-    ...post,
-    path: "/snapshot",
+    ...route("post", "/snapshot", guard, "operate"),
     summary: "Takes a snapshot, by default on this member",
     request: {
       query: z.strictObject({ member: z.string().regex(NUMBER).optional() }),
@@ -156,12 +152,8 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
   // A server may add the length of a response to the object with its headers.
   const init = () => ({ headers: { ...BACKUP_HEADERS } });
   app.openapi({
-    ...{
-      method: "get",
-      path: "/backup",
-      ...needs(guard, "operate"),
-      responses,
-    },
+    ...route("get", "/backup", guard, "operate"),
+    responses,
     summary: "Streams a backup. That of the first group contains all groups",
     request: {
       query: z.strictObject({
@@ -187,12 +179,8 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
     });
   });
   app.openapi({
-    ...{
-      method: "get",
-      path: "/record",
-      ...needs(guard, "operate"),
-      responses,
-    },
+    ...route("get", "/record", guard, "operate"),
+    responses,
     summary: "Returns the latest inputs of this member, for a replay",
     request: NO_PARAMETERS,
   }, async (c) => {
@@ -204,11 +192,7 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
 function addClientRoute(app: OpenAPIHono, parts: Parts): void {
   const { guard, settings: { timeoutMs }, view } = parts;
   app.openapi({
-    ...{
-      method: "delete",
-      path: "/clients/{client}",
-      ...needs(guard, "operate"),
-    },
+    ...route("delete", "/clients/{client}", guard, "operate"),
     summary: "Refuses all further writes of a client's session",
     request: { ...NO_PARAMETERS, params: z.object({ client: z.string() }) },
     responses: returns(z.object({ client: z.string(), cleared: z.boolean() })),
@@ -222,9 +206,16 @@ function addClientRoute(app: OpenAPIHono, parts: Parts): void {
 function describeStatus(status: GroupStatus): StatusBody {
   const { firstIndex, group, id, lastIndex, leader, role, term } = status;
   return {
-    ...{ id, group, role, term, leader },
-    ...{ commit: status.commitIndex, applied: status.appliedIndex },
-    ...{ lastIndex, firstIndex, logBytes: status.logBytes },
+    id,
+    group,
+    role,
+    term,
+    leader,
+    commit: status.commitIndex,
+    applied: status.appliedIndex,
+    lastIndex,
+    firstIndex,
+    logBytes: status.logBytes,
     members: status.members.map((member) => ({
       ...describeMember(member),
       state: member.state,

@@ -48,15 +48,24 @@ export const NO_PARAMETERS: {
 } = { query: z.strictObject({}) };
 
 /**
- * Returns the parts of a route that check its access. Each route has its own
- * middleware, because a middleware for all paths would also run for the routes
- * of the app in which this one is mounted.
+ * Returns the parts of a route that say where it is and who may use it. Each route
+ * has its own middleware, because a middleware for all paths would also run for
+ * the routes of the app in which this one is mounted.
  */
-export function needs(guard: Guard, access: Access): {
+export function route<const Method extends string, const Path extends string>(
+  method: Method,
+  path: Path,
+  guard: Guard,
+  access: Access,
+): {
+  method: Method;
+  path: Path;
   middleware: MiddlewareHandler;
   security: Record<string, string[]>[];
 } {
   return {
+    method,
+    path,
     security: access === "open" ? [] : [{ token: [] }],
     async middleware(context, next) {
       guard.check(context.req, access);

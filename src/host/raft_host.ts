@@ -260,7 +260,9 @@ export class LocalHost implements RaftHost {
     this.#engine = engine;
     this.#tombstones = new Tombstones((write) => this.#write(write));
     this.#discovery = new Discovery({
-      ...{ address: options.address, engine, transport: options.transport },
+      address: options.address,
+      engine,
+      transport: options.transport,
       memberOf: (group) => {
         const occupant = this.#groups.get(group);
         const isRunning = occupant instanceof Member && !occupant.isStopped;

@@ -8,13 +8,20 @@ import { assertRefused, call, Cluster, TOKEN } from "./cluster.ts";
 const READER = "token-of-readers";
 const OPEN = ["GET /", "GET /livez", "GET /readyz", "GET /openapi.json"];
 const READ = [
-  ...["GET /status", "GET /groups/1/status", "GET /groups", "GET /metrics"],
+  "GET /status",
+  "GET /groups/1/status",
+  "GET /groups",
+  "GET /metrics",
   "HEAD /dashboard/stream",
 ];
 const INSPECT = ["GET /members", "GET /explain", "GET /restart-plan"];
 const OPERATE = [
-  ...["POST /members", "POST /leader", "POST /groups/1/snapshot"],
-  ...["GET /backup", "GET /groups/1/backup", "GET /record"],
+  "POST /members",
+  "POST /leader",
+  "POST /groups/1/snapshot",
+  "GET /backup",
+  "GET /groups/1/backup",
+  "GET /record",
   "DELETE /clients/:client",
 ];
 const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];

@@ -314,8 +314,14 @@ describe("A host without an id", () => {
 
   it("asks the newest of several leaders", () => {
     const leaderOf = (term: number): FoundMember => ({
-      ...{ address: addressOf(term), clusterId: 1, term, version: 0 },
-      ...{ hasCommitted: true, isLeader: true, members: [], removed: [] },
+      address: addressOf(term),
+      clusterId: 1,
+      term,
+      version: 0,
+      hasCommitted: true,
+      isLeader: true,
+      members: [],
+      removed: [],
       type: "member",
     });
     assertEquals(decideToJoin([1, 3, 2].map(leaderOf)), {

@@ -14,7 +14,10 @@ const QUICK = { drainMs: 0, exit: false } satisfies ShutdownOptions;
 async function startHost() {
   const [address, log] = ["a:1", new RecordingLogger()];
   const host = await RaftHost.start({
-    ...{ address, deployment: "tests", log, tuning: { tickMs: 10 } },
+    address,
+    deployment: "tests",
+    log,
+    tuning: { tickMs: 10 },
     storage: new MemoryStorage(),
     transport: new MemoryNetwork().transport(),
   });

@@ -15,19 +15,31 @@ import type { Call, KvStore } from "./store.ts";
 
 /** The routes of the admin app that respond even while a member starts. */
 export const STATE_ROUTES: readonly string[] = [
-  ...["/", "/dashboard/stream", "/openapi.json"],
-  ...["/status", "/readyz", "/explain"],
+  "/",
+  "/dashboard/stream",
+  "/openapi.json",
+  "/status",
+  "/readyz",
+  "/explain",
 ];
 /** The routes of the admin app that wait for their group. */
 export const GROUP_ROUTES: readonly string[] = [
-  ...["/members", "/leader", "/snapshot"],
-  ...["/backup", "/record", "/restart-plan", "/clients/*"],
+  "/members",
+  "/leader",
+  "/snapshot",
+  "/backup",
+  "/record",
+  "/restart-plan",
+  "/clients/*",
 ];
 
 /** The headers that the admin app reads. */
 const HEADERS = [
-  ...["accept-encoding", "authorization"],
-  ...["host", "origin", "sec-fetch-site"],
+  "accept-encoding",
+  "authorization",
+  "host",
+  "origin",
+  "sec-fetch-site",
 ];
 /** Requests for keys, as opposed to those of operators. */
 const DATA_PATH = /^\/(?:kv|txn|batch)(?![^/])/;

@@ -14,8 +14,13 @@ const READY = { ready: true };
 const MEMBERS = {
   version: 3,
   members: [1, 5].map((id) => ({
-    ...{ id, address: `h:${id}`, clientAddress: null, role: "voter" },
-    ...{ match: 9, lastContactMs: 0, leader: id === 1 },
+    id,
+    address: `h:${id}`,
+    clientAddress: null,
+    role: "voter",
+    match: 9,
+    lastContactMs: 0,
+    leader: id === 1,
   })),
 };
 

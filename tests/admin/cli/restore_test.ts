@@ -46,7 +46,10 @@ describe("balsa restore", () => {
       const started = await Promise.all(
         sorted.map((address, at) =>
           startMember({
-            ...{ address, members, deployment: "new", log: false },
+            address,
+            members,
+            deployment: "new",
+            log: false,
             directory: site.path(`${at}`),
             machine: new KvMachine(),
           })

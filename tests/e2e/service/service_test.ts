@@ -50,7 +50,9 @@ async function ask(port: number, path: string, body?: string): Promise<string> {
 async function startAlone(runtime: Runtime, shutdown: object, log?: string) {
   const [port = 0, raft = 0] = await freePorts(2);
   const options = {
-    ...{ id: 1, members: [`127.0.0.1:${raft}`], port },
+    id: 1,
+    members: [`127.0.0.1:${raft}`],
+    port,
     directory: temporaryDirectory(),
     shutdown: { drainMs: 0, ...shutdown },
   };

@@ -21,9 +21,18 @@ import type { Scenario } from "./scenario.ts";
 
 const NAMES = ["a", "b", "c"];
 const CALLS = [
-  ...["create", "create", "createIfMissing", "delete", "open"] as const,
-  ...["write", "write", "write", "write", "read", "read"] as const,
-];
+  "create",
+  "create",
+  "createIfMissing",
+  "delete",
+  "open",
+  "write",
+  "write",
+  "write",
+  "write",
+  "read",
+  "read",
+] as const;
 const CLIENT_COUNT = 4;
 const THINK_MS = 600;
 /** Time without faults in which the hosts must have followed the catalog. */

@@ -90,7 +90,9 @@ export class CatalogHosts {
     this.#watchDeletions(host);
     let isReady = false;
     const catalog = await startCatalog(host, {
-      ...{ machine, snapshots, tuning },
+      machine,
+      snapshots,
+      tuning,
       ...this.#identityOf(server),
       newMachine: () => new KvMachine(),
       groupOptions: () => ({

@@ -98,7 +98,10 @@ export class Deployment {
       deliver: (delayMs, packet) => wiring.deliver(delayMs, packet),
     });
     const wiringParts: WiringParts = {
-      ...{ marks, network, options, time },
+      marks,
+      network,
+      options,
+      time,
       random: random.fork("wiring"),
       pieceMs: () => this.isCalm ? 1 : options.protocol.snapshots.sendMs,
       onSend: () => {},

@@ -174,7 +174,10 @@ export class DiscoveryScenario implements Scenario {
     const outcome = call.type === "ok" ? "ok" : error?.outcome ?? "unknown";
     if (outcome !== "notAppended") this.counts[outcome]++;
     this.#history.push({
-      ...{ consistency: "linearizable", invokedAt, operation, outcome },
+      consistency: "linearizable",
+      invokedAt,
+      operation,
+      outcome,
       ...call.type === "ok" && call.value,
       member: member.id,
       returnedAt: outcome === "unknown" ? Infinity : ++this.#position,

@@ -124,7 +124,9 @@ export class GroupServers {
     const machine = new KvMachine();
     const started = new Map<number, StartedGroup<KvGroup, KvMachine>>();
     const catalog = await startCatalog(host, {
-      ...{ id, machine, members: this.#members },
+      id,
+      machine,
+      members: this.#members,
       newMachine: () => new KvMachine(),
       onStart(group) {
         started.set(Number(group.name), group);
