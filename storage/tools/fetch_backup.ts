@@ -24,7 +24,7 @@ import type { CheckedBackup } from "./restore.ts";
 
 /** Options of {@linkcode fetchBackup}. */
 export interface FetchBackupOptions {
-  /** URL of the backup. The KV server serves it at `/backup`. */
+  /** URL of the backup. The admin app serves it at `/backup`. */
   readonly url: string | URL;
   /** Headers of the request, for example `authorization`. @default {none} */
   readonly headers?: Readonly<Record<string, string>> | undefined;

@@ -11,15 +11,13 @@ import {
   type WriteBytes,
   writerOf,
 } from "../../util/line_writer.ts";
+import { sleep } from "../../util/timers.ts";
 
 /** The output of a command. Tests replace it. */
 export interface CommandIo {
   /** Writes a line to standard output. Lines are never dropped. */
   readonly out: (line: string) => void;
-  /**
-   * Writes raw bytes to standard output. Do not combine this with `out`: the
-   * bytes may overtake the lines.
-   */
+  /** Writes raw bytes to standard output, after the earlier lines of `out`. */
   readonly write: WriteBytes;
   /**
    * Writes a line to standard error without blocking. If the reader is too
@@ -58,7 +56,7 @@ export function openProcessIo(
   const errors = new LineWriter(writerOf("stderr"), MAX_WAITING_LENGTH, format);
   return {
     out: (line) => output.line(line),
-    write: writeOutput,
+    write: (bytes) => output.written().then(() => writeOutput(bytes)),
     err: (line) => errors.line(line),
     bar: isatty(2) ? drawBar : undefined,
     isTerminal: isatty(1),
@@ -71,12 +69,9 @@ export function openProcessIo(
     async written(limitMs) {
       const all = Promise.all([output.written(), errors.written()]);
       if (limitMs === undefined) return void await all;
-      let timer: ReturnType<typeof setTimeout> | undefined;
-      const late = new Promise((resolve) => {
-        timer = setTimeout(resolve, limitMs);
-      });
-      await Promise.race([all, late]);
-      clearTimeout(timer);
+      const done = new AbortController();
+      await Promise.race([all, sleep(limitMs, { signal: done.signal })]);
+      done.abort();
     },
   };
 }
