@@ -127,12 +127,23 @@ describe("The routes that need the leader", () => {
   it("refuse a change that is malformed or too large", async () => {
     const { app } = (await cluster.start(1)).at(1);
     const post = (body: unknown) => call(app, "POST /members", body);
-    for (
-      const body of ["{", {}, { admit: "0.0.0.0:1" }, {
-        admit: "a:1",
-        remove: [1],
-      }]
-    ) assertRefused(await post(body), 400, "badChange");
+    const add = (id: unknown, address: string) => ({ add: [{ id, address }] });
+    const addresses = ["", "abc", "a:b", "a:0", "a:70000", "a b:1", "a\nb:1"];
+    const notChanges = ["", "{", "[]", "{}", "null", "[".repeat(100_000)];
+    const bodies = [
+      ...notChanges,
+      ...[0, -1, 1.5, 2 ** 60, "4", null].map((id) => add(id, "a:1")),
+      ...[...addresses, "x".repeat(999)].map((address) => add(4, address)),
+      { add: [], remove: [] },
+      { add: [{ id: 4 }] },
+      { admit: "0.0.0.0:1" },
+      { admit: "a:1", remove: [1] },
+      { remove: ["1"] },
+      { remove: Array.from({ length: 101 }, (_, at) => at + 1) },
+    ];
+    for (const body of bodies) {
+      assertRefused(await post(body), 400, "badChange");
+    }
     assertRefused(await post(" ".repeat(1 << 20)), 413, "tooLarge");
   });
 });

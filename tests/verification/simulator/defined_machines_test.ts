@@ -90,7 +90,7 @@ describe("simulate() with a defined machine", () => {
     );
   });
 
-  it("finds a bug with the invariant, names its place, and shrinks the run", async () => {
+  it("finds a bug with the invariant, reports where it occurs, and shrinks the run", async () => {
     const newShop = defineMachine({
       state: { stock: 5, carts: new Table<number, true>() },
       commands: {

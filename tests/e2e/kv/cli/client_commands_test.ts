@@ -81,12 +81,10 @@ describe("the requests of the client commands", () => {
     ["locks a/b", "GET /locks/a%2Fb"],
     ["unlock a 21", "DELETE /locks/a?token=21"],
     ["delete a --group 7", "DELETE /groups/7/kv/a"],
-    ["metrics", "GET /metrics"],
   ];
   for (const [words, request] of requests) {
     it(`${words} sends ${request}`, async () => {
       const args = [...words.split(" "), "--endpoint", endpoint];
-      if (words === "metrics") respond = () => [200, "# HELP"];
       if (words.startsWith("get")) {
         respond = () => [200, READY, { etag: '"7"' }];
       }
@@ -94,7 +92,7 @@ describe("the requests of the client commands", () => {
       assertEquals(seen, request);
       assertEquals([code, err], [0, ""]);
       assertEquals(headers.authorization, undefined);
-      if (/^(get|metrics)/.test(words)) return;
+      if (words.startsWith("get")) return;
       // With `--json`, the commands print the response of the server unchanged.
       assertEquals((await run(...args, "--json")).out, READY);
     });

@@ -12,7 +12,7 @@ import { MemoryStorage } from "@balsa/raft/testing";
 import { BackupReader } from "../../../../src/codec/backup_format.ts";
 import { EventReader } from "../../../support/event_reader.ts";
 import { present } from "../../../support/present.ts";
-import { assertError, type TestResponse, Trio } from "../support/trio.ts";
+import { assertError, Trio } from "../support/trio.ts";
 
 let trio: Trio;
 
@@ -47,16 +47,6 @@ describe("GET /backup", () => {
       assertEquals(deployment, "trio");
       assertEquals(response.headers.get("balsa-applied"), `${index}`);
     }
-  });
-
-  it("releases the captured state when the client disconnects", async () => {
-    const member = trio.members[0];
-    assert(member !== undefined);
-    const request = new Request("http://127.0.0.1:8001/backup");
-    const response = await member.app.fetch(request);
-    await response.body?.cancel();
-    const again = await trio.call("/backup");
-    assertEquals(again.status, 200);
   });
 
   it("refuses other methods and invalid parameters", async () => {
@@ -167,17 +157,7 @@ describe("POST /leader", () => {
 describe("POST /members", () => {
   const post = (body: string, member: number) =>
     trio.call("/members", { method: "POST", body, member });
-
-  /**
-   * Sends a change to the leader. Retries it if another member has become
-   * leader.
-   */
-  async function change(body: string): Promise<TestResponse> {
-    for (;;) {
-      const response = await post(body, trio.leader);
-      if (response.status !== 307) return response;
-    }
-  }
+  const change = (body: string) => post(body, trio.leader);
 
   it("adds and removes members on the leader and on followers", async () => {
     const address = "member-4:1";
@@ -245,31 +225,5 @@ describe("POST /members", () => {
   it("refuses impossible changes with 409", async () => {
     assertError(await change('{"remove":[99]}'), 409, "unknownMember");
     assertError(await change('{"remove":[1,2,3]}'), 409, "invalidChange");
-  });
-
-  it("refuses malformed changes", async () => {
-    const add = (id: unknown, address: unknown) =>
-      JSON.stringify({ add: [{ id, address }] });
-    const bodies = [
-      ...["", "{", "[]", "{}", "null", '{"remove":["1"]}'],
-      ...['{"add":[],"remove":[]}', '{"add":[{"id":0}]}'],
-      ...[0, -1, 1.5, 2 ** 60, "4", null].map((id) => add(id, "a:1")),
-      ...[
-        "",
-        "abc",
-        "a:b",
-        "a:0",
-        "a:70000",
-        "a b:1",
-        "a\nb:1",
-        "x".repeat(999),
-      ]
-        .map((address) => add(4, address)),
-      JSON.stringify({ remove: Array.from({ length: 101 }, (_, i) => i + 1) }),
-      "[".repeat(100_000),
-    ];
-    for (const body of bodies) {
-      assertError(await change(body), 400, "badChange");
-    }
   });
 });

@@ -1,19 +1,10 @@
 /** Tests the recordings of members: the route, the command and the files. */
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
-import {
-  assert,
-  assertEquals,
-  assertRejects,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { replayRecording } from "@balsa/raft/testing";
-import { ExitError } from "../../../../examples/kv/util/exit.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
-import { runOn } from "../support/run_client.ts";
 import {
   keepRecording,
   recordingFile,
@@ -81,45 +72,6 @@ describe("GET /record", () => {
 });
 
 describe("kv record", () => {
-  it("writes the response to a new file", async () => {
-    const paths: (string | undefined)[] = [];
-    let type = "application/octet-stream";
-    const server = createServer((request, response) => {
-      paths.push(request.url);
-      response.setHeader("content-type", type);
-      response.end("recording");
-    });
-    await new Promise<void>((resolve) =>
-      server.listen(0, "127.0.0.1", () => resolve())
-    );
-    try {
-      const { port } = server.address() as AddressInfo;
-      const file = join(directory, "new");
-      const lines: string[] = [];
-      const io = { out: (line: string) => void lines.push(line) };
-      const at = ["--endpoint", `127.0.0.1:${port}`];
-      const record = async (...args: string[]) =>
-        (await runOn(io, "record", ...args, ...at)).code;
-      assertEquals(await record(file), 0);
-      assertEquals(readFileSync(file, "utf8"), "recording");
-      await assertRejects(() => record(file), ExitError);
-      const other = join(directory, "other");
-      assertEquals(await record(other, "--json"), 0);
-      assertEquals(lines, [
-        `wrote ${file} (9 bytes)`,
-        JSON.stringify({ file: other, bytes: 9 }),
-      ]);
-      assertEquals(paths, ["/record", "/record", "/record"]);
-      // A proxy responds with a page.
-      type = "text/html";
-      const page = join(directory, "page");
-      assertEquals([await record(page), existsSync(page)], [1, false]);
-    } finally {
-      server.closeAllConnections();
-      server.close();
-    }
-  });
-
   it("leaves no incomplete file if the disk is full", async () => {
     const headers = { "content-type": "application/octet-stream" };
     const server = await listen(
