@@ -67,6 +67,7 @@ export { uniqueWords } from "../util/random.ts";
 export { onStopRequest, onStopSignal } from "../util/signals.ts";
 export { noop } from "../util/tasks.ts";
 export { Throttle } from "../util/throttle.ts";
+export { sleep } from "../util/timers.ts";
 export { ByteBuffer } from "../../transports/http/http2/byte_buffer.ts";
 export {
   type CallHandler,

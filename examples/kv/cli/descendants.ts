@@ -5,7 +5,7 @@
  * @module
  */
 import { spawn } from "node:child_process";
-import { pause } from "../util/pause.ts";
+import { sleep } from "@balsa/raft/internal";
 
 /** Delay before a script that has failed is started again. */
 const RETRY_MS = 200;
@@ -132,6 +132,6 @@ async function run(script: string, family: Family): Promise<void> {
       }).on("error", reject).on("exit", resolve);
     }).catch(() => null);
     if (code === 0) return;
-    await pause(RETRY_MS);
+    await sleep(RETRY_MS);
   }
 }

@@ -5,7 +5,7 @@
  */
 import { hostname } from "node:os";
 import process from "node:process";
-import { messageOf } from "@balsa/raft/internal";
+import { messageOf, sleep } from "@balsa/raft/internal";
 import {
   type CallInit,
   type CommandIo,
@@ -16,7 +16,7 @@ import {
   type Servers,
 } from "@balsa/raft/internal/cli";
 import * as z from "zod";
-import { pause, withLimit } from "../util/pause.ts";
+import { withLimit } from "../util/pause.ts";
 import { exitCodeFor, onSignal } from "../util/signals.ts";
 import { GuardedProcess } from "./guarded_process.ts";
 
@@ -227,7 +227,7 @@ class Lock {
       // process then keeps its place in the queue.
       if (code === "sessionExpired") key = idempotencyKey(crypto.randomUUID());
       else if (status < 500 && status > 0) key = idempotencyKey(session);
-      await pause(RETRY_MS);
+      await sleep(RETRY_MS);
     }
   }
 
@@ -298,7 +298,7 @@ class Lock {
     while (!signal.aborted) {
       const response = await this.#send(path, { method: "DELETE", signal });
       if (!isTemporary(response)) return;
-      await pause(RETRY_MS);
+      await sleep(RETRY_MS);
     }
   }
 

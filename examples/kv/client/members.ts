@@ -10,6 +10,7 @@ import {
   messageOf,
   type OptionShape,
   parseOptions,
+  sleep,
   wholeNumber,
 } from "@balsa/raft/internal";
 import type { ProposalOutcome } from "@balsa/raft";
@@ -284,7 +285,7 @@ export class Members {
     const longest = Math.min(MAX_PAUSE_MS, 25 * 2 ** Math.min(rounds, 10));
     // The pause is random, so that not all clients return at the same time.
     const pauseMs = longest * (0.5 + Math.random() / 2);
-    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+    await sleep(pauseMs);
   }
 }
 

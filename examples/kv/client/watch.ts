@@ -6,7 +6,7 @@
 import {
   type JoinedSignal,
   joinSignals,
-  noop,
+  sleep,
   unlessAborted,
 } from "@balsa/raft/internal";
 import { KvError, type KvRequest, type Members } from "./members.ts";
@@ -147,10 +147,7 @@ export class Connection {
           return false;
         }
       }
-      const pause = new Promise((resolve) =>
-        setTimeout(resolve, REFUSAL_PAUSE_MS)
-      );
-      await unlessAborted(pause, this.#request.signal).catch(noop);
+      await sleep(REFUSAL_PAUSE_MS, { signal: this.#request.signal });
     }
   }
 

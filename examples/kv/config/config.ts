@@ -7,9 +7,13 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { AutopilotOptions, DnsMembers, MemberAddress } from "@balsa/raft";
-import { parseTime, usage, variableOf } from "@balsa/raft/internal/cli";
+import {
+  type ExitError,
+  parseTime,
+  usage,
+  variableOf,
+} from "@balsa/raft/internal/cli";
 import * as z from "zod";
-import type { ExitError } from "../util/exit.ts";
 import { CLUSTER_FLAGS, SERVE_FLAGS } from "./flags.ts";
 import { LOG_LEVELS, type LogSettings } from "../util/log.ts";
 import { type ConfigSources, Settings } from "./settings.ts";

@@ -5,9 +5,9 @@
  * @module
  */
 import { readFileSync } from "node:fs";
+import { messageOf } from "@balsa/raft/internal";
 import { type FlagSpec, usage, variableOf } from "@balsa/raft/internal/cli";
 import * as z from "zod";
-import { messageOf } from "../util/exit.ts";
 
 /** The flags and the environment variables of the process. */
 export interface ConfigSources {

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { messageOf, sleep } from "@balsa/raft/internal";
 import {
   BATCH_TYPE,
   type BatchRequest,
@@ -22,10 +23,9 @@ import type {
   KvListAnswer,
   KvSingleCommand,
 } from "@balsa/raft/machines/kv";
-import { messageOf } from "../util/exit.ts";
 import { checkWrites, writableKey } from "./keys.ts";
 import { ttlMs } from "./leases.ts";
-import { nextTask, pause } from "../util/pause.ts";
+import { nextTask } from "../util/pause.ts";
 import {
   NOT_CACHED,
   Problem,
@@ -159,7 +159,7 @@ async function readAll(
       const isPast = revision < store.machine.revision;
       if (isPast) bytes += PAST_BYTES;
       // A list can take milliseconds.
-      if (isPast || answer.type === "list") await pause(0);
+      if (isPast || answer.type === "list") await sleep(0);
     } catch (error) {
       outcomes.push(refusalOf(error));
     }

@@ -5,9 +5,9 @@
  */
 import { X509Certificate } from "node:crypto";
 import { createSecureContext, type SecureContext } from "node:tls";
+import { messageOf } from "@balsa/raft/internal";
 import type { TlsProblem } from "@balsa/raft/transports/tcp";
 import { parseHostPort, type ServeConfig } from "../config/config.ts";
-import { messageOf } from "../util/exit.ts";
 
 /** A refused certificate is checked this often: it may become valid. */
 const RECHECK_MS = 10_000;

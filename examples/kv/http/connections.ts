@@ -6,7 +6,7 @@
  */
 import type { Server, Socket } from "node:net";
 import { setImmediate } from "node:timers";
-import { pause } from "../util/pause.ts";
+import { sleep } from "@balsa/raft/internal";
 
 /** How often a closing server checks for idle connections. */
 const SWEEP_MS = 20;
@@ -496,6 +496,6 @@ export class Connections {
 
 /** Waits for `ms` and then until pending input has been read. */
 async function nextTurn(ms: number): Promise<void> {
-  await pause(ms);
+  await sleep(ms);
   await new Promise((resolve) => setImmediate(resolve));
 }

@@ -4,6 +4,7 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
+import { sleep } from "@balsa/raft/internal";
 import {
   isKvKey,
   KV_LIMITS,
@@ -17,7 +18,7 @@ import * as z from "zod";
 import { watchClient } from "./hang_up.ts";
 import { ttlMs } from "./leases.ts";
 import { ignoreDuration } from "./metrics.ts";
-import { pause, withLimit } from "../util/pause.ts";
+import { withLimit } from "../util/pause.ts";
 import {
   jsonResponse,
   Problem,
@@ -349,7 +350,7 @@ async function settle(
       // Even if this command was not applied, the client may still be in the
       // queue and get the lock.
       if (isOver || !error.retryable) throw withOutcome(error, "unknown");
-      await pause(RETRY_MS);
+      await sleep(RETRY_MS);
     }
   }
 }

@@ -5,14 +5,18 @@
  */
 import { Buffer } from "node:buffer";
 import { isRaftError, type ProposalOutcome, RaftError } from "@balsa/raft";
-import { describeFailure, NOT_CACHED, Problem } from "@balsa/raft/internal";
+import {
+  describeFailure,
+  messageOf,
+  NOT_CACHED,
+  Problem,
+} from "@balsa/raft/internal";
 import type {
   KvAnswer,
   KvItem,
   KvListAnswer,
   KvResult,
 } from "@balsa/raft/machines/kv";
-import { messageOf } from "../util/exit.ts";
 
 export {
   codeOf,

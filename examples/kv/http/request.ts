@@ -3,13 +3,13 @@
  *
  * @module
  */
+import { messageOf } from "@balsa/raft/internal";
 import {
   isKvKey,
   KV_LIMITS,
   type KvExpectation,
 } from "@balsa/raft/machines/kv";
 import * as z from "zod";
-import { messageOf } from "../util/exit.ts";
 import { parseJson } from "../util/json.ts";
 import { RECEIVER } from "./receiver.ts";
 import { Problem } from "./replies.ts";

@@ -3,9 +3,10 @@
  *
  * @module
  */
+import { sleep } from "@balsa/raft/internal";
 import type { KvMachine, KvWatchFilter } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
-import { nextTask, pause } from "../util/pause.ts";
+import { nextTask } from "../util/pause.ts";
 import { NOT_CACHED, type Problem, unavailable } from "./replies.ts";
 import { EventEncoder, eventText } from "./watch_events.ts";
 import type { Selection } from "./watch_selection.ts";
@@ -566,7 +567,7 @@ async function rest(startedAt: number, signal: AbortSignal): Promise<void> {
   // the measured time.
   await nextTask();
   const tookMs = performance.now() - startedAt;
-  await pause(Math.min(tookMs * (1 / MAX_SHARE - 1), MAX_PAUSE_MS), signal);
+  await sleep(Math.min(tookMs * (1 / MAX_SHARE - 1), MAX_PAUSE_MS), { signal });
 }
 
 function stopping(): Problem {

@@ -15,9 +15,8 @@ import {
   usage,
 } from "@balsa/raft/internal/cli";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
-import type { AccessTokens } from "@balsa/raft/internal";
+import { type AccessTokens, messageOf } from "@balsa/raft/internal";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";
-import { messageOf } from "../util/exit.ts";
 import { HttpCertificate } from "../http/certificate.ts";
 
 /**

@@ -9,12 +9,11 @@ import { EtcdServer } from "../etcd/mod.ts";
 import { LOCK_PREFIX } from "@balsa/raft/machines/kv";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
-import { checkAccess } from "@balsa/raft/internal";
+import { checkAccess, messageOf } from "@balsa/raft/internal";
 import { formatHostPort, SCHEME, type ServeConfig } from "../config/config.ts";
 import type { Credentials } from "./credentials.ts";
-import { EXIT, ExitError, messageOf } from "../util/exit.ts";
 import type { KvGroup } from "../http/store.ts";
-import { parseOrNull } from "@balsa/raft/internal/cli";
+import { EXIT, ExitError, parseOrNull } from "@balsa/raft/internal/cli";
 import { askMember, clusterOf } from "../http/receiver.ts";
 
 /** The route with which members ask each other for {@linkcode etcdUrl}. */

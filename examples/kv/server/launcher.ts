@@ -8,8 +8,8 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { join } from "node:path";
 import process from "node:process";
 import type { Readable } from "node:stream";
+import { EXIT, type ExitCode } from "@balsa/raft/internal/cli";
 import { CLUSTER_SIZE, type ClusterConfig } from "../config/config.ts";
-import { EXIT, type ExitCode } from "../util/exit.ts";
 import { type ProcessIo, stopRequested } from "../util/process_io.ts";
 import { selfCommand } from "./self.ts";
 

@@ -20,7 +20,7 @@ import {
   startCatalog,
 } from "@balsa/raft/catalog";
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
-import { Throttle } from "@balsa/raft/internal";
+import { messageOf, sleep, Throttle } from "@balsa/raft/internal";
 import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
@@ -39,20 +39,23 @@ import {
   readCredentials,
 } from "./credentials.ts";
 import { startEtcd } from "./etcd.ts";
-import { EXIT, type ExitCode, ExitError, messageOf } from "../util/exit.ts";
-import { usage } from "@balsa/raft/internal/cli";
+import {
+  EXIT,
+  type ExitCode,
+  ExitError,
+  usage,
+} from "@balsa/raft/internal/cli";
 import { FIRST_GROUP } from "../http/group_list.ts";
 import { httpHostsOf } from "../http/certificate.ts";
 import { MemberStorage } from "./member_storage.ts";
 import { listen } from "../http/listen.ts";
 import type { Log } from "../util/log.ts";
-import { pause } from "../util/pause.ts";
 import {
   type ProcessIo,
   shareFiles,
   stopRequested,
 } from "../util/process_io.ts";
-import { keepRecording, PLANNED_STOPS } from "../http/recordings.ts";
+import { keepRecording, PLANNED_STOPS } from "./recordings.ts";
 import {
   findOpenAddresses,
   isUnreachable,
@@ -206,7 +209,11 @@ export async function serve(
   const warn = (line: string) => log.warn(`member ${group.id}: ${line}`);
   app.attach(catalog, machine);
   const etcd = await startEtcd(config, {
-    ...{ app, clientAddress, credentials, group, machine },
+    app,
+    clientAddress,
+    credentials,
+    group,
+    machine,
     maxConnections: shares.etcd,
   }).catch(undo);
   if (config.autopilot !== null) {
@@ -251,7 +258,7 @@ export async function serve(
     void keepRecording(group, config.data, warn);
     // Wait a moment before the server closes, so that the other members can
     // still learn the reason.
-    await pause(LAST_REPORT_MS);
+    await sleep(LAST_REPORT_MS);
   }
   if (typeof reason !== "string" && reason.code === "removed") {
     const problem = await Promise.race([

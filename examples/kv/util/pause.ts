@@ -1,29 +1,15 @@
 /**
- * Pauses that let other work continue.
+ * Time limits, and pauses that let other work continue.
  *
  * @module
  */
 import { setImmediate } from "node:timers";
-
-/** Waits for `ms` or until the signal aborts. */
-export function pause(ms: number, signal?: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const end = () => {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", end);
-      resolve();
-    };
-    const timer = setTimeout(end, Math.max(ms, 0));
-    signal?.addEventListener("abort", end);
-    if (signal?.aborted === true) end();
-  });
-}
+import { joinSignals } from "@balsa/raft/internal";
 
 /**
- * Runs `work` with a signal that aborts after `ms` or with `signal`. Do not use
- * `AbortSignal.any` instead: on Node 20, `signal` keeps some memory for each
- * call, and the garbage collection can remove the timer of
- * `AbortSignal.timeout`.
+ * Runs `work` with a signal that aborts after `ms` or with `signal`. On Node 20,
+ * the garbage collection can remove the timer of an `AbortSignal.timeout` that only
+ * `AbortSignal.any` refers to.
  */
 export async function withLimit<T>(
   ms: number,
@@ -35,14 +21,12 @@ export async function withLimit<T>(
     () => limit.abort(new Error("The time limit has passed")),
     ms,
   );
-  const abort = () => limit.abort(signal.reason);
-  signal.addEventListener("abort", abort);
-  if (signal.aborted) abort();
+  const joined = joinSignals(signal, limit.signal);
   try {
-    return await work(limit.signal);
+    return await work(joined.signal);
   } finally {
     clearTimeout(timer);
-    signal.removeEventListener("abort", abort);
+    joined.release();
   }
 }
 

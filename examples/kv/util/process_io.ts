@@ -8,8 +8,12 @@ import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import { onStopRequest } from "@balsa/raft/internal";
-import { type CommandIo, openProcessIo } from "@balsa/raft/internal/cli";
-import { EXIT, ExitError } from "./exit.ts";
+import {
+  type CommandIo,
+  EXIT,
+  ExitError,
+  openProcessIo,
+} from "@balsa/raft/internal/cli";
 import { Log } from "./log.ts";
 
 /**
@@ -49,7 +53,7 @@ const log = new Log(output.err);
 export const processIo: ProcessIo = Object.assign(output, { log });
 
 /** Returns the maximum number of open files and sockets of this process. */
-export function openFileLimit(): number {
+function openFileLimit(): number {
   let text: string | undefined;
   try {
     const limits = readFileSync("/proc/self/limits", "utf8");

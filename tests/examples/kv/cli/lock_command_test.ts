@@ -4,9 +4,9 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { afterEach, beforeEach, describe, it, mock } from "node:test";
-import { ExitError } from "../../../../examples/kv/util/exit.ts";
+import { sleep } from "../../../support/waiting.ts";
+import { ExitError } from "@balsa/raft/internal/cli";
 import { runLocked } from "../../../../examples/kv/cli/lock_command.ts";
-import { pause } from "../../../../examples/kv/util/pause.ts";
 import { processIo } from "../../../../examples/kv/util/process_io.ts";
 import { type CallInit, Servers } from "../../../../src/admin/cli/servers.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
@@ -168,7 +168,7 @@ describe("the command of kv lock (runLocked)", () => {
     const ended = run(new GrantingServers(() => {}), file, {
       next: "exec sleep 20",
     });
-    while (!existsSync(file)) await pause(5);
+    while (!existsSync(file)) await sleep(5);
     sleptMs = TTL_MS;
     mock.timers.tick(1_000);
     assertEquals(await ended, 143);
@@ -179,13 +179,13 @@ describe("the command of kv lock (runLocked)", () => {
     const next = 'while [ -e "$0" ]; do sleep 0.01; done';
     let renewals = 0;
     const ended = run(new GrantingServers(() => renewals++), file, { next });
-    while (!existsSync(file)) await pause(5);
+    while (!existsSync(file)) await sleep(5);
     for (const expected of [2, 3]) {
       sleptMs += 0.6 * TTL_MS;
       mock.timers.tick(1_000);
       assertEquals(renewals, expected);
       // Let the process handle the response before the next sleep.
-      await pause(0);
+      await sleep(0);
     }
     rmSync(file);
     assertEquals(await ended, 0);
@@ -195,7 +195,7 @@ describe("the command of kv lock (runLocked)", () => {
     const file = join(directory, "file");
     const next = 'while [ -e "$0" ]; do sleep 0.01; done';
     const ended = run(new GrantingServers(() => {}), file, { next });
-    while (!existsSync(file)) await pause(5);
+    while (!existsSync(file)) await sleep(5);
     sleptMs = TTL_MS;
     rmSync(file);
     assertEquals(await ended, 1);

@@ -3,6 +3,7 @@ import { writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
+import { EXIT, ExitError } from "@balsa/raft/internal/cli";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
 import {
   formatHostPort,
@@ -10,7 +11,6 @@ import {
   readClusterConfig,
   readServeConfig,
 } from "../../../../examples/kv/config/config.ts";
-import { EXIT, ExitError } from "../../../../examples/kv/util/exit.ts";
 import type { ConfigSources } from "../../../../examples/kv/config/settings.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 

@@ -8,10 +8,10 @@ import {
 import { rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { before, describe, it, mock } from "node:test";
+import { ExitError } from "@balsa/raft/internal/cli";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { readCredentials } from "../../../../examples/kv/server/credentials.ts";
-import { ExitError } from "../../../../examples/kv/util/exit.ts";
 import { ReloadedFiles } from "../../../../src/admin/cli/reloaded_files.ts";
 import {
   CA,

@@ -8,7 +8,7 @@ import {
 import { connect } from "node:net";
 import { after, before, describe, it } from "node:test";
 import { createSecureContext } from "node:tls";
-import { EXIT, ExitError } from "../../../../examples/kv/util/exit.ts";
+import { EXIT, ExitError } from "@balsa/raft/internal/cli";
 import {
   type HttpServer,
   listen,

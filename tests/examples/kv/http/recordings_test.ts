@@ -8,7 +8,7 @@ import { listen } from "../../../../examples/kv/http/listen.ts";
 import {
   keepRecording,
   recordingFile,
-} from "../../../../examples/kv/http/recordings.ts";
+} from "../../../../examples/kv/server/recordings.ts";
 import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 import { assertError, Trio } from "../support/trio.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";

@@ -1,14 +1,14 @@
 /**
- * Recordings of the latest inputs of a member: the files that a
- * member leaves after an error. `deno task sim --replay` replays them.
+ * The files with its latest inputs that a member leaves after an error.
+ * `deno task sim --replay` replays them.
  *
  * @module
  */
 import type { RaftErrorCode } from "@balsa/raft";
 import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { messageOf } from "../util/exit.ts";
-import type { KvGroup } from "./store.ts";
+import { messageOf } from "@balsa/raft/internal";
+import type { KvGroup } from "../http/store.ts";
 
 /** Why a member stops without an error. */
 export const PLANNED_STOPS: ReadonlySet<RaftErrorCode> = new Set([
