@@ -1,5 +1,5 @@
 /**
- * The two requests with which a host without data finds its place in a group.
+ * The two requests with which a host without data bootstraps or joins a group.
  * docs/protocol.md explains why they are safe.
  *
  * @module

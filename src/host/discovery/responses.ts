@@ -1,5 +1,5 @@
 /**
- * Responds to hosts that search for their place in a group.
+ * Responds to hosts that want to bootstrap or join a group.
  *
  * @module
  */

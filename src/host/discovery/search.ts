@@ -1,6 +1,6 @@
 /**
- * Finds the place of a host that has neither data nor an id: it bootstraps a
- * new group with the other hosts, or joins the group that they have.
+ * Lets a host that has neither data nor an id bootstrap a new group with the other
+ * hosts, or join the group that they have.
  *
  * @module
  */
@@ -43,7 +43,7 @@ export interface SearchOptions {
   readonly signal: AbortSignal;
 }
 
-/** The search of one host for its place in one group. */
+/** The search of one host for one group. */
 export class Search {
   /**
    * The initial members with which this host would bootstrap. Empty if it would
