@@ -18,9 +18,18 @@ import { runDump, runInspect, runVerify } from "./inspect_commands.ts";
 import { runForce, runRepair } from "./recovery_commands.ts";
 
 /** Names a command for {@linkcode runTool}. */
-export type ToolName = keyof typeof TOOLS;
+export type ToolName =
+  | "backup"
+  | "dump"
+  | "force"
+  | "inspect"
+  | "record"
+  | "repair"
+  | "restore"
+  | "verify"
+  | "verifyBackup";
 
-const TOOLS = {
+const TOOLS: Readonly<Record<ToolName, (call: Call) => Promise<ExitCode>>> = {
   backup: runBackup,
   dump: runDump,
   force: runForce,
