@@ -23,6 +23,8 @@ const OPERATE = [
   "GET /groups/1/backup",
   "GET /record",
   "DELETE /clients/:client",
+  "POST /groups",
+  "DELETE /groups/:name",
 ];
 const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];
 
@@ -82,7 +84,7 @@ describe("The admin app", () => {
     const { routes } = appWith({});
     for (const { method, path } of routes) {
       if (method === "ALL" || path === "/*") continue;
-      const end = path.replace(/^\/groups\/:\w+/, "");
+      const end = path.replace("/groups/:groupNumber", "");
       const isOwn = (line: string) =>
         line.replace("HEAD", "GET").replace("/groups/1/", "/") ===
           `${method} ${end}`;
