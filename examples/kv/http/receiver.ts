@@ -26,11 +26,6 @@ export interface MemberName {
   readonly cluster: string;
 }
 
-/** Another server than the expected member has responded. */
-export class WrongSender extends Error {
-  override readonly name = "WrongSender";
-}
-
 /**
  * Returns the id of a cluster. Several clusters may have the default name of the
  * deployment, so the id includes the `clusterId` of the first group.
@@ -89,8 +84,7 @@ export function findMismatch(
  * Sends a request that only one member may respond to.
  *
  * @param send Sends the request to the given URL.
- * @throws {WrongSender} If another member or another program responds.
- * @throws {Error} If nobody responds, or a server that is not available yet.
+ * @throws {Error} If nobody, another member or another program responds.
  */
 export async function askMember(
   member: MemberName,
@@ -110,7 +104,7 @@ export async function askMember(
   if (sender === null && response.status >= 500) {
     throw new Error(`${host} responds with status ${response.status}`);
   }
-  throw new WrongSender(
+  throw new Error(
     `${who} responds at ${host}, the HTTP address of member ${member.id}; give each member its own address with --advertise`,
   );
 }

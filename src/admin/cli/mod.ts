@@ -29,10 +29,4 @@ export { formatMs, parseOrNull, tableOf, writeOutput } from "./output.ts";
 export { type CommandIo, openProcessIo } from "./process_io.ts";
 export { runProgram } from "./program.ts";
 export { ReloadedFiles, type ReloadedFilesOptions } from "./reloaded_files.ts";
-export {
-  type CallInit,
-  JSON_TYPE,
-  jsonPost,
-  Servers,
-  type ServersOptions,
-} from "./servers.ts";
+export { type CallInit, JSON_TYPE, jsonPost, Servers } from "./servers.ts";
