@@ -178,7 +178,14 @@ function describeMember(
     : "Down";
   const isSilent = state === "Down" || state === "Unreachable";
   return {
-    ...{ id, address, clientAddress, kind, state, stopped, position, behind },
+    id,
+    address,
+    clientAddress,
+    kind,
+    state,
+    stopped,
+    position,
+    behind,
     unready,
     isLeader: id === judge.leader && !isSilent,
     silentMs: isSilent ? lastContactMs : null,
