@@ -2,8 +2,6 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
-import { defineMachine, isRaftError } from "@balsa/raft";
-import { startMember } from "@balsa/raft/member";
 import { assert, assertEquals, assertExists } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
 import { sendSignal } from "../../support/processes.ts";
@@ -11,6 +9,8 @@ import { until, withTimeout } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const PATIENCE_MS = 60_000;
+/** Added to the number of a process, this selects the port of its admin app. */
+const ADMIN = 3;
 const SECRET = "the secret of all members of the service";
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
@@ -28,14 +28,15 @@ describe("the program in docs/service.md", () => {
   let ports: readonly number[] = [];
   const running = new Map<number, ChildProcess>();
 
-  const raftAddresses = () => ports.slice(3).map((port) => `127.0.0.1:${port}`);
+  const raftAddresses = () => ports.slice(6).map((port) => `127.0.0.1:${port}`);
 
   function start(id: number): void {
-    const http = ports[id - 1];
+    const admin = `127.0.0.1:${ports[ADMIN + id - 1]}`;
+    const own = [`${ports[id - 1]}`, admin, `${raftAddresses()[id - 1]}`];
     const args = ["run", "-A", "--config", CONFIG, "service.ts"];
     const child = spawn(
       Deno.execPath(),
-      [...args, `${id}`, `${http}`, ...raftAddresses()],
+      [...args, ...own, ...raftAddresses()],
       { cwd: directory, stdio: ["ignore", "inherit", "ignore"] },
     );
     running.set(id, child);
@@ -73,7 +74,11 @@ describe("the program in docs/service.md", () => {
   function ready(id: number): Promise<void> {
     return repeat(
       `see member ${id} ready`,
-      () => ask(id, "/readyz").then(([status]) => status === 200, () => false),
+      () =>
+        ask(ADMIN + id, "/readyz").then(
+          ([status]) => status === 200,
+          () => false,
+        ),
     );
   }
 
@@ -89,7 +94,7 @@ describe("the program in docs/service.md", () => {
       args: ["check", "--config", CONFIG, `${directory}/service.ts`],
     }).output();
     assert(check.success, new TextDecoder().decode(check.stderr));
-    ports = await freePorts(6);
+    ports = await freePorts(9);
     for (const id of [1, 2, 3]) start(id);
     for (const id of [1, 2, 3]) await ready(id);
   });
@@ -133,37 +138,19 @@ describe("the program in docs/service.md", () => {
   });
 
   it("exits with 3 when its member was removed", async () => {
-    for (const id of [2, 3]) start(id);
-    // The program cannot remove members, so member 1 runs in this process.
-    const one = await startMember({
-      log: false,
-      id: 1,
-      members: raftAddresses(),
-      directory: `${directory}/data-1`,
-      // A member needs no handlers to store the effects of the others.
-      machine: defineMachine({ state: {}, commands: {} })(),
-      secret: [SECRET],
+    for (const id of [1, 2, 3]) start(id);
+    for (const id of [1, 2, 3]) await ready(id);
+    const removed = running.get(3);
+    assertExists(removed);
+    const ended = once(removed, "exit");
+    const [, status] = await ask(ADMIN + 3, "/status");
+    const body = JSON.stringify({ remove: [JSON.parse(status).id] });
+    await repeat("remove the member", async () => {
+      const [code] = await ask(ADMIN + 1, "/members", { method: "POST", body });
+      return code === 200;
     });
-    try {
-      for (const id of [2, 3]) await ready(id);
-      const removed = running.get(3);
-      assertExists(removed);
-      const ended = once(removed, "exit");
-      await repeat("remove member 3", async () => {
-        try {
-          await one.changeMembership({ remove: [3] });
-          return true;
-        } catch (error) {
-          // The leader refuses the change until member 2 responds.
-          if (isRaftError(error, "quorumAtRisk")) return false;
-          throw error;
-        }
-      });
-      const [code] = await withTimeout(ended, PATIENCE_MS, "see the exit");
-      running.delete(3);
-      assertEquals(code, 3);
-    } finally {
-      await one.stop();
-    }
+    const [code] = await withTimeout(ended, PATIENCE_MS, "see the process end");
+    running.delete(3);
+    assertEquals(code, 3);
   });
 });
