@@ -6,10 +6,10 @@
  */
 import type { Command, FlagSpec } from "../src/admin/cli/command.ts";
 import {
+  ANY_GROUP,
   BALSA,
   CA,
   ENDPOINT,
-  GROUP,
   JSON_FORM,
   TOKEN_FILE,
 } from "../src/admin/cli/commands.ts";
@@ -20,7 +20,7 @@ const PAGE = "docs/cli.md";
 const MARK =
   "<!-- `deno task doc:cli` writes the rest of this page from src/admin/cli/commands.ts. -->";
 /** The page explains these flags once. */
-const COMMON = [ENDPOINT, TOKEN_FILE, CA, GROUP, JSON_FORM];
+const COMMON = [ENDPOINT, TOKEN_FILE, CA, ANY_GROUP, JSON_FORM];
 
 function listOf(flags: readonly FlagSpec[]): string {
   return flags.map((flag) => `- \`${termOf(flag)}\`: ${flag.help}`).join("\n");

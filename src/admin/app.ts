@@ -15,7 +15,7 @@ import { pageResponse } from "./dashboard/page_response.ts";
 import { Reporter } from "./dashboard/report.ts";
 import { Traffic } from "./dashboard/traffic.ts";
 import { Guard, type RemoteCheck } from "./guard.ts";
-import { HostView, isWitness } from "./host_view.ts";
+import { HostView, isWitness, NUMBER } from "./host_view.ts";
 import { GROUP_PARAMETER, memberRoutes, type Parts } from "./member_routes.ts";
 import { RaftMetrics } from "./metrics/raft_metrics.ts";
 import {
@@ -50,7 +50,10 @@ export function createApp(
   { findRemote, member }: AppUse,
 ): Hono {
   const first = member?.group ?? settings.group ?? 1;
-  const view = new HostView(host, first, { isAlone: member !== undefined });
+  const view = new HostView(host, first, {
+    isAlone: member !== undefined,
+    namesAreNumbers: settings.namesAreNumbers,
+  });
   const mounted = () => "it cannot know who reaches it";
   const guard = new Guard(settings, findRemote ?? mounted);
   const operations = new Operations(view, settings);
@@ -126,7 +129,7 @@ function listGroups({ view }: Parts): GroupsBody {
 }
 
 function addMetrics(app: OpenAPIHono, { guard, view }: Parts): void {
-  let names = new Map<number, number>();
+  let names = new Map<number, number | string>();
   const metrics = new RaftMetrics({ nameOf: (id) => names.get(id) ?? null });
   view.host.addMetrics(metrics);
   app.openapi({
@@ -135,7 +138,12 @@ function addMetrics(app: OpenAPIHono, { guard, view }: Parts): void {
     request: NO_PARAMETERS,
     responses: streams(PROMETHEUS),
   }, (c) => {
-    names = new Map(view.list().map((it) => [it.raftGroup, it.group]));
+    // A name that is a number could be the label of another group.
+    names = new Map(
+      view.list().map((
+        { group, name, raftGroup },
+      ) => [raftGroup, name === undefined || NUMBER.test(name) ? group : name]),
+    );
     const text = processMetrics() + metrics.text();
     return c.body(text, 200, { "content-type": PROMETHEUS });
   });
@@ -197,7 +205,7 @@ function addDocument(app: OpenAPIHono, { guard, settings }: Parts): void {
     const created = app.getOpenAPI31Document({ openapi: "3.1.0", info });
     for (const [path, item] of Object.entries(created.paths ?? {})) {
       if (!path.includes(GROUP_PARAMETER)) continue;
-      const schema = { type: "integer" } as const;
+      const schema = { type: "string" } as const;
       const name = GROUP_PARAMETER;
       item.parameters = [{ name, in: "path", required: true, schema }];
     }

@@ -18,7 +18,7 @@ const named = z.object({ name: z.string() });
 
 export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, settings: { timeoutMs }, view } = parts;
-  const body = z.strictObject({ group: z.union([NAME, z.int().min(2)]) });
+  const body = z.strictObject({ group: z.union([NAME, z.int().min(1)]) });
   const { 200: created, ...errors } = returns(named.extend({ group: z.int() }));
   app.openapi({
     ...route("post", "/groups", guard, "operate"),
@@ -29,6 +29,9 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
     const name = `${c.req.valid("json").group}`;
     const member = await catalogOf(view).create(name, { timeoutMs })
       .catch((error) => {
+        if (error instanceof RangeError) {
+          throw new Problem(400, "badRequest", error.message);
+        }
         if (!isRaftError(error, "conflict")) throw error;
         const code = error.outcome === "unknown"
           ? "groupDeleted"

@@ -4,20 +4,20 @@
  * @module
  */
 import { CATALOG_GROUP, ISSUED_ABOVE } from "../catalog/entries.ts";
-import { CATALOGS, type HostCatalog } from "../catalog/registry.ts";
+import { findCatalog, type HostCatalog } from "../catalog/registry.ts";
 import type { Catalog } from "../catalog/types.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { sleep } from "../util/timers.ts";
 import { noSuchGroup, type Problem, unavailable } from "./problem.ts";
 
-/** A name that operators use as the number of its group. Group 1 has none. */
-const NUMBER = /^(?!1$)[1-9]\d{0,14}$/;
+/** A number as operators write it. */
+export const NUMBER: RegExp = /^(0|[1-9]\d{0,14})$/;
 
 /** A group that should run on this host. */
 export interface ListedGroup {
   readonly group: number;
   readonly raftGroup: number;
-  /** The name in the catalog, unless that is the number `group`. */
+  /** The name in the catalog, unless it serves as the number `group`. */
   readonly name?: string;
   /** `undefined` until the member has started. */
   readonly member: AnyGroup | undefined;
@@ -31,6 +31,7 @@ export class HostView {
   /** Resolves when the host has stopped. */
   readonly closed: Promise<void>;
   readonly #isAlone: boolean;
+  readonly #namesAreNumbers: boolean;
   readonly #closing = new AbortController();
   /** It is kept after a stop, so that operators can still ask for the reason. */
   #firstMember: AnyGroup | undefined;
@@ -39,11 +40,15 @@ export class HostView {
   constructor(
     host: GroupHost,
     first: number,
-    { isAlone = false }: { readonly isAlone?: boolean } = {},
+    { isAlone = false, namesAreNumbers = false }: {
+      readonly isAlone?: boolean;
+      readonly namesAreNumbers?: boolean | undefined;
+    } = {},
   ) {
     this.host = host;
     this.first = first;
     this.#isAlone = isAlone;
+    this.#namesAreNumbers = namesAreNumbers;
     this.closed = this.#untilClosed();
   }
 
@@ -65,7 +70,7 @@ export class HostView {
   }
 
   get #ofCatalog(): HostCatalog | undefined {
-    return this.first === CATALOG_GROUP ? CATALOGS.get(this.host) : undefined;
+    return this.first === CATALOG_GROUP ? findCatalog(this.host) : undefined;
   }
 
   /** Returns all groups. The first group comes first. */
@@ -75,7 +80,7 @@ export class HostView {
       group !== first && (catalog === undefined || group <= ISSUED_ABOVE)
     );
     const named = (catalog?.list() ?? []).map(({ group: raftGroup, name }) =>
-      NUMBER.test(name)
+      this.#namesAreNumbers && NUMBER.test(name)
         ? { group: Number(name), raftGroup }
         : { group: raftGroup, raftGroup, name }
     );
@@ -95,8 +100,27 @@ export class HostView {
   find(group: number = this.first): AnyGroup | undefined {
     if (group === this.first) return this.#firstMember;
     const ofCatalog = this.#ofCatalog;
-    return ofCatalog?.named(`${group}`) ?? ofCatalog?.numbered(group) ??
+    return (this.#namesAreNumbers ? ofCatalog?.named(`${group}`) : undefined) ??
+      ofCatalog?.numbered(group) ??
       (this.#isAlone ? undefined : this.host.member(group));
+  }
+
+  /**
+   * Returns the group that an operator means by a number or a name. The number
+   * wins, so that no name can hide another group.
+   *
+   * @throws {Problem} 404 or 503, if the text is neither.
+   */
+  resolve(text: string): number {
+    const number = NUMBER.test(text) ? Number(text) : undefined;
+    if (number !== undefined && this.find(number) !== undefined) return number;
+    const groups = this.list();
+    const found = groups.find(({ group }) => group === number) ??
+      groups.find(({ name }) => name === text);
+    const group = found?.group ?? number;
+    if (group !== undefined) return group;
+    if (this.#firstMember === undefined) throw this.absence();
+    throw noSuchGroup(text);
   }
 
   /** @throws {Problem} 404 or 503, if this host has no member of the group. */

@@ -11,7 +11,7 @@ import type { BackupOptions } from "../host/options.ts";
 import { BACKUP_HEADERS, Backups } from "./backups.ts";
 import { backUpGroups } from "./group_backup.ts";
 import type { Guard } from "./guard.ts";
-import { type HostView, isWitness } from "./host_view.ts";
+import { type HostView, isWitness, NUMBER } from "./host_view.ts";
 import {
   json,
   NO_PARAMETERS,
@@ -45,7 +45,6 @@ export interface Parts {
 
 /** The name is unusual, so that it differs from those in a mount path. */
 export const GROUP_PARAMETER = "groupNumber";
-const NUMBER = /^(0|[1-9]\d{0,14})$/;
 
 /** Creates the routes. Without the parameter, they serve the first group. */
 export function memberRoutes(parts: Parts): OpenAPIHono {
@@ -57,7 +56,13 @@ export function memberRoutes(parts: Parts): OpenAPIHono {
   return app;
 }
 
-function groupOf(context: Context, { first }: HostView): number {
+function groupOf(context: Context, view: HostView): number {
+  const text = context.req.param(GROUP_PARAMETER);
+  return text === undefined ? view.first : view.resolve(text);
+}
+
+/** Takes no name, because an open route must not reveal which names exist. */
+function numberOf(context: Context, { first }: HostView): number {
   const text = context.req.param(GROUP_PARAMETER) ?? `${first}`;
   if (NUMBER.test(text)) return Number(text);
   throw noSuchGroup(text);
@@ -73,7 +78,7 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     },
     responses: returns(z.object({ ready: z.boolean() })),
   }, (c) => {
-    checkReady(view, groupOf(c, view), c.req.valid("query").groups === "all");
+    checkReady(view, numberOf(c, view), c.req.valid("query").groups === "all");
     return c.json({ ready: true }, 200);
   });
   app.openapi({
@@ -231,7 +236,10 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
     throw refuse("stopping", "the member is stopping");
   }
   const member = view.get(group);
-  const { appliedIndex, commitIndex, leader, ready } = member.status();
+  const { appliedIndex, commitIndex, leader, ready, stopped } = member.status();
+  if (stopped !== null) {
+    throw refuse("notReady", `the member has stopped: ${stopped.code}`);
+  }
   if (!ready) {
     throw refuse(
       "notReady",

@@ -31,6 +31,8 @@
  * @module
  */
 import type { Hono } from "hono";
+import { isCatalog } from "../catalog/registry.ts";
+import type { Catalog } from "../catalog/types.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { createApp } from "./app.ts";
 import { ACTION, type AdminOptions, parseAdminOptions } from "./options.ts";
@@ -51,8 +53,8 @@ export {
 } from "./scheduled_backups.ts";
 
 /**
- * Creates a Hono app for the operators of a member, or of a host with all its
- * groups. Mount it under any path of another Hono app, or pass its `fetch` to a
+ * Creates a Hono app for the operators of a member, or of a host or a catalog with
+ * all its groups. Mount it under any path of another Hono app, or pass its `fetch` to a
  * server. Create it once on each member: the members ask each other over the Raft
  * transport, for example for the dashboard. It needs no cleanup.
  *
@@ -63,13 +65,14 @@ export {
  * @throws {RaftError} `unsupported` for a group of a `WorkerHost`.
  */
 export function adminApp(
-  target: AnyGroup | GroupHost,
+  owner: AnyGroup | GroupHost | Catalog<unknown>,
   options: AdminOptions = {},
 ): HonoApp {
   const settings = parseAdminOptions(options);
+  const target = isCatalog(owner) ? owner.member : owner;
   if (!("host" in Object(target)) && !("addMetrics" in Object(target))) {
     throw new TypeError(
-      `${ACTION}: expected a member or a RaftHost. A WorkerHost is not supported`,
+      `${ACTION}: expected a member, a catalog or a RaftHost. A WorkerHost is not supported`,
     );
   }
   if (!("host" in target)) return createApp(target, settings, {});

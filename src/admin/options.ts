@@ -82,6 +82,13 @@ export interface AdminOptions {
    */
   readonly group?: number | undefined;
   /**
+   * For a catalog whose names are all numbers from 2. Routes, lists and metrics
+   * then use these numbers instead of those that the catalog has issued.
+   *
+   * @default {false}
+   */
+  readonly namesAreNumbers?: boolean | undefined;
+  /**
    * Returns a problem of a group for the dashboard and for `/explain`.
    *
    * @default {none}
@@ -120,6 +127,7 @@ const OPTIONS = z.strictObject(
     timeoutMs: wholeNumber().default(5_000),
     title: text(100).default("Cluster"),
     group: wholeNumber(0).optional(),
+    namesAreNumbers: z.boolean().optional(),
     problemOf: callback<(group: number) => GroupProblem | undefined>()
       .optional(),
     traffic: withMethods<Traffic>("succeeded", "failed", "latest").optional(),

@@ -8,7 +8,8 @@
  * @module
  */
 import * as z from "zod";
-import { CATALOGS } from "../catalog/registry.ts";
+import { findCatalog, isCatalog } from "../catalog/registry.ts";
+import type { Catalog } from "../catalog/types.ts";
 import {
   abortSignal,
   callback,
@@ -130,7 +131,7 @@ type Settings = z.output<typeof OPTIONS>;
  * skip a period. A failure is logged as a warning, and the backup is retried.
  *
  * For a host, each backup contains all its groups, and the leader of the group with
- * the lowest number takes it. The member of a catalog stands for its host.
+ * the lowest number takes it. A catalog and its member stand for their host.
  *
  * Old backups are deleted only after a new one was stored. Files with other names,
  * and the backups of other clusters, are never deleted.
@@ -145,7 +146,7 @@ type Settings = z.output<typeof OPTIONS>;
  * @throws {TypeError | RangeError} At once, if an argument is wrong.
  */
 export function scheduleBackups(
-  target: AnyGroup | GroupHost,
+  owner: AnyGroup | GroupHost | Catalog<unknown>,
   options: BackupScheduleOptions,
 ): Promise<void> {
   const settings = parseOptions(ACTION, OPTIONS, options);
@@ -154,6 +155,7 @@ export function scheduleBackups(
       `${ACTION}: \`keep\` is set, but \`to\` is a function, expected a directory or an object with the methods write, list and delete`,
     );
   }
+  const target = isCatalog(owner) ? owner.member : owner;
   parseOptions(ACTION, TARGET, { member: target });
   return run(target, new Schedule(finderOf(target), settings), settings.signal);
 }
@@ -164,7 +166,7 @@ function finderOf(
 ): () => BackupSource | undefined {
   if (!("groups" in target)) {
     // Without its groups, the backup of a catalog would contain only their names.
-    if (CATALOGS.has(target)) return finderOf(target.host);
+    if (findCatalog(target) !== undefined) return finderOf(target.host);
     return () => ({ member: target, backup: () => target.backup() });
   }
   let view: HostView | undefined;

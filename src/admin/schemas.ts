@@ -96,7 +96,7 @@ export interface ExplanationBody {
 export interface GroupsBody {
   readonly groups: readonly {
     readonly group: number;
-    /** The name in the catalog, unless that is the number `group`. */
+    /** The name in the catalog, unless it serves as the number `group`. */
     readonly name?: string | undefined;
     readonly leader: number | null;
     readonly members: readonly number[];

@@ -28,7 +28,7 @@ import {
 } from "./entries.ts";
 import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
-import { CATALOGS, type HostCatalog } from "./registry.ts";
+import { register } from "./registry.ts";
 import { OVERVIEW, overviewOf } from "./removed_host.ts";
 import type {
   Catalog,
@@ -169,12 +169,12 @@ class LocalCatalog<C, R, Q, A, E, M>
       "abort",
       () => stops.forEach((stop) => stop()),
     );
-    const found: HostCatalog = {
+    register({
       catalog: this,
+      host: this.#host,
       named: (name) => groups.activeMemberOf(this.#entryOf(name)),
       numbered: (group) => groups.activeMemberAt(group),
-    };
-    CATALOGS.set(this.#host, found).set(this.member, found);
+    });
     this.ready = new Promise((resolve, reject) => {
       void groups.run(resolve);
       void this.member.closed.then(({ code, message }) =>
@@ -189,6 +189,12 @@ class LocalCatalog<C, R, Q, A, E, M>
     options: CreateGroupOptions = {},
   ): Promise<RaftGroup<C, R, Q, A, E>> {
     const wait = this.#waitOf("create", name, options, CREATE_OPTIONS);
+    if (name === "." || name === "..") {
+      // Operators could not reach the group, because URLs drop these segments.
+      throw new RangeError(
+        `${wait.action}: expected a name other than "." and ".."`,
+      );
+    }
     const result = await this.#propose(request(name), options);
     const refuse = (code: "conflict" | "tooLarge", reason: string) =>
       new RaftError(code, `${wait.action}: ${reason}`, {

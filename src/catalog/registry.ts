@@ -1,19 +1,45 @@
 /**
- * Lets the admin app find the catalog of a host, which may start after the app.
+ * Lets the admin app, the backups and the shutdown find the catalog of a host,
+ * which may start after them.
  *
  * @module
  */
 import type { GroupId } from "../core/types.ts";
-import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import type { RaftHost } from "../host/raft_host.ts";
 import type { Catalog } from "./types.ts";
 
 /** A catalog as operators see it: its members also appear before it is ready. */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
+  readonly host: RaftHost;
   named(name: string): AnyGroup | undefined;
   numbered(group: GroupId): AnyGroup | undefined;
 }
 
-/** The catalogs by their hosts, and by the members of their own groups. */
-export const CATALOGS: WeakMap<GroupHost | AnyGroup, HostCatalog> =
-  new WeakMap();
+const CATALOGS = new WeakMap<object, HostCatalog>();
+const WAITING = new WeakMap<object, ((found: HostCatalog) => void)[]>();
+
+export function register(found: HostCatalog): void {
+  const { catalog, host } = found;
+  for (const key of [catalog, catalog.member, host]) CATALOGS.set(key, found);
+  WAITING.get(host)?.splice(0).forEach((resolve) => resolve(found));
+}
+
+/** Finds a catalog by itself, by its own member, or by its host. */
+export function findCatalog(owner: object): HostCatalog | undefined {
+  return CATALOGS.get(owner);
+}
+
+export function isCatalog(owner: object): owner is Catalog<unknown> {
+  return "create" in Object(owner) && CATALOGS.has(owner);
+}
+
+/** Never settles if the host starts no catalog. */
+export function untilCatalog(host: object): Promise<HostCatalog> {
+  return new Promise((resolve) => {
+    const found = findCatalog(host);
+    if (found !== undefined) resolve(found);
+    else WAITING.set(host, [...WAITING.get(host) ?? [], resolve]);
+  });
+}

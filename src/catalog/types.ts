@@ -123,8 +123,8 @@ export interface CreateGroupOptions extends CatalogChangeOptions {
  * deletes the data of the groups that were deleted. The catalog stops with its
  * host.
  *
- * A name has 1 to 256 characters. A call with a wrong name or option fails with
- * a `TypeError` or `RangeError`.
+ * A name has 1 to 256 characters, and is neither `.` nor `..`. A call with a wrong
+ * name or option fails with a `TypeError` or `RangeError`.
  *
  * @typeParam Member This host's member of a named group
  */
@@ -189,7 +189,8 @@ export interface Catalog<Member> {
   /**
    * Resolves when no group needs the hosts any more that were removed from
    * {@linkcode Catalog.member}. Keep these hosts running until then. You can call
-   * this after `changeMembership`, or on the removed host itself.
+   * this after `changeMembership`, or on the removed host itself, as
+   * `shutDownOnSignal` does.
    *
    * @throws {RaftError} `timeout` with the name of a group that may still
    * contain a removed host.

@@ -1,9 +1,12 @@
 /**
- * The graceful shutdown of a whole service: its server, and its member or host.
+ * The graceful shutdown of a whole service: its server, and its member, host or
+ * catalog.
  *
  * @module
  */
 import * as z from "zod";
+import { findCatalog, untilCatalog } from "../catalog/registry.ts";
+import type { Catalog } from "../catalog/types.ts";
 import {
   abortSignal,
   callback,
@@ -12,7 +15,7 @@ import {
   wholeNumber,
   withMethods,
 } from "../codec/options.ts";
-import { messageOf } from "../contracts/errors.ts";
+import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { StopReason } from "../contracts/status.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
@@ -81,6 +84,8 @@ const LATE_WRITES_MS = 500;
 const STOP_MS = 10_000;
 /** How long the requests that the stop has ended may take to respond. */
 const LAST_RESPONSES_MS = 1_000;
+/** How long a removed host waits for groups that have no leader. */
+const REMOVAL_MS = 60_000;
 /** Time between two searches for idle connections of `node:http`. */
 const IDLE_MS = 100;
 /** Longer timers fire immediately. */
@@ -115,6 +120,11 @@ type Settings = z.output<typeof OPTIONS>;
  * once. A host shuts down by itself only if a failure leaves none of its members
  * running, for example because its disk is full.
  *
+ * A catalog, its member and its host all stand for the whole host, which also shuts
+ * down when the catalog's member fails. If that member was removed, the host first
+ * waits until no group needs it, or until its groups have no leader after a minute.
+ * You can pass the host before its catalog has started.
+ *
  * If your program calls `stop()` itself, or `bun --hot` reloads it, this function
  * only calls `close` and resolves, and the process continues.
  *
@@ -129,11 +139,13 @@ type Settings = z.output<typeof OPTIONS>;
  * @throws {TypeError | RangeError} At once, if an argument is wrong.
  */
 export function shutDownOnSignal(
-  target: AnyGroup | StoppableHost,
+  target: AnyGroup | StoppableHost | Catalog<unknown>,
   options: ShutdownOptions = {},
 ): Promise<ExitCode> {
-  parseOptions(ACTION, TARGET, { member: target });
-  return new Shutdown(target, parseOptions(ACTION, OPTIONS, options)).run();
+  const { member } = parseOptions(ACTION, TARGET, {
+    member: findCatalog(target)?.host ?? target,
+  });
+  return new Shutdown(member, parseOptions(ACTION, OPTIONS, options)).run();
 }
 
 class Shutdown {
@@ -162,6 +174,7 @@ class Shutdown {
     if (signal?.aborted === true) aborted();
     else if (signal !== undefined) addOnAbort(signal, aborted);
     void this.#watch();
+    void this.#watchCatalog();
     const reason = await this.#begun;
     if (reason !== null) {
       const line = `${this.#log.subject} is stopping: ${reason}`;
@@ -206,6 +219,37 @@ class Shutdown {
       if (!continues) this.#failed(event.reason);
     }
     this.#begin(null);
+  }
+
+  /** Without its catalog, a host would neither start nor delete groups. */
+  async #watchCatalog(): Promise<void> {
+    const { catalog } = await untilCatalog(this.#target);
+    const reason = await catalog.member.closed;
+    if (reason.code === "stopped") return;
+    if (reason.code === "removed") {
+      // Also if a signal ends the wait.
+      this.#code = 3;
+      await this.#untilRemoved(catalog);
+    }
+    this.#failed(reason);
+  }
+
+  async #untilRemoved(catalog: Catalog<unknown>): Promise<void> {
+    const { signal } = this.#done;
+    for (;;) {
+      try {
+        return await catalog.untilRemoved({ signal, timeoutMs: REMOVAL_MS });
+      } catch (error) {
+        if (!isRaftError(error, "timeout")) return;
+        // A group that has no leader for so long may have been deleted.
+        const isLed = membersOf(this.#target)
+          .some((member) => member.status().leader !== null);
+        const what = isLed ? "keeps running" : "stops, but a group may need it";
+        const line = `${this.#log.subject} ${what}: ${error.message}`;
+        this.#log.write("warn", "shutdown", line);
+        if (!isLed) return;
+      }
+    }
   }
 
   #failed(reason: Pick<StopReason, "message"> & { code?: unknown }): void {

@@ -3,6 +3,7 @@ import { assertEquals, assertStringIncludes } from "@std/assert";
 import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { untilMembers, withHosts } from "../catalog/hosts.ts";
+import { present } from "../support/present.ts";
 import { assertRefused, call, Cluster, TOKEN } from "./cluster.ts";
 
 const OPTIONS = { token: TOKEN, timeoutMs: 60_000 };
@@ -10,12 +11,13 @@ const OPTIONS = { token: TOKEN, timeoutMs: 60_000 };
 it("operators create, list and delete the groups of a catalog", () =>
   withHosts(1, async (hosts) => {
     const { catalog, host } = await hosts.start(1);
-    const app = adminApp(host, OPTIONS);
+    const app = adminApp(host, { ...OPTIONS, namesAreNumbers: true });
     const create = (group: unknown) => call(app, "POST /groups", { group });
     const { json: { group }, status } = await create("a/b");
     assertEquals([status, group], [201, catalog.get("a/b")?.group]);
     assertEquals((await create(7)).json, { group: 7, name: "7" });
     assertRefused(await create("a/b"), 409, "groupExists");
+    assertRefused(await create(".."), 400, "badRequest");
     const own = { leader: 1, members: [1], voters: [1] };
     assertEquals((await call(app, "GET /groups")).json.groups, [
       { group: 1, ...own },
@@ -34,16 +36,49 @@ it("operators create, list and delete the groups of a catalog", () =>
     assertStringIncludes(backup.text, "Cannot back up group 7: ");
   }));
 
+it("operators reach a group by its name, and no name hides another group", () =>
+  withHosts(1, async (hosts) => {
+    const { catalog } = await hosts.start(1);
+    const app = adminApp(catalog, OPTIONS);
+    const create = async (group: unknown) =>
+      (await call(app, "POST /groups", { group })).json.group;
+    const groupAt = async (text: unknown) =>
+      (await call(app, `GET /groups/${text}/status`)).json.group;
+    const named = await create("a/b");
+    const numbers = [await create(named), await create(1), await create(7)];
+    assertEquals(new Set([1, named, ...numbers]).size, 5);
+    for (const number of [1, named, ...numbers]) {
+      assertEquals(await groupAt(number), number);
+    }
+    assertEquals([await groupAt("a%2Fb"), await groupAt(7)], [
+      named,
+      numbers[2],
+    ]);
+    assertRefused(await call(app, "GET /groups/b/status"), 404, "noSuchGroup");
+    assertEquals((await call(app, "GET /groups/a%2Fb/readyz")).status, 404);
+    await Promise.all(
+      catalog.list().map(({ name }) => catalog.get(name)?.ready),
+    );
+    assertEquals((await call(app, "GET /readyz?groups=all")).status, 200);
+    const { text } = await call(app, "GET /metrics");
+    for (const label of ["a/b", 1, ...numbers]) {
+      assertStringIncludes(text, `balsa_raft_ready{group="${label}"} 1`);
+    }
+  }));
+
 it("a removal succeeds only when the groups of the catalog have followed", () =>
   withHosts(2, async (hosts) => {
     const [{ catalog, host }, second] = await hosts.startAll();
     const group = await catalog.create("a");
     await untilMembers(group, [1, 2]);
     const app = adminApp(host, OPTIONS);
+    const removed = adminApp(present(second).host, OPTIONS);
     const { text, status } = await call(app, "POST /members", { remove: [2] });
     assertEquals(status, 200, text);
     assertEquals(group.status().members.map(({ id }) => id), [1]);
-    await second?.host.stop();
+    await second?.catalog.member.closed;
+    const ready = await call(removed, "GET /readyz");
+    assertStringIncludes(ready.text, "the member has stopped: removed");
   }));
 
 it("a program without a catalog refuses to create a group", async () => {

@@ -140,24 +140,22 @@ describe("scheduleBackups()", () => {
       assertEquals(groups.map(({ group }) => group), [3, 5]);
     }));
 
-  it("writes all groups of a catalog, even if it gets only the member of the catalog", () =>
+  it("writes the groups of a catalog into one file, also if it gets only the catalog's member", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       const { group } = await catalog.create("orders");
-      const to = temporaryDirectory();
-      const end = new AbortController();
-      const { signal } = end;
-      const ended = scheduleBackups(catalog.member, {
-        to,
-        everyMs: 1_000,
-        signal,
-      });
-      const find = () => readdirSync(to).find((it) => it.endsWith(".backup"));
-      await until(() => find() !== undefined);
-      end.abort();
-      await ended;
-      const { groups } = await verifyBackup(join(to, present(find())));
-      assertEquals(groups.map((one) => one.group), [1, group]);
+      for (const target of [catalog, catalog.member]) {
+        const to = temporaryDirectory();
+        const end = new AbortController();
+        const { signal } = end;
+        const ended = scheduleBackups(target, { to, everyMs: 1_000, signal });
+        const find = () => readdirSync(to).find((it) => it.endsWith(".backup"));
+        await until(() => find() !== undefined);
+        end.abort();
+        await ended;
+        const { groups } = await verifyBackup(join(to, present(find())));
+        assertEquals(groups.map((one) => one.group), [1, group]);
+      }
     }));
 
   it("refuses `keep` for a function, and a missing destination", () =>

@@ -2,8 +2,11 @@ import { describe, it } from "node:test";
 import { assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { RaftError, RaftHost } from "@balsa/raft";
 import { shutDownOnSignal, type ShutdownOptions } from "@balsa/raft/member";
+import { startCatalog } from "@balsa/raft/catalog";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
+import { addressOf, has, put, withHosts } from "../catalog/hosts.ts";
 import { Journal } from "../host/support/machines.ts";
 import { RecordingLogger } from "../support/logger.ts";
 import { until } from "../support/waiting.ts";
@@ -56,6 +59,55 @@ describe("shutDownOnSignal()", () => {
       log.lines.at(-1),
       "info host a:1 is stopping: machineFailed; a restart can help",
     );
+  });
+
+  it("ends a removed host when no group of its catalog needs it", async () => {
+    for (const kind of ["catalog", "host", "member"] as const) {
+      await withHosts(1, async (hosts) => {
+        const old = await hosts.start(1);
+        await put(await old.catalog.create("a"), "kept");
+        // Until the new host runs the group, only the old one has its data.
+        let isBroken = true;
+        const { catalog } = await hosts.start(2, {
+          newMachine() {
+            if (isBroken) throw new Error("no memory");
+            return new KvMachine();
+          },
+        });
+        const target = { ...old, member: old.catalog.member }[kind];
+        const ended = shutDownOnSignal(target, QUICK);
+        const add = [{ id: 2, address: addressOf(2) }];
+        await old.catalog.member.changeMembership({ add });
+        await catalog.member.changeMembership({ remove: [1] });
+        await old.catalog.member.closed;
+        assertEquals(await has(old.catalog.get("a"), "kept"), true);
+        assertEquals(old.host.status().draining, false);
+        isBroken = false;
+        assertEquals(await ended, 3);
+        assertEquals(await has(await catalog.open("a"), "kept"), true);
+      });
+    }
+  });
+
+  it("ends a host when the member of a catalog fails that has started later", async () => {
+    const [address, machine] = ["a:1", new KvMachine()];
+    const host = await RaftHost.start({
+      ...{ address, deployment: "tests", log: false, tuning: { tickMs: 10 } },
+      storage: new MemoryStorage(),
+      transport: new MemoryNetwork().transport(),
+    });
+    const ended = shutDownOnSignal(host, QUICK);
+    const newMachine = () => new KvMachine();
+    const catalog = await startCatalog(host, {
+      ...{ members: [address], machine, newMachine },
+    });
+    const group = await catalog.create("a");
+    machine.apply = () => {
+      throw new Error("broken");
+    };
+    await put(catalog.member, "key").catch(() => {});
+    assertEquals(await ended, 1);
+    assertEquals(group.status().stopped?.code, "stopped");
   });
 
   it("takes the exit code from the reason of its signal, or from a failure of `close`", async () => {

@@ -58,6 +58,7 @@ const walls: Readonly<Record<string, Wall>> = {
       ...common,
       "host",
       "admin",
+      "catalog",
       "storage/tools",
       "transports/tcp",
       "npm:zod",

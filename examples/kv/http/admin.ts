@@ -72,6 +72,7 @@ export class KvAdmin {
       // Without tokens, the keys are open too, and the server warns about it.
       anonymous: client ? "none" : admin ? "read" : "all",
       title: "Key-value cluster",
+      namesAreNumbers: true,
       traffic: this.#traffic,
       problemOf(group) {
         const machine = stores.get(group)?.machine;

@@ -64,8 +64,6 @@ import {
 
 /** Ticks without a request after which a group pauses its heartbeats. */
 const SLEEP_TICKS = 20;
-/** How long a removed host waits for groups that have no leader. */
-const REMOVAL_MS = 60_000;
 /** Time between two checks whether the files with credentials have changed. */
 const CHECK_FILES_MS = 1_000;
 /**
@@ -251,7 +249,10 @@ export async function serve(
   if (!config.exitWithStdin) log.info(`the dashboard is at ${page}`);
   const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
   io.out(`ready id=${group.id} http=${http} raft=${host.address}${etcdPart}`);
-  const reason = await Promise.race([asked, group.closed, otherFailed]);
+  const ending = new AbortController();
+  const ended = Promise.race([asked, otherFailed]);
+  void ended.then((reason) => ending.abort(reason));
+  const reason = await Promise.race([ended, group.closed]);
   host.drain();
   connections.drain();
   if (typeof reason !== "string") {
@@ -260,18 +261,9 @@ export async function serve(
     // still learn the reason.
     await sleep(LAST_REPORT_MS);
   }
-  if (typeof reason !== "string" && reason.code === "removed") {
-    const problem = await Promise.race([
-      untilRemoved(catalog),
-      asked.then(() => null),
-    ]);
-    if (problem !== null) {
-      warn(`stops, but a group may need its vote: ${problem}`);
-    }
-  }
   const graceMs = config.timeoutMs + HTTP_GRACE_MS;
-  const code = await shutDownOnSignal(host, {
-    signal: AbortSignal.abort(reason),
+  const code = await shutDownOnSignal(catalog, {
+    signal: ending.signal,
     drainMs: typeof reason === "string" ? config.drainMs : 0,
     graceMs,
     exit: false,
@@ -351,21 +343,6 @@ function withAdvice(error: RaftError, group: number | string): RaftError {
   const { code, index, message } = error;
   const advice = `add ${group}=${index} to --recheck`;
   return new RaftError(code, `${message}: ${advice}`, { index });
-}
-
-/**
- * Waits until all groups have removed this host, and returns `null`. A group that
- * has no leader for a minute may have been deleted. Returns the problem then.
- */
-async function untilRemoved(catalog: Catalog<KvGroup>): Promise<string | null> {
-  for (;;) {
-    const problem = await catalog.untilRemoved({ timeoutMs: REMOVAL_MS })
-      .then(() => null, messageOf);
-    const isLed = catalog.list().some(({ group }) =>
-      (catalog.member.host.member(group)?.status().leader ?? null) !== null
-    );
-    if (problem === null || !isLed) return problem;
-  }
 }
 
 interface StartedMember {

@@ -167,7 +167,7 @@ export class Call {
     return this.#servers ??= new Servers({
       endpoints: this.#find("endpoint")?.value ??
         this.program.defaultEndpoint ?? this.required("endpoint"),
-      group: this.number("group"),
+      group: this.flags.get("group"),
       token: this.#read(
         (text) => parseTokens(text)[0],
         "admin-token-file",

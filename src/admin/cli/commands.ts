@@ -55,6 +55,11 @@ export const GROUP: FlagSpec = {
   value: "N",
   help: "number of the group that the command uses (the first group)",
 };
+export const ANY_GROUP: FlagSpec = {
+  name: "group",
+  value: "GROUP",
+  help: "number or name of the group that the command uses (the first group)",
+};
 export const WAIT: FlagSpec = {
   name: "wait",
   value: "TIME",
@@ -104,7 +109,7 @@ export function adminSections(
   connection: readonly FlagSpec[],
 ): Program["sections"] {
   const ofHost = [JSON_FORM, ...connection];
-  const ofGroup = [GROUP, ...ofHost];
+  const ofGroup = [ANY_GROUP, ...ofHost];
   return {
     "State of the cluster": stateCommands(ofGroup, connection),
     "Members": {

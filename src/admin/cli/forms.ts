@@ -18,6 +18,7 @@ const TEXT: Form = [() => true, "some text"];
 const FORMS: Readonly<Partial<Record<string, Form>>> = {
   DIR: TEXT,
   FILE: TEXT,
+  GROUP: [(text) => !/^\.\.?$/.test(text), "the number or the name of a group"],
   NAME: TEXT,
   "URL,…": TEXT,
   ID,

@@ -17,8 +17,8 @@ export type CallInit = Omit<FetchWithCaOptions, "ca">;
 
 /** Options of {@linkcode Servers}. */
 export interface ServersOptions {
-  /** Number of the group that all requests are for. @default {the first one} */
-  readonly group?: number | undefined;
+  /** Number or name of the group of all requests. @default {the first one} */
+  readonly group?: string | undefined;
   /**
    * URLs of the admin app on some members, separated by commas. `http://` may be
    * left out before `HOST:PORT`.
@@ -102,7 +102,9 @@ export class Servers {
 
   /** @throws {ExitError} Code 2, if an endpoint is malformed. */
   constructor({ advice, ca, endpoints, group, token }: ServersOptions) {
-    this.#prefix = group === undefined ? "" : `/groups/${group}`;
+    this.#prefix = group === undefined
+      ? ""
+      : `/groups/${encodeURIComponent(group)}`;
     this.#bases = endpoints.split(",").map(baseOf);
     this.#ca = ca;
     this.#token = token;

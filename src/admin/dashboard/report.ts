@@ -191,6 +191,8 @@ export class Reporter {
         }
         return `Member ${event.leader} is the leader of term ${event.term}`;
       case "membership":
+        // A member that joins starts without a configuration.
+        if (event.conf.voters.length === 0) return undefined;
         return `The voters are ${event.conf.voters.join(", ")}`;
       case "peer": {
         const { id, reason, state } = event;

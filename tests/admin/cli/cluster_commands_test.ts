@@ -55,6 +55,7 @@ describe("The commands of balsa", () => {
   const cases: readonly (readonly [string, ...string[]])[] = [
     ["status", "GET /status"],
     ["status --group 7", "GET /groups/7/status"],
+    ["status --group a/b", "GET /groups/a%2Fb/status"],
     ["explain", "GET /explain"],
     ["ready", "GET /readyz?groups=all"],
     ["groups", "GET /groups"],
