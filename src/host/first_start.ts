@@ -195,7 +195,7 @@ export function explainAddress(
   if (given === address || !isRaftError(error, "unreachable")) return error;
   return new RaftError(
     "unreachable",
-    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\``,
+    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\`. If its directory is a copy of another host's, start it with an empty one instead`,
     { cause: error },
   );
 }
