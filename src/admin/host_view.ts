@@ -6,6 +6,7 @@
 import { CATALOG_GROUP, ISSUED_ABOVE } from "../catalog/entries.ts";
 import { findCatalog, type HostCatalog } from "../catalog/registry.ts";
 import type { Catalog } from "../catalog/types.ts";
+import { isJoining } from "../host/member/status.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { sleep } from "../util/timers.ts";
 import { noSuchGroup, type Problem, unavailable } from "./problem.ts";
@@ -35,6 +36,7 @@ export class HostView {
   readonly #closing = new AbortController();
   /** It is kept after a stop, so that operators can still ask for the reason. */
   #firstMember: AnyGroup | undefined;
+  #hasJoined = false;
 
   /** @param isAlone True if the app serves only the first group. */
   constructor(
@@ -97,6 +99,27 @@ export class HostView {
     return this.list().filter(({ member }) => member?.status().ready !== true);
   }
 
+  /**
+   * Returns a group of the catalog that does not count on this host yet, because
+   * the host is new or has lost its disk. Once the host has joined all groups, later
+   * ones do not count: each new group would make all hosts unready for a moment.
+   */
+  unjoined(): number | undefined {
+    const first = this.catalog?.member;
+    // With a single voter, no host may stop anyway. And after a recovery from one
+    // host, the groups that it had lost cannot be joined.
+    if (this.#hasJoined || !first || first.status().conf.voters.length < 2) {
+      return undefined;
+    }
+    const role = settledRole(first);
+    const found = this.list().find(({ member, raftGroup }) =>
+      raftGroup > ISSUED_ABOVE &&
+      (member === undefined || settledRole(member) !== role)
+    );
+    this.#hasJoined = found === undefined;
+    return found?.group;
+  }
+
   find(group: number = this.first): AnyGroup | undefined {
     if (group === this.first) return this.#firstMember;
     const ofCatalog = this.#ofCatalog;
@@ -156,6 +179,14 @@ export class HostView {
     for await (const _ of this.host.events());
     this.#closing.abort();
   }
+}
+
+/** Returns the role of a member, unless it is still joining its group. */
+function settledRole(member: AnyGroup): string | undefined {
+  const { conf, id, members } = member.status();
+  return isJoining(conf, id)
+    ? undefined
+    : members.find((it) => it.id === id)?.role;
 }
 
 /** Returns true if a member is a witness, which keeps no data. */

@@ -22,6 +22,7 @@ import {
 } from "./middleware.ts";
 import { describeMember, type Operations } from "./operations.ts";
 import type { AdminSettings } from "./options.ts";
+import { isJoining } from "../host/member/status.ts";
 import { noSuchGroup, Problem } from "./problem.ts";
 import {
   changedSchema,
@@ -236,7 +237,8 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
     throw refuse("stopping", "the member is stopping");
   }
   const member = view.get(group);
-  const { appliedIndex, commitIndex, leader, ready, stopped } = member.status();
+  const { appliedIndex, commitIndex, conf, leader, ready, stopped } = member
+    .status();
   if (stopped !== null) {
     throw refuse("notReady", `the member has stopped: ${stopped.code}`);
   }
@@ -245,6 +247,8 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
       "notReady",
       leader === null
         ? "no leader is known"
+        : isJoining(conf, member.id)
+        ? "the member is not a voter yet"
         : `the member is not ready, applied index ${appliedIndex}, commit index ${commitIndex}`,
     );
   }
@@ -254,6 +258,10 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
     throw new Problem(503, "notReady", message);
   }
   if (isWitness(member)) throw refuse("witness", "a witness keeps no data");
+  const unjoined = group === view.first ? view.unjoined() : undefined;
+  if (unjoined !== undefined) {
+    throw refuse("notReady", `this host has not joined group ${unjoined} yet`);
+  }
 }
 
 function explain({ settings, view }: Parts, group: number): ExplanationBody {

@@ -132,7 +132,8 @@ export interface GroupStatus {
    * committed when the leader sent its last message. A member that is slightly
    * behind is also ready if its `staleMs` is below the election timeout. A member
    * whose release is older than the state (see `versions`) is never ready, and
-   * neither is one that is `draining`.
+   * neither is one that is `draining`. A staging member is ready only when it has
+   * become a voter, so that a rollout does not stop the next voter too early.
    */
   readonly ready: boolean;
   /** True after `drain` of this member or of its host was called. */

@@ -2,6 +2,8 @@
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { until } from "../support/waiting.ts";
 import { untilMembers, withHosts } from "../catalog/hosts.ts";
 import { present } from "../support/present.ts";
 import { assertRefused, call, Cluster, TOKEN } from "./cluster.ts";
@@ -79,6 +81,30 @@ it("a removal succeeds only when the groups of the catalog have followed", () =>
     await second?.catalog.member.closed;
     const ready = await call(removed, "GET /readyz");
     assertStringIncludes(ready.text, "the member has stopped: removed");
+  }));
+
+it("a host with an empty disk is not ready until it has joined all groups", () =>
+  withHosts(3, async (hosts) => {
+    const [{ catalog }, , third] = await hosts.startAll();
+    const group = await catalog.create("a");
+    await untilMembers(group, [1, 2, 3]);
+    await third?.host.stop();
+    hosts.disks.delete(3);
+    let canStart = false;
+    const { host } = await hosts.start(3, {
+      id: undefined,
+      newMachine() {
+        if (canStart) return new KvMachine();
+        throw new Error("not yet");
+      },
+    });
+    const app = adminApp(host, OPTIONS);
+    await until(async () =>
+      (await call(app, "GET /readyz")).text.includes("has not joined group")
+    );
+    canStart = true;
+    await until(async () => (await call(app, "GET /readyz")).status === 200);
+    assertEquals(host.member(group.group)?.status().conf.voters, [1, 2, 4]);
   }));
 
 it("a program without a catalog refuses to create a group", async () => {

@@ -52,7 +52,7 @@ import type { ReceivedRequests } from "./received_requests.ts";
 import { registerMembers } from "./registration.ts";
 import { GracefulShutdown, windUp } from "./shutdown.ts";
 import { StateChecks } from "./state_checks.ts";
-import { describeMember, isReady } from "./status.ts";
+import { describeMember, isJoining, isReady } from "./status.ts";
 import { removalReason, stopReasonOf } from "./stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
 import type { VerdictRecord } from "./verdict.ts";
@@ -195,7 +195,8 @@ export class Member<C, R, Q, A> implements Participant {
   /** Returns the current status of the member. */
   status(): GroupStatus {
     const status = this.#describe();
-    return isUnfit(status.versions) ? { ...status, ready: false } : status;
+    const isHeld = isUnfit(status.versions) || isJoining(status.conf, this.id);
+    return isHeld ? { ...status, ready: false } : status;
   }
 
   /** The part of {@linkcode status} that a session needs for every command. */
@@ -206,7 +207,7 @@ export class Member<C, R, Q, A> implements Participant {
     return { commitIndex: this.core.commitIndex, ready };
   }
 
-  /** Like {@linkcode status}, but ready does not depend on the release. */
+  /** Like {@linkcode status}, but ready ignores the release and the role. */
   #describe(): GroupStatus {
     return describeMember(this.context, {
       checks: this.checks,

@@ -5,7 +5,7 @@
  */
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
-import type { MemberId } from "../../core/types.ts";
+import type { ConfState, MemberId } from "../../core/types.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { MemberContext } from "./context.ts";
 import type { Freshness } from "./freshness.ts";
@@ -36,6 +36,18 @@ export function isReady(
       (isRecent || appliedIndex >= core.commitIndex)
     : core.liveLeader !== null &&
       (isRecent || freshness.caughtUp(appliedIndex));
+}
+
+/**
+ * Returns true if a member is about to become a voter. Until it is one, the group
+ * cannot spare another voter.
+ */
+export function isJoining(
+  { staging, voters, votersOutgoing }: ConfState,
+  id: MemberId,
+): boolean {
+  return staging.includes(id) || votersOutgoing.length > 0 &&
+      voters.includes(id) && !votersOutgoing.includes(id);
 }
 
 /**
