@@ -300,6 +300,8 @@ export interface Transport {
    * Finds the hosts behind a DNS name, given as `"name:port"`. If the transport
    * lacks this method, `members` cannot be a DNS name.
    *
+   * @param onLeftOut Called before the result if some hosts are left out, with a
+   * text that says which ones and why.
    * @returns The `address` that each host has for itself, sorted and without
    * duplicates. It includes this host if the name leads to it. Hosts that do not
    * respond or that fail the handshake are left out.
@@ -307,7 +309,10 @@ export interface Transport {
    * `stopped` if the transport is not running.
    * @throws {RangeError} If `name` has another form.
    */
-  resolve?(name: string): Promise<readonly string[]>;
+  resolve?(
+    name: string,
+    onLeftOut?: (reasons: string) => void,
+  ): Promise<readonly string[]>;
   /**
    * Queues one frame for the host at `address`, and connects to it if
    * necessary. The envelopes must not be changed afterwards.

@@ -182,6 +182,26 @@ export function checkOwner(
 }
 
 /**
+ * Checks that a member can find the others after a move.
+ *
+ * @throws {RangeError} If `members` has only new addresses and no ids, because
+ * such a list does not say which member is where.
+ */
+export function checkMove({ seeds }: StartSettings, stored: StoredGroup): void {
+  if (seeds === undefined || "dns" in seeds || seeds.length < 2) return;
+  const { addresses } = newestConf(stored).conf;
+  const others = addresses.filter(({ id }) => id !== stored.id);
+  if (others.length === 0) return;
+  if (others.some(({ address }) => seeds.includes(address))) return;
+  const before = addresses.map(({ address, id }) => `${id} at "${address}"`);
+  throw new RangeError(
+    `Cannot start group ${stored.group} with \`recovery.moved\`: \`members\` has new addresses without ids, expected \`{ id, address }\` for each member. The members were ${
+      before.join(", ")
+    }`,
+  );
+}
+
+/**
  * Adds a hint to the error `unreachable` if the host used the address of its
  * stored groups instead of the option `address`.
  */

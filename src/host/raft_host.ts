@@ -26,6 +26,7 @@ import { attachLog, Log, logOf, type LogSink, sinkOf } from "../util/log.ts";
 import { uniqueInteger } from "../util/random.ts";
 import {
   checkMachineIndex,
+  checkMove,
   checkOwner,
   explainAddress,
   firstState,
@@ -298,6 +299,11 @@ export class LocalHost implements RaftHost {
       throw error;
     }
     const log = new Log(use.logSink ?? sinkOf(options.log), `host ${address}`);
+    if (address !== (options.address ?? address)) {
+      const line =
+        `${log.subject} ignores the option \`address\`, which is "${options.address}", because its data belongs to this address. If the host has moved, start it with \`recovery.moved\`. If the data is a copy from another host, delete it`;
+      log.write("warn", "address", line);
+    }
     const engine = new HostEngine({
       log,
       clock: options.clock ?? systemClock(),
@@ -427,6 +433,7 @@ export class LocalHost implements RaftHost {
       const kept = await this.#find(given.group);
       const isStranded = kept && await this.#discovery.isStranded(given, kept);
       const old = isStranded ? undefined : kept;
+      if (old !== undefined && this.isMoved) checkMove(given, old);
       const id = identify(given, old, this.address);
       const settings: GroupSettings = id !== undefined
         ? { ...given, id }

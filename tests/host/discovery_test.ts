@@ -239,6 +239,25 @@ describe("A host without an id", () => {
       assertEquals((await world.value(start(world, 2))).id, 2);
     }));
 
+  it("needs the ids in `members` if all hosts have moved", () =>
+    withWorld(3, async (world) => {
+      await cluster(world);
+      const moved = [1, 2, 3].map((id) => ({ id, address: `new-${id}:1` }));
+      for (const { address, id } of moved) {
+        await world.crash(id);
+        const place = world.place(id);
+        const options = { recovery: { moved: true } };
+        place.host = await world.startHost(address, place.disk, [], options);
+      }
+      const members = moved.map(({ address }) => address);
+      const error = await world.error(start(world, 1, { members }));
+      assertStringIncludes(messageOf(error), `2 at "${addressOf(2)}"`);
+      const starts = moved.map(({ id }) =>
+        start(world, id, { members: moved })
+      );
+      await world.leader(await started(world, ...starts));
+    }));
+
   it("replaces its old self after it has lost its disk", () =>
     withWorld(3, async (world) => {
       await cluster(world);
@@ -247,6 +266,31 @@ describe("A host without an id", () => {
       await assertVoters(world, member, [1, 3, 4]);
       assertEquals(await linesOf(world, member), ["a"]);
       assertEquals(member.status().conf.removedAddresses, undefined);
+    }));
+
+  it("is not ready after it has lost its disk until the group can spare another voter", () =>
+    withWorld(3, async (world) => {
+      await cluster(world);
+      for (const host of [1, 2, 3, 1]) {
+        await wipe(world, host);
+        const member = await world.value(start(world, host));
+        await world.until("it is ready", () => member.status().ready);
+        const { voters, votersOutgoing } = member.status().conf;
+        assertEquals([voters.length, votersOutgoing], [3, []]);
+      }
+    }));
+
+  it("does not join a second time under another name", () =>
+    withWorld(4, async (world) => {
+      const { leader } = await cluster(world);
+      const old = leader.id % 3 + 1;
+      await world.crash(old);
+      world.network.names.set(addressOf(old), listOf(4));
+      const renamed = start(world, 4);
+      await assertWaits(world, 4, `of member ${old} leads to this host`);
+      assertEquals(leader.status().members.length, 3);
+      await world.value(leader.changeMembership({ remove: [old] }));
+      assertEquals((await world.value(renamed)).id, 4);
     }));
 
   it("gets a new id for a new disk, although the leader has not heard from the old one", () =>
@@ -454,7 +498,8 @@ describe("Hosts behind a DNS name", () => {
       );
       await assertWaits(world, 1, "no such name");
       world.network.names.set(DNS.dns, listOf(1, 2));
-      await assertWaits(world, 1, "needs exactly 3 hosts", "found 2");
+      world.network.leftOut = "10.0.0.3:1: wrongSecret";
+      await assertWaits(world, 1, "exactly 3 hosts", "found 2", "wrongSecret");
       world.network.names.set(DNS.dns, listOf(1, 2, 3, 4));
       await assertWaits(world, 1, "needs exactly 3 hosts", "found 4");
       world.network.names.set(DNS.dns, listOf(3, 2, 1));

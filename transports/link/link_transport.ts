@@ -133,11 +133,15 @@ export class LinkTransport implements Transport {
     return link.send(envelopes);
   }
 
-  resolve(name: string): Promise<readonly string[]> {
+  resolve(
+    name: string,
+    onLeftOut?: (reasons: string) => void,
+  ): Promise<readonly string[]> {
     const findIps = this.#findIps;
     return this.#call(
       `find the hosts behind ${name}`,
-      (context, signal) => resolveHosts(context, name, { findIps, signal }),
+      (context, signal) =>
+        resolveHosts(context, name, { findIps, onLeftOut, signal }),
     );
   }
 

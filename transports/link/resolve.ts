@@ -40,8 +40,9 @@ const MAX_REASONS = 4;
 export async function resolveHosts(
   dialler: Dialler,
   name: string,
-  { findIps, signal }: {
+  { findIps, onLeftOut, signal }: {
     readonly findIps: FindIps;
+    readonly onLeftOut: ((reasons: string) => void) | undefined;
     readonly signal: AbortSignal;
   },
 ): Promise<readonly string[]> {
@@ -80,13 +81,14 @@ export async function resolveHosts(
     }
   }));
   signal.throwIfAborted();
-  if (found.size > 0) return [...found].sort();
   // Callers report each new message, so it must not depend on the order of the
   // responses.
   const reasons = failures.sort().slice(0, MAX_REASONS);
   const rest = failures.length - reasons.length;
   if (rest > 0) reasons.push(`and ${rest} more`);
-  throw unreachable(reasons.join("; "));
+  if (found.size === 0) throw unreachable(reasons.join("; "));
+  if (reasons.length > 0) onLeftOut?.(reasons.join("; "));
+  return [...found].sort();
 }
 
 function describeLookup(error: unknown): string {

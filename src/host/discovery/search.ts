@@ -9,6 +9,7 @@ import { MAX_MEMBERS } from "../../core/validate_change.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { Transport } from "../../contracts/transport.ts";
 import { unlessAborted } from "../../util/aborts.ts";
+import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
 import type { HostEngine } from "../engine/turns.ts";
 import type { FirstOptions, Seeds } from "../options.ts";
@@ -108,7 +109,8 @@ export class Search {
       case "wait":
         return decision.reason;
       case "join":
-        return await this.#join(decision.leader);
+        return await this.#findAlias(decision.leader) ??
+          await this.#join(decision.leader);
       case "bootstrap": {
         const { members } = decision;
         const own = members.find((it) => it.address === this.#options.address);
@@ -148,14 +150,17 @@ export class Search {
       return { addresses: seeds, obstacle: this.#obstacle(seeds) };
     }
     try {
-      const found = new Set(await transport.resolve?.(seeds.dns));
+      let leftOut = "";
+      const found = new Set(
+        await transport.resolve?.(seeds.dns, (why) => leftOut = why),
+      );
       const addresses = [...found].sort().slice(0, MAX_MEMBERS);
       // With more hosts than expected, two disjoint sets could each bootstrap.
       const obstacle = found.size === seeds.expect
         ? this.#obstacle(addresses)
         : `a new group needs exactly ${seeds.expect} hosts at "${seeds.dns}", found ${found.size}: ${
           addresses.join(", ") || "none"
-        }`;
+        }${leftOut && `; left out ${leftOut}`}`;
       return { addresses, obstacle };
     } catch (error) {
       return { addresses: [], obstacle: messageOf(error) };
@@ -182,6 +187,22 @@ export class Search {
     } catch (error) {
       return { address, type: "silent", reason: messageOf(error) };
     }
+  }
+
+  /**
+   * Returns a reason to wait if the group knows this host by another name. The
+   * host would join as an additional voter, and its old self would count against
+   * the quorum for ever.
+   */
+  async #findAlias({ members }: FoundMember): Promise<string | undefined> {
+    const { address: own, transport } = this.#options;
+    if (members.some(({ address }) => address === own)) return undefined;
+    const hosts = await Promise.all(
+      members.map(({ address }) => transport.resolve?.(address).catch(noop)),
+    );
+    const alias = members.find((_, at) => hosts[at]?.includes(own));
+    return alias &&
+      `the address "${alias.address}" of member ${alias.id} leads to this host, whose \`address\` is "${own}". Set \`address\` to "${alias.address}", or remove member ${alias.id}`;
   }
 
   async #join(

@@ -22,6 +22,7 @@ import {
   type TestOptions,
   TICK_MS,
   withGroup,
+  withLoggedWorld,
   withWorld,
   type World,
 } from "../support/world.ts";
@@ -240,8 +241,8 @@ describe("RaftHost.startGroup()", () => {
       }));
   }
 
-  it("uses the stored address if `address` is wrong or missing", () =>
-    withWorld(1, async (world) => {
+  it("uses the stored address if `address` is wrong or missing, and warns if it is wrong", () =>
+    withLoggedWorld(1, async (world, logger) => {
       await world.ledGroup();
       const place = world.place(1);
       for (const address of ["former:1", undefined]) {
@@ -250,6 +251,10 @@ describe("RaftHost.startGroup()", () => {
         assertEquals(place.host.address, addressOf(1));
         await world.member(1);
       }
+      assertEquals(
+        logger.lines.filter((it) => /"former:1"/.test(it)).length,
+        1,
+      );
     }));
 
   it("passes only the core's options to the core", () =>

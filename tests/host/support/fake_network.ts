@@ -45,6 +45,8 @@ export class FakeNetwork {
   readonly full: Set<string> = new Set<string>();
   /** The addresses behind each DNS name. */
   readonly names: Map<string, readonly string[]> = new Map();
+  /** Why each lookup leaves out some hosts, if it does. */
+  leftOut: string | undefined;
   /** The snapshot transfers. */
   readonly bulk: FakeBulk = new FakeBulk();
 
@@ -82,7 +84,8 @@ export class FakeNetwork {
           signal,
         );
       },
-      resolve: (name) => {
+      resolve: (name, onLeftOut) => {
+        if (this.leftOut !== undefined) onLeftOut?.(this.leftOut);
         const addresses = this.names.get(name);
         return addresses === undefined
           ? Promise.reject(new Error("no such name"))

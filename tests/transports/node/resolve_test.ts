@@ -162,7 +162,7 @@ for (const [kind, create] of Object.entries({ tcp, http, posts })) {
       assertEquals([b.refusals, b.states(a.address)], [[], []]);
     });
 
-    it("leaves out hosts that refuse, and gives their reasons if it finds no other", async () => {
+    it("leaves out hosts that refuse, and gives their reasons", async () => {
       const secret = SECRET;
       const host = await start(create, "127.0.0.2", { secret });
       await start(create, "127.0.0.3", { secret: `not ${secret}` });
@@ -170,6 +170,10 @@ for (const [kind, create] of Object.entries({ tcp, http, posts })) {
       await start(create, "127.0.0.5");
       const others = [3, 4, 5, 6].map((last) => `127.0.0.${last}`);
       assertEquals(await resolve(host, "127.0.0.2", ...others), [host.address]);
+      let leftOut = "";
+      const name = `all.invalid:${port}`;
+      await host.transport.resolve?.(name, (why) => leftOut = why);
+      assertMentions(leftOut, `127.0.0.3:${port}: wrongSecret`);
       await assertFails(
         resolve(host, ...others, "127.0.0.7"),
         "unreachable",

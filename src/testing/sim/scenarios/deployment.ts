@@ -271,7 +271,12 @@ export class Server {
   async #run(process: SimProcess): Promise<void> {
     const { options, program, resolve, wiring } = this.#deployment;
     const transport = wiring.transport(this.number, process);
-    if (resolve) transport.resolve = () => process.outside(resolve(this));
+    if (resolve) {
+      transport.resolve = (name) =>
+        this.#deployment.servers.some(({ address }) => address === name)
+          ? Promise.resolve([name])
+          : process.outside(resolve(this));
+    }
     const start = transport.start.bind(transport);
     transport.start = (own, handler) => start(own, this.#replaying(handler));
     const host = await LocalHost.start(parseHostOptions({
