@@ -34,11 +34,13 @@
  */
 import * as z from "zod";
 import type { AdminServerOptions } from "../admin/server.ts";
+import { RaftError } from "../contracts/errors.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import { type OptionShape, parseOptions, text } from "../codec/options.ts";
 import { initialMembers } from "../host/discovery/decision.ts";
 import { membersOf } from "../host/settings.ts";
+import { onStopRequest } from "../util/signals.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type {
   ForceAtStart,
@@ -187,7 +189,8 @@ type Settings = z.output<typeof OPTIONS>;
  * @throws {RaftError} `locked` if another process uses the directory,
  * `identityMismatch` if the data belongs to another member, `unreachable` if
  * the address cannot be used, `corrupt`, `unsupportedFormat`, `storageFailed`,
- * `removedMember`, `machineFailed`.
+ * `removedMember`, `machineFailed`. `stopped` if the process has the id 1, as in a
+ * container, and receives SIGTERM or SIGINT during a start without `signal`.
  * @throws {ToolError} If `restore` or `forceNewCluster` is refused. The data is
  * unchanged. `@balsa/raft/tools` exports this class.
  */
@@ -209,11 +212,34 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
     storageOf(settings),
     transportOf(settings),
   ]);
-  return await startWithParts(
-    { ...settings, storage, transport },
-    machine,
-    serve,
+  const start = (signal: AbortSignal | undefined) =>
+    startWithParts({ ...settings, signal, storage, transport }, machine, serve);
+  const isInit = Reflect.get(globalThis, "process")?.pid === 1;
+  return await (isInit && settings.signal === undefined
+    ? startAsInit(start)
+    : start(settings.signal));
+}
+
+/**
+ * Ends a start on SIGTERM or SIGINT. The first process of a container ignores
+ * signals without a listener, and `shutDownOnSignal` comes only after the start,
+ * which can wait for other servers indefinitely.
+ */
+async function startAsInit<Started extends { stop(): Promise<void> }>(
+  start: (signal: AbortSignal) => Promise<Started>,
+): Promise<Started> {
+  const stopping = new AbortController();
+  const ignoreSignals = onStopRequest((name) =>
+    stopping.abort(new RaftError("stopped", `${ACTION}: received ${name}`))
   );
+  try {
+    const member = await start(stopping.signal);
+    if (stopping.signal.aborted) await member.stop();
+    stopping.signal.throwIfAborted();
+    return member;
+  } finally {
+    ignoreSignals();
+  }
 }
 
 /** Returns the given storage, or else a write-ahead log. */

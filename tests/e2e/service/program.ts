@@ -13,7 +13,13 @@ import {
 import { Journal } from "../../host/support/machines.ts";
 import { sleep, until } from "../../support/waiting.ts";
 
-const { port, shutdown, ...options } = JSON.parse(process.argv[2] ?? "");
+const { port, shutdown, stopsAtWarning, ...options } = JSON.parse(
+  process.argv[2] ?? "",
+);
+if (stopsAtWarning) {
+  const warned = new Promise((warn) => options.log = { warn, error() {} });
+  warned.then(() => process.kill(process.pid, "SIGTERM"));
+}
 const member = await startMember({ ...options, machine: new Journal() })
   .catch(exitWithError);
 

@@ -10,7 +10,7 @@ import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { ServerProcess } from "../kv/server_process.ts";
+import { containerScript, ServerProcess } from "../kv/server_process.ts";
 
 const entry = bundleOf("tests/e2e/service/program.ts");
 const PROGRAMS = {
@@ -65,6 +65,24 @@ async function startAlone(runtime: Runtime, shutdown: object, log?: string) {
 for (const runtime of RUNTIMES) {
   describe(`A service on ${runtime}`, () => {
     afterEach(killAll);
+
+    it("ends on SIGTERM while it waits for other servers, also as the first process of a container", async () => {
+      const members = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+      const options = JSON.stringify({
+        ...{ address: members[0], members, stopsAtWarning: true },
+        directory: temporaryDirectory(),
+      });
+      const service = new ServerProcess(
+        [options],
+        {},
+        containerScript(),
+        PROGRAMS[runtime],
+      );
+      running.push(service);
+      const { code, err, signal } = await service.end();
+      // Without a container, the system ends the process.
+      assertEquals(signal === "SIGTERM" ? 0 : code, 0, err);
+    });
 
     it("finishes a running request after SIGTERM, closes its connection, and exits with 0", async () => {
       const { port, service } = await startAlone(runtime, {
