@@ -46,11 +46,15 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("delete", "/groups/{name}", guard, "operate"),
     summary: "Deletes a group of the catalog, and its data",
-    request: { ...NO_PARAMETERS, params: z.object({ name: NAME }) },
+    request: {
+      query: z.strictObject({ force: z.enum(["yes", "no"]).optional() }),
+      params: z.object({ name: NAME }),
+    },
     responses: returns(named.extend({ deleted: z.boolean() })),
   }, async (c) => {
     const { name } = c.req.valid("param");
-    const deleted = await catalogOf(view).delete(name, { timeoutMs });
+    const force = c.req.valid("query").force === "yes";
+    const deleted = await catalogOf(view).delete(name, { force, timeoutMs });
     if (deleted) return c.json({ name, deleted }, 200);
     const message = `Cannot delete group "${name}": no group has this name`;
     throw new Problem(404, "noSuchGroup", message);

@@ -9,7 +9,13 @@
  */
 import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import type { KvCommand } from "../machines/kv/types.ts";
-import { activation, attempt, type Entry } from "./entries.ts";
+import {
+  activation,
+  attempt,
+  type Entry,
+  isEnding,
+  removal,
+} from "./entries.ts";
 
 /** Milliseconds of silence after which a member counts as down. */
 const SILENT_MS = 2_000;
@@ -25,7 +31,8 @@ export function nextStep(
   catalog: GroupStatus,
   own: GroupStatus | undefined,
 ): KvCommand | undefined {
-  if (entry.stage === "active") return undefined;
+  if (entry.stage === "deleted") return removal(entry);
+  if (entry.stage === "active" || isEnding(entry)) return undefined;
   if (entry.stage === "bootstrapping" && own && hasBootstrapped(own)) {
     return activation(entry, entry.group);
   }

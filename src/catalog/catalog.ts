@@ -6,7 +6,7 @@
  */
 import * as z from "zod";
 import { callback, parseOptions, withMethods } from "../codec/options.ts";
-import { RaftError } from "../contracts/errors.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
 import { deadlineOf, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
 import type { Session } from "../host/calls/session.ts";
@@ -20,10 +20,14 @@ import { checkOptions, SWITCH } from "../util/option_checks.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import {
+  abandonment,
   CATALOG_GROUP,
   deletion,
   type Entry,
+  isEnding,
+  isInUse,
   ISSUED_ABOVE,
+  removal,
   request,
 } from "./entries.ts";
 import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
@@ -35,6 +39,7 @@ import type {
   CatalogChangeOptions,
   CatalogOptions,
   CreateGroupOptions,
+  DeleteGroupOptions,
 } from "./types.ts";
 
 /** Asks a host for the revision of the list on which it has acted. */
@@ -56,6 +61,7 @@ const OPTIONS = z.strictObject({
 const NAMED = z.object({ name: NAME });
 const CHANGE_OPTIONS = { ...WAIT_OPTIONS, once: null };
 const CREATE_OPTIONS = { ...CHANGE_OPTIONS, ifMissing: SWITCH };
+const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: SWITCH };
 
 /**
  * Starts the catalog of a host: its member of group 1, and the groups that the
@@ -136,8 +142,8 @@ interface Wait {
   readonly action: string;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
-  /** Set if the call has changed the list. */
-  readonly outcome?: "unknown";
+  /** `unknown` if the call has changed the list. */
+  readonly outcome?: "notAppended" | "unknown";
 }
 
 class LocalCatalog<C, R, Q, A, E, M>
@@ -162,7 +168,16 @@ class LocalCatalog<C, R, Q, A, E, M>
       this.#host.respond(FOLLOWED, () => groups.followed),
       this.#host.respond(
         OVERVIEW,
-        () => overviewOf(this.member.status(), this.list()),
+        () =>
+          overviewOf(
+            this.member.status(),
+            this.#entries().filter((entry) => "group" in entry).map((
+              { group, name },
+            ) => ({
+              name,
+              group,
+            })),
+          ),
       ),
     ];
     groups.ended.addEventListener(
@@ -195,14 +210,11 @@ class LocalCatalog<C, R, Q, A, E, M>
         `${wait.action}: expected a name other than "." and ".."`,
       );
     }
-    const result = await this.#propose(request(name), options);
-    const refuse = (code: "conflict" | "tooLarge", reason: string) =>
-      new RaftError(code, `${wait.action}: ${reason}`, {
-        outcome: "notAppended",
-      });
-    if (result.type === "full") throw refuse("tooLarge", "the catalog is full");
+    await this.#untilFree(name, { ...wait, outcome: "notAppended" });
+    const result = await this.#propose(request(name), wait, options);
     if (result.type !== "put" && options.ifMissing !== true) {
-      throw refuse("conflict", "it exists already");
+      const message = `${wait.action}: it exists already`;
+      throw new RaftError("conflict", message, { outcome: "notAppended" });
     }
     const created = result.type === "put"
       ? result.revision
@@ -239,13 +251,22 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   async delete(
     name: string,
-    options: CatalogChangeOptions = {},
+    options: DeleteGroupOptions = {},
   ): Promise<boolean> {
-    const wait = this.#waitOf("delete", name, options, CHANGE_OPTIONS);
-    const result = await this.#propose(deletion(name), options);
-    if (result.type !== "delete" || !result.deleted) return false;
-    await this.#untilFollowed(result.revision, { ...wait, outcome: "unknown" });
-    return true;
+    const limits = this.#waitOf("delete", name, options, DELETE_OPTIONS);
+    const wait = { ...limits, outcome: "unknown" } as const;
+    const command = deletion(name, this.#host.deployment);
+    const result = await this.#propose(command, wait, options);
+    const hasBegun = result.type === "txn" && result.succeeded;
+    const entry = this.#entryOf(name);
+    if (!hasBegun && !isEnding(entry)) return false;
+    const isForced = options.force === true;
+    if (isEnding(entry)) {
+      if (isForced) await this.#abandon(entry, wait);
+      await this.#untilGone(entry, wait);
+    }
+    await this.#untilFollowed(this.#groups.entries.revision, wait);
+    return hasBegun || isForced;
   }
 
   async untilRemoved(options: WaitOptions = {}): Promise<void> {
@@ -287,15 +308,25 @@ class LocalCatalog<C, R, Q, A, E, M>
     return { signal, deadline: deadlineOf(now, timeoutMs, this.#timeoutMs) };
   }
 
+  /** Returns the options for one step of a call. */
+  #remaining({ deadline, signal }: Wait): WaitOptions {
+    const leftMs = Math.ceil(deadline - this.#host.clock.now());
+    return { signal, timeoutMs: Math.max(1, leftMs) };
+  }
+
   async #propose(
     command: KvCommand,
-    { once, signal, timeoutMs }: CatalogChangeOptions,
+    wait: Wait,
+    { once }: CatalogChangeOptions = {},
   ): Promise<KvResult> {
     const session = once ? this.member.session(once.client) : this.#session;
     const own = once &&
       { sequence: once.sequence, afterIndex: once.afterIndex };
-    const options = { ...own, signal, timeoutMs };
-    return (await session.propose(command, options)).result;
+    const options = { ...own, ...this.#remaining(wait) };
+    const { result } = await session.propose(command, options);
+    if (result.type !== "full") return result;
+    const message = `${wait.action}: the catalog is full`;
+    throw new RaftError("tooLarge", message, { outcome: "notAppended" });
   }
 
   /**
@@ -311,6 +342,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     await this.#until(wait, () => {
       const entry = this.#entryOf(name);
       if (entry === undefined || entry.created !== created) return null;
+      if (isEnding(entry)) return null;
       if (entry.stage !== "active") return "it has not elected a leader yet";
       member = this.get(name);
       return member ? null : "this host has not started it yet";
@@ -318,12 +350,46 @@ class LocalCatalog<C, R, Q, A, E, M>
     return member;
   }
 
+  /** Waits for the end of a deletion that has begun before the call. */
+  async #untilFree(name: string, wait: Wait): Promise<void> {
+    await asStepOf(wait, this.#groups.catchUp(this.#remaining(wait)));
+    const entry = this.#entryOf(name);
+    if (isEnding(entry)) await this.#untilGone(entry, wait);
+  }
+
+  async #untilGone({ created, name }: Entry, wait: Wait): Promise<void> {
+    await this.#until(wait, () => {
+      const entry = this.#entryOf(name);
+      if (entry?.created !== created) return null;
+      return entry.stage === "abandoned"
+        ? "a forced deletion has not finished, and has to be repeated"
+        : "the deletion waits for a quorum of the group. If the quorum is lost for good, delete the group with the option force";
+    });
+  }
+
+  /** Frees a name without a fence, when no host has the group any more. */
+  async #abandon(entry: Entry, wait: Wait): Promise<void> {
+    const propose = (command: KvCommand) =>
+      asStepOf(wait, this.#propose(command, wait));
+    if (entry.stage === "deleting") {
+      await propose(abandonment(entry, this.#host.deployment));
+    }
+    const now = this.#entryOf(entry.name);
+    if (now?.stage !== "abandoned" || now.created !== entry.created) return;
+    // A host that joins from now on never starts the group.
+    await this.#untilFollowed(now.revision, wait, { needsAll: true });
+    await propose(removal(now));
+  }
+
   /**
-   * Waits until the hosts that respond have acted on a revision of the list.
-   * Half of the voters must be among them, so the others are no quorum. At the
-   * deadline, these voters are enough.
+   * Waits until the hosts that respond have acted on a revision of the list, but
+   * at most until the deadline. With `needsAll`, fails unless all hosts have.
    */
-  async #untilFollowed(revision: number, wait: Wait): Promise<void> {
+  async #untilFollowed(
+    revision: number,
+    wait: Wait,
+    { needsAll = false } = {},
+  ): Promise<void> {
     const { clock } = this.#host;
     const hosts = this.member.status().members
       .filter(({ role }) => role !== "witness");
@@ -349,11 +415,10 @@ class LocalCatalog<C, R, Q, A, E, M>
       }
     };
     for (const host of hosts) void poll(host);
-    const voters = hosts.filter(({ role }) => role === "voter");
     await this.#until(wait, (isLate) => {
-      const done = voters.filter((host) => states.get(host) === "done").length;
-      if (done < voters.length / 2) {
-        return `only ${done} of ${voters.length} voters have followed`;
+      const lacking = hosts.find((host) => states.get(host) !== "done");
+      if (needsAll && lacking !== undefined) {
+        return `member ${lacking.id} has not confirmed it. Start or remove this member, and repeat the call`;
       }
       const isBehind = hosts.some((host) =>
         (states.get(host) ?? "behind") === "behind"
@@ -395,7 +460,19 @@ class LocalCatalog<C, R, Q, A, E, M>
     // The leader may have chosen the initial members before the removal.
     if (entry.stage === "requested") return true;
     if (entry.stage === "bootstrapping") return hasRemoved(entry.members);
+    if (!isInUse(entry)) return false;
     // Before a member is ready, its configuration may be old or empty.
     return own?.ready !== true || hasRemoved(own.members);
   }
+}
+
+/** Gives the error of one step the outcome of the whole call. */
+async function asStepOf(wait: Wait, step: Promise<unknown>): Promise<void> {
+  const { action, outcome, signal } = wait;
+  await step.catch((cause) => {
+    signal?.throwIfAborted();
+    if (!isRaftError(cause)) throw cause;
+    const message = `${action}: ${cause.message}`;
+    throw new RaftError(cause.code, message, { cause, outcome });
+  });
 }

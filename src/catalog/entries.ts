@@ -8,6 +8,9 @@
  * active. Programs get only active groups. So until then, the leader can give up
  * an attempt and issue another number without losing a write.
  *
+ * A deletion adds a second key to the name, because its command must not depend
+ * on the entry. The name stays taken until the group can accept no more writes.
+ *
  * @module
  */
 import * as z from "zod";
@@ -25,6 +28,7 @@ export const ISSUED_ABOVE: GroupId = 1_000_000;
 
 const NAMES = `${CATALOG_PREFIX}names/`;
 const NAMES_END = `${CATALOG_PREFIX}names0`;
+const DELETIONS = `${CATALOG_PREFIX}deletions/`;
 const ISSUED = `${CATALOG_PREFIX}issued/`;
 
 /** A query that costs nothing, for reads that only wait for the log. */
@@ -49,8 +53,19 @@ const STAGE: z.ZodType<Stage> = z.discriminatedUnion("stage", [
   z.object({ stage: z.literal("active"), group: z.int() }),
 ]);
 
+/** The stages of a name after its deletion. */
+type Ending =
+  /** The group runs until it has committed a fence. */
+  | { readonly stage: "deleting"; readonly group: GroupId }
+  /** The hosts delete the group without a fence, and all have to confirm it. */
+  | { readonly stage: "abandoned" }
+  /** No program in this deployment has got the group, so the name can go. */
+  | { readonly stage: "deleted" };
+
+const DELETION = z.object({ deployment: z.string(), isForced: z.boolean() });
+
 /** A name in the catalog. */
-export type Entry = Stage & {
+export type Entry = (Stage | Ending) & {
   readonly name: string;
   /** The revision of the request. It differs each time that a name is used. */
   readonly created: number;
@@ -61,18 +76,26 @@ export type Entry = Stage & {
 /** The entries as far as this host has applied the catalog's log. */
 export class Entries {
   readonly #machine: KvMachine;
+  readonly #deployment: string;
   #all: ReadonlyMap<string, Entry> = new Map();
   #revision = 0;
 
-  constructor(machine: KvMachine) {
+  constructor(machine: KvMachine, deployment: string) {
     this.#machine = machine;
+    this.#deployment = deployment;
+  }
+
+  /** The revision of the list, which grows with every change. */
+  get revision(): number {
+    return this.#machine.revision;
   }
 
   /** The entries by name. A change replaces the map. */
   get all(): ReadonlyMap<string, Entry> {
     const machine = this.#machine;
     if (machine.revision === this.#revision) return this.#all;
-    const changes = machine.changesAfter(this.#revision, { prefix: NAMES });
+    const prefix = CATALOG_PREFIX;
+    const changes = machine.changesAfter(this.#revision, { prefix });
     this.#revision = machine.revision;
     const [change] = changes ?? [null];
     if (change === undefined) return this.#all;
@@ -89,16 +112,33 @@ export class Entries {
    * entry has any more is never used again.
    */
   wasIssued(group: GroupId): boolean {
-    const answer = this.#machine.query({ type: "get", key: ISSUED + group });
-    return answer.type === "get" && answer.item !== null;
+    return this.#itemAt(ISSUED + group) !== null;
   }
 
-  #entryOf({ created, key, revision, value }: KvItem): Entry | undefined {
-    const name = key.slice(NAMES.length);
+  #itemAt(key: string): KvItem | null {
+    const answer = this.#machine.query({ type: "get", key });
+    return answer.type === "get" ? answer.item : null;
+  }
+
+  #entryOf(item: KvItem): Entry | undefined {
+    const name = item.key.slice(NAMES.length);
+    const deletion = this.#itemAt(DELETIONS + name);
+    const { revision } = deletion ?? item;
     const known = this.#all.get(name);
     if (known?.revision === revision) return known;
+    const common = { name, created: item.created, revision };
     try {
-      return { ...STAGE.parse(decodeCbor(value)), name, created, revision };
+      const stage = STAGE.parse(decodeCbor(item.value));
+      if (deletion === null) return { ...stage, ...common };
+      const { deployment, isForced } = DELETION.parse(
+        decodeCbor(deletion.value),
+      );
+      // A restore or a forced new cluster has left the old members behind.
+      if (stage.stage !== "active" || deployment !== this.#deployment) {
+        return { stage: "deleted", ...common };
+      }
+      if (isForced) return { stage: "abandoned", ...common };
+      return { stage: "deleting", group: stage.group, ...common };
     } catch {
       // The store may have been restored from the backup of another program.
       return undefined;
@@ -106,9 +146,22 @@ export class Entries {
   }
 }
 
-/** Returns the number of an entry's group, if it has one yet. */
+/** Returns the number of an entry's group, if it has one. */
 export function groupOf(entry: Entry | undefined): GroupId | undefined {
-  return entry?.stage === "requested" ? undefined : entry?.group;
+  return entry !== undefined && "group" in entry ? entry.group : undefined;
+}
+
+/** Returns true if a name is deleted, but not free yet. */
+export function isEnding(entry: Entry | undefined): entry is Entry & Ending {
+  const stage = entry?.stage;
+  return stage === "deleting" || stage === "abandoned" || stage === "deleted";
+}
+
+/** Returns true if programs on some host may use the group of an entry. */
+export function isInUse(
+  entry: Entry,
+): entry is Entry & { readonly stage: "active" | "deleting" } {
+  return entry.stage === "active" || entry.stage === "deleting";
 }
 
 /**
@@ -119,8 +172,33 @@ export function request(name: string): KvCommand {
   return { ...put(name, { stage: "requested" }), expect: { type: "absent" } };
 }
 
-export function deletion(name: string): KvCommand {
-  return { type: "delete", key: NAMES + name };
+/** Begins a deletion. Succeeds if the name exists and is not deleted yet. */
+export function deletion(name: string, deployment: string): KvCommand {
+  return {
+    type: "txn",
+    if: [{ key: NAMES + name, exists: true }, isNotDeleted(name)],
+    then: [putDeletion(name, { deployment, isForced: false })],
+  };
+}
+
+/** Moves an entry from `deleting` to `abandoned`. */
+export function abandonment(entry: Entry, deployment: string): KvCommand {
+  return {
+    ...putDeletion(entry.name, { deployment, isForced: true }),
+    expect: { type: "revision", revision: entry.revision },
+  };
+}
+
+/** Ends a deletion, and frees the name. */
+export function removal({ name, revision }: Entry): KvCommand {
+  return {
+    type: "txn",
+    if: [{ key: DELETIONS + name, revision }],
+    then: [NAMES, DELETIONS].map((keys) => ({
+      type: "delete",
+      key: keys + name,
+    })),
+  };
 }
 
 /**
@@ -140,10 +218,24 @@ export function attempt(entry: Entry, members: MemberAddress[]): KvCommand {
 }
 
 export function activation(entry: Entry, group: GroupId): KvCommand {
+  const { name, revision } = entry;
   return {
-    ...put(entry.name, { stage: "active", group }),
-    expect: { type: "revision", revision: entry.revision },
+    type: "txn",
+    if: [{ key: NAMES + name, revision }, isNotDeleted(name)],
+    then: [put(name, { stage: "active", group })],
   };
+}
+
+function isNotDeleted(name: string) {
+  return { key: DELETIONS + name, exists: false };
+}
+
+function putDeletion(name: string, value: z.infer<typeof DELETION>) {
+  return {
+    type: "put",
+    key: DELETIONS + name,
+    value: encodeCbor(value),
+  } as const;
 }
 
 function put(name: string, stage: Stage) {

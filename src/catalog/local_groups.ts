@@ -11,6 +11,7 @@
  */
 import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { GroupId, MemberAddress } from "../core/types.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { LocalHost } from "../host/raft_host.ts";
@@ -24,8 +25,9 @@ import {
   Entries,
   type Entry,
   groupOf,
+  isInUse,
   ISSUED_ABOVE,
-  type Stage,
+  removal,
 } from "./entries.ts";
 import { GroupMembers, isRemoved } from "./members.ts";
 import { askForOverview, type Overview } from "./removed_host.ts";
@@ -92,6 +94,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   #overview: Overview | undefined;
   /** Names for which a proposal of this host is pending. */
   readonly #proposing = new Set<string>();
+  readonly #starting = new Set<GroupId>();
   /** When this host last failed to start each group. */
   readonly #unstarted = new Map<GroupId, number>();
   /** Groups whose data could not be deleted completely. */
@@ -102,7 +105,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** Call {@linkcode run} to start the groups. */
   constructor(options: LocalGroupsOptions<C, R, Q, A, E, M>) {
     this.#options = options;
-    this.entries = new Entries(options.machine);
+    this.entries = new Entries(options.machine, options.host.deployment);
+    options.host.isReserved = (group) =>
+      group > ISSUED_ABOVE && !this.#starting.has(group);
     this.#members = new GroupMembers({
       address: options.host.address,
       catalog: () => options.catalog.status(),
@@ -126,7 +131,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
   activeMemberOf(
     entry: Entry | undefined,
   ): RaftGroup<C, R, Q, A, E> | undefined {
-    return this.activeMemberAt(groupOf(entry) ?? 0);
+    if (entry?.stage !== "active") return undefined;
+    return this.activeMemberAt(entry.group);
   }
 
   /** Returns the member of an active group by its number. */
@@ -140,8 +146,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
     for (const [group, { member, name }] of this.#running) {
       const { lastIndex, stopped } = member.status();
       const isListed = this.#overview?.groups.some((it) => it.group === group);
+      // A member that was only shut down returns with its host.
+      const canVote = stopped === null || stopped.code === "stopped";
       // The group cannot have made a member without data a voter.
-      if (stopped === null && lastIndex > 0 && isListed !== false) return name;
+      if (canVote && lastIndex > 0 && isListed !== false) return name;
     }
     if (this.#overview !== undefined) return this.#unresumed()[0]?.name;
     return this.#options.host.groups()
@@ -267,28 +275,30 @@ export class LocalGroups<C, R, Q, A, E, M> {
     isCurrent: boolean,
   ): Promise<number> {
     const { catalog, host } = this.#options;
-    // Delete first. When a new group has bootstrapped, a majority has then
-    // stopped every earlier group with the same name.
+    // Delete first, so that the program never has two groups with one name.
     this.#isDeleting = false;
     const deleted = this.#deleted(entries, isCurrent);
     await inParallel(deleted, MAX_PARALLEL, (one) => this.#delete(one));
     const stored = new Set(host.groups());
-    const unstarted = entries.filter((entry) => {
-      if (entry.stage === "requested") return false;
-      if (this.#running.has(entry.group)) return false;
-      if (entry.stage === "active") return isCurrent || stored.has(entry.group);
-      return isCurrent && entry.members.some(({ id }) => id === catalog.id);
-    });
+    const unstarted = entries.filter((entry) => "group" in entry).filter(
+      (entry) => {
+        if (this.#running.has(entry.group)) return false;
+        if (isInUse(entry)) return isCurrent || stored.has(entry.group);
+        return isCurrent && entry.members.some(({ id }) => id === catalog.id);
+      },
+    );
     await inParallel(unstarted, MAX_PARALLEL, (entry) => this.#start(entry));
     await inParallel(
       this.#unresumed(),
       MAX_PARALLEL,
-      (one) => this.#start({ ...one, stage: "active" }),
+      (one) => this.#start(one),
     );
     if (this.ended.aborted) return 0;
     for (const entry of entries) this.#announce(entry);
     const untilMembers = this.#correctMembers(isCurrent);
-    const pending = entries.filter(({ stage }) => stage !== "active");
+    const pending = entries.filter(({ stage }) =>
+      stage !== "active" && stage !== "abandoned"
+    );
     if (isCurrent && pending.length > 0 && !isRemoved(catalog.status())) {
       for (const entry of pending) this.#advance(entry);
       return POLL_MS;
@@ -339,17 +349,22 @@ export class LocalGroups<C, R, Q, A, E, M> {
     }
   }
 
-  async #start(entry: Stage & { readonly name: string }): Promise<void> {
+  /** Starts a member. Only a group that bootstraps has `members`. */
+  async #start({ group, members, name }: {
+    readonly name: string;
+    readonly group: GroupId;
+    readonly members?: readonly MemberAddress[];
+  }): Promise<void> {
     const { catalog, groupOptions, host, moved, newMachine } = this.#options;
-    if (entry.stage === "requested" || this.ended.aborted) return;
-    const { group, name } = entry;
+    if (this.ended.aborted) return;
     const failedAt = this.#unstarted.get(group) ?? -Infinity;
     if (host.clock.now() - failedAt < RETRY_MS) return;
     // No host ever bootstraps an active group again. It would be empty.
-    const first = entry.stage === "active"
+    const first = members === undefined
       ? { join: true, members: moved }
-      : { members: entry.members };
+      : { members };
     logOf(host).groupNames.set(group, name);
+    this.#starting.add(group);
     try {
       const machine = newMachine(name, group);
       const own = { group, id: catalog.id, machine, ...first };
@@ -359,6 +374,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
     } catch (error) {
       this.#unstarted.set(group, host.clock.now());
       this.#failed("start", name, error);
+    } finally {
+      this.#starting.delete(group);
     }
   }
 
@@ -378,18 +395,30 @@ export class LocalGroups<C, R, Q, A, E, M> {
 
   /** Proposes the next stage of an entry in the background, if it is due. */
   #advance(entry: Entry): void {
-    const { catalog, host: { clock } } = this.#options;
     const { name } = entry;
     if (this.#proposing.has(name)) return;
-    const own = this.memberOf(entry)?.status();
-    const command = nextStep(entry, catalog.status(), own);
-    if (command === undefined) return;
     this.#proposing.add(name);
-    const backOff = () => sleep(RETRY_MS, { clock, signal: this.ended });
-    // The command is conditional, so any host can repeat it after a failure.
-    void catalog.propose(command)
-      .then(({ result }) => result.type === "full" ? backOff() : null, backOff)
-      .then(() => this.#proposing.delete(name));
+    const { clock } = this.#options.host;
+    // The commands are conditional, so any host can repeat them after a failure.
+    void this.#proposeNext(entry).catch(() => false).then(async (isOk) => {
+      if (!isOk) await sleep(RETRY_MS, { clock, signal: this.ended });
+      this.#proposing.delete(name);
+    });
+  }
+
+  /** Returns false if the catalog is full. */
+  async #proposeNext(entry: Entry): Promise<boolean> {
+    const { catalog } = this.#options;
+    const member = this.memberOf(entry);
+    let command = nextStep(entry, catalog.status(), member?.status());
+    if (entry.stage === "deleting" && member instanceof LocalGroup) {
+      // Only the group's own quorum can end it. It may have other voters than the
+      // catalog, and they may be cut off.
+      await member.fence();
+      command = removal(entry);
+    }
+    if (command === undefined) return true;
+    return (await catalog.propose(command)).result.type !== "full";
   }
 
   /** Returns the time until the members have to be checked again. */

@@ -13,6 +13,7 @@ export type {
   CatalogOptions,
   CatalogProblem,
   CreateGroupOptions,
+  DeleteGroupOptions,
   NamedGroupOptions,
   StartedGroup,
 } from "./types.ts";

@@ -20,6 +20,7 @@ const RESPONSE_MS = 2_000;
 
 /** What a host that has caught up knows of the catalog. */
 export interface Overview extends WantedMembers {
+  /** Also those that still bootstrap or wait for their fence. */
   readonly groups: readonly {
     readonly name: string;
     readonly group: GroupId;

@@ -92,7 +92,7 @@ export interface CatalogProblem {
   readonly cause: unknown;
 }
 
-/** Options of {@linkcode Catalog.delete}. */
+/** Options of the calls that change a catalog. */
 export interface CatalogChangeOptions extends WaitOptions {
   /**
    * Identifies a client's request, with the name of a session and the options of
@@ -106,6 +106,18 @@ export interface CatalogChangeOptions extends WaitOptions {
     readonly sequence: number;
     readonly afterIndex?: number | undefined;
   } | undefined;
+}
+
+/** Options of {@linkcode Catalog.delete}. */
+export interface DeleteGroupOptions extends CatalogChangeOptions {
+  /**
+   * Deletes a group that has lost its quorum for good, or finishes such a deletion.
+   * Instead of the group's quorum, all hosts of the catalog have to respond. With
+   * this option, you confirm that the hosts that were removed are shut down.
+   *
+   * @default {false}
+   */
+  readonly force?: boolean | undefined;
 }
 
 /** Options of {@linkcode Catalog.create}. */
@@ -144,7 +156,8 @@ export interface Catalog<Member> {
   /**
    * Creates an empty group, and resolves with this host's member when the group
    * has a leader and runs on all hosts that respond. A majority of the voters is
-   * enough. The other hosts join the group when they return.
+   * enough. The other hosts join the group when they return. If the name is being
+   * deleted, the call first waits until it is free.
    *
    * @throws {RaftError} `conflict` with the outcome `notAppended` if the name
    * exists, and with `unknown` if the new group was deleted during the call.
@@ -176,15 +189,16 @@ export interface Catalog<Member> {
   list(): readonly { readonly name: string; readonly group: GroupId }[];
 
   /**
-   * Deletes a group. Resolves when its data is gone from all hosts that respond,
-   * and from at least half of the voters. The other hosts delete their data when
-   * they return. A new group with the same name starts empty.
+   * Deletes a group. Resolves when a quorum of the group has agreed to accept no
+   * more writes, and its data is gone from all hosts that respond. The other
+   * hosts delete their data when they return. A new group with the same name
+   * starts empty.
    *
-   * @returns False if the group did not exist.
-   * @throws {RaftError} The codes of `Session.propose`. After a `timeout`, the
-   * hosts may still delete the group.
+   * @returns False if the group did not exist, or another call has deleted it.
+   * @throws {RaftError} `tooLarge` if the catalog's machine is full. The codes of
+   * `Session.propose`. After a `timeout`, the hosts may still delete the group.
    */
-  delete(name: string, options?: CatalogChangeOptions): Promise<boolean>;
+  delete(name: string, options?: DeleteGroupOptions): Promise<boolean>;
 
   /**
    * Resolves when no group needs the hosts any more that were removed from

@@ -232,6 +232,11 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     );
   }
 
+  /** Commits a `FenceEntry`, for the catalog. */
+  async fence(): Promise<void> {
+    await this.#proposeEntry(encodeControlEntry({ type: "fence" }), {});
+  }
+
   status(): GroupStatus {
     const status = this.#member.status();
     return this.#isDraining ? drained(status) : status;

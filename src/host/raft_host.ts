@@ -225,6 +225,8 @@ interface Occupant {
 /** The implementation of {@linkcode RaftHost}. */
 export class LocalHost implements RaftHost {
   readonly address: string;
+  /** Set by a catalog. Returns true if only the catalog may start a group. */
+  isReserved: ((group: GroupId) => boolean) | undefined;
   readonly #options: HostSettings;
   readonly #use: HostUse;
   readonly #seams: HostSeams | undefined;
@@ -391,6 +393,11 @@ export class LocalHost implements RaftHost {
     return this.#engine.clock;
   }
 
+  /** The name of the deployment, for the catalog. */
+  get deployment(): string {
+    return this.#options.deployment;
+  }
+
   /** True if this host was started with `recovery.moved`. */
   get isMoved(): boolean {
     return this.#options.recovery.moved;
@@ -405,6 +412,11 @@ export class LocalHost implements RaftHost {
     options: GroupOptions<C, R, Q, A, E>,
   ): Promise<RaftGroup<C, R, Q, A, E>> {
     const settings = this.settingsOf(parseGroupOptions(options));
+    if (this.isReserved?.(settings.group)) {
+      throw new RangeError(
+        `Cannot start group ${settings.group}: the catalog issues this number, expected a lower one`,
+      );
+    }
     return await this.startWithSettings(settings, options.machine);
   }
 

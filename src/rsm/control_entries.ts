@@ -62,6 +62,14 @@ export interface SkipEntry {
   readonly count: number;
 }
 
+/**
+ * Ends the group. No member applies a later command, answers a query or captures
+ * its state any more. The members keep replicating, so all of them learn of it.
+ */
+export interface FenceEntry {
+  readonly type: "fence";
+}
+
 /** Makes every member compute the checksum of its state at this entry. */
 export interface CheckEntry {
   readonly type: "check";
@@ -172,6 +180,7 @@ export type ControlEntry =
   | SessionControlEntry
   | FeaturesEntry
   | SkipEntry
+  | FenceEntry
   | StateControlEntry
   | UnexecutedEntry;
 
@@ -189,6 +198,7 @@ const CODES = {
   features: 10,
   deferred: 11,
   declined: 12,
+  fence: 13,
 } as const;
 
 const count = z.int().min(0);
@@ -246,6 +256,7 @@ const CONTENTS: Readonly<Record<number, z.ZodType<ControlEntry>>> = {
       names: parseFeatures(names),
     })),
   [CODES.deferred]: z.null().transform(() => ({ type: "deferred" as const })),
+  [CODES.fence]: z.null().transform(() => ({ type: "fence" as const })),
   [CODES.declined]: z.tuple([z.enum(DECLINED_CODES), z.string()])
     .transform(([code, message]) => ({
       type: "declined" as const,
@@ -295,6 +306,7 @@ function contentOf(entry: ControlEntry): unknown {
       return entry.count;
     case "check":
     case "deferred":
+    case "fence":
       return null;
     case "checksum":
       return [entry.index, entry.member, entry.checksum, ...entry.copiedFrom];

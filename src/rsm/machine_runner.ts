@@ -99,6 +99,8 @@ export class MachineRunner<C, R, Q, A> {
   #changedIndex: LogIndex = 0;
   #eventIndex: LogIndex = 0;
   #lacksCommands = false;
+  /** Index of the first `FenceEntry`. No snapshot is newer, so a replay finds it. */
+  #fenceIndex = Infinity;
   /** The running `apply` or `restore`. Never rejects. */
   #pending: Promise<void> | undefined;
   /**
@@ -199,6 +201,11 @@ export class MachineRunner<C, R, Q, A> {
    */
   get isReplaying(): boolean {
     return (this.#machine.appliedIndex ?? 0) > this.#appliedIndex;
+  }
+
+  /** True if the group has ended, see `FenceEntry`. */
+  get isFenced(): boolean {
+    return this.#fenceIndex !== Infinity;
   }
 
   /** True if the machine has its own disk, and has applied commands to it. */
@@ -365,6 +372,7 @@ export class MachineRunner<C, R, Q, A> {
       return this.#pending.then(() => this.query(query));
     }
     this.#assertUsable("query");
+    if (this.isFenced) throw fenced("read");
     const outdated = outdatedError("read", this.#versions);
     if (outdated !== undefined) throw outdated;
     try {
@@ -386,6 +394,7 @@ export class MachineRunner<C, R, Q, A> {
    * @throws {RaftError} `machineFailed` if the machine throws.
    */
   eventsIn(data: Uint8Array, index: LogIndex): readonly unknown[] {
+    if (index > this.#fenceIndex) return [];
     try {
       return this.#eventsOf(decodeEntry(data).command as C);
     } catch (cause) {
@@ -409,6 +418,7 @@ export class MachineRunner<C, R, Q, A> {
     if (
       machine.dueCommands === undefined || this.#pending !== undefined ||
       this.#failure !== undefined || this.#lacksCommands || this.isReplaying ||
+      this.isFenced ||
       this.checks?.isSuspect === true || isOutdated(this.#versions)
     ) return undefined;
     try {
@@ -464,6 +474,7 @@ export class MachineRunner<C, R, Q, A> {
    */
   sessionFrames(): Iterable<Uint8Array> {
     this.#assertUsable("take a snapshot");
+    if (this.isFenced) throw fenced("take a snapshot");
     const index = this.#appliedIndex;
     if (this.isReplaying) {
       throw new RaftError(
@@ -544,6 +555,10 @@ export class MachineRunner<C, R, Q, A> {
     try {
       const decoded = this.#codec.decode(entry.data);
       const { control, session } = decoded;
+      if (this.isFenced && control?.type !== "fence") {
+        // This may be the retry of a command that came before the fence.
+        return { type: "refused", error: fenced("propose", "unknown") };
+      }
       if (control !== undefined) {
         return this.#take(control, entry, held ? undefined : batch);
       }
@@ -610,6 +625,9 @@ export class MachineRunner<C, R, Q, A> {
       case "features":
         this.#assertKnown(control.names);
         this.#features = [...new Set([...this.#features, ...control.names])];
+        return CONTROL_STEP;
+      case "fence":
+        this.#fenceIndex = Math.min(this.#fenceIndex, entry.index);
         return CONTROL_STEP;
       case "deferred":
       case "declined":
@@ -874,4 +892,9 @@ function isThenable<A>(value: unknown): value is PromiseLike<A> {
 function isDueCommands<C>(value: unknown): value is DueCommands<C> {
   return Object(value) === value &&
     Array.isArray(Reflect.get(Object(value), "commands"));
+}
+
+function fenced(action: string, outcome?: "unknown"): RaftError {
+  const message = `Cannot ${action}: the group is being deleted`;
+  return new RaftError("stopped", message, { outcome });
 }

@@ -73,6 +73,19 @@ describe("a catalog", () => {
       await assertRejects(() => hosts.start(2, noFunction), TypeError);
     }));
 
+  it("keeps the program's own groups away from its numbers", () =>
+    withHosts(1, async (hosts) => {
+      const { host } = await hosts.start(1);
+      const start = (group: number) =>
+        host.startGroup({
+          group,
+          members: [host.address],
+          machine: new KvMachine(),
+        });
+      await start(1_000_000);
+      await assertRejects(() => start(1_000_001), RangeError, "the catalog");
+    }));
+
   it("creates a group without a host that fails meanwhile, and adds it later", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();
@@ -126,7 +139,7 @@ describe("a catalog", () => {
 /** A machine that holds its replay when the group "a" has a stage. */
 function heldMachine(stage: string) {
   const machine = new KvMachine();
-  const entries = new Entries(machine);
+  const entries = new Entries(machine, "catalog");
   const apply = machine.apply.bind(machine);
   let [reach, release] = [() => {}, () => {}];
   const reached = new Promise<void>((resolve) => reach = resolve);

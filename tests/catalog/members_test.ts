@@ -131,7 +131,7 @@ describe("the groups of a catalog", () => {
       const waiting = catalog.untilRemoved().then(() => isOver = true);
       await catalog.create("b");
       assertEquals(isOver, false);
-      await catalog.delete("a");
+      await catalog.delete("a", { force: true });
       await waiting;
     }));
 });

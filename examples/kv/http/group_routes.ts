@@ -16,7 +16,7 @@ import {
   type Reply,
   storeFull,
 } from "./replies.ts";
-import { jsonOf, refuseTags } from "./request.ts";
+import { choiceOf, jsonOf, refuseTags } from "./request.ts";
 import { type Call, keyOfCall, type KvStore, parametersOf } from "./store.ts";
 
 const createSchema = z.strictObject({ group: groupSchema });
@@ -79,7 +79,8 @@ export async function deleteGroup(
   store: KvStore,
   call: Call,
 ): Promise<Reply> {
-  parametersOf(call, []);
+  const force =
+    choiceOf(parametersOf(call, ["force"]), "force", "no", "yes") === "yes";
   const text = call.path.slice(GROUP_PREFIX.length);
   const group = /^[1-9]\d{0,14}$/.test(text) ? Number(text) : 0;
   if (group === FIRST_GROUP) {
@@ -90,7 +91,7 @@ export async function deleteGroup(
     );
   }
   refuseTags(call.request, call.env);
-  const options = optionsOf(store, call);
+  const options = { ...optionsOf(store, call), force };
   await requireQuorum(store.group, `delete group ${group}`, store.timeoutMs);
   const listed = store.catalog.list().find(({ name }) => name === `${group}`);
   if (listed) await retireRevisions(store, group, listed.group);

@@ -251,7 +251,8 @@ export async function createGroup(call: Call): Promise<ExitCode> {
 /** `groups delete` */
 export async function deleteGroup(call: Call): Promise<ExitCode> {
   const [group = ""] = call.args;
-  const path = `/groups/${encodeURIComponent(group)}`;
+  const query = call.flags.has("force") ? "?force=yes" : "";
+  const path = `/groups/${encodeURIComponent(group)}${query}`;
   const done: Describe = () => `deleted group ${group} and its data`;
   return await call.send(path, done, { method: "DELETE" });
 }

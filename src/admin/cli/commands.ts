@@ -284,8 +284,12 @@ function groupCommands(flags: readonly FlagSpec[]): Commands {
     "groups delete": {
       takes: "NAME",
       help: "delete a group and its data",
-      flags,
-      examples: ["7"],
+      flags: [{
+        name: "force",
+        help:
+          "the group has lost its quorum, and all removed servers are shut down",
+      }, ...flags],
+      examples: ["7", "7 --force"],
       run: deleteGroup,
     },
   };

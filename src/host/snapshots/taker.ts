@@ -332,6 +332,7 @@ export class SnapshotTaker {
     try {
       return this.#capture();
     } catch (error) {
+      if (this.#context.runner.isFenced) return null;
       if (!isRaftError(error, "machineFailed")) throw error;
       this.#putOff(this.#context.runner.appliedIndex, error);
       return null;

@@ -61,6 +61,7 @@ describe("The commands of balsa", () => {
     ["groups", "GET /groups"],
     ["groups create 7", 'POST /groups {"group":7}'],
     ["groups delete 7", "DELETE /groups/7"],
+    ["groups delete 7 --force", "DELETE /groups/7?force=yes"],
     ["clear-client till-4", "DELETE /clients/till-4"],
     ["members", "GET /members"],
     ["add h:4 h:6", ...[4, 6].map((n) => `POST /members {"admit":"h:${n}"}`)],

@@ -86,6 +86,17 @@ export class CatalogScenario implements Scenario {
       const server = random.pick(deployment.servers);
       await this.#call(server, random.pick(CALLS), random.pick(NAMES));
       await deployment.sleep(random.below(THINK_MS));
+      // With `force`, the caller confirms that no removed host runs.
+      if (this.#hosts.areFixed && random.chance(30)) await this.#force(random);
+    }
+  }
+
+  /** Repeats a forced deletion until it succeeds. */
+  async #force(random: SimRandom): Promise<void> {
+    const { servers } = this.deployment;
+    const name = random.pick(NAMES);
+    while (!await this.#call(random.pick(servers), "forceDelete", name)) {
+      await this.deployment.sleep(CALL_MS);
     }
   }
 
@@ -113,7 +124,7 @@ export class CatalogScenario implements Scenario {
   /** Returns true if the call has succeeded. */
   async #call(
     server: Server,
-    call: (typeof CALLS)[number],
+    call: NameCall | "read" | "write",
     name: string,
   ): Promise<boolean> {
     const catalog = this.#hosts.catalogOf(server);
@@ -138,7 +149,10 @@ export class CatalogScenario implements Scenario {
     const invokedAt = time.now;
     const wait = { timeoutMs: CALL_MS };
     const outcome = await this.#run(server, async (): Promise<NameResult> => {
-      if (call === "delete") return await catalog.delete(name, wait);
+      const force = call === "forceDelete";
+      if (call === "delete" || force) {
+        return await catalog.delete(name, { ...wait, force });
+      }
       if (call === "open") {
         return (await catalog.open(name, wait))?.group ?? false;
       }
@@ -174,15 +188,7 @@ export class CatalogScenario implements Scenario {
     const wait = { timeoutMs: CALL_MS };
     const { type } = await this.#run(server, () => member.propose(put, wait));
     if (type !== "ok") return false;
-    const own = member.status().conf;
-    const { conf = own } = this.#hosts.status ?? {};
-    const voters = conf.voters.filter((id) => !conf.witnesses.includes(id));
-    // Two voters of three overlap with every majority too.
-    const isSame = own.votersOutgoing.length === 0 &&
-      own.voters.every((id) => voters.includes(id)) &&
-      own.voters.length >= (voters.length === 3 ? 2 : voters.length);
-    const sameVotersSince = isSame ? this.#hosts.sameVotersSince : Infinity;
-    this.#checks.wrote(member.group, key, { invokedAt, sameVotersSince });
+    this.#checks.wrote(member.group, key, invokedAt);
     return true;
   }
 

@@ -12,7 +12,12 @@ import {
 } from "../checks/linearizability.ts";
 
 /** The calls of a catalog that concern one name. */
-export type NameCall = "create" | "createIfMissing" | "delete" | "open";
+export type NameCall =
+  | "create"
+  | "createIfMissing"
+  | "delete"
+  | "forceDelete"
+  | "open";
 
 /**
  * The group that a call has returned. `true` if a deletion has found a group or a
@@ -33,7 +38,11 @@ const NAME_MODEL: SequentialModel<NameState, NameCall, NameResult> = {
   step(state, call, output) {
     const exists = state.group !== false;
     const { value } = output ?? {};
-    if (call === "delete") {
+    // A forced deletion also succeeds if it finishes an earlier one.
+    if (call === "forceDelete" && value !== false) {
+      return { ...state, group: false };
+    }
+    if (call === "delete" || call === "forceDelete") {
       return (value ?? exists) === exists
         ? { ...state, group: false }
         : undefined;
@@ -68,7 +77,8 @@ export class CatalogChecks {
   record(name: string, operation: TimedOperation<NameCall, NameResult>): void {
     this.#histories.set(name, [...this.#histories.get(name) ?? [], operation]);
     const { input, invokedAt, output, returnedAt } = operation;
-    if (input !== "delete" || output?.value !== true) return;
+    const isDeletion = input === "delete" || input === "forceDelete";
+    if (!isDeletion || output?.value !== true) return;
     this.#end(name, returnedAt, (_, known) => known.startedAt < invokedAt);
   }
 
@@ -92,25 +102,13 @@ export class CatalogChecks {
     return [...this.#groups.get(group)?.keys ?? []];
   }
 
-  /**
-   * Called for each acknowledged write.
-   *
-   * @param sameVotersSince Since when the group and the catalog have had the same
-   * voters. Otherwise, a quorum of the group can miss its deletion.
-   */
-  wrote(
-    group: GroupId,
-    key: string,
-    { invokedAt, sameVotersSince }: {
-      readonly invokedAt: number;
-      readonly sameVotersSince: number;
-    },
-  ): void {
+  /** Called for each acknowledged write. */
+  wrote(group: GroupId, key: string, invokedAt: number): void {
     const known = this.#groups.get(group);
     if (known === undefined) fail("catalog", `Group ${group} never started`);
     known.keys.push(key);
-    const { endedAt, name, startedAt } = known;
-    if (invokedAt <= endedAt || sameVotersSince > startedAt) return;
+    const { endedAt, name } = known;
+    if (invokedAt <= endedAt) return;
     fail(
       "catalog",
       `Group ${group} has acknowledged a write of ${invokedAt} ms, but "${name}" was deleted or had another group at ${endedAt} ms`,

@@ -26,8 +26,6 @@ const MAX_SERVERS = 9;
 const MAX_MEMBERS = 5;
 
 export class CatalogHosts {
-  /** Since when the catalog has had its voters; `Infinity` during a change. */
-  sameVotersSince = 0;
   readonly #deployment: Deployment;
   readonly #checks: CatalogChecks;
   readonly #random: SimRandom;
@@ -42,6 +40,8 @@ export class CatalogHosts {
   /** The id of a storage and the number of a group that it has deleted. */
   readonly #deleted = new Set<string>();
   #lastId = 0;
+  /** The name of the deployment. */
+  #name = "";
 
   constructor(deployment: Deployment, checks: CatalogChecks) {
     this.#deployment = deployment;
@@ -58,7 +58,7 @@ export class CatalogHosts {
       (best, one) => one.revision > best.revision ? one : best,
       new KvMachine(),
     );
-    return new Entries(newest);
+    return new Entries(newest, this.#name);
   }
 
   /** The newest status of the catalog's group on any running host. */
@@ -66,6 +66,12 @@ export class CatalogHosts {
     return this.#deployment.servers
       .flatMap((server) => this.catalogOf(server)?.member.status() ?? [])
       .sort((one, other) => other.conf.version - one.conf.version)[0];
+  }
+
+  /** True if the operator never changes the servers. */
+  get areFixed(): boolean {
+    const { kinds } = this.#deployment.options.protocol;
+    return !kinds.some((kind) => kind === "remove" || kind === "addVoter");
   }
 
   catalogOf(server: Server): Catalog<KvGroup> | undefined {
@@ -80,6 +86,7 @@ export class CatalogHosts {
   async run(server: Server, host: LocalHost): Promise<void> {
     const { marks, options: { core, protocol }, time } = this.#deployment;
     const { process } = server;
+    this.#name = host.deployment;
     const { electionTicks, heartbeatTicks, maxCommittedBytes } = core;
     const tuning = { electionTicks, heartbeatTicks, maxCommittedBytes };
     const { everyCount, trailingCount: trailing } = protocol.snapshots;
@@ -129,15 +136,13 @@ export class CatalogHosts {
   /** Changes the servers now and then, until the faults have ended. */
   async operate(): Promise<void> {
     const deployment = this.#deployment;
-    const { gapMs, kinds } = deployment.options.protocol;
-    if (!kinds.some((kind) => kind === "remove" || kind === "addVoter")) return;
+    const { gapMs } = deployment.options.protocol;
+    if (this.areFixed) return;
     for (;;) {
       await deployment.sleep(this.#random.below(2 * gapMs));
       if (deployment.isCalm) return;
       const status = await this.#retry(currentStatus);
-      this.sameVotersSince = Infinity;
       await this.#changeOne(status);
-      this.sameVotersSince = deployment.time.now;
     }
   }
 

@@ -109,7 +109,11 @@ it("force-new-cluster names the command that deletes a group without data, and t
       ...["force-new-cluster", data, "--group", "1", "--id", "4"],
       ...["--deployment", "new", "--yes"],
     );
-    assertMatch(out, /^group \d+ is dropped: .*kv groups delete N/m, err);
+    assertMatch(
+      out,
+      /^group \d+ is dropped: .*kv groups delete N --force/m,
+      err,
+    );
     await start(4, "new").line(/^ready/);
     const untilResponse = async (pattern: RegExp) => {
       for (;;) {
@@ -120,7 +124,7 @@ it("force-new-cluster names the command that deletes a group without data, and t
     };
     await untilResponse(/Cannot serve group 7: it is not ready/);
     const endpoint = ["--endpoint", url.slice("http://".length)];
-    const deleted = await run("groups", "delete", "7", ...endpoint);
+    const deleted = await run("groups", "delete", "7", "--force", ...endpoint);
     assertEquals(deleted.code, 0, deleted.err);
     await untilResponse(/"ready":true/);
   }));

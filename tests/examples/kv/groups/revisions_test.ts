@@ -29,8 +29,9 @@ async function use(servers: GroupServers, leases = 1): Promise<Numbers> {
 async function assertNewNumbers(
   servers: GroupServers,
   old: Numbers,
+  query = "",
 ): Promise<Numbers> {
-  await servers.ok("DELETE", "/groups/7");
+  await servers.ok("DELETE", `/groups/7${query}`);
   await servers.ok("POST", "/groups", '{"group":7}');
   const now = await use(servers);
   for (const name of ["revision", "token", "lease"] as const) {
@@ -78,7 +79,7 @@ for (const size of [1, 3]) {
         for (const { groups } of servers.running.values()) {
           await groups.get(7)?.member.stop();
         }
-        await assertNewNumbers(servers, old);
+        await assertNewNumbers(servers, old, "?force=yes");
       }));
   });
 }

@@ -10,6 +10,8 @@ const CALLS = "src/catalog/catalog.ts";
 const ENTRIES = "src/catalog/entries.ts";
 const GROUPS = "src/catalog/local_groups.ts";
 const MEMBERS = "src/catalog/members.ts";
+const RUNNER = "src/rsm/machine_runner.ts";
+const DELETION_TESTS = ["tests/catalog/deletion_test.ts"];
 const hazard = "H80";
 
 /** All mutants of this file. */
@@ -51,7 +53,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     patches: [{
       file: GROUPS,
       find: `if (entry.stage !== "active") return;`,
-      replace: `if (entry.stage === "requested") return;`,
+      replace: `if (!("group" in entry)) return;`,
     }],
   },
   {
@@ -86,14 +88,81 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "catalog-delete-does-not-wait",
+    id: "catalog-deletes-without-fence",
+    tests: DELETION_TESTS,
     hazard: "§6.4",
-    what: "a deletion succeeds while the group still has a quorum",
+    what: "a name becomes free while its group still has a quorum",
+    patches: [{
+      file: GROUPS,
+      find: `await member.fence();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-delete-does-not-wait",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a deletion succeeds before the group has committed its fence",
     patches: [{
       file: CALLS,
-      find: `if (done < voters.length / 2) {`,
-      replace: `if (voters.length > 0) return null;
-      if (done < 0) {`,
+      find: `      await this.#untilGone(entry, wait);
+    }`,
+      replace: `    }`,
+    }],
+  },
+  {
+    id: "catalog-applies-after-fence",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a group accepts writes after its fence",
+    patches: [{
+      file: RUNNER,
+      find: `this.isFenced && control?.type !== "fence"`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "catalog-reads-after-fence",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a group answers queries after its fence",
+    patches: [{
+      file: RUNNER,
+      find: `if (this.isFenced) throw fenced("read");`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-captures-after-fence",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a snapshot or backup hides the fence",
+    patches: [{
+      file: RUNNER,
+      find: `if (this.isFenced) throw fenced("take a snapshot");`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-forces-without-all-hosts",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a forced deletion overlooks a host that is cut off",
+    patches: [{
+      file: CALLS,
+      find: `{ needsAll: true }`,
+      replace: `{}`,
+    }],
+  },
+  {
+    id: "catalog-restores-a-deletion",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a new cluster waits for the fence of a group that it lacks",
+    patches: [{
+      file: ENTRIES,
+      find: ` || deployment !== this.#deployment`,
+      replace: ``,
     }],
   },
   {
@@ -122,7 +191,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a late activation brings back a deleted group or an old attempt",
     patches: [{
       file: ENTRIES,
-      find: `expect: { type: "revision", revision: entry.revision },`,
+      find: `if: [{ key: NAMES + name, revision }, isNotDeleted(name)],`,
       replace: ``,
     }],
   },
