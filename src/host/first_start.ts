@@ -63,16 +63,22 @@ export function isSuperseded(
  * `undefined` if the group has to choose the id. The id of a blank member is
  * asked for again, because its group may have removed it.
  *
- * @throws {RangeError} If the options tell neither.
+ * @throws {RangeError} If the options tell neither, or do not list this host.
  */
 export function identify(
-  { id, members, seeds }: StartSettings,
+  { id, join, members, seeds }: StartSettings,
   stored: StoredGroup | undefined,
   address: string,
 ): MemberId | undefined {
   if (id !== undefined) return id;
   if (stored !== undefined && !isBlank(stored)) return stored.id;
-  if (seeds !== undefined) return undefined;
+  if (seeds !== undefined) {
+    // A mistyped address would otherwise join as an additional voter.
+    if (join || "dns" in seeds || seeds.includes(address)) return undefined;
+    throw new RangeError(
+      `Cannot start a group: \`members\` lacks this host's address "${address}". Correct one of them, or set \`join\` to join through the listed hosts`,
+    );
+  }
   const found = members?.find((it) => it.address === address)?.id ?? stored?.id;
   if (found !== undefined) return found;
   throw new RangeError(

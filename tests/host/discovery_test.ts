@@ -34,13 +34,13 @@ function listOf(...hosts: readonly number[]): string[] {
   return hosts.map(addressOf);
 }
 
-/** Starts the group on a host, by default with the list of hosts 1 to 3. */
+/** Starts the group on a host, which by default lists itself and hosts 1 to 3. */
 function start(world: World, host: number, options: TestOptions = {}): Start {
   world.network.tellsStorageIds = true;
   return watch(
     world.place(host).host.startGroup({
       group: 1,
-      members: listOf(1, 2, 3),
+      members: listOf(...new Set([1, 2, 3, host])),
       machine: new Journal(),
       ...options,
     }),
@@ -145,12 +145,20 @@ describe("Hosts without data and without ids", () => {
       assertEquals((await world.value(start(world, 1, { members }))).id, 7);
     }));
 
-  it("never bootstrap with `join`, or without being listed", () =>
-    withWorld(2, async (world) => {
+  it("never bootstrap with `join`", () =>
+    withWorld(1, async (world) => {
       start(world, 1, { members: listOf(1), join: true });
-      start(world, 2, { members: listOf(1) });
       await assertWaits(world, 1, "no host in `members` has a group");
-      await assertWaits(world, 2, "is not one of the initial members");
+    }));
+
+  it("join without being listed only with `join`", () =>
+    withWorld(2, async (world) => {
+      const members = listOf(1);
+      await world.leader([await world.value(start(world, 1, { members }))]);
+      const error = await world.error(start(world, 2, { members }));
+      assertStringIncludes(messageOf(error), "lacks this host's address");
+      const joined = start(world, 2, { members, join: true });
+      assertEquals((await world.value(joined)).id, 2);
     }));
 
   it("grow a group from 1 to 3 to 5 voters", () =>
@@ -174,7 +182,7 @@ describe("Hosts without data and without ids", () => {
   it("find a leader that their list lacks", () =>
     withWorld(4, async (world) => {
       const { leader } = await cluster(world);
-      const members = listOf(leader.id % 3 + 1);
+      const members = listOf(leader.id % 3 + 1, 4);
       assertEquals((await world.value(start(world, 4, { members }))).id, 4);
     }));
 

@@ -218,11 +218,6 @@ export async function serve(
     // The other groups follow the members of the first one.
     void runAutopilot(group, config.autopilot);
   }
-  if (config.raft !== null && config.raft !== host.address) {
-    warn(
-      `the cluster has recorded the address ${host.address}, not ${config.raft}; if the member has moved, use --moved`,
-    );
-  }
   if (config.moved) {
     log.info(
       `member ${group.id} moved to ${host.address}; if the other members are running, also run: kv move ${group.id}=${host.address}`,

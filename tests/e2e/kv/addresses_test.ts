@@ -271,7 +271,7 @@ describe("a stopped cluster", () => {
     assertEquals(seventh, "still");
     await servers[1]?.errorLine(
       new RegExp(
-        `the cluster has recorded the address 127.0.0.1:${now[1]}, not`,
+        `host 127.0.0.1:${now[1]} ignores the option .address.`,
       ),
     );
   });

@@ -54,6 +54,7 @@ function serve(
   ...args: string[]
 ): ServerProcess {
   const members = ["--members", listed.map((at) => raft[at]).join()];
+  if (!listed.includes(machine)) members.push("--join");
   const own = ["--raft", `${raft[machine]}`, ...withToken()];
   return start(machine, ...members, ...own, ...args);
 }

@@ -100,7 +100,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
     first = serve(0, "--id", "1", "--members", members, ...etcd);
     const second = serve(1, "--id", "2", "--members", members);
     await Promise.all([first.line(/^ready/), second.line(/^ready/)]);
-    const joining = ["--members", `127.0.0.1:${raft[0]}`];
+    const joining = ["--join", "--members", `127.0.0.1:${raft[0]}`];
     await serve(2, ...joining, "--raft", `127.0.0.1:${raft[2]}`)
       .line(/^ready id=3 /);
   });

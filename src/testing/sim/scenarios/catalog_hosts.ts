@@ -204,7 +204,9 @@ export class CatalogHosts {
   > {
     const initial = this.#initial;
     if (this.#isAutomatic) {
-      const known = this.#deployment.servers.filter((one) => !one.isRetired);
+      const known = this.#deployment.servers.filter((one) =>
+        one === server || !one.isRetired
+      );
       return { members: known.map(({ address }) => address) };
     }
     const id = this.#ids.get(server) ?? 0;
