@@ -85,21 +85,22 @@ describe("bun --hot", () => {
     const save = (version: string) =>
       Deno.writeTextFile(
         `${cwd}/service.ts`,
-        program.replace("? 200 : 503)", `? 200 : 503, "${version}")`),
+        program.replace("200, value)", `200, value ?? "${version}")`),
       );
-    const [port, peerPort] = await freePorts(2);
+    const [port, adminPort, peerPort] = await freePorts(3);
     const ask = async (path: string, init: RequestInit = {}) => {
       const response = await fetch(`http://127.0.0.1:${port}${path}`, init);
       return `${response.status} ${await response.text()}`;
     };
     const load = async (version: string) => {
       await until(
-        async () => await ask("/readyz").catch(() => "") === `200 ${version}`,
+        async () => await ask("/none").catch(() => "") === `404 ${version}`,
         { what: `load "${version}"`, everyMs: 50 },
       );
     };
     await save("first");
-    const args = ["service.ts", "1", `${port}`, `127.0.0.1:${peerPort}`];
+    const [admin, own] = [`127.0.0.1:${adminPort}`, `127.0.0.1:${peerPort}`];
+    const args = ["service.ts", `${port}`, admin, own, own];
     const child = spawn(findBun(), ["--hot", "--no-clear-screen", ...args], {
       cwd,
       stdio: ["ignore", "inherit", "inherit"],
