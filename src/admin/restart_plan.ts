@@ -38,7 +38,7 @@ const readinessSchema = z.object({
 });
 
 /**
- * Lets this host respond to the plans of other members.
+ * Reports the readiness of this host whenever another member makes a plan.
  *
  * @returns A function that asks the members in a list, and makes the plan.
  */
