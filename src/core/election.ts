@@ -136,14 +136,17 @@ function sendVoteRequest(raft: Raft, request: VoteRequest): void {
 /**
  * Responds to a request for a vote or a pre-vote, even if this member is not a
  * voter. The candidate decides whether the response counts (H11). A retried
- * request gets the same response (H14).
+ * request gets the same response (H14), except during the bootstrap.
  */
 export function handleVoteRequest(
   raft: Raft,
   message: RequestVote | RequestPreVote,
 ): void {
   const pre = message.type === "requestPreVote";
-  const free = raft.vote === message.from ||
+  // A first leader that has lost its disk looks like a new initial member. If it
+  // got the same votes again, it would lead twice in one term (H80).
+  const isRetry = raft.vote === message.from && !needsAllVotes(raft);
+  const free = isRetry ||
     (raft.vote === null && raft.leader === null) ||
     (pre && message.term > raft.term);
   const grant = free && !(raft.fresh && message.lastLogIndex > 0) &&

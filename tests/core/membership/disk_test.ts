@@ -8,6 +8,7 @@ import {
   RawNode,
   type SnapshotMeta,
 } from "../../../src/core/mod.ts";
+import { PROFILE } from "../../../src/core/profile.ts";
 import {
   bytes,
   Cluster,
@@ -83,6 +84,20 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
     // Member 1 returns with all entries.
     cluster.drop = () => false;
     time.until(() => cluster.node(2).commitIndex >= 3, 60);
+  });
+
+  it("does not lead twice in the first term", () => {
+    const config = { [PROFILE]: { unanimousBootstrap: true } };
+    const cluster = new Cluster(3, { config });
+    cluster.drop = ({ type }) => type === "appendEntries";
+    cluster.elect(1);
+    assertEquals([cluster.node(1).term, cluster.node(2).lastIndex], [1, 0]);
+    cluster.member(1).wipe();
+    for (let attempt = 0; attempt < 2; attempt++) {
+      cluster.node(1).campaign();
+      cluster.settle();
+    }
+    assertEquals([leaders(cluster), cluster.node(1).term], [[1], 2]);
   });
 
   it("does not campaign while it has only a part of the committed entries", () => {

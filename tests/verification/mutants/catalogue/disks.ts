@@ -26,6 +26,17 @@ const EMPTIED: readonly Mutant[] = [
     }],
   },
   {
+    id: "first-vote-repeated",
+    hazard: "H80",
+    what: "a first leader that has lost its disk is elected in its old term",
+    tests: ["tests/core/membership/disk_test.ts"],
+    patches: [{
+      file: ELECTION,
+      find: `message.from && !needsAllVotes(raft);`,
+      replace: `message.from;`,
+    }],
+  },
+  {
     id: "wiped-member-elects",
     hazard: "H80",
     what:
