@@ -281,28 +281,33 @@ export class CatalogHosts {
       server.wipe();
       this.#newId(server);
       server.start();
-      if (!this.#isAutomatic) {
+      if (this.#isAutomatic) {
+        await this.#untilJoined(server, role === "learner" ? role : "voter");
+      } else {
         await this.#change({ remove: [id] }, id, (now) => now === undefined);
+        await this.#add(server, "voter");
       }
-      await this.#add(server, "voter");
       marks.hit("catalogDiskReplaced");
     }
   }
 
   async #add(server: Server, role: MemberStatus["role"]): Promise<void> {
     server.start();
-    if (this.#isAutomatic) {
-      return await this.#retry(async (catalog) => {
-        const { conf, members } = await currentStatus(catalog);
-        const own = members.find(({ id }) => id === this.#ids.get(server));
-        if (own?.role === "voter" && conf.votersOutgoing.length === 0) return;
-        throw new RaftError("timeout", `${server.address} is no voter yet`);
-      });
-    }
+    if (this.#isAutomatic) return await this.#untilJoined(server, "voter");
     const id = this.#ids.get(server) ?? 0;
     const add = [{ id, address: server.address, role }];
     const wanted = role === "staging" ? "voter" : role;
     await this.#change({ add }, id, (now) => now === wanted);
+  }
+
+  /** Waits for a server that joins without an operator. */
+  async #untilJoined(server: Server, role: "learner" | "voter"): Promise<void> {
+    await this.#retry(async (catalog) => {
+      const { conf, members } = await currentStatus(catalog);
+      const own = members.find(({ id }) => id === this.#ids.get(server));
+      if (own?.role === role && conf.votersOutgoing.length === 0) return;
+      throw new RaftError("timeout", `${server.address} is no ${role} yet`);
+    });
   }
 
   /** Removes a member, and shuts its server down as soon as that is allowed. */
