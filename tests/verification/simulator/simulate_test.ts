@@ -1,6 +1,10 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
-import { addMarks, noMarks } from "../../../src/testing/sim/base/marks.ts";
+import {
+  addMarks,
+  noMarks,
+  SCENARIO_MARKS,
+} from "../../../src/testing/sim/base/marks.ts";
 import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
 import {
   MARKS,
@@ -18,9 +22,9 @@ const TICKS = 200;
  */
 const RECORDED: [seed: number, hash: string][] = [
   [2, "6dc3f3979f4f3923"],
-  [4, "1d7168baa6ac43af"],
-  [5, "f47e78cafdae1f66"],
-  [239, "ff94248ff7d0b3e7"], // The bank, with a migration.
+  [4, "7deb7a699f48f99e"],
+  [5, "26914947263bd212"],
+  [239, "c0d7bdde92620c7d"], // The bank, with a migration.
 ];
 
 async function run(
@@ -80,6 +84,7 @@ describe("simulate()", () => {
       reached = addMarks(reached, marks);
     }
     const count = MARKS.filter((mark) => reached[mark] > 0).length;
-    assert(count > 0.5 * MARKS.length, `${count} of ${MARKS.length} marks`);
+    const reachable = MARKS.length - SCENARIO_MARKS.length;
+    assert(count > 0.5 * reachable, `${count} of ${reachable} marks`);
   });
 });

@@ -325,7 +325,11 @@ const OTHER_MARKS = [
   "sendQueueFull",
   "connectionLostWithQueue",
   "silentConnectionEnded",
-  // The scenario of the catalog.
+] as const;
+
+/** Marks that only the scenarios reach. */
+export const SCENARIO_MARKS = [
+  // The catalog.
   "catalogDeleted",
   "catalogAttemptGivenUp",
   "catalogJoinedLate",
@@ -333,7 +337,7 @@ const OTHER_MARKS = [
   "catalogSnapshotInstalled",
   "catalogHostRemoved",
   "catalogDiskReplaced",
-  // The scenario of hosts without ids.
+  // Hosts without ids.
   "hostJoined",
   "voterRejoined",
   "nonVoterRejoined",
@@ -355,6 +359,7 @@ type ValueOf<Table> = Table extends unknown ? Table[keyof Table] : never;
  */
 type TableMark =
   | (typeof OTHER_MARKS)[number]
+  | (typeof SCENARIO_MARKS)[number]
   | ValueOf<typeof CHANGE_MARK>
   | ValueOf<typeof REFUSAL_MARK>
   | ValueOf<ValueOf<typeof CALL_MARK>>
@@ -372,6 +377,7 @@ export type Mark = TableMark;
 /** All marks, in the order in which reports list them. */
 export const MARKS: readonly Mark[] = [
   ...OTHER_MARKS,
+  ...SCENARIO_MARKS,
   ...[CHANGE_MARK, REFUSAL_MARK, SHAPE_MARK, IGNORED_MARK, RELAY_MARK].flatMap(
     (table) => Object.values<Mark>(table),
   ),
