@@ -10,6 +10,7 @@ import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
 import { deadlineOf, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
 import type { Session } from "../host/calls/session.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import { LocalHost, type RaftHost } from "../host/raft_host.ts";
@@ -274,9 +275,10 @@ class LocalCatalog<C, R, Q, A, E, M>
     checkOptions(action, options, WAIT_OPTIONS);
     const outcome = "unknown";
     await this.#until({ action, outcome, ...this.#limitsOf(options) }, () => {
+      // Ask all groups in each round, so that they confirm in parallel.
       const name = isRemoved(this.member.status())
         ? this.#groups.findDependent()
-        : this.#entries().find((entry) => this.#needsRemoved(entry))?.name;
+        : this.#entries().filter((entry) => this.#needsRemoved(entry))[0]?.name;
       if (name === undefined) return null;
       return `group ${JSON.stringify(name)} may still contain a removed member`;
     });
@@ -454,15 +456,19 @@ class LocalCatalog<C, R, Q, A, E, M>
   /** Returns false if this host knows that a group needs no removed host. */
   #needsRemoved(entry: Entry): boolean {
     const catalog = this.member.status();
-    const own = this.#groups.memberOf(entry)?.status();
     const hasRemoved = (members: readonly { readonly id: number }[]) =>
       members.some(({ id }) => catalog.conf.removed.includes(id));
     // The leader may have chosen the initial members before the removal.
     if (entry.stage === "requested") return true;
     if (entry.stage === "bootstrapping") return hasRemoved(entry.members);
     if (!isInUse(entry)) return false;
+    const member = this.#groups.memberOf(entry);
+    if (!(member instanceof LocalGroup)) return true;
+    const { members, ready } = member.status();
     // Before a member is ready, its configuration may be old or empty.
-    return own?.ready !== true || hasRemoved(own.members);
+    if (!ready || hasRemoved(members)) return true;
+    // A voter that has missed the removal still needs the removed member (H78).
+    return !member.confirmRemovals();
   }
 }
 

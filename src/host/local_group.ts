@@ -110,6 +110,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   #closed: Promise<StopReason> | undefined;
   #stopping: Promise<void> | null = null;
   #wasDrained = false;
+  /** The version of the last configuration whose removals a quorum has confirmed. */
+  #confirmedVersion: number | undefined;
 
   constructor(options: LocalGroupOptions<C, R, Q, A>) {
     this.#options = options;
@@ -235,6 +237,19 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   /** Commits a `FenceEntry`, for the catalog. */
   async fence(): Promise<void> {
     await this.#proposeEntry(encodeControlEntry({ type: "fence" }), {});
+  }
+
+  /**
+   * Like `RawNode.confirmRemovals`, for the catalog. The check runs in the next
+   * turn, so only a later call returns its result.
+   */
+  confirmRemovals(): boolean {
+    const { context, core } = this.#member;
+    if (this.#confirmedVersion === core.conf.version) return true;
+    context.inTurn(() => {
+      if (core.confirmRemovals()) this.#confirmedVersion = core.conf.version;
+    });
+    return false;
   }
 
   status(): GroupStatus {

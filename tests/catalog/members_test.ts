@@ -1,7 +1,7 @@
 /** Tests that all groups get the members of the catalog's group. */
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
-import type { GroupStatus } from "@balsa/raft";
+import { type GroupStatus, RaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { GroupMembers, type NamedMember } from "../../src/catalog/members.ts";
 import { sleep, until } from "../support/waiting.ts";
@@ -97,6 +97,45 @@ describe("the groups of a catalog", () => {
         await last?.host.stop();
       }
       await untilMembers(group, [1]);
+      await catalog.untilRemoved();
+    }));
+
+  it("need a removed host until their quorum has confirmed the removal", () =>
+    withHosts(3, async (hosts) => {
+      // The confirmation is the commit of an empty entry.
+      let silenced = 0;
+      const [{ catalog }] = await hosts.startAll(() => {
+        const transport = hosts.network.transport();
+        const send = transport.send.bind(transport);
+        transport.send = (address, envelopes) =>
+          send(
+            address,
+            envelopes.filter(({ group, message }) =>
+              group !== silenced || message.type !== "appendEntries" ||
+              message.entries.every(({ type }) => type !== "noop")
+            ),
+          );
+        // With long timeouts, member 1 remains the leader.
+        const groupOptions = () => ({ tuning: { electionTicks: 100 } });
+        return { host: { transport }, groupOptions };
+      });
+      const group = await catalog.create("a");
+      await untilMembers(group, [1, 2, 3]);
+      await group.transferLeadership(1);
+      await put(group, "leads");
+      const { lastIndex } = group.status();
+      await until(() =>
+        group.status().members.every((it) => (it.matchIndex ?? 0) >= lastIndex)
+      );
+      silenced = group.group;
+      await catalog.member.changeMembership({ remove: [3] });
+      await untilMembers(group, [1, 2]);
+      await assertRejects(
+        () => catalog.untilRemoved({ timeoutMs: 300 }),
+        RaftError,
+        'group "a"',
+      );
+      silenced = 0;
       await catalog.untilRemoved();
     }));
 

@@ -283,7 +283,19 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "`untilRemoved` resolves while a group needs a removed host",
     patches: [{
       file: CALLS,
-      find: `return own?.ready !== true || hasRemoved(own.members);`,
+      find: `if (!ready || hasRemoved(members)) return true;`,
+      replace: `return false;`,
+    }],
+  },
+  {
+    id: "catalog-removal-unconfirmed",
+    hazard: "H78",
+    what:
+      "`untilRemoved` resolves before a group's quorum knows of the removal",
+    tests: ["tests/catalog/members_test.ts"],
+    patches: [{
+      file: CALLS,
+      find: `return !member.confirmRemovals();`,
       replace: `return false;`,
     }],
   },
