@@ -275,7 +275,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     checkOptions(action, options, WAIT_OPTIONS);
     const outcome = "unknown";
     await this.#until({ action, outcome, ...this.#limitsOf(options) }, () => {
-      // Ask all groups in each round, so that they confirm in parallel.
+      // `find` would stop at the first group and serialize the confirmations.
       const name = isRemoved(this.member.status())
         ? this.#groups.findDependent()
         : this.#entries().filter((entry) => this.#needsRemoved(entry))[0]?.name;
@@ -467,7 +467,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     const { members, ready } = member.status();
     // Before a member is ready, its configuration may be old or empty.
     if (!ready || hasRemoved(members)) return true;
-    // A voter that has missed the removal still needs the removed member (H78).
+    // Voters that missed the removal may need the removed member's vote (H78).
     return !member.confirmRemovals();
   }
 }

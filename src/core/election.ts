@@ -145,8 +145,8 @@ export function handleVoteRequest(
   const pre = message.type === "requestPreVote";
   // A first leader that has lost its disk looks like a new initial member. If it
   // got the same votes again, it would lead twice in one term (H80).
-  const isRetry = raft.vote === message.from && !needsAllVotes(raft);
-  const free = isRetry ||
+  const mayRepeat = raft.vote === message.from && !needsAllVotes(raft);
+  const free = mayRepeat ||
     (raft.vote === null && raft.leader === null) ||
     (pre && message.term > raft.term);
   const grant = free && !(raft.fresh && message.lastLogIndex > 0) &&

@@ -240,8 +240,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   /**
-   * Like `RawNode.confirmRemovals`, for the catalog. The check runs in the next
-   * turn, so only a later call returns its result.
+   * Returns true once a quorum knows that the latest removals are committed.
+   * Callers have to poll, because the check itself runs in the host's next turn.
    */
   confirmRemovals(): boolean {
     const { context, core } = this.#member;

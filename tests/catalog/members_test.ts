@@ -100,9 +100,9 @@ describe("the groups of a catalog", () => {
       await catalog.untilRemoved();
     }));
 
-  it("need a removed host until their quorum has confirmed the removal", () =>
+  it("hold up untilRemoved() until a quorum has confirmed the removal", () =>
     withHosts(3, async (hosts) => {
-      // The confirmation is the commit of an empty entry.
+      // A committed no-op confirms the removal, so drop this group's no-ops.
       let silenced = 0;
       const [{ catalog }] = await hosts.startAll(() => {
         const transport = hosts.network.transport();
@@ -115,7 +115,7 @@ describe("the groups of a catalog", () => {
               message.entries.every(({ type }) => type !== "noop")
             ),
           );
-        // With long timeouts, member 1 remains the leader.
+        // A long election timeout keeps member 1 the leader throughout.
         const groupOptions = () => ({ tuning: { electionTicks: 100 } });
         return { host: { transport }, groupOptions };
       });

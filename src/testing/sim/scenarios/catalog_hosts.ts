@@ -306,7 +306,7 @@ export class CatalogHosts {
       const { conf, members } = await currentStatus(catalog);
       const own = members.find(({ id }) => id === this.#ids.get(server));
       if (own?.role === role && conf.votersOutgoing.length === 0) return;
-      throw new RaftError("timeout", `${server.address} is no ${role} yet`);
+      throw new RaftError("timeout", `${server.address} is not a ${role} yet`);
     });
   }
 

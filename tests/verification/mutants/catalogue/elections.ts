@@ -114,7 +114,7 @@ const VOTES: readonly Mutant[] = [
     what: "a member votes for several candidates in the same term",
     patches: [{
       file: ELECTION,
-      find: `isRetry ||
+      find: `mayRepeat ||
     (raft.vote`,
       replace: `message.type === "requestVote" ||
     (raft.vote`,
@@ -126,7 +126,7 @@ const VOTES: readonly Mutant[] = [
     what: "a member refuses a repeated vote request of the candidate it chose",
     patches: [{
       file: ELECTION,
-      find: `isRetry ||
+      find: `mayRepeat ||
     (raft.vote`,
       replace: `(raft.vote`,
     }],
