@@ -113,8 +113,7 @@ export class BodyReader {
     const length = header === undefined ? mostBytes : Number(header);
     if (Number.isNaN(length)) throw badLength(header);
     if (length > mostBytes) throw tooLarge(mostBytes);
-    const incoming = env?.body ?? Readable.from(request.body ?? []);
-    if (incoming instanceof Uint8Array) return Promise.resolve(incoming);
+    const incoming = Readable.from(request.body ?? []);
     return new Promise((resolve, reject) => {
       const reading = this.#begin(length, (problem) => {
         incoming.removeAllListeners("data");

@@ -1,13 +1,11 @@
 /**
- * The HTTP server. Short requests are handled directly, and all others by
- * `node:http`. Deno's own server can neither limit connections nor close idle
+ * The HTTP server. Deno's own server can neither limit connections nor close idle
  * ones.
  *
  * @module
  */
 import {
   createServer,
-  type IncomingHttpHeaders,
   type IncomingMessage,
   type Server,
   type ServerResponse,
@@ -21,23 +19,15 @@ import { getRequestListener } from "@hono/node-server";
 import { EXIT, ExitError } from "@balsa/raft/internal/cli";
 import { Connections } from "./connections.ts";
 import { formatHostPort, type HostPort } from "../config/config.ts";
-import { DirectRequests } from "./direct_requests.ts";
-import { badRequest, type Reply, responseOf } from "./replies.ts";
-import { withSharedReads } from "./shared_reads.ts";
+import { badRequest, responseOf } from "./replies.ts";
 
-/** The URL and the headers of a request, as the client sent them. */
-export interface RequestHead {
-  readonly url?: string | undefined;
-  readonly headers: IncomingHttpHeaders;
-  readonly socket?: Socket | undefined;
-}
-
-/** Additional data that comes with a standard `Request`. */
+/** What the server passes to the handler besides the `Request`. */
 export interface RequestEnv {
-  /** Replaces the URL and the headers of the `Request`. */
-  readonly incoming?: RequestHead | undefined;
-  /** Replaces the body of the `Request`. Either complete or a stream. */
-  readonly body?: Readable | Uint8Array | undefined;
+  /**
+   * The request target as the client sent it. The URL of the `Request` has lost
+   * its dot segments, which may be part of a key.
+   */
+  readonly target?: string | undefined;
   /**
    * Reserves memory for a response of this size. Returns false if clients leave
    * too many responses unread. The response must not be sent then.
@@ -45,11 +35,14 @@ export interface RequestEnv {
   readonly reserve?: ((bytes: number) => boolean) | undefined;
 }
 
-/** Handles requests. Must not throw. */
+/**
+ * Handles requests. Must not throw. `request.signal` aborts when the client
+ * hangs up.
+ */
 export type FetchHandler = (
   request: Request,
-  env?: RequestEnv,
-) => Reply | Promise<Reply>;
+  env: RequestEnv,
+) => Response | Promise<Response>;
 
 /** Options of an HTTP server. */
 export interface HttpOptions {
@@ -130,7 +123,6 @@ export function listen(
   const listener = createListener({
     allowHalfOpen: true,
     noDelay: true,
-    pauseOnConnect: tls === undefined,
   });
   const connections = new Connections(listener, {
     maxConnections,
@@ -140,25 +132,19 @@ export function listen(
   });
   const respond = createResponder(fetch, connections);
   const server = createHttpServer(respond, connections, { idleMs, headMs });
-  const direct = new DirectRequests({
-    connections,
-    idleMs,
-    fetch,
-    takeOver: (socket) => {
-      server.emit("connection", socket);
-      // Bun ignores `headersTimeout` for this connection.
-      if ("Bun" in globalThis) connections.expect(socket, headMs);
-    },
-  });
+  const accept = (socket: Socket) => {
+    server.emit("connection", socket);
+    // Bun ignores `headersTimeout` for this connection.
+    if ("Bun" in globalThis) connections.expect(socket, headMs);
+  };
   listener.on("connection", (socket: Socket) => {
     if (tls === undefined) {
-      const plain = withSharedReads(socket);
-      connections.add(plain);
-      return direct.accept(plain);
+      connections.add(socket);
+      return accept(socket);
     }
     const secure = secured(socket, tls(), headMs);
     connections.add(secure);
-    secure.once("secure", () => direct.accept(secure));
+    secure.once("secure", () => accept(secure));
   });
   return new Promise((resolve, reject) => {
     // `reject` has no effect after the start. Each later error affects
@@ -189,13 +175,10 @@ function createResponder(
 ): ReturnType<typeof getRequestListener> {
   const respond = getRequestListener(
     async (request, { incoming, outgoing }) => {
-      const response = responseOf(
-        await fetch(request, {
-          incoming,
-          body: incoming,
-          reserve: (bytes) => connections.reserve(outgoing, bytes),
-        }),
-      );
+      const response = await fetch(request, {
+        target: incoming.url,
+        reserve: (bytes) => connections.reserve(outgoing, bytes),
+      });
       // After a disconnect, nothing reads the response body, so cancel it here.
       if (outgoing.destroyed) void response.body?.cancel();
       return incoming.complete ? response : lingering(response, incoming);
@@ -251,9 +234,6 @@ function createHttpServer(
     requestTimeout: REQUEST_MS,
     connectionsCheckingInterval: Math.min(headMs, CHECK_MS),
   }, serve);
-  // A client may close its sending side after the request and still wait for
-  // the response. `nc -N` does so.
-  Object.assign(server, { httpAllowHalfOpen: true });
   // Send "100 Continue" only when a handler reads the body. If the request is
   // refused before that, the client does not send its body.
   server.on("checkContinue", (incoming, outgoing) => {
@@ -306,7 +286,7 @@ function secured(
  */
 function lingering(
   response: Response,
-  incoming: Readable & RequestHead,
+  incoming: Readable & Pick<IncomingMessage, "headers">,
 ): Response {
   const { headers: { "content-length": length = "0", ...others } } = incoming;
   const isBody = length !== "0" || others["transfer-encoding"] !== undefined;

@@ -61,16 +61,6 @@ export function withHeader(reply: Reply, name: string, value: string): Reply {
   return reply;
 }
 
-/** Reads the whole content of a response. */
-export async function contentOf(response: Response): Promise<Content> {
-  const body = new Uint8Array(await response.arrayBuffer());
-  const headers = {
-    ...Object.fromEntries(response.headers),
-    "content-length": `${body.length}`,
-  };
-  return { status: response.status, headers, body };
-}
-
 /** Creates a JSON response. */
 export function jsonResponse(
   body: unknown,

@@ -45,7 +45,7 @@ const encoder = new TextEncoder();
  * percent-encoding stay, so that every key can be addressed.
  */
 export function targetOf(request: Request, env?: RequestEnv): string {
-  const sent = env?.incoming?.url ?? request.url;
+  const sent = env?.target ?? request.url;
   if (sent.charCodeAt(0) === 47) return sent;
   const slash = sent.indexOf("/", sent.indexOf("://") + 3);
   return slash < 0 ? "/" : sent.slice(slash);
@@ -225,19 +225,13 @@ export function prefixOf(
   );
 }
 
-/**
- * Returns a header. Avoids the standard `Headers` object if possible, because
- * that object is slow to build.
- */
+/** Returns a header. */
 export function headerOf(
   request: Request,
-  env: RequestEnv | undefined,
+  _env: RequestEnv | undefined,
   name: string,
 ): string | undefined {
-  const incoming = env?.incoming;
-  if (incoming === undefined) return request.headers.get(name) ?? undefined;
-  const value = incoming.headers[name];
-  return typeof value === "string" ? value : value?.join(", ");
+  return request.headers.get(name) ?? undefined;
 }
 
 /**

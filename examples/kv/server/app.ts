@@ -214,7 +214,7 @@ export class KvApp {
   }
 
   /** Handles a request; never throws. */
-  readonly reply = async (
+  readonly #reply = async (
     request: Request,
     env?: RequestEnv,
   ): Promise<Reply> => {
@@ -256,7 +256,7 @@ export class KvApp {
   readonly fetch = async (
     request: Request,
     env?: RequestEnv,
-  ): Promise<Response> => responseOf(await this.reply(request, env));
+  ): Promise<Response> => responseOf(await this.#reply(request, env));
 
   /** Adds the routes of operators, which also work while a member waits. */
   serve(host: GroupHost): void {

@@ -141,7 +141,7 @@ export async function serve(
   });
   // Start HTTP first, because the other members need its port for redirects. If
   // the port is 0, the system chooses it now.
-  const server = await listen(config.http, app.reply, {
+  const server = await listen(config.http, app.fetch, {
     tls: credentials.http,
     maxConnections: shares.clients,
     maxWaiting: shares.waiting,

@@ -237,28 +237,6 @@ describe("the HTTP server", () => {
     });
   }
 
-  it("does not buffer all pipelined requests of a fast client", async () => {
-    const request = `GET /kv/${"k".repeat(1_000)} HTTP/1.1\r\nHost: x\r\n\r\n`;
-    const enough = 300;
-    let count = 0;
-    let mostBytes = 0;
-    await withServer({}, async ({ address }) => {
-      const client = new Client(address.port).send(request.repeat(32_000));
-      let isClosed = false;
-      void client.closed.then(() => isClosed = true);
-      while (!isClosed && count < enough) await nextTurn();
-      client.end();
-    }, async (_, env) => {
-      count += 1;
-      await nextTurn();
-      const bytes = env?.incoming?.socket?.readableLength ?? 0;
-      mostBytes = Math.max(mostBytes, bytes);
-      return new Response("ok");
-    });
-    assertGreater(count, 0);
-    assertGreater(16 << 20, mostBytes);
-  });
-
   it("limits the number of requests that wait for all clients together", async () => {
     let finish = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);

@@ -22,6 +22,7 @@ import {
 import {
   failureResponse,
   Problem,
+  responseOf,
 } from "../../../../examples/kv/http/replies.ts";
 import { RawClient } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
@@ -48,7 +49,7 @@ function echo(bodies: BodyReader): FetchHandler {
       const body = await bodies.read(request, env);
       return new Response(new TextDecoder().decode(body));
     } catch (error) {
-      return failureResponse(error, request.method);
+      return responseOf(failureResponse(error, request.method));
     }
   };
 }
@@ -77,7 +78,7 @@ describe("a PUT request with an incomplete body", () => {
       machine,
     });
     app.attach(catalog, machine);
-    server = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
+    server = await listen({ host: "127.0.0.1", port: 0 }, app.fetch);
   });
   after(async () => {
     app.close();
@@ -190,8 +191,8 @@ describe("BodyReader behind a server", () => {
 describe("BodyReader", () => {
   it("holds at most twice the received bytes, even if a body arrives byte by byte", async () => {
     const bodies = new BodyReader({ bodyTimeoutMs: MINUTE_MS });
-    const incoming = incomingRequest();
-    const body = bodies.read(PUT, { incoming, body: incoming });
+    const incoming = new Readable({ read() {} });
+    const body = bodies.read(putOf(incoming));
     const sent = new Uint8Array(1_000).map((_, i) => i);
     for (let i = 0; i < sent.length; i += 1) {
       // A socket can deliver a single byte as a view of a buffer of 64 KiB.
@@ -212,12 +213,12 @@ describe("BodyReader", () => {
   it("reserves an eighth of the memory for small bodies", async () => {
     const bodies = new BodyReader({ bodyBudgetBytes: 80_000 });
     const incoming = [10_000, 66_000, 60_000].map((bytes) => {
-      const request = incomingRequest();
+      const request = new Readable({ read() {} });
       request.push(new Uint8Array(bytes));
       return request;
     });
     const [first, large, small] = incoming.map((request) =>
-      bodies.read(PUT, { incoming: request, body: request })
+      bodies.read(putOf(request))
     );
     await assertRejects(async () => await large, Problem, "than 70000 bytes");
     for (const request of incoming) request.push(null);
@@ -232,8 +233,8 @@ describe("BodyReader", () => {
     let skippedMs = 0;
     performance.now = () => now.call(performance) + skippedMs;
     const begin = async () => {
-      const incoming = incomingRequest();
-      const body = bodies.read(PUT, { incoming, body: incoming });
+      const incoming = new Readable({ read() {} });
+      const body = bodies.read(putOf(incoming));
       await send(incoming);
       return { incoming, body };
     };
@@ -262,15 +263,15 @@ describe("BodyReader", () => {
   });
 });
 
-const PUT = new Request("http://x/kv/a", { method: "PUT" });
-
-/**
- * Creates a request like those of Node and Bun. The tests add the body with
- * `push`.
- */
-function incomingRequest() {
-  return Object.assign(new Readable({ read() {} }), {
-    headers: {},
-    complete: true,
+function putOf(incoming: Readable): Request {
+  const chunks = incoming[Symbol.asyncIterator]();
+  const body = new ReadableStream({
+    async pull(controller) {
+      const { done, value } = await chunks.next();
+      if (done) controller.close();
+      else controller.enqueue(value);
+    },
   });
+  const init = { method: "PUT", body, duplex: "half" };
+  return new Request("http://x/kv/a", init);
 }

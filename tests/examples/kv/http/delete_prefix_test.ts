@@ -11,7 +11,7 @@ describe("kv delete --prefix", () => {
     assert(member !== undefined);
     const server = await listen(
       { host: "127.0.0.1", port: 0 },
-      member.app.reply,
+      member.app.fetch,
     );
     try {
       await trio.put("/kv/many", "kept");

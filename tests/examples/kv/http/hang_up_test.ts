@@ -20,7 +20,7 @@ for (const isTls of [false, true]) {
       const [member] = trio.members;
       assert(member !== undefined);
       server = {
-        ...await listen({ host: "127.0.0.1", port: 0 }, member.app.reply, {
+        ...await listen({ host: "127.0.0.1", port: 0 }, member.app.fetch, {
           tls: isTls ? () => context : undefined,
         }),
         ca: isTls ? CA : undefined,
@@ -66,12 +66,5 @@ for (const isTls of [false, true]) {
         await client.end();
       });
     }
-
-    it("does not prevent responses to later clients that close their sending side", async () => {
-      const read = "GET /leases HTTP/1.1\r\nHost: localhost\r\n\r\n";
-      const client = new RawClient(server).send(read).finish();
-      assertMatch(await client.answer, /^HTTP\/1.1 200 /);
-      await client.end();
-    });
   });
 }

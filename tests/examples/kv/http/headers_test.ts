@@ -28,7 +28,7 @@ before(async () => {
   for (const { catalog, machine } of trio.members.slice(0, 1)) {
     app.attach(catalog, machine);
   }
-  server = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
+  server = await listen({ host: "127.0.0.1", port: 0 }, app.fetch);
 });
 
 after(async () => {

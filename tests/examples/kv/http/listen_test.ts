@@ -16,7 +16,7 @@ import {
 } from "../../../../examples/kv/http/listen.ts";
 import {
   failureResponse,
-  type Reply,
+  responseOf,
 } from "../../../../examples/kv/http/replies.ts";
 import { BodyReader } from "../../../../examples/kv/http/body.ts";
 import {
@@ -32,7 +32,7 @@ const LIMIT = 1 << 20;
 const bodies = new BodyReader();
 
 /** Responds with the key and the length of the body. */
-async function echo(request: Request, env?: RequestEnv): Promise<Reply> {
+async function echo(request: Request, env?: RequestEnv): Promise<Response> {
   if (request.method === "HEAD") {
     return new Response(null, { headers: { "content-length": "5" } });
   }
@@ -43,20 +43,8 @@ async function echo(request: Request, env?: RequestEnv): Promise<Reply> {
       : "";
     return Response.json({ key, bytes: body.length });
   } catch (error) {
-    return failureResponse(error, request.method);
+    return responseOf(failureResponse(error, request.method));
   }
-}
-
-/**
- * Returns a response without the headers that concern only the connection. The
- * order of the headers does not matter.
- */
-function contentOf(response: string): readonly string[] {
-  const [head = "", ...body] = response.split("\r\n\r\n");
-  const fields = head.split("\r\n")
-    .filter((line) => !/^(date|connection|keep-alive):/i.test(line))
-    .map((line) => line.replace(/^[^:]+:/, (name) => name.toLowerCase()));
-  return [...fields.sort(), ...body];
 }
 
 const context = createSecureContext(HOSTS.host);
@@ -99,42 +87,13 @@ for (const isTls of [false, true]) {
       });
     }
 
-    it("responds to a request in the same way, however it arrives", async () => {
-      const fields = "Host: x\r\nContent-Type: text/plain\r\n";
-      for (
-        const [start, body] of [
-          ["GET /kv/a/../b?x=1", ""],
-          ["GET /kv/", ""],
-          ["PUT /groups/7/kv/a", "abc"],
-          ["PUT /kv/%ff", "abc"],
-          ["DELETE /kv/a", ""],
-        ] as const
-      ) {
-        const length = `Content-Length: ${body.length}\r\n`;
-        const head = `${start} HTTP/1.1\r\n${fields}${length}`;
-        // Only `node:http` responds to requests with the header Trailer.
-        const expected = contentOf(
-          await raw(`${head}Trailer: y\r\n\r\n${body}`),
-        );
-        const request = `${head}\r\n${body}`;
-        assertEquals(contentOf(await raw(request)), expected);
-        for (const at of [1, 20, head.length + 1, request.length - 1]) {
-          const client = new RawClient(server).send(request.slice(0, at));
-          await raw(request);
-          client.send(request.slice(at));
-          assertEquals(contentOf(await client.answer), expected, `at ${at}`);
-          await client.end();
-        }
-      }
-    });
-
     it("responds to pipelined requests of all kinds in order", async () => {
       const starts = ["GET /kv/1", "PUT /kv/2", "GET /abc/3", "GET /kv/4"];
       const client = new RawClient(server).send(
         starts.map((start) => `${start} HTTP/1.1\r\nHost: x\r\n\r\n`).join(""),
       );
-      client.finish();
-      await client.closed;
+      await client.includes(`"key":"4"`);
+      await client.end();
       const keys = client.text.match(/"key":"[^"]*"/g);
       assertEquals(keys, ["1", "2", "/3", "4"].map((key) => `"key":"${key}"`));
     });
@@ -146,8 +105,8 @@ for (const isTls of [false, true]) {
           `PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: ${body.length}\r\n\r\n${body}`
         ).join(""),
       );
-      client.finish();
-      await client.closed;
+      await client.includes(`"bytes":0`);
+      await client.end();
       const lengths = client.text.match(/"bytes":\d+/g);
       assertEquals(lengths, bodies.map((body) => `"bytes":${body.length}`));
     });
@@ -263,14 +222,6 @@ for (const isTls of [false, true]) {
       const response = await raw("GET /kv/old HTTP/1.0\r\n\r\n");
       assertMatch(response, /^HTTP\/1.[01] 200 /);
       assertStringIncludes(response, `{"key":"old","bytes":0}`);
-    });
-
-    it("responds to clients that have closed their sending side", async () => {
-      const client = new RawClient(server)
-        .send(`PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc`)
-        .finish();
-      assertStringIncludes(await client.answer, `"bytes":3}`);
-      await client.closed;
     });
 
     it("does not wait for the rest of a body after the client has closed its sending side", async () => {

@@ -49,7 +49,7 @@ describe("GET /record", () => {
       if (member === undefined) throw new Error("Cannot find a member");
       const server = await listen(
         { host: "127.0.0.1", port: 0 },
-        member.app.reply,
+        member.app.fetch,
       );
       const get = async (path: string) => {
         const response = await fetch(

@@ -300,7 +300,7 @@ describe("GET /watch through a socket", () => {
     trio = await Trio.start({ timeoutMs: 10_000 });
     const app = trio.members[0]?.app;
     assert(app !== undefined);
-    server = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
+    server = await listen({ host: "127.0.0.1", port: 0 }, app.fetch);
     url = `http://127.0.0.1:${server.address.port}/watch`;
   });
   after(async () => {

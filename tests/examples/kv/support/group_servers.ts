@@ -108,7 +108,7 @@ export class GroupServers {
   async #start(id: number, options: StartOptions): Promise<Server> {
     const { timeoutMs = 20_000 } = options;
     const app = new KvApp({ timeoutMs });
-    const http = await listen({ host: "127.0.0.1", port: 0 }, app.reply);
+    const http = await listen({ host: "127.0.0.1", port: 0 }, app.fetch);
     const storage = this.#disks.get(id)?.attach() ?? new MemoryStorage();
     this.#disks.set(id, storage);
     const address = `127.0.0.1:${http.address.port}`;
