@@ -3,25 +3,56 @@
  *
  * @module
  */
+import * as z from "zod";
+import { parseOptions, wholeNumber } from "@balsa/raft/internal";
 import { type ClusterOptions, clusterServices, VERSION } from "./cluster.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import { kvMethods } from "./kv.ts";
 import { leaseMethods } from "./leases.ts";
+import { REQUEST_LIMIT } from "./limits.ts";
 import { lockServices } from "./locks.ts";
 import type { Method, Receiver } from "./service.ts";
 import { EtcdStore, type StoreOptions } from "./store.ts";
 import { watchMethods } from "./watch.ts";
 
 /** Settings of {@linkcode Api}. */
-export interface ApiOptions extends StoreOptions, ClusterOptions {}
+export interface ApiOptions extends StoreOptions, ClusterOptions {
+  /**
+   * Maximum size of a request in bytes, from 1 KiB to 10 MiB. Larger requests
+   * fail with `request is too large`. For more than 6 MiB, start the group with
+   * `limits: { maxEntryBytes: MAX_ENTRY_BYTES }`.
+   *
+   * @default {1_572_864}
+   */
+  readonly maxRequestBytes?: number | undefined;
+  /**
+   * Time between two progress notifications of a watch without events, in
+   * milliseconds. Only watches with `progress_notify` get them.
+   *
+   * @default {5_000}
+   */
+  readonly progressMs?: number | undefined;
+  /**
+   * Time without a leader after which the member refuses the calls and ends the
+   * streams that require a leader, in milliseconds. Until then, they wait for
+   * the end of the election. Choose about three election timeouts or more.
+   *
+   * @default {3_000}
+   */
+  readonly noLeaderMs?: number | undefined;
+}
 
-/** Time between two checks of the open streams. */
-const CHECK_MS = 1_000;
-/**
- * If the group has no leader for this long, the server ends the streams that
- * need a leader.
- */
-const NO_LEADER_MS = 3_000;
+const DAY_MS = 86_400_000;
+const SETTINGS = z.object({
+  maxRequestBytes: wholeNumber(1_024, REQUEST_LIMIT.highest).default(
+    REQUEST_LIMIT.default,
+  ),
+  progressMs: wholeNumber(1, DAY_MS).default(5_000),
+  noLeaderMs: wholeNumber(1, DAY_MS).default(3_000),
+});
+
+/** Time between two checks of the leader and of the open streams. */
+const CHECK_MS = 500;
 
 /** What an open stream needs to continue. */
 export interface OpenStream {
@@ -31,6 +62,9 @@ export interface OpenStream {
 
 /** The methods of the API on one group. */
 export class Api {
+  /** See {@linkcode ApiOptions.maxRequestBytes}. */
+  readonly maxRequestBytes: number;
+  readonly #noLeaderMs: number;
   readonly #store: EtcdStore;
   readonly #methods: ReadonlyMap<string, Method>;
   readonly #authenticate: ((password: string) => boolean) | undefined;
@@ -41,10 +75,21 @@ export class Api {
    */
   readonly #streams = new Map<(error?: unknown) => void, OpenStream>();
   readonly #timer: ReturnType<typeof setInterval>;
-  #leaderSeenAt = 0;
+  /**
+   * Number of checks in a row that have found no leader. A clock would also
+   * count the time in which this process was paused and could not learn of one.
+   */
+  #checksWithoutLeader = 0;
   #hasJoined = false;
 
   constructor(options: ApiOptions) {
+    const { maxRequestBytes, noLeaderMs, progressMs } = parseOptions(
+      "Cannot serve etcd clients",
+      SETTINGS,
+      options,
+    );
+    this.maxRequestBytes = maxRequestBytes;
+    this.#noLeaderMs = noLeaderMs;
     this.#store = new EtcdStore(options);
     this.#authenticate = options.authenticate;
     this.#authenticateAdmin = options.authenticateAdmin;
@@ -52,7 +97,7 @@ export class Api {
       ...clusterServices(this.#store, options),
       ...lockServices(this.#store),
       "etcdserverpb.KV": kvMethods(this.#store),
-      "etcdserverpb.Watch": watchMethods(this.#store),
+      "etcdserverpb.Watch": watchMethods(this.#store, progressMs),
       "etcdserverpb.Lease": leaseMethods(this.#store),
     };
     this.#methods = new Map(
@@ -62,7 +107,6 @@ export class Api {
         )
       ),
     );
-    this.#leaderSeenAt = performance.now();
     this.#timer = setInterval(() => this.#checkStreams(), CHECK_MS);
   }
 
@@ -114,9 +158,15 @@ export class Api {
     return ready && own?.role !== "witness";
   }
 
-  /** @throws {EtcdError} Code 14, if this member knows no leader. */
+  /** @throws {EtcdError} Code 14, if this member is cut off from the leader. */
   requireLeader(): void {
-    if (this.#store.group.status().leader === null) throw etcdError("noLeader");
+    if (this.#isCutOff()) throw etcdError("noLeader");
+  }
+
+  /** Returns true if the leader has been missing for longer than an election. */
+  #isCutOff(): boolean {
+    return (this.#checksWithoutLeader - 1) * CHECK_MS >= this.#noLeaderMs &&
+      this.#store.group.status().leader === null;
   }
 
   /**
@@ -151,9 +201,9 @@ export class Api {
       // Passwords can change.
       if (this.#authenticate?.(token) === false) end(etcdError("invalidToken"));
     }
-    const now = performance.now();
-    if (this.#store.group.status().leader !== null) this.#leaderSeenAt = now;
-    if (now - this.#leaderSeenAt < NO_LEADER_MS) return;
+    const hasLeader = this.#store.group.status().leader !== null;
+    this.#checksWithoutLeader = hasLeader ? 0 : this.#checksWithoutLeader + 1;
+    if (!this.#isCutOff()) return;
     for (const [end, { needsLeader }] of this.#streams) {
       if (needsLeader) end(etcdError("noLeader"));
     }

@@ -10,10 +10,10 @@ import { snapshotChunks } from "./snapshot.ts";
 import type { EtcdStore } from "./store.ts";
 
 /**
- * The version of etcd that clients see. From 3.5.13 on, Kubernetes relies on
- * exact progress notifications, which `watch.ts` sends.
+ * The version of etcd that clients see, and with which `deno task etcd` compares
+ * this server. Kubernetes chooses the features that it uses by this number.
  */
-export const VERSION = "3.5.13";
+export const VERSION = "3.5.30";
 
 /** Maximum number of snapshots at the same time. They need much memory. */
 const MAX_SNAPSHOTS = 2;

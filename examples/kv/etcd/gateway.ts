@@ -12,7 +12,6 @@ import {
 import type { Api } from "./api.ts";
 import { type Clients, REQUEST_BYTES } from "./clients.ts";
 import { etcdError, type StatusCode, toEtcdError } from "./errors.ts";
-import { MAX_REQUEST_BYTES } from "./grpc.ts";
 import { ByteBuffer, type HeldData } from "@balsa/raft/internal";
 import { JSON_FORMAT } from "./json.ts";
 import { malformed } from "./protobuf.ts";
@@ -136,7 +135,7 @@ async function respond(
     return openStream({ api, clients, method: found }, request, response);
   }
   const { held, unfinished } = clients;
-  const text = await bodyOf(request, unfinished);
+  const text = await bodyOf(request, unfinished, api.maxRequestBytes);
   response.once("close", clients.begin(request.socket));
   const closing = new AbortController();
   // The client may be gone, so the server must not give it a lock.
@@ -162,6 +161,7 @@ function onEnd({ socket }: IncomingMessage, leave: () => void): void {
 async function bodyOf(
   request: IncomingMessage,
   unfinished: HeldData,
+  maxRequestBytes: number,
 ): Promise<string> {
   const body = new ByteBuffer();
   const stop = () => request.destroy();
@@ -172,7 +172,7 @@ async function bodyOf(
       unfinished.add(request, chunk.length, stop);
       body.add(chunk);
       // Values are in base64, which needs a third more bytes.
-      if (body.length > 2 * MAX_REQUEST_BYTES) throw etcdError("tooLarge");
+      if (body.length > 2 * maxRequestBytes) throw etcdError("tooLarge");
     }
   } finally {
     unfinished.remove(request);

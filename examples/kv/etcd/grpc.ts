@@ -15,12 +15,11 @@ import {
   type Http2Call,
   Http2Connection,
 } from "@balsa/raft/internal";
-import { EtcdError, etcdError, toEtcdError } from "./errors.ts";
+import { EtcdError, toEtcdError } from "./errors.ts";
+import { checkRequestBytes } from "./limits.ts";
 import { PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
 import type { Receiver, StreamMethod, UnaryMethod } from "./service.ts";
 
-/** Maximum length of a request in bytes, as in etcd. */
-export const MAX_REQUEST_BYTES: number = 1.5 * 1024 * 1024;
 /** Limits of each connection. */
 const LIMITS = {
   maxCalls: 10_000,
@@ -51,6 +50,7 @@ const SUCCESS = encodeHeaders({ "grpc-status": "0" });
 
 /** The connection of a call. */
 interface Client {
+  readonly api: Api;
   readonly clients: Clients;
   readonly socket: Duplex;
 }
@@ -72,7 +72,7 @@ export function serveGrpc(
       const needsLeader = headers.has("hasleader");
       if (needsLeader) api.requireLeader();
       return method.type === "unary"
-        ? respondOnce(call, method, { clients, socket })
+        ? respondOnce(call, method, { api, clients, socket })
         : openStream(call, method, {
           api,
           clients,
@@ -108,10 +108,10 @@ function checkHeaders(headers: Headers): void {
 function respondOnce(
   call: Http2Call,
   method: UnaryMethod,
-  { clients, socket }: Client,
+  { api, clients, socket }: Client,
 ): CallHandler {
   const { unfinished } = clients;
-  const frames = new Frames();
+  const frames = new Frames(api.maxRequestBytes);
   const stop = () =>
     fail(call, new EtcdError(8, "the request did not arrive completely"));
   unfinished.add(call, REQUEST_BYTES, stop);
@@ -153,12 +153,10 @@ function respondOnce(
 function openStream(
   call: Http2Call,
   method: StreamMethod,
-  { api, clients, socket, ...needs }: Client & OpenStream & {
-    readonly api: Api;
-  },
+  { api, clients, socket, ...needs }: Client & OpenStream,
 ): CallHandler {
   const { held } = clients;
-  const frames = new Frames();
+  const frames = new Frames(api.maxRequestBytes);
   const finish = clients.begin(socket);
   let isOver = false;
   const end = (error?: unknown) => {
@@ -225,6 +223,11 @@ class Frames {
   readonly #rest = new ByteBuffer();
   /** How many bytes the next step needs. */
   #needed = PREFIX_BYTES;
+  readonly #maxRequestBytes: number;
+
+  constructor(maxRequestBytes: number) {
+    this.#maxRequestBytes = maxRequestBytes;
+  }
 
   /** Length of the incomplete message. */
   get restBytes(): number {
@@ -248,7 +251,7 @@ class Frames {
         throw new EtcdError(12, "compressed messages are not supported");
       }
       const length = view.getUint32(1);
-      if (length > MAX_REQUEST_BYTES) throw etcdError("tooLarge");
+      checkRequestBytes(length, this.#maxRequestBytes);
       const end = at + PREFIX_BYTES + length;
       if (end > bytes.length) {
         this.#needed = end - at;

@@ -5,5 +5,6 @@
  */
 export type { ApiOptions } from "./api.ts";
 export type { ClusterOptions } from "./cluster.ts";
+export { MAX_ENTRY_BYTES, REQUEST_LIMIT } from "./limits.ts";
 export { EtcdServer, type EtcdServerOptions } from "./server.ts";
 export type { KvGroup, StoreOptions } from "./store.ts";

@@ -5,6 +5,7 @@
  */
 import { keyFilter, type KvWatcher } from "@balsa/raft/internal";
 import type { KvChange, KvRange, KvRevision } from "@balsa/raft/machines/kv";
+import { etcdError } from "./errors.ts";
 import { bytesOf, rangeOf } from "./keys.ts";
 import { compactedAt } from "./kv.ts";
 import type { Message, Reply } from "./messages.ts";
@@ -17,11 +18,8 @@ import {
 } from "./service.ts";
 import { type EtcdStore, isBeginning, keyValue } from "./store.ts";
 
-/**
- * Time between two progress notifications. Only watches without events send
- * them, and only if the client asks for them.
- */
-const PROGRESS_MS = 600_000;
+/** A quiet watch may always be this many revisions behind its stream. */
+const MIN_PROGRESS_REVISIONS = 100;
 /** Events are sent together until they have about this size. */
 const BATCH_BYTES = 1024 * 1024;
 /** Maximum size of the events that all watches of a stream have not sent yet. */
@@ -54,6 +52,12 @@ interface Watch {
   readonly contains: (key: string) => boolean;
   /** The first revision that the client wants. */
   readonly from: number;
+  /**
+   * The watch gets no progress notification before this revision. Some clients
+   * continue at the revision of a notification, and would then get events that
+   * they do not want.
+   */
+  readonly progressFrom: number;
   /** Types of changes that the client does not want. */
   readonly excluded: ReadonlySet<KvChange["type"]>;
   readonly fragment: boolean;
@@ -68,16 +72,21 @@ interface Watch {
   bytes: number;
 }
 
-/** Returns the methods of the service. */
+/**
+ * Returns the methods of the service.
+ *
+ * @param progressMs Time between two progress notifications of a quiet watch.
+ */
 export function watchMethods(
   store: EtcdStore,
+  progressMs: number,
 ): Readonly<Record<string, Method>> {
   const turns = new Turns(CHECKS_PER_TURN);
   return {
     Watch: stream(
       "WatchRequest",
       "WatchResponse",
-      (client) => new WatchStream(store, client, turns),
+      (client) => new WatchStream(store, client, turns, progressMs),
     ),
   };
 }
@@ -108,7 +117,12 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #closing = new AbortController();
   readonly #timer: ReturnType<typeof setInterval>;
 
-  constructor(store: EtcdStore, client: Client<WatchResponse>, turns: Turns) {
+  constructor(
+    store: EtcdStore,
+    client: Client<WatchResponse>,
+    turns: Turns,
+    progressMs: number,
+  ) {
     this.#store = store;
     this.#client = client;
     this.#turns = turns;
@@ -116,7 +130,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     store.machine.watchers.add(this);
     this.#timer = setInterval(
       () => void this.#next(() => this.#notify()),
-      PROGRESS_MS,
+      progressMs,
     );
     void this.#follow();
   }
@@ -137,8 +151,10 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
           await this.#send({ watchId, canceled: true });
         }
       } else if (
-        progressRequest !== undefined &&
-        [...this.#watches.values()].every((watch) => this.#hasBegun(watch))
+        progressRequest !== undefined && this.#watches.size > 0 &&
+        [...this.#watches.values()].every((watch) =>
+          this.last >= watch.progressFrom
+        )
       ) {
         await this.#send({ watchId: NO_WATCH });
       }
@@ -195,7 +211,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   async #create(request: Message<"WatchCreateRequest">): Promise<void> {
     const { filters, key, rangeEnd, startRevision, watchId } = request;
     const range = rangeOf(key.length === 0 ? ZERO : key, rangeEnd);
-    const reason = this.#watches.has(watchId) && watchId !== 0
+    const reason = startRevision < 0
+      ? etcdError("compacted").message
+      : this.#watches.has(watchId) && watchId !== 0
       ? "mvcc: duplicate watch ID provided on the WatchStream"
       : isEmpty(range)
       ? "mvcc: watcher range is empty"
@@ -213,7 +231,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     while (watchId === 0 && this.#watches.has(this.#nextId)) this.#nextId += 1;
     const id = watchId === 0 ? this.#nextId++ : watchId;
     let from = startRevision;
-    if (startRevision <= 0) {
+    if (startRevision === 0) {
       // The client wants only new changes, so first apply all committed writes.
       // This step fails without a quorum, but the group cannot commit new
       // changes without a quorum either.
@@ -228,6 +246,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       id,
       contains: keyFilter(range),
       from,
+      progressFrom: startRevision || now,
       excluded: new Set(
         filters.map((filter) => filter === "NOPUT" ? "put" : "delete"),
       ),
@@ -289,6 +308,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       }
       for (const watch of watches) await this.#flush(watch);
       this.#flushed = batch.through;
+      for (const watch of watches) {
+        if (this.#needsProgress(watch)) await this.#sendProgress(watch);
+      }
     }
   }
 
@@ -373,21 +395,29 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   }
 
   /**
-   * Returns false if a watch begins at a later revision. The client then gets no
-   * notification, because it would continue its watch at the revision of the
-   * notification, and would get events that it does not want.
+   * Returns true if the client would continue a watch in the older half of the
+   * history. Many writes to other keys can push this revision out of the
+   * history before the next timer. If this member then failed, the watch would
+   * end as compacted on the next member.
    */
-  #hasBegun({ from }: Watch): boolean {
-    return from <= this.last + 1;
+  #needsProgress({ progressNotify, sent }: Watch): boolean {
+    if (!progressNotify) return false;
+    const half = (this.last - this.#store.machine.oldestRevision) / 2;
+    return this.last - sent >= Math.max(half, MIN_PROGRESS_REVISIONS);
+  }
+
+  /** Sends a progress notification if the watch wants one. */
+  async #sendProgress(watch: Watch): Promise<void> {
+    if (!watch.progressNotify || this.last < watch.progressFrom) return;
+    watch.sent = this.last;
+    await this.#send({ watchId: watch.id });
   }
 
   /** Sends a progress notification for each silent watch that wants one. */
   async #notify(): Promise<void> {
     await this.#sendChanges();
     for (const watch of this.#watches.values()) {
-      if (watch.isSilent && watch.progressNotify && this.#hasBegun(watch)) {
-        await this.#send({ watchId: watch.id });
-      }
+      if (watch.isSilent) await this.#sendProgress(watch);
       watch.isSilent = true;
     }
   }

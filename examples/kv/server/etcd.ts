@@ -19,6 +19,8 @@ import { askMember, clusterOf } from "../http/receiver.ts";
 /** The route with which members ask each other for {@linkcode etcdUrl}. */
 export const ETCD_PATH = "/etcd";
 
+/** The election timeout of etcd, for which its clients are made. */
+const ETCD_ELECTION_MS = 1_000;
 /** How long another member may take to respond. */
 const RESPONSE_MS = 1_000;
 /** Time until a member is asked again. */
@@ -45,9 +47,9 @@ export interface EtcdParts {
  * @throws {ExitError} Code 4, if the server cannot listen on the address.
  */
 export async function startEtcd(
-  { deployment, etcd, etcdAdvertise, timeoutMs }: Pick<
+  { deployment, electionMs, etcd, etcdAdvertise, timeoutMs }: Pick<
     ServeConfig,
-    "deployment" | "etcd" | "etcdAdvertise" | "timeoutMs"
+    "deployment" | "electionMs" | "etcd" | "etcdAdvertise" | "timeoutMs"
   >,
   { app, clientAddress, credentials, ...parts }: EtcdParts,
 ): Promise<EtcdServer | undefined> {
@@ -67,6 +69,7 @@ export async function startEtcd(
       ...parts,
       ...etcd,
       timeoutMs,
+      noLeaderMs: 3 * Math.max(electionMs, ETCD_ELECTION_MS),
       tls: credentials.http,
       readOnly: [LOCK_PREFIX, CATALOG_PREFIX],
       authenticate: tokens.client && allows("client"),

@@ -38,6 +38,7 @@ import {
   type Credentials,
   readCredentials,
 } from "./credentials.ts";
+import { MAX_ENTRY_BYTES } from "../etcd/mod.ts";
 import { startEtcd } from "./etcd.ts";
 import {
   EXIT,
@@ -318,8 +319,13 @@ async function startHost(
 /** Returns the options of this host's member of a group. */
 function optionsOf(config: ServeConfig, number: number): NamedGroupOptions {
   return {
-    // Watches use the machine's own history, and not the change feed.
-    limits: { timeoutMs: config.timeoutMs, maxFeedEntries: 0 },
+    limits: {
+      timeoutMs: config.timeoutMs,
+      // Watches use the machine's own history, and not the change feed.
+      maxFeedEntries: 0,
+      // Another member may accept larger requests of etcd clients than this one.
+      maxEntryBytes: MAX_ENTRY_BYTES,
+    },
     // Clients may create thousands of groups, so let the idle ones sleep.
     tuning: {
       quiesceTicks: number === FIRST_GROUP ? 0 : SLEEP_TICKS,

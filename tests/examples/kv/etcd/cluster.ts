@@ -1,6 +1,10 @@
 /** Starts members in this process that serve etcd clients, for tests. */
 import { assert } from "@std/assert";
-import { EtcdServer, type EtcdServerOptions } from "@balsa/kv/etcd";
+import {
+  EtcdServer,
+  type EtcdServerOptions,
+  MAX_ENTRY_BYTES,
+} from "@balsa/kv/etcd";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
@@ -45,6 +49,7 @@ export async function withMembers(
       id,
       members: addresses,
       machine,
+      limits: { maxEntryBytes: MAX_ENTRY_BYTES },
     });
     const server = await EtcdServer.listen({
       group,

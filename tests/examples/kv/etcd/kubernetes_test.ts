@@ -91,7 +91,7 @@ describe("The calls of the Kubernetes API server", () => {
     withMembers(1, async ({ client }) => {
       const registry = new Registry(client);
       const status = await client.call(STATUS, {});
-      assert(status.version >= "3.5.13" && status.leader === 1);
+      assert(status.version === "3.5.30" && status.leader === 1);
 
       const first = await registry.put("a", "1", 0);
       assert(typeof first === "number");

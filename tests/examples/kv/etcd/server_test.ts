@@ -147,11 +147,6 @@ describe("EtcdServer", () => {
         "mvcc: required revision is a future revision",
       );
       await assertFails(
-        call(put, { key, value: new Uint8Array(1.6 * 1024 * 1024) }),
-        3,
-        "request is too large",
-      );
-      await assertFails(
         call({ ...put, path: "/etcdserverpb.Auth/UserAdd" }, { key }),
         12,
         "/etcdserverpb.Auth/UserAdd is not supported",

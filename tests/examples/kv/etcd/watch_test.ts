@@ -146,12 +146,54 @@ describe("watches of EtcdServer", () => {
     }),
   );
 
+  it(
+    "are refused as compacted if their first revision is negative",
+    onOneMember(async ({ client }) => {
+      const stream = client.stream(watch);
+      stream.send({ createRequest: { ...ALL, startRevision: -1 } });
+      await stream.until((responses) => responses.length === 1);
+      const { canceled, cancelReason, created, watchId } = stream.responses[0]!;
+      assertEquals([watchId, created, canceled], [-1, true, true]);
+      assertMatch(cancelReason, /^etcdserver: mvcc: .* compacted$/);
+    }),
+  );
+
+  it("can continue on another member after 12,000 writes to other keys", () =>
+    withMembers(2, async (first, second) => {
+      assert(first !== undefined && second !== undefined);
+      const key = new TextEncoder().encode("quiet");
+      const stream = first.client.stream(watch);
+      stream.send({ createRequest: { key, progressNotify: true } });
+      // The member responds to this request after all earlier changes.
+      const createAnother = async (watchId: number) => {
+        stream.send({ createRequest: { key, watchId } });
+        await stream.until((all) => all.some((it) => it.watchId === watchId));
+      };
+      await createAnother(7);
+      const commands = Array.from({ length: 1_000 }, () => put("busy"));
+      for (let count = 0; count < 12; count++) {
+        await first.group.propose({ type: "batch", commands });
+      }
+      await createAnother(8);
+      const of = (id: number) =>
+        stream.responses.filter((it) => it.watchId === id);
+      assertEquals(of(7).length, 1, "it has not asked for notifications");
+      // The first member is lost now, without a last notification.
+      const startRevision = of(0).at(-1)!.header!.revision + 1;
+      await second.group.propose(put("quiet"));
+      const next = second.client.stream(watch);
+      next.send({ createRequest: { key, startRevision } });
+      await next.until((responses) => responses.length === 2);
+      assertEquals(next.responses[1]?.events[0]?.kv?.key, key);
+    }, { progressMs: 600_000 }));
+
   it("report no progress before the revision from which a client watches", () =>
     withMembers(1, async (member) => {
       assert(member !== undefined);
       const { group, machine } = member;
       await group.propose(put("a"));
-      const method = watchMethods(new EtcdStore({ group, machine })).Watch;
+      const method =
+        watchMethods(new EtcdStore({ group, machine }), 5_000).Watch;
       assert(method?.type === "stream");
       /** The names of the fields of each response. */
       const responses: string[][] = [];
@@ -164,20 +206,21 @@ describe("watches of EtcdServer", () => {
         end: (error) => assertEquals(error, undefined),
       });
       const askForProgress = async () => {
-        // The interval of the notifications for watches with `progress_notify`.
-        mock.timers.tick(600_000);
+        mock.timers.tick(5_000);
         await receiver.receive({ progress_request: {} });
         return responses.splice(0);
       };
       const key = btoa("b");
+      const withoutWatches = await askForProgress();
       await receiver.receive({
-        create_request: { key, start_revision: 3, progress_notify: true },
+        create_request: { key, start_revision: 2, progress_notify: true },
       });
       const before = await askForProgress();
       await group.propose(put("a"));
       const after = await askForProgress();
       receiver.close();
       mock.timers.reset();
+      assertEquals(withoutWatches, []);
       assertEquals(before, [["header", "created"]]);
       assertEquals(after, [["header"], ["header", "watch_id"]]);
     }));
@@ -186,7 +229,8 @@ describe("watches of EtcdServer", () => {
     withMembers(1, async (member) => {
       assert(member !== undefined);
       const { group, machine } = member;
-      const method = watchMethods(new EtcdStore({ group, machine })).Watch;
+      const method =
+        watchMethods(new EtcdStore({ group, machine }), 5_000).Watch;
       assert(method?.type === "stream");
       let tick = 0;
       const timer = setInterval(() => tick += 1, 0);
@@ -230,7 +274,8 @@ describe("watches of EtcdServer", () => {
           { type: "delete", key: "a" },
           ...Array.from({ length: count - 2 }, () => put("a")),
         );
-        const method = watchMethods(new EtcdStore({ group, machine })).Watch;
+        const method =
+          watchMethods(new EtcdStore({ group, machine }), 5_000).Watch;
         assert(method?.type === "stream");
         const responses: string[] = [];
         const receiver = method.open(JSON_FORMAT, {

@@ -43,6 +43,7 @@ describe("The list of members for etcd clients", () => {
       const server = await startEtcd({
         deployment: "kv",
         etcd: at,
+        electionMs: 500,
         etcdAdvertise: null,
         timeoutMs: 10_000,
       }, {
