@@ -1,10 +1,17 @@
 /**
- * Writes the reference in `docs/cli.md` from the table of commands. With
- * `--check`, writes nothing and fails if the page is out of date.
+ * Writes the reference in `docs/cli.md` from the table of commands, and
+ * `docs/kv-settings.md` from the settings of the key-value server. With `--check`,
+ * writes nothing and fails if a page is out of date.
  *
  * @module
  */
-import type { Command, FlagSpec } from "../src/admin/cli/command.ts";
+import { CLUSTER, SERVE, SHARED } from "../examples/kv/config/settings.ts";
+import { flagsOf, type Settings } from "../examples/kv/config/sources.ts";
+import {
+  type Command,
+  type FlagSpec,
+  variableOf,
+} from "../src/admin/cli/command.ts";
 import {
   ANY_GROUP,
   BALSA,
@@ -50,3 +57,31 @@ const common = [
   listOf(COMMON),
 ];
 writePage(PAGE, [introduction, MARK, ...common, ...sections].join("\n\n"));
+
+const SETTINGS_PAGE = "docs/kv-settings.md";
+const SETTINGS_MARK =
+  "<!-- `deno task doc:cli` writes the rest of this page from examples/kv/config/settings.ts. -->";
+
+/** Describes the settings, except those that `others` has too. */
+function settingsOf(settings: Settings, others?: Settings): string {
+  return flagsOf(settings).filter(({ name }) => !others?.shape[name])
+    .map((flag) =>
+      `- \`${termOf(flag)}\`, \`${variableOf(flag.name)}\`: ${flag.help}${
+        flag.range === undefined ? "" : `; ${flag.range}`
+      }`
+    ).join("\n");
+}
+
+writePage(
+  SETTINGS_PAGE,
+  [
+    Deno.readTextFileSync(SETTINGS_PAGE).split(SETTINGS_MARK)[0],
+    SETTINGS_MARK,
+    "## One member: `kv serve`",
+    settingsOf(SERVE, SHARED),
+    "## Three members on this host: `kv cluster`",
+    settingsOf(CLUSTER, SHARED),
+    "## Both commands",
+    settingsOf(SHARED),
+  ].join("\n\n"),
+);

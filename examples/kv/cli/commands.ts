@@ -19,7 +19,8 @@ import {
   WAIT,
 } from "@balsa/raft/internal/cli";
 import { readClusterConfig, readServeConfig } from "../config/config.ts";
-import { CLUSTER_FLAGS, SERVE_FLAGS } from "../config/flags.ts";
+import { CLUSTER, SERVE } from "../config/settings.ts";
+import { flagsOf } from "../config/sources.ts";
 import manifest from "../deno.json" with { type: "json" };
 import { runCluster } from "../server/launcher.ts";
 import { processIo } from "../util/process_io.ts";
@@ -105,7 +106,7 @@ const SECTIONS: Program["sections"] = {
     cluster: {
       takes: "",
       help: "run three members on this host (the default)",
-      flags: CLUSTER_FLAGS,
+      flags: flagsOf(CLUSTER),
       examples: ["", "--data /tmp/kv --http-port 7001"],
       notes: SOURCES,
       isServer: true,
@@ -115,7 +116,7 @@ const SECTIONS: Program["sections"] = {
     serve: {
       takes: "",
       help: "run one member",
-      flags: SERVE_FLAGS,
+      flags: flagsOf(SERVE),
       examples: [
         "--raft 10.0.0.1:9001 --members 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001 --http 10.0.0.1:8001 --secret-file secret",
         "--raft kv-1.kv:9001 --members kv:9001 --expect 3 --http kv-1.kv:8001 --secret-file secret",

@@ -1,106 +1,204 @@
 /**
- * Reads single settings from the flags, the environment and the configuration
- * file.
+ * The settings of the servers. Each name is a flag, a key in the configuration
+ * file and, as `BALSA_<NAME>`, an environment variable. The help, the completion,
+ * the types and `docs/kv-settings.md` come from these schemas too.
  *
  * @module
  */
-import { readFileSync } from "node:fs";
-import { messageOf } from "@balsa/raft/internal";
-import { type FlagSpec, usage, variableOf } from "@balsa/raft/internal/cli";
 import * as z from "zod";
+import { LOG_LEVELS } from "../util/log.ts";
+import * as form from "./forms.ts";
 
-/** The flags and the environment variables of the process. */
-export interface ConfigSources {
-  readonly flags: ReadonlyMap<string, string>;
-  readonly env: Readonly<Record<string, string | undefined>>;
-}
+/** Number of members that the launcher starts. */
+export const CLUSTER_SIZE = 3;
 
-const switchSchema = z.union([
-  z.boolean(),
-  z.enum(["true", "false"]).transform((word) => word === "true"),
-]);
+const KIB = 2 ** 10;
+const MIB = 2 ** 20;
+const GIB = 2 ** 30;
 
-/** Finds settings by precedence and remembers the source of each one. */
-export class Settings {
-  readonly #specs: readonly FlagSpec[];
-  readonly #sources: ConfigSources;
-  readonly #file: ReadonlyMap<string, unknown>;
-  readonly #path: string;
+/** Files with certificates, tokens and secrets. */
+export const CREDENTIAL_FILES = z.object({
+  "token-file": form.file.optional().describe(
+    "file with the token that clients must send; must be equal on all members",
+  ),
+  "admin-token-file": form.file.optional().describe(
+    "file with the token that operators must send; must be equal on all members",
+  ),
+  "http-tls-cert": form.file.optional().describe(
+    "certificate for clients, in PEM; turns on HTTPS",
+  ),
+  "http-tls-key": form.file.optional().describe(
+    "private key of --http-tls-cert, in PEM",
+  ),
+  "client-ca": form.file.optional().describe(
+    "authorities of client certificates, in PEM; the ports for HTTP and etcd then demand one",
+  ),
+  "ca": form.file.optional().describe(
+    "authorities of the members' --http-tls-cert, in PEM (--tls-ca, or those of the system)",
+  ),
+  "secret-file": form.file.optional().describe(
+    "file with the secret of the members, at least 32 bytes; must be equal on all members",
+  ),
+  "tls-cert": form.file.optional().describe(
+    "certificate of this member for other members, in PEM; turns on TLS between members",
+  ),
+  "tls-key": form.file.optional().describe(
+    "private key of --tls-cert, in PEM",
+  ),
+  "tls-ca": form.file.optional().describe(
+    "authorities of the members' --tls-cert, in PEM",
+  ),
+});
 
-  /** @throws {ExitError} Code 2, if the configuration file is wrong. */
-  constructor(specs: readonly FlagSpec[], sources: ConfigSources) {
-    this.#specs = specs;
-    this.#sources = sources;
-    this.#path = sources.flags.get("config") ||
-      sources.env[variableOf("config")] || "";
-    this.#file = this.#path === "" ? new Map() : readConfigFile(this.#path);
-    for (const name of this.#file.keys()) this.#checkKnown(name);
-  }
+/** Settings of `serve` that the launcher also has and passes on. */
+export const SHARED = z.object({
+  "transport": form.choice("tcp", "http").default("tcp").describe(
+    "protocol between members",
+  ),
+  "timeout": form.time("100ms", "10m").optional().describe(
+    "how long a request waits for a leader and a quorum (5s, or three times --election-timeout)",
+  ),
+  "election-timeout": form.time("100ms", "5s").prefault("500ms").describe(
+    "shortest time without a leader after which a member starts an election",
+  ),
+  "deployment": form.name.default("kv").describe(
+    "name of the cluster; members of other clusters are refused",
+  ),
+  "lease-reads": form.onOff().describe(
+    "serve lease reads without a message round; must be equal on all members",
+  ),
+  "snapshot-entries": form.count(1).default(100_000).describe(
+    "number of entries between snapshots",
+  ),
+  "snapshot-trailing": form.count(0).default(10_000).describe(
+    "entries to keep below a snapshot for slow followers",
+  ),
+  ...CREDENTIAL_FILES.shape,
+  "history": form.count(1).default(10_000).describe(
+    "changes to keep for watches and reads of the past; must be equal on all members",
+  ),
+  "history-bytes": form.bytes(1).default(256 * MIB).describe(
+    "limit for the size of the old values in --history; above it, a group keeps fewer changes; must be equal on all members",
+  ),
+  "max-store-bytes": form.bytes(1).default(2 * GIB).describe(
+    "memory for keys and values at which a group refuses new data; must be equal on all members",
+  ),
+  "etcd-max-request-bytes": form.bytes(KIB, 10 * MIB).default(1.5 * MIB)
+    .describe(
+      "largest request from a client of etcd",
+    ),
+  "etcd-progress-ms": form.time("100ms", "1440m").prefault("5s").describe(
+    "time between progress notifications for idle watches of etcd clients",
+  ),
+  "log-format": form.choice("text", "json").default("text").describe(
+    "form of the log lines on standard error",
+  ),
+  "log-level": form.choice(...LOG_LEVELS).default("info").describe(
+    "write only log lines of this level or a more important one",
+  ),
+  "segment-bytes": form.bytes(4 * KIB, GIB).default(64 * MIB).describe(
+    "size of a log segment",
+  ),
+  "config": form.file.optional().describe(
+    "JSON file with settings; its keys are flag names",
+  ),
+});
 
-  /**
-   * Returns a setting, or `undefined` if it is not set.
-   *
-   * @param wanted Completes the error message, for example `expected a port`.
-   * @throws {ExitError} Code 2, if the schema refuses the value.
-   */
-  read<T>(name: string, schema: z.ZodType<T>, wanted: string): T | undefined {
-    const found = this.#find(name);
-    if (found === undefined) return undefined;
-    const parsed = schema.safeParse(found.value);
-    if (parsed.success) return parsed.data;
-    throw usage(
-      `Cannot use --${name}${found.from}: it is ${
-        JSON.stringify(found.value)
-      }, ${wanted}`,
-    );
-  }
+/** Settings of `serve`, which runs one member. */
+export const SERVE = z.object({
+  "raft": form.reachableAddress.optional().describe(
+    "address at which other members reach this member (with --id, its address in --members)",
+  ),
+  "members": form.members.optional().describe(
+    "Raft addresses of the members, with ids only for --id; a server without data bootstraps a cluster with them, joins theirs, or replaces its old member",
+  ),
+  "expect": form.count(1, form.MAX_MEMBERS).optional().describe(
+    "number of servers that bootstrap a cluster, if --members is one DNS name for all of them",
+  ),
+  "id": form.count(1).optional().describe(
+    "id of this member (chosen by the cluster)",
+  ),
+  "http": form.hostPort.optional().describe(
+    "address for clients; port 0 selects a free port (127.0.0.1:8001, or 8000 + --id)",
+  ),
+  "etcd": form.hostPort.optional().describe(
+    "address for clients of etcd; port 0 selects a free port (none)",
+  ),
+  "etcd-advertise": form.reachableAddress.optional().describe(
+    "address of this member in `etcdctl member list` (host of --advertise, port of --etcd)",
+  ),
+  "raft-listen": form.fixedAddress.optional().describe(
+    "address to listen on for members, for example behind NAT (same as --raft)",
+  ),
+  "insecure": form.onOff().describe(
+    "let members on other hosts connect without --tls-cert or --secret-file",
+  ),
+  "advertise": form.reachableAddress.optional().describe(
+    "address of this member in redirects; required if --http is 0.0.0.0 or [::] (same as --http)",
+  ),
+  "host-names": form.hostNames.optional().describe(
+    "additional host names of this server, for browsers and for backups without tokens",
+  ),
+  "data": form.directory.optional().describe(
+    "data directory of this member, created if missing (data/member, or data/member-ID with --id)",
+  ),
+  "join": form.onOff().describe(
+    "never bootstrap a cluster; with --id, wait until an operator adds this member with `kv add`",
+  ),
+  "moved": form.onOff().describe(
+    "use the new addresses in --raft and --members after this member, or all members, moved",
+  ),
+  "recheck": form.groupIndexes.optional().describe(
+    "start a member that stopped with `diverged` at this index of this group (INDEX alone: group 1); it serves when a new comparison confirms its state",
+  ),
+  ...SHARED.shape,
+  "autopilot": form.count(3).optional().describe(
+    "keep N voters: promote a learner for each lost voter, and remove surplus members; use it on all members (off)",
+  ),
+  "autopilot-after": form.time("10s").optional().describe(
+    "time without contact after which --autopilot replaces a member (10m)",
+  ),
+  "autopilot-keep": form.memberIds.optional().describe(
+    "learners that --autopilot neither promotes nor removes",
+  ),
+  "autopilot-dry-run": form.onOff().describe(
+    "only log what --autopilot would do",
+  ),
+  "drain": form.time("0", "10m").prefault("1s").describe(
+    "how long a stopping member still serves requests while /readyz responds with 503",
+  ),
+  "exit-with-stdin": form.onOff().describe("stop when standard input ends"),
+});
 
-  /** Reads an on/off setting, which is off by default. */
-  isOn(name: string): boolean {
-    return this.read(name, switchSchema, "expected true or false") ?? false;
-  }
+/** Settings of the launcher, which runs three members on this host. */
+export const CLUSTER = z.object({
+  "data": form.directory.default("data").describe(
+    "directory that holds the members' data directories",
+  ),
+  "http-port": form.firstPort(CLUSTER_SIZE).default(8001).describe(
+    "HTTP port of member 1; members 2 and 3 use the next ports",
+  ),
+  "etcd-port": form.firstPort(CLUSTER_SIZE).optional().describe(
+    "port of member 1 for clients of etcd; members 2 and 3 use the next ports (--http-port plus 100)",
+  ),
+  "raft-port": form.firstPort(CLUSTER_SIZE).default(9001).describe(
+    "Raft port of member 1; members 2 and 3 use the next ports",
+  ),
+  ...SHARED.shape,
+});
 
-  /** Returns true if a setting is set. */
-  has(name: string): boolean {
-    return this.#find(name) !== undefined;
-  }
-
-  #find(name: string): { value: unknown; from: string } | undefined {
-    const flag = this.#sources.flags.get(name);
-    if (flag !== undefined) return { value: flag, from: "" };
-    const variable = variableOf(name);
-    const value = this.#sources.env[variable];
-    // Treat empty variables as unset, because shells and containers often
-    // create them.
-    if (value !== undefined && value !== "") {
-      return { value, from: ` from ${variable}` };
-    }
-    return this.#file.has(name)
-      ? { value: this.#file.get(name), from: ` from ${this.#path}` }
-      : undefined;
-  }
-
-  #checkKnown(name: string): void {
-    if (name !== "config" && this.#specs.some((spec) => spec.name === name)) {
-      return;
-    }
-    throw usage(
-      `Cannot use the configuration file ${this.#path}: unknown setting "${name}"`,
-    );
-  }
-}
-
-function readConfigFile(path: string): ReadonlyMap<string, unknown> {
-  try {
-    const parsed: unknown = JSON.parse(readFileSync(path, "utf8"));
-    const isObject = Object.getPrototypeOf(parsed ?? 0) === Object.prototype;
-    if (isObject) return new Map(Object.entries(Object(parsed)));
-  } catch (error) {
-    throw usage(
-      `Cannot read the configuration file ${path}: ${messageOf(error)}`,
-    );
-  }
-  throw usage(
-    `Cannot read the configuration file ${path}: expected one JSON object`,
-  );
-}
+/** The settings that work only together with others. */
+export const NEEDS: {
+  readonly [name in keyof typeof SERVE.shape]?:
+    readonly (keyof typeof SERVE.shape)[];
+} = {
+  "http-tls-cert": ["http-tls-key"],
+  "http-tls-key": ["http-tls-cert"],
+  "client-ca": ["http-tls-cert"],
+  "tls-cert": ["tls-key", "tls-ca"],
+  "tls-key": ["tls-cert"],
+  "tls-ca": ["tls-cert"],
+  "autopilot-after": ["autopilot"],
+  "autopilot-keep": ["autopilot"],
+  "autopilot-dry-run": ["autopilot"],
+};

@@ -36,9 +36,9 @@ export interface HttpCertificateOptions {
 
 /** Returns the hosts that a member gives to clients and other members. */
 export function httpHostsOf(
-  { advertise, etcdAdvertise, http }: ServeConfig,
+  { advertise, "etcd-advertise": etcdAdvertise, http }: ServeConfig,
 ): readonly string[] {
-  const hostOf = (address: string | null) => parseHostPort(address ?? "")?.host;
+  const hostOf = (address = "") => parseHostPort(address)?.host;
   return [hostOf(advertise) ?? http.host, hostOf(etcdAdvertise) ?? []].flat();
 }
 

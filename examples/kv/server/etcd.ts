@@ -47,13 +47,11 @@ export interface EtcdParts {
  * @throws {ExitError} Code 4, if the server cannot listen on the address.
  */
 export async function startEtcd(
-  { deployment, electionMs, etcd, etcdAdvertise, timeoutMs }: Pick<
-    ServeConfig,
-    "deployment" | "electionMs" | "etcd" | "etcdAdvertise" | "timeoutMs"
-  >,
+  config: ServeConfig,
   { app, clientAddress, credentials, ...parts }: EtcdParts,
 ): Promise<EtcdServer | undefined> {
-  if (etcd === null) return undefined;
+  const { deployment, etcd } = config;
+  if (etcd === undefined) return undefined;
   const { tokens } = credentials;
   const urls = new MemberUrls(parts, credentials, deployment);
   const allows = (need: "client" | "admin") => (password: string) => {
@@ -68,8 +66,10 @@ export async function startEtcd(
     const server = await EtcdServer.listen({
       ...parts,
       ...etcd,
-      timeoutMs,
-      noLeaderMs: 3 * Math.max(electionMs, ETCD_ELECTION_MS),
+      timeoutMs: config.timeout,
+      maxRequestBytes: config["etcd-max-request-bytes"],
+      progressMs: config["etcd-progress-ms"],
+      noLeaderMs: 3 * Math.max(config["election-timeout"], ETCD_ELECTION_MS),
       tls: credentials.http,
       readOnly: [LOCK_PREFIX, CATALOG_PREFIX],
       authenticate: tokens.client && allows("client"),
@@ -78,7 +78,7 @@ export async function startEtcd(
     });
     const { hostname, protocol } = new URL(urlOf(clientAddress));
     // Clients of etcd need the port, even if it is the default of the protocol.
-    const address = etcdAdvertise ?? `${hostname}:${server.port}`;
+    const address = config["etcd-advertise"] ?? `${hostname}:${server.port}`;
     app.etcdUrl = urls.own = `${protocol}//${address}`;
     return server;
   } catch (error) {

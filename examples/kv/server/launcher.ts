@@ -9,7 +9,8 @@ import { join } from "node:path";
 import process from "node:process";
 import type { Readable } from "node:stream";
 import { EXIT, type ExitCode } from "@balsa/raft/internal/cli";
-import { CLUSTER_SIZE, type ClusterConfig } from "../config/config.ts";
+import type { ClusterConfig } from "../config/config.ts";
+import { CLUSTER_SIZE, SHARED } from "../config/settings.ts";
 import { type ProcessIo, stopRequested } from "../util/process_io.ts";
 import { selfCommand } from "./self.ts";
 
@@ -52,7 +53,10 @@ export async function runCluster(
   config: ClusterConfig,
   io: ProcessIo,
 ): Promise<ExitCode> {
-  io.log.settings = config.log;
+  io.log.settings = {
+    format: config["log-format"],
+    level: config["log-level"],
+  };
   const asked = stopRequested({ withStdin: false });
   const members: Member[] = [];
   for (let id = 1; id <= CLUSTER_SIZE; id += 1) {
@@ -94,7 +98,7 @@ function startMember(
   io: ProcessIo,
 ): Member {
   const self = selfCommand();
-  const scheme = config.files["http-tls-cert"] === undefined ? "http" : "https";
+  const scheme = config["http-tls-cert"] === undefined ? "http" : "https";
   const args = [...self.args, ...serveArguments(id, config)];
   const child = spawn(self.executable, [...args, "--exit-with-stdin"], {
     env: memberEnvironment(),
@@ -123,8 +127,8 @@ function startMember(
   child.stdin?.on("error", () => {});
   return {
     id,
-    url: `${scheme}://127.0.0.1:${config.httpPort + id - 1}`,
-    etcd: `127.0.0.1:${config.etcdPort + id - 1}`,
+    url: `${scheme}://127.0.0.1:${config["http-port"] + id - 1}`,
+    etcd: `127.0.0.1:${config["etcd-port"] + id - 1}`,
     command: [self.executable, ...args].map(quote).join(" "),
     child,
     ready,
@@ -145,55 +149,35 @@ function memberEnvironment(): Record<string, string | undefined> {
 function serveArguments(id: number, config: ClusterConfig): string[] {
   const members: string[] = [];
   for (let peer = 1; peer <= CLUSTER_SIZE; peer += 1) {
-    members.push(`${peer}=127.0.0.1:${config.raftPort + peer - 1}`);
+    members.push(`${peer}=127.0.0.1:${config["raft-port"] + peer - 1}`);
   }
   return [
     "serve",
     "--id",
     `${id}`,
     "--http",
-    `127.0.0.1:${config.httpPort + id - 1}`,
+    `127.0.0.1:${config["http-port"] + id - 1}`,
     "--etcd",
-    `127.0.0.1:${config.etcdPort + id - 1}`,
+    `127.0.0.1:${config["etcd-port"] + id - 1}`,
     "--raft",
-    `127.0.0.1:${config.raftPort + id - 1}`,
+    `127.0.0.1:${config["raft-port"] + id - 1}`,
     "--data",
     join(config.data, `member-${id}`),
     "--members",
     members.join(","),
-    "--transport",
-    config.transport,
-    "--timeout",
-    `${config.timeoutMs}ms`,
-    "--election-timeout",
-    `${config.electionMs}ms`,
-    "--deployment",
-    config.deployment,
-    "--snapshot-entries",
-    `${config.snapshotEntries}`,
-    "--snapshot-trailing",
-    `${config.snapshotTrailing}`,
-    ...Object.entries(config.files).flatMap(([name, path]) => [
-      `--${name}`,
-      path,
-    ]),
-    "--history",
-    `${config.history}`,
-    "--history-bytes",
-    `${config.historyBytes}`,
-    "--max-store-bytes",
-    `${config.maxStoreBytes}`,
-    "--segment-bytes",
-    `${config.segmentBytes}`,
-    "--log-format",
-    config.log.format,
-    "--log-level",
-    config.log.level,
+    ...sharedArguments(config),
     // Stop serving immediately, because all members stop together.
     "--drain",
     "0",
-    ...(config.leaseReads ? ["--lease-reads"] : []),
   ];
+}
+
+function sharedArguments(config: ClusterConfig): string[] {
+  return SHARED.keyof().options.flatMap((name) => {
+    const value = config[name] ?? false;
+    if (name === "config" || value === false) return [];
+    return value === true ? [`--${name}`] : [`--${name}`, `${value}`];
+  });
 }
 
 function announce(members: readonly Member[], io: ProcessIo): void {
@@ -245,12 +229,12 @@ function startFailure({ code }: Ending): ExitCode {
  */
 async function stopMembers(
   all: readonly Member[],
-  { timeoutMs }: ClusterConfig,
+  { timeout }: ClusterConfig,
   io: ProcessIo,
 ): Promise<boolean> {
   const members = all.filter(({ child }) => isRunning(child));
   for (const { child } of members) signal(child, "SIGTERM");
-  const limitMs = timeoutMs + STOP_MS;
+  const limitMs = timeout + STOP_MS;
   const timer = setTimeout(() => {
     io.log.error(`killing the members: they did not stop within ${limitMs} ms`);
     for (const { child } of members) signal(child, "SIGKILL");

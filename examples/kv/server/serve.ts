@@ -116,15 +116,15 @@ export async function serve(
   io: ProcessIo,
 ): Promise<ExitCode> {
   const { log } = io;
-  log.settings = config.log;
-  if (config.id !== null) log.fields = { member: config.id };
+  log.settings = { format: config["log-format"], level: config["log-level"] };
+  if (config.id !== undefined) log.fields = { member: config.id };
   // Listen for signals before the first await, so that an early signal does not
   // interrupt the start.
-  const asked = stopRequested({ withStdin: config.exitWithStdin });
+  const asked = stopRequested({ withStdin: config["exit-with-stdin"] });
   const advertised = parseHostPort(config.advertise ?? "")?.host ?? [];
-  const shares = shareFiles(config.etcd !== null);
+  const shares = shareFiles(config.etcd !== undefined);
   const credentials = readCredentials(
-    config.files,
+    config,
     (line, level) => log[level](`the member ${line}`),
     httpHostsOf(config),
   );
@@ -132,9 +132,12 @@ export async function serve(
   const transport = makeTransport(config, credentials, shares.peers);
   setInterval(credentials.readChanged, CHECK_FILES_MS).unref();
   const app = new KvApp({
-    timeoutMs: config.timeoutMs,
+    timeoutMs: config.timeout,
     deployment: config.deployment,
-    hostNames: config.hostNames.concat(config.http.host, advertised),
+    hostNames: [config.http.host].concat(
+      advertised,
+      config["host-names"] ?? [],
+    ),
     tokens: credentials.tokens,
     maxWatches: Math.floor(
       (shares.clients - reservedOf(shares.clients)) * WATCH_SHARE,
@@ -176,7 +179,7 @@ export async function serve(
     read: () => connections.evictedCount,
   });
   const http = formatHostPort(server.address);
-  const { data: directory, id, segmentBytes } = config;
+  const { data: directory, id = null, "segment-bytes": segmentBytes } = config;
   const storage = new MemberStorage({ directory, segmentBytes }, id);
   const scheme = credentials.http === undefined ? "" : "https://";
   const clientAddress = `${scheme}${config.advertise ?? http}`;
@@ -215,16 +218,24 @@ export async function serve(
     machine,
     maxConnections: shares.etcd,
   }).catch(undo);
-  if (config.autopilot !== null) {
+  if (config.autopilot !== undefined) {
     // The other groups follow the members of the first one.
-    void runAutopilot(group, config.autopilot);
+    void runAutopilot(group, {
+      voters: config.autopilot,
+      goneMs: config["autopilot-after"],
+      keep: config["autopilot-keep"],
+      dryRun: config["autopilot-dry-run"],
+    });
   }
   if (config.moved) {
     log.info(
       `member ${group.id} moved to ${host.address}; if the other members are running, also run: kv move ${group.id}=${host.address}`,
     );
   }
-  if (config.raftListen === null && await isUnreachable(config, host.address)) {
+  if (
+    config["raft-listen"] === undefined &&
+    await isUnreachable(config, host.address)
+  ) {
     log.warn(
       `member ${group.id} listens at ${host.address}, a loopback address that other hosts cannot reach; see --raft-listen`,
     );
@@ -242,7 +253,7 @@ export async function serve(
   }
   const page = `${scheme || "http://"}${config.advertise ?? http}/`;
   // The launcher prints the address of the dashboard itself.
-  if (!config.exitWithStdin) log.info(`the dashboard is at ${page}`);
+  if (!config["exit-with-stdin"]) log.info(`the dashboard is at ${page}`);
   const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
   io.out(`ready id=${group.id} http=${http} raft=${host.address}${etcdPart}`);
   const ending = new AbortController();
@@ -257,10 +268,10 @@ export async function serve(
     // still learn the reason.
     await sleep(LAST_REPORT_MS);
   }
-  const graceMs = config.timeoutMs + HTTP_GRACE_MS;
+  const graceMs = config.timeout + HTTP_GRACE_MS;
   const code = await shutDownOnSignal(catalog, {
     signal: ending.signal,
-    drainMs: typeof reason === "string" ? config.drainMs : 0,
+    drainMs: typeof reason === "string" ? config.drain : 0,
     graceMs,
     exit: false,
     async close() {
@@ -296,10 +307,12 @@ async function startHost(
     return await RaftHost.start({
       deployment: config.deployment,
       tuning: {
-        tickMs: Math.round(config.electionMs / DEFAULT_CONFIG.electionTicks),
+        tickMs: Math.round(
+          config["election-timeout"] / DEFAULT_CONFIG.electionTicks,
+        ),
         flightRecorder: true,
       },
-      address: config.raft ?? undefined,
+      address: config.raft,
       recovery: { moved: config.moved },
       ...parts,
     });
@@ -307,7 +320,7 @@ async function startHost(
     if (error instanceof TlsCredentialsError) {
       throw usage(`${error.message}. Check --tls-cert and --tls-ca`);
     }
-    if (error instanceof RangeError && config.raft === null) {
+    if (error instanceof RangeError && config.raft === undefined) {
       // After `force-new-cluster`, only the log contains the new address.
       const { hasData } = parts.storage;
       throw lacksAddress(config, hasData ? "withoutAddress" : "empty");
@@ -320,7 +333,7 @@ async function startHost(
 function optionsOf(config: ServeConfig, number: number): NamedGroupOptions {
   return {
     limits: {
-      timeoutMs: config.timeoutMs,
+      timeoutMs: config.timeout,
       // Watches use the machine's own history, and not the change feed.
       maxFeedEntries: 0,
       // Another member may accept larger requests of etcd clients than this one.
@@ -329,11 +342,11 @@ function optionsOf(config: ServeConfig, number: number): NamedGroupOptions {
     // Clients may create thousands of groups, so let the idle ones sleep.
     tuning: {
       quiesceTicks: number === FIRST_GROUP ? 0 : SLEEP_TICKS,
-      leaseReads: config.leaseReads,
+      leaseReads: config["lease-reads"],
     },
     snapshots: {
-      entries: config.snapshotEntries,
-      trailing: config.snapshotTrailing,
+      entries: config["snapshot-entries"],
+      trailing: config["snapshot-trailing"],
     },
     recovery: { recheck: config.recheck?.[number] },
   };
@@ -371,8 +384,8 @@ async function startMember(
   const newMachine = () =>
     new KvMachine({
       history: config.history,
-      historyBytes: config.historyBytes,
-      maxBytes: config.maxStoreBytes,
+      historyBytes: config["history-bytes"],
+      maxBytes: config["max-store-bytes"],
       shareValues: true,
     });
   // If the disk fails, thousands of groups can stop at once.
@@ -382,10 +395,10 @@ async function startMember(
   try {
     const machine = newMachine();
     const catalog = await startCatalog(host, {
-      id: id ?? undefined,
+      id,
       // With `--id` and `--join`, the list only tells this member's address.
-      members: id !== null && join && !moved ? undefined : members,
-      join: join && (id === null || !moved),
+      members: id !== undefined && join && !moved ? undefined : members,
+      join: join && (id === undefined || !moved),
       signal: waiting.signal,
       ...optionsOf(config, FIRST_GROUP),
       machine,
@@ -438,7 +451,7 @@ function makeTransport(
     tls,
     ...secret && { secret },
     insecure: config.insecure,
-    listen: config.raftListen ?? undefined,
+    listen: config["raft-listen"],
     maxInbound: Math.floor(files * 2 / 3),
     maxHalfOpen: Math.min(Math.floor(files / 3), 64),
   };
@@ -451,7 +464,7 @@ function makeTransport(
   // The address may come from the data directory, so it is not known earlier.
   const start = transport.start.bind(transport);
   transport.start = async (identity, handler) => {
-    await refuseInsecure(config.raftListen ?? identity.address);
+    await refuseInsecure(config["raft-listen"] ?? identity.address);
     await start(identity, handler);
   };
   return transport;

@@ -11,7 +11,8 @@ import {
   readClusterConfig,
   readServeConfig,
 } from "../../../../examples/kv/config/config.ts";
-import type { ConfigSources } from "../../../../examples/kv/config/settings.ts";
+import type { ConfigSources } from "../../../../examples/kv/config/sources.ts";
+import { REQUEST_LIMIT } from "../../../../examples/kv/etcd/limits.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const MEMBERS = "1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003";
@@ -28,7 +29,32 @@ function assertUsage(read: () => unknown, message: string): void {
   assertEquals(error.exitCode, EXIT.usage);
 }
 
+/** The defaults that a member and the launcher have in common. */
+const DEFAULTS = {
+  transport: "tcp",
+  timeout: 5_000,
+  "election-timeout": 500,
+  deployment: "kv",
+  "lease-reads": false,
+  "snapshot-entries": 100_000,
+  "snapshot-trailing": 10_000,
+  history: 10_000,
+  "history-bytes": 2 ** 28,
+  "max-store-bytes": 2 ** 31,
+  "etcd-max-request-bytes": REQUEST_LIMIT.default,
+  "etcd-progress-ms": 5_000,
+  "segment-bytes": 64 << 20,
+  "log-format": "text",
+  "log-level": "info",
+} as const;
+
 describe("readServeConfig()", () => {
+  it("shows the placeholder and the default of a setting in the help", () => {
+    const flags = KV.sections["Servers"]?.["serve"]?.flags ?? [];
+    const drain = flags.find(({ name }) => name === "drain");
+    assertEquals([drain?.value, drain?.help.slice(-5)], ["TIME", " (1s)"]);
+  });
+
   it("accepts the examples in the help", () => {
     for (const example of KV.sections["Servers"]?.["serve"]?.examples ?? []) {
       const words = example.split(" ");
@@ -49,33 +75,15 @@ describe("readServeConfig()", () => {
         { id: 3, address: "127.0.0.1:9003" },
       ],
       http: { host: "127.0.0.1", port: 8002 },
-      etcd: null,
-      etcdAdvertise: null,
-      advertise: null,
-      hostNames: [],
       raft: "127.0.0.1:9002",
-      raftListen: null,
       insecure: false,
       moved: false,
-      recheck: undefined,
       data: join("data", "member-2"),
-      transport: "tcp",
-      timeoutMs: 5_000,
-      electionMs: 500,
-      deployment: "kv",
-      leaseReads: false,
-      snapshotEntries: 100_000,
-      snapshotTrailing: 10_000,
-      history: 10_000,
-      historyBytes: 2 ** 28,
-      maxStoreBytes: 2 ** 31,
-      files: {},
-      segmentBytes: 64 << 20,
-      log: { format: "text", level: "info" },
+      ...DEFAULTS,
       join: false,
-      autopilot: null,
-      drainMs: 1_000,
-      exitWithStdin: false,
+      "autopilot-dry-run": false,
+      "drain": 1_000,
+      "exit-with-stdin": false,
     });
   });
 
@@ -111,6 +119,7 @@ describe("readServeConfig()", () => {
       BALSA_EXIT_WITH_STDIN: "true",
     }));
     assertEquals(config, {
+      ...DEFAULTS,
       id: 7,
       members: [
         { id: 3, address: "node-3.example:9003" },
@@ -118,32 +127,31 @@ describe("readServeConfig()", () => {
       ],
       http: { host: "0.0.0.0", port: 0 },
       etcd: { host: "::1", port: 2379 },
-      etcdAdvertise: "node-7.example:12379",
+      "etcd-advertise": "node-7.example:12379",
       advertise: "node-7.example:80",
-      hostNames: ["kv.example", "other"],
+      "host-names": ["kv.example", "other"],
       raft: "[::1]:9007",
-      raftListen: "0.0.0.0:9001",
+      "raft-listen": "0.0.0.0:9001",
       insecure: false,
       moved: true,
       recheck: { 1: 57, 7: 12 },
       data: "/srv/kv",
       transport: "http",
-      timeoutMs: 250,
-      electionMs: 500,
+      "timeout": 250,
       deployment: "orders",
-      leaseReads: true,
-      snapshotEntries: 500,
-      snapshotTrailing: 0,
-      history: 10_000,
-      historyBytes: 2 ** 28,
-      maxStoreBytes: 2 ** 31,
-      files: {},
-      segmentBytes: 65_536,
-      log: { format: "json", level: "warn" },
+      "lease-reads": true,
+      "snapshot-entries": 500,
+      "snapshot-trailing": 0,
+      "segment-bytes": 65_536,
+      "log-format": "json",
+      "log-level": "warn",
       join: true,
-      autopilot: { voters: 5, goneMs: 5_400_000, keep: [6, 7], dryRun: true },
-      drainMs: 0,
-      exitWithStdin: true,
+      autopilot: 5,
+      "autopilot-after": 5_400_000,
+      "autopilot-keep": [6, 7],
+      "autopilot-dry-run": true,
+      "drain": 0,
+      "exit-with-stdin": true,
     });
   });
 
@@ -151,7 +159,7 @@ describe("readServeConfig()", () => {
     const config = readServeConfig(
       sources({ id: "1", members: MEMBERS }, { BALSA_TIMEOUT: "" }),
     );
-    assertEquals(config.timeoutMs, 5_000);
+    assertEquals(config.timeout, 5_000);
   });
 
   const times: readonly [string, number][] = [
@@ -163,7 +171,7 @@ describe("readServeConfig()", () => {
   for (const [text, timeoutMs] of times) {
     it(`reads --timeout ${text} as ${timeoutMs} ms`, () => {
       const flags = { id: "1", members: MEMBERS, timeout: text };
-      assertEquals(readServeConfig(sources(flags)).timeoutMs, timeoutMs);
+      assertEquals(readServeConfig(sources(flags)).timeout, timeoutMs);
     });
   }
 
@@ -190,7 +198,7 @@ describe("readServeConfig()", () => {
 
   it("does not require --members if the member has data", () => {
     const config = readServeConfig(sources({ id: "1", data: tmpdir() }));
-    assertEquals(config.raft, null);
+    assertEquals(config.raft, undefined);
     assertEquals(config.members, []);
   });
 
@@ -199,7 +207,7 @@ describe("readServeConfig()", () => {
     const { data, http, id, members, raft } = readServeConfig(sources(flags));
     assertEquals(
       [id, raft, members, http.port, data],
-      [null, "b:1", ["a:1", "b:1"], 8001, join("data", "member")],
+      [undefined, "b:1", ["a:1", "b:1"], 8001, join("data", "member")],
     );
   });
 
@@ -260,6 +268,8 @@ describe("readServeConfig()", () => {
     [{ "raft-listen": "9001" }, "Cannot use --raft-listen"],
     [{ "http-tls-cert": "a" }, "--http-tls-cert without --http-tls-key"],
     [{ "tls-ca": "a", "tls-key": "a" }, "--tls-key without --tls-cert"],
+    [{ "client-ca": "a" }, "--client-ca without --http-tls-cert"],
+    [{ "etcd-max-request-bytes": "10485761" }, `to ${REQUEST_LIMIT.highest}`],
     [{ "autopilot-keep": "4" }, "--autopilot-keep without --autopilot"],
     [{ "autopilot-after": "10m" }, "--autopilot-after without --autopilot"],
     [
@@ -343,8 +353,8 @@ describe("the configuration file", () => {
       { id: 1, address: "a:1" },
       { id: 3, address: "c:3" },
     ]);
-    assertEquals(read.timeoutMs, 400);
-    assertEquals(read.exitWithStdin, true);
+    assertEquals(read.timeout, 400);
+    assertEquals(read["exit-with-stdin"], true);
   });
 
   it("is overridden by environment variables, and both are overridden by flags", () => {
@@ -362,7 +372,7 @@ describe("the configuration file", () => {
       ),
     );
     assertEquals(read.data, "flag");
-    assertEquals(read.timeoutMs, 2_000);
+    assertEquals(read.timeout, 2_000);
     assertEquals(read.deployment, "file");
   });
 
@@ -400,22 +410,10 @@ describe("readClusterConfig()", () => {
   it("uses the ports 8001 and 9001 and the directory `data` by default", () => {
     assertEquals(readClusterConfig(sources({})), {
       data: "data",
-      httpPort: 8001,
-      etcdPort: 8101,
-      raftPort: 9001,
-      transport: "tcp",
-      timeoutMs: 5_000,
-      electionMs: 500,
-      deployment: "kv",
-      leaseReads: false,
-      snapshotEntries: 100_000,
-      snapshotTrailing: 10_000,
-      history: 10_000,
-      historyBytes: 2 ** 28,
-      maxStoreBytes: 2 ** 31,
-      files: {},
-      segmentBytes: 64 << 20,
-      log: { format: "text", level: "info" },
+      "http-port": 8001,
+      "etcd-port": 8101,
+      "raft-port": 9001,
+      ...DEFAULTS,
     });
   });
 

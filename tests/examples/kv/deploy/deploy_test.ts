@@ -43,8 +43,8 @@ for (const [name, grace] of Object.entries(files)) {
   it(`examples/kv/deploy/${name} gives a member enough time to stop`, () => {
     const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
     const seconds = Number(grace.exec(text)?.[1]);
-    const { drainMs, timeoutMs } = configIn(text, OWN);
-    assert(seconds * 1_000 >= drainMs + timeoutMs + STOP_MS, `${seconds}`);
+    const { drain, timeout } = configIn(text, OWN);
+    assert(seconds * 1_000 >= drain + timeout + STOP_MS, `${seconds}`);
   });
 }
 
@@ -57,7 +57,7 @@ for (const [name, limit] of Object.entries(memory)) {
   it(`examples/kv/deploy/${name} limits the store to a third of the memory`, () => {
     const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
     const bytes = Number(limit.exec(text)?.[1]) * 2 ** 30;
-    const { maxStoreBytes } = configIn(text, OWN);
+    const maxStoreBytes = configIn(text, OWN)["max-store-bytes"];
     assert(3 * maxStoreBytes <= bytes, `${maxStoreBytes} of ${bytes}`);
   });
 }

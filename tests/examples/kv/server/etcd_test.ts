@@ -1,6 +1,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { startEtcd } from "../../../../examples/kv/server/etcd.ts";
+import { readServeConfig } from "../../../../examples/kv/config/config.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
 import { type Rpc, status, TestClient } from "../etcd/client.ts";
 import { onOneMember } from "../etcd/cluster.ts";
@@ -41,11 +42,11 @@ describe("The list of members for etcd clients", () => {
         },
       });
       const server = await startEtcd({
-        deployment: "kv",
+        ...readServeConfig({
+          flags: new Map([["id", "1"], ["raft", "a:1"], ["timeout", "10s"]]),
+          env: {},
+        }),
         etcd: at,
-        electionMs: 500,
-        etcdAdvertise: null,
-        timeoutMs: 10_000,
       }, {
         app: { etcdUrl: null },
         clientAddress: "127.0.0.1:1",

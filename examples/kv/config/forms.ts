@@ -1,0 +1,192 @@
+/**
+ * The forms of the settings' values, as zod schemas. Each of them accepts text,
+ * as in a flag or an environment variable, and JSON of the configuration file.
+ *
+ * @module
+ */
+import type { MemberAddress } from "@balsa/raft";
+import { parseTime } from "@balsa/raft/internal/cli";
+import * as z from "zod";
+import { formatHostPort, isWildcard, parseHostPort } from "../util/address.ts";
+
+/** How the help and the error messages name a form. */
+export interface Form {
+  /** The placeholder of the value. An on/off flag has none. */
+  readonly value?: string;
+  /** Follows the word "expected" in an error message. */
+  readonly expected: string;
+  /** The limits of a number or a time, for the reference. */
+  readonly range?: string;
+}
+
+/** The form of each schema in this module. */
+export const FORMS = z.registry<Form>();
+
+/** The largest number of addresses in `--members`. */
+export const MAX_MEMBERS = 99;
+
+/** Describes an address for other hosts in error messages. */
+export const REACHABLE =
+  "a HOST:PORT that others can reach, not 0.0.0.0 or [::]";
+
+function form<T extends z.ZodType>(schema: T, names: Form): T {
+  FORMS.add(schema, names);
+  return schema;
+}
+
+/** A list, which is separated by commas in text. */
+function list<T>(item: z.ZodType<T>): z.ZodType<T[]> {
+  return z.union([z.int(), z.string().max(1 << 16)])
+    .transform((text): unknown => `${text}`.split(",")).pipe(z.array(item));
+}
+
+/** A flag without a value, which is off by default. */
+export function onOff(): z.ZodDefault<z.ZodType<boolean>> {
+  const word = z.stringbool({ truthy: ["true"], falsy: ["false"] });
+  return form(z.union([z.boolean(), word]), { expected: "true or false" })
+    .default(false);
+}
+
+/** One of these words. */
+export function choice<const T extends readonly string[]>(
+  ...words: T
+): z.ZodType<T[number]> {
+  return form(z.enum(words), {
+    value: words.join("|"),
+    expected: words.length > 2
+      ? `one of ${words.join(", ")}`
+      : words.join(" or "),
+  });
+}
+
+/** A whole number between the limits, which are inclusive. */
+export function count(
+  least: number,
+  most = Infinity,
+  value = "N",
+): z.ZodType<number> {
+  const digits = z.string().regex(/^\d{1,15}$/).transform(Number);
+  const limits = z.int().min(least).max(most);
+  const range = most === Infinity
+    ? `at least ${least}`
+    : `from ${least} to ${most}`;
+  return form(z.union([z.int(), digits]).pipe(limits), {
+    value,
+    range,
+    expected: `a whole number ${most === Infinity ? "of " : ""}${range}`,
+  });
+}
+
+/** A size in bytes. */
+export function bytes(least: number, most = Infinity): z.ZodType<number> {
+  return count(least, most, "BYTES");
+}
+
+/** The first of `size` consecutive ports. */
+export function firstPort(size: number): z.ZodType<number> {
+  const most = 65_536 - size;
+  const expected = `a port from 1 to ${most}`;
+  return form(count(1, most), { value: "PORT", expected });
+}
+
+/** A time such as `5s`. The result is in milliseconds. */
+export function time(least: string, most?: string): z.ZodType<number> {
+  const text = z.string().regex(/^\d{1,9}(ms|s|m)?$/).transform(parseTime);
+  const limits = z.int().min(parseTime(least))
+    .max(most === undefined ? Infinity : parseTime(most));
+  const range = most ? `from ${least} to ${most}` : `at least ${least}`;
+  return form(z.union([z.number(), text]).pipe(limits), {
+    range,
+    value: "TIME",
+    expected: `a time ${
+      most ? "" : "of "
+    }${range} (ms, s or m; a plain number is in milliseconds)`,
+  });
+}
+
+export const file = form(z.string().min(1).max(4096), {
+  value: "FILE",
+  expected: "the path of a file",
+});
+
+export const directory = form(z.string().min(1).max(4096), {
+  value: "DIR",
+  expected: "a directory",
+});
+
+export const name = form(z.string().regex(/^[\x21-\x7e]{1,200}$/), {
+  value: "NAME",
+  expected: "1 to 200 visible ASCII characters",
+});
+
+/** Host names as in the `Host` header, but without a port. */
+export const hostNames = form(list(z.string().regex(/^[\w.-]+$/)), {
+  value: "NAME,…",
+  expected: "NAME,NAME",
+});
+
+export const memberIds = form(list(count(1)), {
+  value: "ID,…",
+  expected: "ids of members, separated by commas",
+});
+
+/** An address to listen on. Port 0 selects a free port. */
+export const hostPort = form(
+  z.string().transform(parseHostPort)
+    .pipe(z.object({ host: z.string(), port: z.int() })),
+  { value: "HOST:PORT", expected: "HOST:PORT" },
+);
+
+const withPort = hostPort.refine(({ port }) => port > 0);
+
+/** An address to listen on, with a port that others can know beforehand. */
+export const fixedAddress = form(withPort.transform(formatHostPort), {
+  value: "HOST:PORT",
+  expected: "HOST:PORT",
+});
+
+/** It is normalized, because members compare addresses as text. */
+export const reachableAddress = form(
+  withPort.refine((address) => !isWildcard(address)).transform(formatHostPort)
+    .refine((address) => URL.canParse(`http://${address}`)),
+  { value: "HOST:PORT", expected: REACHABLE },
+);
+
+const address = z.string().regex(/^[^=]*$/).pipe(reachableAddress);
+const pair = z.string().transform((text): unknown => text.split("="));
+const member = z.tuple([count(1), address]);
+
+/** The addresses of members, either all with ids or all without. */
+export const members = form(
+  z.union([
+    z.union([z.array(address), list(address)]),
+    z.union([
+      z.record(z.string(), z.string())
+        .transform((record): unknown => Object.entries(record))
+        .pipe(z.array(member)),
+      list(pair.pipe(member)),
+    ]).transform((pairs) =>
+      pairs.map(([id, address]): MemberAddress => ({ id, address }))
+        .sort((a, b) => a.id - b.id)
+    ),
+  ]).refine(({ length }) => length >= 1 && length <= MAX_MEMBERS),
+  {
+    value: "[ID=]HOST:PORT,…",
+    expected:
+      `HOST:PORT,HOST:PORT,… or ID=HOST:PORT,ID=HOST:PORT,… with at most ${MAX_MEMBERS} addresses that others can reach, not 0.0.0.0 or [::]`,
+  },
+);
+
+/** Log indexes by the number of their group. An index alone is for group 1. */
+export const groupIndexes = form(
+  list(
+    z.string().transform((item) => item.includes("=") ? item : `1=${item}`)
+      .pipe(pair).pipe(z.tuple([count(1), count(1)])),
+  ).refine((pairs) => new Map(pairs).size === pairs.length)
+    .transform((pairs) => Object.fromEntries(pairs)),
+  {
+    value: "GROUP=INDEX,…",
+    expected:
+      "GROUP=INDEX,GROUP=INDEX,… with each group once, or an INDEX of group 1",
+  },
+);

@@ -1,0 +1,92 @@
+/**
+ * Derives the flags from a schema of settings, and reads the settings from the
+ * flags, the environment and the configuration file, in this order of precedence.
+ *
+ * @module
+ */
+import { readFileSync } from "node:fs";
+import { messageOf } from "@balsa/raft/internal";
+import { type FlagSpec, usage, variableOf } from "@balsa/raft/internal/cli";
+import type * as z from "zod";
+import { type Form, FORMS } from "./forms.ts";
+
+/** The flags and the environment variables of the process. */
+export interface ConfigSources {
+  readonly flags: ReadonlyMap<string, string>;
+  readonly env: Readonly<Record<string, string | undefined>>;
+}
+
+/** A form with a description, and with or without a default. */
+type Setting = z.ZodOptional | z.ZodDefault | z.ZodPrefault;
+
+/** Settings by their names. */
+export type Settings = z.ZodObject<Record<string, Setting>>;
+
+/** Returns the flags of the settings. Their help ends with the default. */
+export function flagsOf({ shape }: Settings): (FlagSpec & Form)[] {
+  return Object.entries(shape).map(([name, { def, description }]) => {
+    const form = FORMS.get(def.innerType);
+    if (form === undefined || description === undefined) {
+      throw new TypeError(
+        `Cannot declare --${name}: expected a schema of forms.ts with a description`,
+      );
+    }
+    const isShown = def.type !== "optional" && form.value !== undefined;
+    const help = isShown ? `${description} (${def.defaultValue})` : description;
+    return { ...form, name, help };
+  });
+}
+
+/**
+ * Reads and checks each setting.
+ *
+ * @throws {ExitError} Code 2, with the setting and its source in the message.
+ */
+export function readSettings<T extends Settings>(
+  schema: T,
+  { env, flags }: ConfigSources,
+): z.output<T> {
+  const path = flags.get("config") || env[variableOf("config")] || "";
+  const file = path === "" ? new Map() : readConfigFile(path);
+  for (const name of file.keys()) {
+    if (name !== "config" && Object.hasOwn(schema.shape, name)) continue;
+    throw usage(
+      `Cannot use the configuration file ${path}: unknown setting "${name}"`,
+    );
+  }
+  const find = (name: string): [value: unknown, from: string] => {
+    if (flags.has(name)) return [flags.get(name), ""];
+    const variable = variableOf(name);
+    // Empty variables count as unset, because shells and containers often
+    // create them.
+    if (env[variable]) return [env[variable], ` from ${variable}`];
+    return [file.get(name), ` from ${path}`];
+  };
+  const values = Object.keys(schema.shape).map((name) => [name, find(name)[0]])
+    .filter(([, value]) => value !== undefined);
+  const { data, error, success } = schema.safeParse(Object.fromEntries(values));
+  if (success) return data;
+  const name = String(error.issues[0]?.path[0]);
+  const [value, from] = find(name);
+  const flag = flagsOf(schema).find((flag) => flag.name === name);
+  throw usage(
+    `Cannot use --${name}${from}: it is ${
+      JSON.stringify(value)
+    }, expected ${flag?.expected}`,
+  );
+}
+
+function readConfigFile(path: string): ReadonlyMap<string, unknown> {
+  try {
+    const parsed: unknown = JSON.parse(readFileSync(path, "utf8"));
+    const isObject = Object.getPrototypeOf(parsed ?? 0) === Object.prototype;
+    if (isObject) return new Map(Object.entries(Object(parsed)));
+  } catch (error) {
+    throw usage(
+      `Cannot read the configuration file ${path}: ${messageOf(error)}`,
+    );
+  }
+  throw usage(
+    `Cannot read the configuration file ${path}: expected one JSON object`,
+  );
+}
