@@ -3,20 +3,32 @@
  *
  * @module
  */
+import type { Hono } from "hono";
 import * as z from "zod";
 import { parseOptions, wholeNumber } from "@balsa/raft/internal";
-import { type ClusterOptions, clusterServices, VERSION } from "./cluster.ts";
+import { authMethods, type AuthOptions } from "./auth.ts";
 import { EtcdError, etcdError } from "./errors.ts";
+import { healthMethods, healthRoutes } from "./health.ts";
 import { kvMethods } from "./kv.ts";
 import { leaseMethods } from "./leases.ts";
 import { REQUEST_LIMIT } from "./limits.ts";
 import { lockServices } from "./locks.ts";
+import { maintenanceMethods, VERSION } from "./maintenance.ts";
+import { memberMethods } from "./members.ts";
+import { CallMetrics } from "./metrics.ts";
 import type { Method, Receiver } from "./service.ts";
 import { EtcdStore, type StoreOptions } from "./store.ts";
-import { watchMethods } from "./watch.ts";
+import { Watches } from "./watch.ts";
 
 /** Settings of {@linkcode Api}. */
-export interface ApiOptions extends StoreOptions, ClusterOptions {
+export interface ApiOptions extends StoreOptions, AuthOptions {
+  /**
+   * Returns the URLs at which etcd clients reach a member, such as
+   * `http://10.0.0.1:2379`. Default: none are known.
+   */
+  readonly clientUrls?:
+    | ((member: number) => readonly string[] | Promise<readonly string[]>)
+    | undefined;
   /**
    * Maximum size of a request in bytes, from 1 KiB to 10 MiB. Larger requests
    * fail with `request is too large`. For more than 6 MiB, start the group with
@@ -40,6 +52,13 @@ export interface ApiOptions extends StoreOptions, ClusterOptions {
    * @default {3_000}
    */
   readonly noLeaderMs?: number | undefined;
+  /**
+   * The server sends two snapshots at a time. If another one waits, it ends
+   * those whose clients have not read for this many milliseconds.
+   *
+   * @default {30_000}
+   */
+  readonly snapshotStallMs?: number | undefined;
 }
 
 const DAY_MS = 86_400_000;
@@ -49,6 +68,7 @@ const SETTINGS = z.object({
   ),
   progressMs: wholeNumber(1, DAY_MS).default(5_000),
   noLeaderMs: wholeNumber(1, DAY_MS).default(3_000),
+  snapshotStallMs: wholeNumber().default(30_000),
 });
 
 /** Time between two checks of the leader and of the open streams. */
@@ -64,6 +84,9 @@ export interface OpenStream {
 export class Api {
   /** See {@linkcode ApiOptions.maxRequestBytes}. */
   readonly maxRequestBytes: number;
+  readonly metrics: CallMetrics;
+  /** The routes `/health`, `/livez` and `/readyz`. */
+  readonly health: Hono;
   readonly #noLeaderMs: number;
   readonly #store: EtcdStore;
   readonly #methods: ReadonlyMap<string, Method>;
@@ -83,21 +106,30 @@ export class Api {
   #hasJoined = false;
 
   constructor(options: ApiOptions) {
-    const { maxRequestBytes, noLeaderMs, progressMs } = parseOptions(
-      "Cannot serve etcd clients",
-      SETTINGS,
-      options,
-    );
+    const { maxRequestBytes, noLeaderMs, progressMs, snapshotStallMs } =
+      parseOptions(
+        "Cannot serve etcd clients",
+        SETTINGS,
+        options,
+      );
     this.maxRequestBytes = maxRequestBytes;
     this.#noLeaderMs = noLeaderMs;
     this.#store = new EtcdStore(options);
     this.#authenticate = options.authenticate;
     this.#authenticateAdmin = options.authenticateAdmin;
+    const { clientUrls = () => [] } = options;
+    const watches = new Watches(this.#store, progressMs);
     const services = {
-      ...clusterServices(this.#store, options),
+      "etcdserverpb.Auth": authMethods(this.#store, options),
+      "etcdserverpb.Cluster": memberMethods(this.#store, clientUrls),
+      "etcdserverpb.Maintenance": maintenanceMethods(
+        this.#store,
+        snapshotStallMs,
+      ),
+      "grpc.health.v1.Health": healthMethods(this.#store),
       ...lockServices(this.#store),
       "etcdserverpb.KV": kvMethods(this.#store),
-      "etcdserverpb.Watch": watchMethods(this.#store, progressMs),
+      "etcdserverpb.Watch": { Watch: watches.method },
       "etcdserverpb.Lease": leaseMethods(this.#store),
     };
     this.#methods = new Map(
@@ -107,6 +139,8 @@ export class Api {
         )
       ),
     );
+    this.metrics = new CallMetrics(this.#methods, () => watches.count);
+    this.health = healthRoutes(this.#store);
     this.#timer = setInterval(() => this.#checkStreams(), CHECK_MS);
   }
 
@@ -153,9 +187,7 @@ export class Api {
    * ready, because it has no data.
    */
   isHealthy(): boolean {
-    const { members, id: self, ready } = this.#store.group.status();
-    const own = members.find(({ id }) => id === self);
-    return ready && own?.role !== "witness";
+    return this.#store.group.status().ready && this.#store.role() !== "witness";
   }
 
   /** @throws {EtcdError} Code 14, if this member is cut off from the leader. */

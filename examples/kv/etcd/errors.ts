@@ -6,8 +6,23 @@
 import { isRaftError } from "@balsa/raft";
 import { messageOf } from "@balsa/raft/internal";
 
-/** The codes of gRPC that this server uses. */
-export type StatusCode = 0 | 3 | 5 | 7 | 8 | 9 | 11 | 12 | 14 | 16;
+/** The codes of gRPC that this server uses, with their names. */
+export const CODE_NAMES = {
+  0: "OK",
+  1: "Canceled",
+  3: "InvalidArgument",
+  5: "NotFound",
+  7: "PermissionDenied",
+  8: "ResourceExhausted",
+  9: "FailedPrecondition",
+  11: "OutOfRange",
+  12: "Unimplemented",
+  14: "Unavailable",
+  16: "Unauthenticated",
+} as const;
+
+/** A code of gRPC. */
+export type StatusCode = keyof typeof CODE_NAMES;
 
 /** A refused request, with a code of gRPC and a text for the client. */
 export class EtcdError extends Error {
@@ -32,6 +47,8 @@ const ERRORS = {
   tooLarge: [3, "request is too large"],
   noUserName: [3, "user name is empty"],
   wrongPassword: [3, "authentication failed, invalid user ID or password"],
+  badPeerUrls: [3, "given member URLs are invalid"],
+  memberNotFound: [5, "member not found"],
   leaseNotFound: [5, "requested lease not found"],
   permissionDenied: [7, "permission denied"],
   tooManyRequests: [8, "too many requests"],
@@ -56,6 +73,9 @@ export function etcdError(name: keyof typeof ERRORS): EtcdError {
   return new EtcdError(code, text);
 }
 
+/** Stands for the outcome of a call whose client has left. */
+export const CANCELED: EtcdError = new EtcdError(1, "request canceled");
+
 /**
  * Converts any error. The result never has the code 2 or 13, because some
  * clients retry a write after these codes.
@@ -77,6 +97,16 @@ export function toEtcdError(error: unknown): EtcdError {
       return etcdError("timeout");
     case "invalidCommand":
       return new EtcdError(3, error.message);
+    case "quorumAtRisk":
+      return new EtcdError(14, "unhealthy cluster");
+    case "changePending":
+    case "conflict":
+    case "invalidChange":
+    case "unknownMember":
+    case "removedMember":
+    case "unreachable":
+      // An operator's change of the members or the leader has failed.
+      return new EtcdError(9, error.message);
     default:
       return etcdError("stopped");
   }

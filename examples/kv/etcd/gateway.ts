@@ -54,6 +54,7 @@ const PREFIX = /^\/v3(alpha|beta)?(?=\/)/;
 /** The status for each code of gRPC. */
 const STATUS: Readonly<Record<StatusCode, number>> = {
   0: 200,
+  1: 408,
   3: 400,
   5: 404,
   7: 403,

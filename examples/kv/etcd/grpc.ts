@@ -4,6 +4,7 @@
  * @module
  */
 import type { Duplex } from "node:stream";
+import { gunzipSync } from "node:zlib";
 import type { Api, OpenStream } from "./api.ts";
 import { type Clients, REQUEST_BYTES } from "./clients.ts";
 import {
@@ -15,10 +16,16 @@ import {
   type Http2Call,
   Http2Connection,
 } from "@balsa/raft/internal";
-import { EtcdError, toEtcdError } from "./errors.ts";
+import { CANCELED, EtcdError, toEtcdError } from "./errors.ts";
 import { checkRequestBytes } from "./limits.ts";
-import { PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
-import type { Receiver, StreamMethod, UnaryMethod } from "./service.ts";
+import type { CountCall } from "./metrics.ts";
+import { malformed, PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
+import {
+  type Receiver,
+  type StreamMethod,
+  Turns,
+  type UnaryMethod,
+} from "./service.ts";
 
 /** Limits of each connection. */
 const LIMITS = {
@@ -41,6 +48,9 @@ const MAX_MESSAGE_LENGTH = 300;
  */
 const MAX_REFUSED = 100;
 
+/** Limits the bytes that are decompressed before sockets and timers get a turn. */
+const inflating = new Turns(1024 * 1024);
+
 const FIRST_HEADERS = {
   ":status": "200",
   "content-type": "application/grpc",
@@ -53,6 +63,7 @@ interface Client {
   readonly api: Api;
   readonly clients: Clients;
   readonly socket: Duplex;
+  readonly count: CountCall;
 }
 
 /** Handles the calls of a connection. All connections share `clients`. */
@@ -64,23 +75,27 @@ export function serveGrpc(
   let refused = 0;
   const open = (call: Http2Call, headers: Headers): CallHandler => {
     refused += 1;
+    const path = headers.get(":path") ?? "";
+    const count = api.metrics.begin(path);
     try {
-      const method = api.methodOf(headers.get(":path") ?? "");
+      const method = api.methodOf(path);
       api.authorize(method, headers.get("token"));
       checkHeaders(headers);
       refused = method.isOpen === true ? refused - 1 : 0;
       const needsLeader = headers.has("hasleader");
       if (needsLeader) api.requireLeader();
       return method.type === "unary"
-        ? respondOnce(call, method, { api, clients, socket })
+        ? respondOnce(call, method, { api, clients, count, socket })
         : openStream(call, method, {
           api,
           clients,
+          count,
           socket,
           needsLeader,
           token: headers.get("token"),
         });
     } catch (error) {
+      count(error);
       if (refused > MAX_REFUSED) call.cancel(ERROR.calm);
       else fail(call, error);
       return { data() {}, end() {}, close() {} };
@@ -100,7 +115,7 @@ function checkHeaders(headers: Headers): void {
     throw new EtcdError(12, `the method is ${method}, expected POST`);
   }
   const encoding = headers.get("grpc-encoding") ?? "identity";
-  if (encoding !== "identity") {
+  if (encoding !== "identity" && encoding !== "gzip") {
     throw new EtcdError(12, `compression with ${encoding} is not supported`);
   }
 }
@@ -108,14 +123,18 @@ function checkHeaders(headers: Headers): void {
 function respondOnce(
   call: Http2Call,
   method: UnaryMethod,
-  { api, clients, socket }: Client,
+  { api, clients, count, socket }: Client,
 ): CallHandler {
   const { unfinished } = clients;
   const frames = new Frames(api.maxRequestBytes);
+  const refuse = (error: unknown) => {
+    count(error);
+    fail(call, error);
+  };
   const stop = () =>
-    fail(call, new EtcdError(8, "the request did not arrive completely"));
+    refuse(new EtcdError(8, "the request did not arrive completely"));
   unfinished.add(call, REQUEST_BYTES, stop);
-  let request: Uint8Array | undefined;
+  let request: Frame | undefined;
   const closing = new AbortController();
   let finish = () => {};
   return {
@@ -125,26 +144,34 @@ function respondOnce(
         // Copy the request. The chunk can be a small part of a large buffer,
         // which would otherwise stay in memory.
         const [message] = frames.split(chunk);
-        request ??= message && new Uint8Array(message);
+        request ??= message &&
+          { ...message, bytes: new Uint8Array(message.bytes) };
       } catch (error) {
-        fail(call, error);
+        refuse(error);
       }
     },
     end() {
       unfinished.remove(call);
       if (request === undefined) {
-        return fail(call, new EtcdError(3, "the request is incomplete"));
+        return refuse(new EtcdError(3, "the request is incomplete"));
       }
       finish = clients.begin(socket);
-      method.respond(PROTOBUF, request, closing.signal).then((response) => {
+      const respond = (bytes: Uint8Array) =>
+        method.respond(PROTOBUF, bytes, closing.signal);
+      const responded = request.isCompressed
+        ? inflate(request.bytes, api.maxRequestBytes).then(respond)
+        : respond(request.bytes);
+      responded.then((response) => {
+        count();
         call.sendHeaders(HEADERS, false);
         void call.sendData(response);
         call.sendHeaders(SUCCESS, true);
-      }, (error) => fail(call, error));
+      }, refuse);
     },
     close() {
       unfinished.remove(call);
       finish();
+      count(CANCELED);
       closing.abort();
     },
   };
@@ -153,7 +180,7 @@ function respondOnce(
 function openStream(
   call: Http2Call,
   method: StreamMethod,
-  { api, clients, socket, ...needs }: Client & OpenStream,
+  { api, clients, count, socket, ...needs }: Client & OpenStream,
 ): CallHandler {
   const { held } = clients;
   const frames = new Frames(api.maxRequestBytes);
@@ -162,6 +189,7 @@ function openStream(
   const end = (error?: unknown) => {
     if (isOver) return;
     isOver = true;
+    count(error);
     forget();
     receiver.close();
     call.sendHeaders(error === undefined ? SUCCESS : statusOf(error), true);
@@ -180,8 +208,12 @@ function openStream(
       held.add(frames, bytes, () => call.cancel(ERROR.calm));
       received = received.then(async () => {
         const before = frames.restBytes;
-        for (const request of frames.split(chunk)) {
-          if (!isOver) await receiver.receive(request);
+        for (const { bytes, isCompressed } of frames.split(chunk)) {
+          const request = isCompressed
+            ? await inflate(bytes, api.maxRequestBytes)
+            : bytes;
+          if (isOver) break;
+          await receiver.receive(request);
         }
         held.remove(frames, bytes + before - frames.restBytes);
       }).catch((error) => {
@@ -194,6 +226,7 @@ function openStream(
     close() {
       held.remove(frames);
       finish();
+      count(CANCELED);
       end();
     },
   };
@@ -217,6 +250,26 @@ function statusOf(
   });
 }
 
+/** @throws {EtcdError} If the message is too long, or not in the format gzip. */
+async function inflate(bytes: Uint8Array, limit: number): Promise<Uint8Array> {
+  // The last four bytes declare the length.
+  const length = bytes.subarray(-4).reduceRight((sum, it) => sum * 256 + it, 0);
+  checkRequestBytes(length, limit);
+  await inflating.take(length);
+  try {
+    // A copy has the plain type, and does not share the memory of a pool.
+    return new Uint8Array(gunzipSync(bytes, { maxOutputLength: length || 1 }));
+  } catch {
+    throw malformed("expected gzip");
+  }
+}
+
+/** A message as the client has sent it. */
+interface Frame {
+  readonly bytes: Uint8Array;
+  readonly isCompressed: boolean;
+}
+
 /** Splits the body of a call into messages. */
 class Frames {
   /** The bytes of an incomplete message. */
@@ -234,22 +287,19 @@ class Frames {
     return this.#rest.length;
   }
 
-  /** @throws {EtcdError} If a message is too long or compressed. */
-  split(chunk: Uint8Array): Uint8Array[] {
+  /** @throws {EtcdError} If a message is too long. */
+  split(chunk: Uint8Array): Frame[] {
     let bytes = chunk;
     if (this.#rest.length > 0) {
       this.#rest.add(chunk);
       if (this.#rest.length < this.#needed) return [];
       bytes = this.#rest.take();
     }
-    const messages: Uint8Array[] = [];
+    const messages: Frame[] = [];
     let at = 0;
     this.#needed = PREFIX_BYTES;
     while (bytes.length - at >= PREFIX_BYTES) {
       const view = new DataView(bytes.buffer, bytes.byteOffset + at);
-      if (view.getUint8(0) !== 0) {
-        throw new EtcdError(12, "compressed messages are not supported");
-      }
       const length = view.getUint32(1);
       checkRequestBytes(length, this.#maxRequestBytes);
       const end = at + PREFIX_BYTES + length;
@@ -257,7 +307,10 @@ class Frames {
         this.#needed = end - at;
         break;
       }
-      messages.push(bytes.subarray(at + PREFIX_BYTES, end));
+      messages.push({
+        bytes: bytes.subarray(at + PREFIX_BYTES, end),
+        isCompressed: view.getUint8(0) !== 0,
+      });
       at = end;
     }
     this.#rest.add(bytes.subarray(at));

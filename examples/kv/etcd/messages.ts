@@ -172,6 +172,32 @@ export const MESSAGES = {
     header: "1 ResponseHeader",
     members: "2 repeated Member",
   },
+  MemberAddRequest: {
+    peerUrls: "1 repeated string peerURLs",
+    isLearner: "2 bool isLearner",
+  },
+  MemberAddResponse: {
+    header: "1 ResponseHeader",
+    member: "2 Member",
+    members: "3 repeated Member",
+  },
+  /** The requests that remove, update and promote a member. */
+  MemberRequest: { id: "1 uint64 ID", peerUrls: "2 repeated string peerURLs" },
+  /** The requests and responses without fields. */
+  Empty: {},
+  HashResponse: { header: "1 ResponseHeader", hash: "2 uint32" },
+  HashKVRequest: { revision: "1 int64" },
+  HashKVResponse: {
+    header: "1 ResponseHeader",
+    hash: "2 uint32",
+    compactRevision: "3 int64",
+  },
+  MoveLeaderRequest: { targetId: "1 uint64 targetID" },
+  AuthStatusResponse: {
+    header: "1 ResponseHeader",
+    enabled: "2 bool",
+    authRevision: "3 uint64 authRevision",
+  },
   StatusRequest: {},
   StatusResponse: {
     header: "1 ResponseHeader",
@@ -248,7 +274,7 @@ type Enums = typeof ENUMS;
 export type MessageName = keyof Messages;
 
 /** The value of a field with this type. */
-type Value<T> = T extends "int64" | "uint64" ? number
+type Value<T> = T extends "int64" | "uint64" | "uint32" ? number
   : T extends "bytes" ? Uint8Array
   : T extends "string" ? string
   : T extends "bool" ? boolean

@@ -4,7 +4,7 @@
  * @module
  */
 export type { ApiOptions } from "./api.ts";
-export type { ClusterOptions } from "./cluster.ts";
+export type { AuthOptions } from "./auth.ts";
 export { MAX_ENTRY_BYTES, REQUEST_LIMIT } from "./limits.ts";
 export { EtcdServer, type EtcdServerOptions } from "./server.ts";
 export type { KvGroup, StoreOptions } from "./store.ts";

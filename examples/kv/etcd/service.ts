@@ -19,7 +19,8 @@ export interface UnaryMethod {
   readonly type: "unary";
   /** Whether clients can call the method without a token. */
   readonly isOpen?: boolean | undefined;
-  readonly needsAdmin?: undefined;
+  /** Whether the method needs the administrator's token, if there is one. */
+  readonly needsAdmin?: boolean | undefined;
   /** `closed` aborts when the client no longer waits. */
   respond<D>(format: Format<D>, request: D, closed: AbortSignal): Promise<D>;
 }
@@ -66,6 +67,11 @@ export interface Receiver<Q> {
 
 /** A method of the API. */
 export type Method = UnaryMethod | StreamMethod;
+
+/** Returns a method that needs the administrator's token, if there is one. */
+export function forAdmins(method: Method): Method {
+  return { ...method, needsAdmin: true };
+}
 
 /** Gives sockets and timers a turn. */
 export function pause(): Promise<void> {

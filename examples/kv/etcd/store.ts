@@ -50,17 +50,17 @@ const FIRST_KEY = "etcd";
 export class EtcdStore {
   readonly group: KvGroup;
   readonly machine: KvMachine;
+  readonly timeoutMs: number;
   readonly readOnly: readonly string[];
   readonly #batcher: KvBatcher;
-  readonly #timeoutMs: number;
   #beginning: Promise<unknown> | undefined;
 
   constructor({ group, machine, ...options }: StoreOptions) {
     this.group = group;
     this.machine = machine;
     this.readOnly = options.readOnly ?? [LOCK_PREFIX];
-    this.#timeoutMs = options.timeoutMs ?? 5_000;
-    this.#batcher = new KvBatcher(group, { timeoutMs: this.#timeoutMs });
+    this.timeoutMs = options.timeoutMs ?? 5_000;
+    this.#batcher = new KvBatcher(group, { timeoutMs: this.timeoutMs });
   }
 
   /** Returns the header of a response. Default: the revision of this member. */
@@ -96,8 +96,22 @@ export class EtcdStore {
     consistency: "linearizable" | "stale" = "linearizable",
   ): Promise<KvAnswer> {
     if (this.machine.revision === 0) await this.#begin();
-    const timeoutMs = this.#timeoutMs;
+    const { timeoutMs } = this;
     return await this.group.read(query, { consistency, timeoutMs });
+  }
+
+  /** Returns the role of this member in its group. */
+  role(): string | undefined {
+    const { id, members } = this.group.status();
+    return members.find((member) => member.id === id)?.role;
+  }
+
+  /** Prepares a new store for a call that must also work without a quorum. */
+  async tryToBegin(): Promise<void> {
+    if (this.machine.revision > 0 || this.group.status().leader === null) {
+      return;
+    }
+    await this.#begin().catch(() => {});
   }
 
   /** Waits until this member has all acknowledged writes. */
@@ -111,7 +125,7 @@ export class EtcdStore {
    * this only once, even if many requests arrive at the same time.
    */
   async #begin(): Promise<void> {
-    const timeoutMs = this.#timeoutMs;
+    const { timeoutMs } = this;
     const key = FIRST_KEY;
     this.#beginning ??= this.group.propose({
       type: "txn",

@@ -11,9 +11,9 @@ import { compactedAt } from "./kv.ts";
 import type { Message, Reply } from "./messages.ts";
 import {
   type Client,
-  type Method,
   type Receiver,
   stream,
+  type StreamMethod,
   Turns,
 } from "./service.ts";
 import { type EtcdStore, isBeginning, keyValue } from "./store.ts";
@@ -26,8 +26,10 @@ const BATCH_BYTES = 1024 * 1024;
 const MAX_PENDING_BYTES = 8 * BATCH_BYTES;
 /** Approximate size of an event without its keys and values. */
 const EVENT_BYTES = 48;
-/** Maximum number of watches in one stream. */
-const MAX_WATCHES = 10_000;
+/** Approximate memory that a watch needs without its keys and events. */
+const WATCH_BYTES = 1_024;
+/** Maximum memory for the watches of all clients. */
+const MAX_WATCH_BYTES = 256 * 1024 * 1024;
 /**
  * Number of comparisons between changes and watches before sockets and timers
  * get a turn. These comparisons take a few milliseconds.
@@ -49,6 +51,8 @@ interface Batch {
 
 interface Watch {
   readonly id: number;
+  /** Approximate memory that the watch needs without its events. */
+  readonly size: number;
   readonly contains: (key: string) => boolean;
   /** The first revision that the client wants. */
   readonly from: number;
@@ -72,23 +76,25 @@ interface Watch {
   bytes: number;
 }
 
-/**
- * Returns the methods of the service.
- *
- * @param progressMs Time between two progress notifications of a quiet watch.
- */
-export function watchMethods(
-  store: EtcdStore,
-  progressMs: number,
-): Readonly<Record<string, Method>> {
-  const turns = new Turns(CHECKS_PER_TURN);
-  return {
-    Watch: stream(
-      "WatchRequest",
-      "WatchResponse",
-      (client) => new WatchStream(store, client, turns, progressMs),
-    ),
-  };
+/** The watches of all clients. */
+export class Watches {
+  readonly method: StreamMethod = stream(
+    "WatchRequest",
+    "WatchResponse",
+    (client) => new WatchStream(this, client),
+  );
+  readonly store: EtcdStore;
+  /** Time between two progress notifications of a quiet watch. */
+  readonly progressMs: number;
+  readonly turns: Turns = new Turns(CHECKS_PER_TURN);
+  count = 0;
+  /** Approximate memory that the watches need without their events. */
+  bytes = 0;
+
+  constructor(store: EtcdStore, progressMs: number) {
+    this.store = store;
+    this.progressMs = progressMs;
+  }
 }
 
 /**
@@ -100,6 +106,7 @@ export function watchMethods(
  * change, the watches of this client end as compacted.
  */
 class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
+  readonly #all: Watches;
   readonly #store: EtcdStore;
   readonly #client: Client<WatchResponse>;
   readonly #turns: Turns;
@@ -117,12 +124,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #closing = new AbortController();
   readonly #timer: ReturnType<typeof setInterval>;
 
-  constructor(
-    store: EtcdStore,
-    client: Client<WatchResponse>,
-    turns: Turns,
-    progressMs: number,
-  ) {
+  constructor(all: Watches, client: Client<WatchResponse>) {
+    const { progressMs, store, turns } = all;
+    this.#all = all;
     this.#store = store;
     this.#client = client;
     this.#turns = turns;
@@ -147,7 +151,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       if (createRequest !== undefined) await this.#create(createRequest);
       else if (cancelRequest !== undefined) {
         const { watchId } = cancelRequest;
-        if (this.#watches.delete(watchId)) {
+        if (this.#remove(watchId)) {
           await this.#send({ watchId, canceled: true });
         }
       } else if (
@@ -182,6 +186,23 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     clearInterval(this.#timer);
     this.#store.machine.watchers.delete(this);
     this.#closing.abort();
+    for (const id of this.#watches.keys()) this.#remove(id);
+  }
+
+  #insert(watch: Watch): void {
+    if (this.#closing.signal.aborted) return;
+    this.#watches.set(watch.id, watch);
+    this.#all.count += 1;
+    this.#all.bytes += watch.size;
+  }
+
+  /** Returns false if the stream has no such watch. */
+  #remove(id: number): boolean {
+    const watch = this.#watches.get(id);
+    if (watch === undefined) return false;
+    this.#all.count -= 1;
+    this.#all.bytes -= watch.size;
+    return this.#watches.delete(id);
   }
 
   /**
@@ -217,8 +238,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       ? "mvcc: duplicate watch ID provided on the WatchStream"
       : isEmpty(range)
       ? "mvcc: watcher range is empty"
-      : this.#watches.size >= MAX_WATCHES
-      ? `too many watches: the stream has ${MAX_WATCHES}`
+      : this.#all.bytes >= MAX_WATCH_BYTES
+      ? `too many watches: the member has ${this.#all.count}`
       : undefined;
     if (reason !== undefined) {
       return await this.#send({
@@ -244,6 +265,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     const { fragment, prevKv, progressNotify } = request;
     const watch: Watch = {
       id,
+      size: WATCH_BYTES + 2 * (key.length + rangeEnd.length),
       contains: keyFilter(range),
       from,
       progressFrom: startRevision || now,
@@ -258,7 +280,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       events: [],
       bytes: 0,
     };
-    if (await this.#sendHistory(watch, range)) this.#watches.set(id, watch);
+    if (await this.#sendHistory(watch, range)) this.#insert(watch);
     else await this.#sendCompacted(watch);
   }
 
@@ -330,7 +352,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     const oldest = this.#store.machine.oldestRevision;
     for (const watch of [...this.#watches.values()]) {
       if (watch.from > oldest) continue;
-      this.#watches.delete(watch.id);
+      this.#remove(watch.id);
       await this.#sendCompacted(watch);
     }
     this.last = oldest;

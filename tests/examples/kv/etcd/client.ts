@@ -88,11 +88,30 @@ export const authenticate: Method<"Authenticate"> = method(
 export const alarm: Method<"Alarm"> = method("Maintenance", "Alarm");
 export const snapshot: Method<"Snapshot"> = method("Maintenance", "Snapshot");
 
+export const hashKv: Method<"HashKV"> = method("Maintenance", "HashKV");
+export const memberList: Method<"MemberList"> = method("Cluster", "MemberList");
+
+/** Describes a method of the package `etcdserverpb`, such as `KV/Put`. */
+export function rpc<Q extends MessageName, A extends MessageName>(
+  name: string,
+  request: Q,
+  response: A,
+): Rpc<Q, A> {
+  return { path: `/etcdserverpb.${name}`, request, response };
+}
+
+/** Returns "ok", or the code and the text of the error. */
+export function outcomeOf(call: Promise<unknown>): Promise<string> {
+  return call.then(() => "ok", ({ code, message }) => `${code} ${message}`);
+}
+
 /** A stream of requests and responses. */
 export interface OpenStream<Q extends MessageName, A extends MessageName> {
   /** All responses so far. */
   readonly responses: readonly Message<A>[];
   send(request: Reply<Q>): void;
+  /** Sends bytes as a compressed message. */
+  sendCompressed(bytes: Uint8Array): void;
   /**
    * Waits until the responses pass a test. Rejects if the stream ends before.
    */
@@ -182,6 +201,11 @@ export class TestClient {
       responses,
       ended,
       send: (request) => void stream.write(encodeFrame(rpc.request, request)),
+      sendCompressed(bytes) {
+        const header = Uint8Array.of(1, 0, 0, 0, 0);
+        new DataView(header.buffer).setUint32(1, bytes.length);
+        stream.write(joinBytes([header, bytes]));
+      },
       endRequests: () => void stream.end(),
       pause: () => void stream.pause(),
       resume: () => void stream.resume(),

@@ -21,6 +21,20 @@ export interface EtcdMember {
   readonly server: EtcdServer;
 }
 
+/** Starts a host without groups. */
+export function startHost(
+  network: MemoryNetwork,
+  address: string,
+): Promise<RaftHost> {
+  return RaftHost.start({
+    log: false,
+    deployment: "etcd-test",
+    address,
+    storage: new MemoryStorage(),
+    transport: network.transport(),
+  });
+}
+
 /** Starts a cluster, and stops it after `work`. */
 export async function withMembers(
   size: number,
@@ -35,13 +49,7 @@ export async function withMembers(
     address: `member:${at + 1}`,
   }));
   const members = await Promise.all(addresses.map(async ({ address, id }) => {
-    const host = await RaftHost.start({
-      log: false,
-      deployment: "etcd-test",
-      address,
-      storage: new MemoryStorage(),
-      transport: network.transport(),
-    });
+    const host = await startHost(network, address);
     const { history, maxBytes } = options;
     const machine = new KvMachine({ history, maxBytes });
     const group = await host.startGroup({

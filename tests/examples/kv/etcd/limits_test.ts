@@ -1,7 +1,9 @@
-import { assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
+import { gzipSync } from "node:zlib";
 import { EtcdServer } from "@balsa/kv/etcd";
-import { put, type TestClient } from "./client.ts";
+import { encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
+import { outcomeOf, put, type TestClient, watch } from "./client.ts";
 import { onOneMember } from "./cluster.ts";
 
 const KIB = 1024;
@@ -9,10 +11,7 @@ const KIB = 1024;
 /** Sends a request of this length, from 17 KiB to 2 MiB. Returns the outcome. */
 function send(client: TestClient, length: number): Promise<string> {
   const request = { key: Uint8Array.of(97), value: new Uint8Array(length - 7) };
-  return client.call(put, request).then(
-    () => "ok",
-    ({ code, message }) => `${code} ${message}`,
-  );
+  return outcomeOf(client.call(put, request));
 }
 
 describe("the limit for the requests of etcd clients", () => {
@@ -26,6 +25,38 @@ describe("the limit for the requests of etcd clients", () => {
         "3 etcdserver: request is too large",
         "8 grpc: received message larger than max (626689 vs. 626688)",
       ]);
+    }, { maxRequestBytes: 100 * KIB }),
+  );
+
+  it(
+    "applies to compressed requests after their decompression",
+    onOneMember(async ({ client }) => {
+      const key = Uint8Array.of(97);
+      const gzip = (frame: Uint8Array) => gzipSync(frame.subarray(5));
+      const [small, large] = [99, 101].map((size) =>
+        gzip(
+          encodeFrame("PutRequest", { key, value: new Uint8Array(size * KIB) }),
+        )
+      );
+      assert(small !== undefined && large !== undefined);
+      // The last four bytes declare the length.
+      const lying = Uint8Array.of(...large.subarray(0, -4), 9, 0, 0, 0);
+      const headers = { "grpc-encoding": "gzip" };
+      const codes = [small, large, lying].map(async (bytes) => {
+        const call = client.stream(put, headers);
+        call.sendCompressed(bytes);
+        call.endRequests();
+        return (await call.ended)?.code;
+      });
+      assertEquals(await Promise.all(codes), [undefined, 3, 3]);
+      const stream = client.stream(watch, headers);
+      const createRequest = { key, startRevision: 1 };
+      stream.sendCompressed(
+        gzip(encodeFrame("WatchRequest", { createRequest })),
+      );
+      await stream.until((responses) => responses.length === 2);
+      const events = stream.responses[1]?.events ?? [];
+      assertEquals(events.map(({ kv }) => kv?.value.length), [99 * KIB]);
     }, { maxRequestBytes: 100 * KIB }),
   );
 

@@ -1,9 +1,12 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { clusterServices } from "../../../../examples/kv/etcd/cluster.ts";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { until } from "../../../support/waiting.ts";
+import { memberMethods } from "../../../../examples/kv/etcd/members.ts";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
-import { onOneMember } from "./cluster.ts";
+import { outcomeOf, rpc } from "./client.ts";
+import { onOneMember, startHost, withMembers } from "./cluster.ts";
 
 describe("the list of members for etcd clients", () => {
   it(
@@ -21,8 +24,9 @@ describe("the list of members for etcd clients", () => {
           await super.catchUp();
         }
       }
-      const services = clusterServices(new LateStore({ group, machine }), {});
-      const method = services["etcdserverpb.Cluster"]?.MemberList;
+      await group.propose({ type: "put", key: "a", value: new Uint8Array() });
+      const store = new LateStore({ group, machine });
+      const method = memberMethods(store, () => []).MemberList;
       assert(method?.type === "unary");
       const { signal } = new AbortController();
       const counts: number[] = [];
@@ -32,6 +36,75 @@ describe("the list of members for etcd clients", () => {
         counts.push(JSON.stringify(response).split("member-").length - 1);
       }
       assertEquals(counts, [1, 2]);
+    }),
+  );
+});
+
+const add = rpc("Cluster/MemberAdd", "MemberAddRequest", "MemberAddResponse");
+const change = (name: string) =>
+  rpc(`Cluster/Member${name}`, "MemberRequest", "MemberListResponse");
+
+describe("changes of the members by etcd clients", () => {
+  it("add a learner, move it, promote it and remove it", () =>
+    withMembers(2, async (first, second) => {
+      assert(first !== undefined && second !== undefined);
+      const { client, group } = first.group.status().role === "leader"
+        ? second
+        : first;
+      const request = { peerUrls: ["http://wrong:3"], isLearner: true };
+      const { member } = await client.call(add, request);
+      assertEquals([member?.id, member?.isLearner], [3, true]);
+      const id = 3;
+      await client.call(change("Update"), {
+        id,
+        peerUrls: ["https://member:3"],
+      });
+      const host = await startHost(first.network, "member:3");
+      await host.startGroup({
+        group: 1,
+        id,
+        join: true,
+        machine: new KvMachine(),
+      });
+      await client.call(change("Promote"), { id });
+      assertEquals(group.status().conf.voters, [1, 2, 3]);
+      const { members } = await client.call(change("Remove"), { id });
+      assertEquals(members.map(({ id }) => id), [1, 2]);
+      await host.stop();
+    }, { timeoutMs: 60_000 }));
+
+  it(
+    "add a member that votes as soon as it has caught up",
+    onOneMember(async ({ client, group, network }) => {
+      await client.call(add, { peerUrls: ["http://member:2"] });
+      assertEquals(group.status().conf.voters, [1]);
+      const host = await startHost(network, "member:2");
+      await host.startGroup({
+        group: 1,
+        id: 2,
+        join: true,
+        machine: new KvMachine(),
+      });
+      await until(() => group.status().conf.voters.length === 2);
+      await host.stop();
+    }),
+  );
+
+  it(
+    "fail with the errors of etcd",
+    onOneMember(async ({ client }) => {
+      const calls = [
+        client.call(change("Remove"), { id: 5 }),
+        client.call(change("Promote"), { id: 1 }),
+        client.call(add, { peerUrls: ["http://member:1"] }),
+        client.call(add, { peerUrls: ["http://a:1", "http://b:1"] }),
+      ];
+      assertEquals(await Promise.all(calls.map(outcomeOf)), [
+        "5 etcdserver: member not found",
+        "9 etcdserver: can only promote a learner member",
+        "9 etcdserver: Peer URLs already exists",
+        "3 etcdserver: given member URLs are invalid",
+      ]);
     }),
   );
 });

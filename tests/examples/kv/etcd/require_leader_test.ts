@@ -35,7 +35,7 @@ describe("calls that require a leader", () => {
     withMembers(3, async (...members) => {
       await members[0]?.client.call(put, { key });
       const [strict, lenient] = [HAS_LEADER, {}].map((headers) =>
-        members[0]!.client.stream(watch, headers)
+        members[0]?.client.stream(watch, headers)
       );
       const { client, group, network } = await cutOff(members);
       assertEquals((await strict?.ended)?.message, "etcdserver: no leader");

@@ -1,7 +1,8 @@
 import { createHash } from "node:crypto";
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
-import { clusterServices } from "../../../../examples/kv/etcd/cluster.ts";
+import { assert, assertEquals } from "@std/assert";
+import { maintenanceMethods } from "../../../../examples/kv/etcd/maintenance.ts";
+import { sleep, until } from "../../../support/waiting.ts";
 import { EtcdError } from "../../../../examples/kv/etcd/errors.ts";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { decode } from "../../../../examples/kv/etcd/protobuf.ts";
@@ -58,22 +59,31 @@ class Database {
 
 describe("A snapshot for etcdctl", () => {
   it(
-    "ends with an error if its client does not read, so that other clients can get a snapshot",
+    "ends if its client does not read, but only when another snapshot waits",
     onOneMember(async ({ group, machine }) => {
       const store = new EtcdStore({ group, machine });
-      const options = { snapshotStallMs: 1 };
-      const services = clusterServices(store, options);
-      const method = services["etcdserverpb.Maintenance"]?.["Snapshot"];
+      const method = maintenanceMethods(store, 1).Snapshot;
       assert(method?.type === "stream");
-      const request = (send: () => Promise<void>) =>
-        method.open(JSON_FORMAT, { send, end() {} }).receive({});
-      const stalled = [1, 2].map(() => request(() => new Promise(() => {})));
-      for (const call of stalled) {
-        await assertRejects(() => call, EtcdError, "timed out");
-      }
-      let count = 0;
-      await request(() => Promise.resolve(void count++));
-      assert(count > 0);
+      const outcomes: unknown[] = [];
+      const request = (send: () => Promise<void>) => {
+        const receiver = method.open(JSON_FORMAT, {
+          send,
+          end(error) {
+            outcomes.push(error instanceof EtcdError ? error.code : error);
+            receiver.close();
+          },
+        });
+        return receiver.receive({});
+      };
+      let sent = 0;
+      const stalled = [1, 2].map(() =>
+        request(() => new Promise(() => sent++))
+      );
+      await until(() => sent === 2);
+      await sleep(5);
+      assertEquals(outcomes, []);
+      await Promise.all([...stalled, request(() => Promise.resolve())]);
+      assertEquals(outcomes, [8, 8, undefined]);
     }),
   );
 

@@ -3,7 +3,7 @@ import { describe, it, mock } from "node:test";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
-import { watchMethods } from "../../../../examples/kv/etcd/watch.ts";
+import { Watches } from "../../../../examples/kv/etcd/watch.ts";
 import { watch } from "./client.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
 
@@ -152,9 +152,10 @@ describe("watches of EtcdServer", () => {
       const stream = client.stream(watch);
       stream.send({ createRequest: { ...ALL, startRevision: -1 } });
       await stream.until((responses) => responses.length === 1);
-      const { canceled, cancelReason, created, watchId } = stream.responses[0]!;
+      const { canceled, cancelReason, created, watchId } =
+        stream.responses[0] ?? {};
       assertEquals([watchId, created, canceled], [-1, true, true]);
-      assertMatch(cancelReason, /^etcdserver: mvcc: .* compacted$/);
+      assertMatch(cancelReason ?? "", /^etcdserver: mvcc: .* compacted$/);
     }),
   );
 
@@ -179,7 +180,7 @@ describe("watches of EtcdServer", () => {
         stream.responses.filter((it) => it.watchId === id);
       assertEquals(of(7).length, 1, "it has not asked for notifications");
       // The first member is lost now, without a last notification.
-      const startRevision = of(0).at(-1)!.header!.revision + 1;
+      const startRevision = (of(0).at(-1)?.header?.revision ?? 0) + 1;
       await second.group.propose(put("quiet"));
       const next = second.client.stream(watch);
       next.send({ createRequest: { key, startRevision } });
@@ -187,14 +188,39 @@ describe("watches of EtcdServer", () => {
       assertEquals(next.responses[1]?.events[0]?.kv?.key, key);
     }, { progressMs: 600_000 }));
 
+  it(
+    "are refused while all watches together need too much memory",
+    onOneMember(async ({ group, machine }) => {
+      await group.propose(put("a"));
+      const all = new Watches(new EtcdStore({ group, machine }), 600_000);
+      let last = "";
+      const open = () =>
+        all.method.open(JSON_FORMAT, {
+          send: (response) =>
+            Promise.resolve(void (last = JSON.stringify(response))),
+          end: (error) => assertEquals(error, undefined),
+        });
+      const [greedy, other] = [open(), open()];
+      const request = { createRequest: { key: btoa("a"), startRevision: 2 } };
+      for (let at = 0; at < 10_001; at++) await greedy.receive(request);
+      assertEquals(all.count, 10_001);
+      // Instead of a quarter of a million more watches:
+      all.bytes += 250 * 1024 * 1024;
+      await other.receive(request);
+      assertMatch(last, /"canceled":true.*too many watches/);
+      greedy.close();
+      await other.receive(request);
+      assertEquals(all.count, 1);
+      other.close();
+    }),
+  );
+
   it("report no progress before the revision from which a client watches", () =>
     withMembers(1, async (member) => {
       assert(member !== undefined);
       const { group, machine } = member;
       await group.propose(put("a"));
-      const method =
-        watchMethods(new EtcdStore({ group, machine }), 5_000).Watch;
-      assert(method?.type === "stream");
+      const { method } = new Watches(new EtcdStore({ group, machine }), 5_000);
       /** The names of the fields of each response. */
       const responses: string[][] = [];
       mock.timers.enable({ apis: ["setInterval"] });
@@ -229,9 +255,7 @@ describe("watches of EtcdServer", () => {
     withMembers(1, async (member) => {
       assert(member !== undefined);
       const { group, machine } = member;
-      const method =
-        watchMethods(new EtcdStore({ group, machine }), 5_000).Watch;
-      assert(method?.type === "stream");
+      const { method } = new Watches(new EtcdStore({ group, machine }), 5_000);
       let tick = 0;
       const timer = setInterval(() => tick += 1, 0);
       let reported = -1;
@@ -274,9 +298,10 @@ describe("watches of EtcdServer", () => {
           { type: "delete", key: "a" },
           ...Array.from({ length: count - 2 }, () => put("a")),
         );
-        const method =
-          watchMethods(new EtcdStore({ group, machine }), 5_000).Watch;
-        assert(method?.type === "stream");
+        const { method } = new Watches(
+          new EtcdStore({ group, machine }),
+          5_000,
+        );
         const responses: string[] = [];
         const receiver = method.open(JSON_FORMAT, {
           send(response) {

@@ -1,18 +1,10 @@
 import { assertEquals } from "@std/assert";
 import { connect } from "node:net";
 import { describe, it } from "node:test";
-import { RaftHost } from "@balsa/raft";
 import { EtcdServer } from "@balsa/kv/etcd";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { MemoryStorage } from "@balsa/raft/testing";
-import type { Rpc } from "./client.ts";
-import { onOneMember } from "./cluster.ts";
-
-const memberList: Rpc<"MemberListRequest", "MemberListResponse"> = {
-  path: "/etcdserverpb.Cluster/MemberList",
-  request: "MemberListRequest",
-  response: "MemberListResponse",
-};
+import { memberList } from "./client.ts";
+import { onOneMember, startHost } from "./cluster.ts";
 
 /**
  * Sends a request. Returns everything that arrives until the connection ends.
@@ -34,13 +26,7 @@ describe("EtcdServer on a witness", () => {
     "refuses connections, and other members do not report its URLs",
     onOneMember(async ({ client, group: first, network }) => {
       const address = "member:2";
-      const host = await RaftHost.start({
-        log: false,
-        deployment: "etcd-test",
-        address,
-        storage: new MemoryStorage(),
-        transport: network.transport(),
-      });
+      const host = await startHost(network, address);
       const machine = new KvMachine();
       const joining = { group: 1, id: 2, join: true, machine };
       const group = await host.startGroup(joining);

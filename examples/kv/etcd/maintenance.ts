@@ -1,0 +1,176 @@
+/**
+ * The service `Maintenance`.
+ *
+ * @module
+ */
+import { isRaftError } from "@balsa/raft";
+import { sleep } from "@balsa/raft/internal";
+import { EtcdError, etcdError } from "./errors.ts";
+import { hashAt } from "./hash.ts";
+import { compactedAt } from "./kv.ts";
+import { isLearner } from "./members.ts";
+import type { Reply } from "./messages.ts";
+import {
+  forAdmins,
+  type Method,
+  stream,
+  type StreamMethod,
+  Turns,
+  unary,
+} from "./service.ts";
+import { snapshotChunks } from "./snapshot.ts";
+import type { EtcdStore } from "./store.ts";
+
+/**
+ * The version of etcd that clients see, and with which `deno task etcd` compares
+ * this server. Kubernetes chooses the features that it uses by this number.
+ */
+export const VERSION = "3.5.30";
+
+/** Number of bytes that all clients may hash before sockets and timers get a turn. */
+const HASHED_BYTES_PER_TURN = 2 * 1024 * 1024;
+/** Maximum number of snapshots at the same time. They need much memory. */
+const MAX_SNAPSHOTS = 2;
+/** Time after which a waiting snapshot looks for a free place again. */
+const RETRY_MS = 100;
+
+/**
+ * Returns the methods of the service.
+ *
+ * @param stallMs See `ApiOptions.snapshotStallMs`.
+ */
+export function maintenanceMethods(
+  store: EtcdStore,
+  stallMs: number,
+): Readonly<Record<string, Method>> {
+  const turns = new Turns(HASHED_BYTES_PER_TURN);
+  const hash = async (revision: number, closed: AbortSignal) => {
+    await store.tryToBegin();
+    const header = store.header();
+    const compactRevision = compactedAt(store) || -1;
+    const hash = await hashAt(store, revision, async (bytes) => {
+      await turns.take(bytes);
+      closed.throwIfAborted();
+    });
+    return { header, hash, compactRevision };
+  };
+  return {
+    Status: unary("StatusRequest", "StatusResponse", async () => {
+      await store.tryToBegin();
+      return statusOf(store);
+    }),
+    Alarm: unary("AlarmRequest", "AlarmResponse", ({ action, alarm }) => {
+      if (action === "ACTIVATE") {
+        throw new EtcdError(12, "only the store itself can raise an alarm");
+      }
+      // The store ends the alarm itself as soon as it has room.
+      const isRaised = store.machine.isFull && alarm !== "CORRUPT";
+      const own = { memberId: store.group.id, alarm: "NOSPACE" } as const;
+      return { header: store.header(), alarms: isRaised ? [own] : [] };
+    }),
+    // The store is in memory, so removed keys leave no unused space behind.
+    Defragment: forAdmins(unary("Empty", "Empty", () => ({}))),
+    Hash: forAdmins(
+      unary("Empty", "HashResponse", (_, closed) => hash(0, closed)),
+    ),
+    HashKV: forAdmins(
+      unary(
+        "HashKVRequest",
+        "HashKVResponse",
+        ({ revision }, closed) => hash(revision, closed),
+      ),
+    ),
+    MoveLeader: forAdmins(
+      unary("MoveLeaderRequest", "Empty", async ({ targetId }) => {
+        await moveLeader(store, targetId);
+        return {};
+      }),
+    ),
+    Snapshot: forAdmins(snapshotMethod(store, stallMs)),
+  };
+}
+
+function statusOf(store: EtcdStore): Reply<"StatusResponse"> {
+  const { bytes, isFull, maxBytes } = store.machine;
+  const status = store.group.status();
+  const errors = [
+    ...status.leader === null ? [etcdError("noLeader").message] : [],
+    ...isFull ? [`memberID:${status.id} alarm:NOSPACE `] : [],
+  ];
+  return {
+    header: store.header(),
+    version: VERSION,
+    dbSize: bytes,
+    dbSizeInUse: bytes,
+    dbSizeQuota: maxBytes === Infinity ? 0 : maxBytes,
+    leader: status.leader ?? 0,
+    raftIndex: status.commitIndex,
+    raftTerm: status.term,
+    raftAppliedIndex: status.appliedIndex,
+    errors,
+    isLearner: isLearner(store.role()),
+  };
+}
+
+async function moveLeader(
+  { group, timeoutMs }: EtcdStore,
+  target: number,
+): Promise<void> {
+  const { leader, members } = group.status();
+  if (leader !== group.id) throw new EtcdError(9, "not leader");
+  const refusal = new EtcdError(9, "bad leader transferee");
+  if (!members.some(({ id }) => id === target)) throw refusal;
+  await group.transferLeadership(target, { timeoutMs }).catch((error) => {
+    throw isRaftError(error, "notMember") ? refusal : error;
+  });
+}
+
+/** A snapshot on its way to a client. */
+interface Transfer {
+  /** Time of the last chunk, on the clock of `performance.now()`. */
+  sentAt: number;
+  readonly end: (error: unknown) => void;
+}
+
+/** Sends the store as a database of etcd. */
+function snapshotMethod(store: EtcdStore, stallMs: number): StreamMethod {
+  const running = new Set<Transfer>();
+  const endStalled = () => {
+    for (const { end, sentAt } of running) {
+      if (performance.now() - sentAt < stallMs) continue;
+      end(new EtcdError(8, "the client does not read its snapshot"));
+    }
+  };
+  return stream("SnapshotRequest", "SnapshotResponse", (client) => {
+    const transfer: Transfer = { sentAt: Infinity, end: client.end };
+    let isOver = false;
+    let stopWaiting = () => {};
+    return {
+      async receive() {
+        while (running.size >= MAX_SNAPSHOTS && !isOver) {
+          endStalled();
+          await sleep(RETRY_MS);
+        }
+        if (isOver) return;
+        running.add(transfer);
+        for await (const { bytes, ...chunk } of snapshotChunks(store)) {
+          if (isOver) return;
+          transfer.sentAt = performance.now();
+          const response = { header: store.header(), ...chunk, blob: bytes };
+          await new Promise<void>((resolve) => {
+            stopWaiting = resolve;
+            void client.send(response).then(resolve);
+          });
+        }
+        client.end();
+      },
+      requestsEnded() {},
+      close() {
+        isOver = true;
+        running.delete(transfer);
+        // Otherwise, the captured keys stay in memory until the client reads.
+        stopWaiting();
+      },
+    };
+  });
+}

@@ -1,0 +1,138 @@
+/**
+ * The service `Cluster`: the list of members, and changes of this list.
+ *
+ * @module
+ */
+import {
+  type GroupStatus,
+  isRaftError,
+  type MembershipChange,
+} from "@balsa/raft";
+import { sleep } from "@balsa/raft/internal";
+import { EtcdError, etcdError } from "./errors.ts";
+import type { Reply } from "./messages.ts";
+import { forAdmins, type Method, unary } from "./service.ts";
+import type { EtcdStore } from "./store.ts";
+
+type Member = GroupStatus["members"][number];
+
+/** Time between two attempts while another change is in progress. */
+const RETRY_MS = 50;
+
+/** Returns the URLs at which etcd clients reach a member. */
+export type ClientUrls = (
+  member: number,
+) => readonly string[] | Promise<readonly string[]>;
+
+/** Returns the methods of the service. */
+export function memberMethods(
+  store: EtcdStore,
+  clientUrls: ClientUrls,
+): Readonly<Record<string, Method>> {
+  const { group, timeoutMs } = store;
+  const list = async (): Promise<Reply<"MemberListResponse">> => {
+    const members = group.status().members.map(
+      async ({ address, id, role }) => ({
+        id,
+        name: `member-${id}`,
+        peerUrls: [`http://${address}`],
+        // A witness refuses all clients.
+        clientUrls: role === "witness" ? [] : await clientUrls(id),
+        isLearner: isLearner(role),
+      }),
+    );
+    return { header: store.header(0), members: await Promise.all(members) };
+  };
+  /** Makes the change that `plan` returns for the newest members. */
+  const change = async (plan: (status: GroupStatus) => MembershipChange) => {
+    const deadline = performance.now() + timeoutMs;
+    for (;;) {
+      await store.catchUp();
+      const status = group.status();
+      const planned = plan(status);
+      const options = { expect: status.conf.version, timeoutMs };
+      try {
+        await group.changeMembership(planned, options);
+        return await list();
+      } catch (error) {
+        // A member that has removed itself stops before it gets the result.
+        const isLeaving = planned.remove?.includes(group.id) === true;
+        if (isLeaving && isRaftError(error, "removed")) return await list();
+        if (error instanceof RangeError) throw etcdError("badPeerUrls");
+        // The group also makes changes by itself, which etcd clients do not expect.
+        const isBusy = isRaftError(error, "conflict") ||
+          isRaftError(error, "changePending");
+        if (!isBusy || performance.now() > deadline) throw error;
+      }
+      await sleep(RETRY_MS);
+    }
+  };
+  const changeOf = (
+    plan: (
+      member: Member,
+      others: readonly Member[],
+      peerUrls: readonly string[],
+    ) => MembershipChange,
+  ) =>
+    forAdmins(
+      unary("MemberRequest", "MemberListResponse", ({ id, peerUrls }) =>
+        change(({ members }) => {
+          const member = members.find((it) =>
+            it.id === id
+          );
+          if (member === undefined) {
+            throw etcdError("memberNotFound");
+          }
+          return plan(member, members.filter((it) => it !== member), peerUrls);
+        })),
+    );
+  return {
+    MemberList: unary(
+      "MemberListRequest",
+      "MemberListResponse",
+      async ({ linearizable }) => {
+        await (linearizable ? store.catchUp() : store.tryToBegin());
+        return await list();
+      },
+    ),
+    MemberAdd: forAdmins(
+      unary("MemberAddRequest", "MemberAddResponse", async (request) => {
+        // A staging member becomes a voter as soon as it has caught up.
+        const role = request.isLearner ? "learner" : "staging";
+        let id = 0;
+        const after = await change(({ conf, members }) => {
+          id = Math.max(...members.map(({ id }) => id), ...conf.removed) + 1;
+          const address = newAddress(request.peerUrls, members);
+          return { add: [{ id, address, role }] };
+        });
+        return { ...after, member: after.members?.find((it) => it.id === id) };
+      }),
+    ),
+    MemberRemove: changeOf(({ id }) => ({ remove: [id] })),
+    MemberUpdate: changeOf(({ id }, others, peerUrls) => ({
+      update: [{ id, address: newAddress(peerUrls, others) }],
+    })),
+    MemberPromote: changeOf(({ id, role }) => {
+      if (isLearner(role)) return { promote: [id] };
+      throw new EtcdError(9, "can only promote a learner member");
+    }),
+  };
+}
+
+/** Returns true if etcd calls a member with this role a learner. */
+export function isLearner(role: string | undefined): boolean {
+  return role === "learner" || role === "staging";
+}
+
+/** Returns the address in the URL of a member. A member has only one address. */
+function newAddress(
+  urls: readonly string[],
+  others: readonly Member[],
+): string {
+  const [, address] = /^https?:\/\/([^/,]+)$/.exec(urls.join()) ?? [];
+  if (address === undefined) throw etcdError("badPeerUrls");
+  if (others.some((other) => other.address === address)) {
+    throw new EtcdError(9, "Peer URLs already exists");
+  }
+  return address;
+}

@@ -1,0 +1,77 @@
+/**
+ * Metrics of the calls of etcd clients for Prometheus.
+ *
+ * @module
+ */
+import { Counter, Gauge, Histogram, Registry } from "prom-client";
+import { CODE_NAMES, toEtcdError } from "./errors.ts";
+import type { Method } from "./service.ts";
+
+/** Upper bounds of the duration buckets, in seconds. */
+const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];
+/** These calls wait for other clients, so their duration says nothing. */
+const WAITING = new Set(["Lock", "Campaign"]);
+
+/**
+ * Counts a call that has ended, with an error if there is one. Only the first
+ * call of the function counts.
+ */
+export type CountCall = (error?: unknown) => void;
+
+/** Counts the calls of gRPC and of the gateway. */
+export class CallMetrics {
+  readonly #registry = new Registry();
+  readonly #calls = new Counter({
+    name: "balsa_kv_etcd_calls_total",
+    help: "Calls and streams of etcd clients that have ended.",
+    labelNames: ["method", "code"],
+    registers: [this.#registry],
+  });
+  readonly #durations = new Histogram({
+    name: "balsa_kv_etcd_call_duration_seconds",
+    help:
+      "Time until the response. Streams and calls that wait for a lock are not included.",
+    labelNames: ["method"],
+    buckets: BUCKETS,
+    registers: [this.#registry],
+  });
+  readonly #methods: ReadonlyMap<string, Method>;
+
+  /** @param methods The methods by their paths. */
+  constructor(
+    methods: ReadonlyMap<string, Method>,
+    countWatches: () => number,
+  ) {
+    this.#methods = methods;
+    new Gauge({
+      name: "balsa_kv_etcd_watches",
+      help: "Open watches of etcd clients.",
+      registers: [this.#registry],
+      collect() {
+        this.set(countWatches());
+      },
+    });
+  }
+
+  /** Call this method when a call of the method with this path begins. */
+  begin(path: string): CountCall {
+    const type = this.#methods.get(path)?.type;
+    // Clients can send any path, and each label needs memory.
+    const method = type ? path.slice(path.lastIndexOf("/") + 1) : "other";
+    const start = performance.now();
+    let isCounted = false;
+    return (error) => {
+      if (isCounted) return;
+      isCounted = true;
+      const code = error === undefined ? 0 : toEtcdError(error).code;
+      this.#calls.inc({ method, code: CODE_NAMES[code] });
+      if (type !== "unary" || WAITING.has(method)) return;
+      this.#durations.observe({ method }, (performance.now() - start) / 1_000);
+    };
+  }
+
+  /** Returns the metrics in the text format of Prometheus. */
+  render(): Promise<string> {
+    return this.#registry.metrics();
+  }
+}
