@@ -66,6 +66,12 @@ const MAX_AHEAD = 1_000;
  */
 const MAX_IDLE_MS = 5 * 60_000;
 
+/** Errors that prove that no copy of an attempt has taken effect. */
+const NO_COPY_APPLIED: ReadonlySet<string> = new Set([
+  "sequenceReused",
+  "tokenFailed",
+]);
+
 /** The result of a call that the server has executed. */
 type Result = Exclude<KvOutcome, KvRefusal>;
 
@@ -279,11 +285,11 @@ export class Batches {
 
   /** Ends a call with an error that concerns its whole request. */
   #fail(call: Call, error: KvError): void {
-    const { code, message, outcome, retryable } = error;
+    const { code, message, retryable } = error;
     // An earlier attempt may have taken effect, even if the last one did not
-    // (H104).
-    const isUnknown = call.sentCount > 1 ||
-      (call.sentCount === 1 && outcome === "unknown");
+    // (H104). This also holds for what looks like the first attempt, because
+    // `fetch` may silently send a request again if its connection breaks.
+    const isUnknown = call.sentCount > (NO_COPY_APPLIED.has(code) ? 1 : 0);
     const known = isUnknown ? "unknown" : "notAppended";
     this.#end(call, () =>
       call.reject(
@@ -538,7 +544,7 @@ export class Batches {
           code: "timeout",
           message:
             `Cannot finish the call within ${this.#timeoutMs} ms: ${reason}`,
-          outcome: call.sentCount === 0 ? "notAppended" : "unknown",
+          outcome: undefined,
           retryable: true,
         }),
       );

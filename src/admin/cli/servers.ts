@@ -243,7 +243,10 @@ async function sendRequest(
   timeoutMs: number,
   options: FetchWithCaOptions,
 ): Promise<Response> {
-  const { body = null, ca, headers = {}, method = "GET" } = options;
+  const { body = null, ca, method = "GET" } = options;
+  // If a reused connection breaks, Deno and Bun silently send the request again.
+  // A change could then be applied twice, or be reported as refused.
+  const headers = { ...options.headers, connection: "close" };
   const tools = ca === undefined
     ? undefined
     : await import("../../../storage/tools/fetch_with_ca.ts");
@@ -251,7 +254,7 @@ async function sendRequest(
   const signal = options.signal ?? AbortSignal.timeout(timeoutMs);
   return tools === undefined
     ? await fetch(url, { body, headers, method, signal })
-    : await tools.fetchWithCa(url, { ...options, signal });
+    : await tools.fetchWithCa(url, { ...options, headers, signal });
 }
 
 /**

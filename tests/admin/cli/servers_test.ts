@@ -1,0 +1,25 @@
+import { assertEquals, assertRejects } from "@std/assert";
+import { describe, it } from "node:test";
+import { ExitError } from "../../../src/admin/cli/exit.ts";
+import { Servers } from "../../../src/admin/cli/servers.ts";
+import { withServer } from "./run.ts";
+
+describe("The requests of the commands", () => {
+  for (const method of ["POST", "DELETE"]) {
+    it(`send a ${method} only once if its connection breaks`, async () => {
+      let changes = 0;
+      await withServer((request, response) => {
+        const isLost = request.method === method && ++changes === 1;
+        if (isLost) request.socket.destroy();
+        else response.end("{}");
+      }, async (endpoints) => {
+        const servers = new Servers({ endpoints });
+        // The runtimes repeat a request only if its connection was used before.
+        await servers.isReady();
+        const send = () => servers.call("/groups", { method });
+        await assertRejects(send, ExitError, "Cannot reach");
+      });
+      assertEquals(changes, 1);
+    });
+  }
+});
