@@ -9,6 +9,7 @@ import {
   sleep,
   unlessAborted,
 } from "@balsa/raft/internal";
+import { createParser } from "eventsource-parser";
 import { KvError, type KvRequest, type Members } from "./members.ts";
 
 /** A change of one key. */
@@ -200,54 +201,31 @@ export function tooLate(timeoutMs: number, error: KvError): KvError {
 }
 
 /**
- * Parses server-sent events until the connection ends or the signal aborts. A
- * comment can have an id too. The next connection must use this id, because the
- * history may no longer contain the last event.
+ * Yields the events and comments of a response. Stops when the connection ends,
+ * when no data arrives for too long, or when the signal aborts. Reads only as fast
+ * as the caller, so that the rest stays on the server.
  */
-export async function* eventsOf(
-  response: Response,
-  signal: AbortSignal = new AbortController().signal,
-): AsyncGenerator<ServerEvent, void, undefined> {
-  let fields = new Map<string, string>();
-  for await (const line of linesOf(response, signal)) {
-    const colon = line.indexOf(": ");
-    if (colon > 0) fields.set(line.slice(0, colon), line.slice(colon + 2));
-    if (line !== "") continue;
-    yield {
-      type: fields.get("event"),
-      id: fields.get("id"),
-      data: fields.get("data") ?? "",
-    };
-    fields = new Map();
-  }
-}
-
-/**
- * Reads the lines of a response. Stops when the connection ends, when no data
- * arrives for too long, or when the signal aborts.
- */
-async function* linesOf(
+async function* eventsOf(
   { body }: Response,
   signal: AbortSignal,
-): AsyncGenerator<string, void, undefined> {
+): AsyncGenerator<ServerEvent, void, undefined> {
   if (body === null) return;
   const reader = body.getReader();
   const decoder = new TextDecoder();
-  let rest = "";
+  const events: ServerEvent[] = [];
+  const parser = createParser({
+    onEvent: ({ data, event = "message", id }) =>
+      events.push({ type: event, id, data }),
+    onComment: () => events.push({ type: undefined, id: undefined, data: "" }),
+  });
   try {
     for (;;) {
       const timer = setTimeout(() => void reader.cancel(), SILENCE_MS);
       const { done, value } = await unlessAborted(reader.read(), signal)
         .finally(() => clearTimeout(timer));
       if (done) return;
-      // Split only the new text, because a line can have many megabytes.
-      const [end = "", ...lines] = decoder.decode(value, { stream: true })
-        .split("\n");
-      rest += end;
-      for (const line of lines) {
-        yield rest;
-        rest = line;
-      }
+      parser.feed(decoder.decode(value, { stream: true }));
+      yield* events.splice(0);
     }
   } catch {
     // The connection broke.

@@ -473,6 +473,9 @@ export class Watches {
           continue;
         }
         if (unreadBytes(watcher) > 0) continue;
+        // Parsers of events ignore an id without data. Only browsers store it.
+        if (watcher.filter.many !== undefined) this.#sendProgress(watcher);
+        if (watcher.isOver) continue;
         const { last, sent } = watcher;
         watcher.sent = last;
         this.#send(watcher, last > sent ? `:\nid: ${last}\n\n` : ":\n\n");

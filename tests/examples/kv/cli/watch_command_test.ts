@@ -28,9 +28,12 @@ async function requestsFor(
 }
 
 describe("kv watch", () => {
-  it("continues after the id of the last comment, because the history may lack older revisions", async () => {
+  it("continues after the id of the last progress event, because the history may lack older revisions", async () => {
     const ready = 'event: ready\nid: 3\ndata: {"newest":3,"refused":[]}\n\n';
-    const { ids } = await requestsFor([`${ready}:\n\n:\nid: 9\n\n`, ready]);
+    const { ids } = await requestsFor([
+      `${ready}:\n\nevent: progress\nid: 9\ndata: {}\n\n`,
+      ready,
+    ]);
     assertEquals(ids, [undefined, 9, 9]);
   });
 
