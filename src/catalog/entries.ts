@@ -16,11 +16,12 @@
 import * as z from "zod";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import type { GroupId, MemberAddress } from "../core/types.ts";
+import { reservedKey } from "../machines/kv/key_order.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { KvCommand, KvItem, KvQuery } from "../machines/kv/types.ts";
 
-/** All keys of the catalog begin with this text. */
-export const CATALOG_PREFIX = "/groups/";
+/** The keys are reserved, so a program can keep its own in the same machine. */
+const CATALOG_PREFIX = reservedKey("groups/");
 /** Number of the group that stores the catalog. */
 export const CATALOG_GROUP: GroupId = 1;
 /** The catalog issues only numbers above this one. */

@@ -6,7 +6,6 @@
  * @module
  */
 export { startCatalog } from "./catalog.ts";
-export { CATALOG_PREFIX } from "./entries.ts";
 export type {
   Catalog,
   CatalogChangeOptions,

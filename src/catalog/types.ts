@@ -63,7 +63,7 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
   readonly onProblem?: ((problem: CatalogProblem) => void) | undefined;
   /**
    * The machine of the catalog's own group. Pass it if your program stores its
-   * own keys there, outside of `CATALOG_PREFIX`.
+   * own keys there. Those of the catalog are reserved, so the two never collide.
    *
    * @default {new KvMachine()}
    */

@@ -82,6 +82,13 @@ export function hashInteger(value: number, seed = 0): number {
   );
 }
 
+/** Returns an unsigned 32-bit hash of a safe integer or a bigint, of any sign. */
+export function hashInteger64(value: number | bigint, seed = 0): number {
+  return typeof value === "number"
+    ? hashInteger(value, seed)
+    : hashText(`${value}`, seed);
+}
+
 /**
  * Two hashes of the same data with different seeds. Each method adds data to
  * both hashes. The result equals a call of `hashInteger`, `hashText` or

@@ -22,9 +22,9 @@ export const FRAME_TARGET_BYTES: number = 128 * 1024;
 
 /**
  * Maximum length of a payload. It is sufficient for an almost full frame plus
- * one item of 1 MiB.
+ * one item of 10 MiB.
  */
-export const MAX_FRAME_BYTES: number = 2 * 1024 * 1024;
+export const MAX_FRAME_BYTES: number = 11 * 1024 * 1024;
 
 const HEADER_BYTES = 8;
 const EMPTY_HEADER = new Uint8Array(HEADER_BYTES);

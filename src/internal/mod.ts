@@ -41,6 +41,7 @@ export { messageOf } from "../contracts/errors.ts";
 export {
   contains,
   keyFilter,
+  reservedKey,
   type SortRange,
   toSortKey,
   toSortRange,

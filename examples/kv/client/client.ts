@@ -25,7 +25,7 @@ import {
   type KvQuery,
   type KvSingleCommand,
   type KvSingleResult,
-  LOCK_PREFIX,
+  lockKey,
   withLock,
   type WithLockOptions,
 } from "@balsa/raft/machines/kv";
@@ -413,7 +413,7 @@ export class KvClient {
     options: WithLockOptions,
     work: (signal: AbortSignal, token: number) => T | Promise<T>,
   ): Promise<T> {
-    const key = LOCK_PREFIX + options.name;
+    const key = lockKey(options.name);
     return await withLock(
       this.#group,
       {

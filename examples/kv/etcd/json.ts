@@ -7,6 +7,7 @@ import { Buffer } from "node:buffer";
 import {
   type Field,
   fieldsOf,
+  idOf,
   isDefault,
   type Message,
   type MessageName,
@@ -93,6 +94,9 @@ function readValue(field: Field, value: unknown): unknown {
         BASE64.test(value)
       ) return new Uint8Array(Buffer.from(value, "base64"));
       break;
+    case "id":
+      if (INTEGER.test(`${value}`)) return idOf(BigInt(`${value}`));
+      break;
     default:
       if (INTEGER.test(`${value}`)) return Number(value);
   }
@@ -123,5 +127,5 @@ function writeValue({ fields, type }: Field, value: unknown): unknown {
   if (fields !== undefined && typeof value === "object" && value !== null) {
     return writeMessage(fields, value);
   }
-  return type === "int64" || type === "uint64" ? `${value}` : value;
+  return ["id", "int64", "uint64"].includes(type) ? `${value}` : value;
 }

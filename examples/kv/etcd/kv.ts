@@ -14,10 +14,10 @@ import {
   type KvTxn,
 } from "@balsa/raft/machines/kv";
 import { etcdError } from "./errors.ts";
-import { rangeOf } from "./keys.ts";
+import { keyOf, rangeOf } from "./keys.ts";
 import type { Message, Reply } from "./messages.ts";
 import { type Format, type Method, Turns, unary } from "./service.ts";
-import { type EtcdStore, keyValue, leaseOf, unexpected } from "./store.ts";
+import { type EtcdStore, keyValue, unexpected } from "./store.ts";
 import { checkSize, checkWrites } from "./txn_checks.ts";
 
 type Request = Message<"RequestOp">;
@@ -27,6 +27,8 @@ type Request = Message<"RequestOp">;
  * a turn. Otherwise, these ranges would delay the heartbeats of this member.
  */
 const KEYS_PER_TURN = 2_000;
+/** etcd does not limit what a transaction reads, so allow as much as possible. */
+const UNLIMITED = { maxResultBytes: KV_LIMITS.highestTxnResultBytes } as const;
 
 /** Returns the methods of the service. */
 export function kvMethods(store: EtcdStore): Readonly<Record<string, Method>> {
@@ -115,13 +117,17 @@ async function put(
   store: EtcdStore,
   request: Message<"PutRequest">,
 ): Promise<Reply<"PutResponse">> {
-  const operation = putOperation(store, request);
+  const operation = putOperation(request);
   if (operation.type === "put") {
     const result = await store.propose(operation);
     if (result.type !== "put") throw unexpected(result);
     return { header: store.header(result.revision) };
   }
-  const result = await store.propose({ type: "txn", then: [operation] });
+  const result = await store.propose({
+    type: "txn",
+    then: [operation],
+    ...UNLIMITED,
+  });
   if (result.type !== "txn") throw unexpected(result);
   return withHeader(store, putResponse(result.results[0]));
 }
@@ -130,7 +136,7 @@ async function deleteRange(
   store: EtcdStore,
   request: Message<"DeleteRangeRequest">,
 ): Promise<Reply<"DeleteRangeResponse">> {
-  const operation = deleteOperation(store, request);
+  const operation = deleteOperation(request);
   const result = await store.propose({ type: "txn", then: [operation] });
   if (result.type !== "txn") throw unexpected(result);
   return withHeader(store, deleteResponse(request, result.results[0]));
@@ -141,10 +147,10 @@ async function txn(
   request: Message<"TxnRequest">,
 ): Promise<Reply<"TxnResponse">> {
   checkSize(request);
-  const operation = txnOperation(store, request);
+  const operation = txnOperation(request);
   checkWrites(operation.then);
   checkWrites(operation.else);
-  const result = await store.propose(operation);
+  const result = await store.propose({ ...operation, ...UNLIMITED });
   if (result.type !== "txn") throw unexpected(result);
   return withHeader(store, txnResponse(request, result));
 }
@@ -186,6 +192,9 @@ function rangeQuery(request: Message<"RangeRequest">): KvRangeQuery {
     type: "range",
     ...rangeOf(key, rangeEnd),
     ...revision > 0 ? { revision: safe(revision) } : {},
+    ...request.keysOnly && request.sortTarget !== "VALUE"
+      ? { keysOnly: true }
+      : {},
     ...countOnly
       ? { limit: 0 }
       : limit > 0 && !isSelective(request)
@@ -272,16 +281,13 @@ function isWithin(revision: number, least: number, most: number): boolean {
  * data, the operation is a transaction that reads it first.
  */
 function putOperation(
-  store: EtcdStore,
   request: Message<"PutRequest">,
 ): Extract<KvOperation, { readonly type: "put" | "update" | "txn" }> {
-  const { ignoreLease, ignoreValue, prevKv, value } = request;
+  const { ignoreLease, ignoreValue, lease, prevKv, value } = request;
   if (request.key.length === 0) throw etcdError("emptyKey");
   if (ignoreValue && value.length > 0) throw etcdError("valueProvided");
   if (ignoreLease && request.lease !== 0) throw etcdError("leaseProvided");
-  const key = store.writableKey(request.key);
-  if (value.length > KV_LIMITS.maxValueBytes) throw etcdError("tooLarge");
-  const lease = leaseOf(request.lease);
+  const key = keyOf(request.key);
   const write = ignoreValue || ignoreLease
     ? {
       type: "update",
@@ -307,21 +313,9 @@ function putResponse(result?: KvOperationResult): Reply<"PutResponse"> {
 }
 
 function deleteOperation(
-  { readOnly }: EtcdStore,
   { key, rangeEnd }: Message<"DeleteRangeRequest">,
 ): KvOperation {
-  const range = rangeOf(key, rangeEnd);
-  if (
-    range.end === undefined &&
-    readOnly.some((prefix) => range.key.startsWith(prefix))
-  ) throw etcdError("permissionDenied");
-  return {
-    type: "deleteRange",
-    ...range,
-    ...range.end === undefined || readOnly.length === 0
-      ? {}
-      : { except: readOnly },
-  };
+  return { type: "deleteRange", ...rangeOf(key, rangeEnd) };
 }
 
 function deleteResponse(
@@ -338,25 +332,24 @@ function deleteResponse(
 }
 
 function txnOperation(
-  store: EtcdStore,
   { compare, failure, success }: Message<"TxnRequest">,
 ): KvTxn {
   return {
     type: "txn",
     if: compare.map(comparisonOf),
-    then: success.map((one) => operationOf(store, one)),
-    else: failure.map((one) => operationOf(store, one)),
+    then: success.map(operationOf),
+    else: failure.map(operationOf),
   };
 }
 
-function operationOf(store: EtcdStore, request: Request): KvOperation {
+function operationOf(request: Request): KvOperation {
   const { requestDeleteRange, requestPut, requestRange, requestTxn } = request;
   if (requestRange !== undefined) return rangeQuery(requestRange);
-  if (requestPut !== undefined) return putOperation(store, requestPut);
+  if (requestPut !== undefined) return putOperation(requestPut);
   if (requestDeleteRange !== undefined) {
-    return deleteOperation(store, requestDeleteRange);
+    return deleteOperation(requestDeleteRange);
   }
-  if (requestTxn !== undefined) return txnOperation(store, requestTxn);
+  if (requestTxn !== undefined) return txnOperation(requestTxn);
   throw etcdError("keyNotFound");
 }
 
@@ -378,7 +371,7 @@ function comparisonOf(compare: Message<"Compare">): KvComparison {
     case "MOD":
       return { ...range, field: "revision", than: safe(compare.modRevision) };
     case "LEASE":
-      return { ...range, field: "lease", than: safe(compare.lease) };
+      return { ...range, field: "lease", than: compare.lease };
     case "VALUE":
       return { ...range, field: "value", than: compare.value };
   }

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { EtcdError, etcdError } from "./errors.ts";
-import { bytesOf } from "./keys.ts";
+import { etcdError } from "./errors.ts";
+import { keyToBytes, type KvLeaseId } from "@balsa/raft/machines/kv";
 import type { Message, Reply } from "./messages.ts";
 import {
   type Client,
@@ -13,7 +13,7 @@ import {
   stream,
   unary,
 } from "./service.ts";
-import { type EtcdStore, leaseOf, unexpected } from "./store.ts";
+import { type EtcdStore, unexpected } from "./store.ts";
 
 /** Shortest duration of a lease in seconds, as in etcd with its defaults. */
 const MIN_TTL = 2;
@@ -36,8 +36,7 @@ export function leaseMethods(
       async ({ id }) => {
         // In other requests, 0 means no lease.
         if (id === 0) throw etcdError("leaseNotFound");
-        const lease = leaseOf(id);
-        const result = await store.propose({ type: "revoke", lease });
+        const result = await store.propose({ type: "revoke", lease: id });
         if (result.type !== "revoke") throw unexpected(result);
         return { header: store.header(result.revision) };
       },
@@ -56,9 +55,9 @@ export function leaseMethods(
       "LeaseLeasesRequest",
       "LeaseLeasesResponse",
       async () => {
-        const answer = await store.read({ type: "leases" });
-        if (answer.type !== "leases") throw unexpected(answer);
-        const leases = answer.leases.map(({ lease }) => ({ id: lease }));
+        const answer = await store.read({ type: "leaseIds" });
+        if (answer.type !== "leaseIds") throw unexpected(answer);
+        const leases = answer.leases.map((id) => ({ id }));
         return { header: store.header(), leases };
       },
     ),
@@ -70,10 +69,6 @@ async function grant(
   { id, ttl }: Message<"LeaseGrantRequest">,
 ): Promise<Reply<"LeaseGrantResponse">> {
   if (ttl > MAX_TTL) throw etcdError("ttlTooLarge");
-  if (id < 0 || !Number.isSafeInteger(id)) {
-    const most = Number.MAX_SAFE_INTEGER;
-    throw new EtcdError(3, `lease ID is not supported: expected 0 to ${most}`);
-  }
   const ttlMs = Math.max(ttl, MIN_TTL) * 1_000;
   const lease = id === 0
     ? await newLease(store, ttlMs)
@@ -90,7 +85,7 @@ async function grant(
 export async function newLease(
   store: EtcdStore,
   ttlMs: number,
-): Promise<number> {
+): Promise<KvLeaseId> {
   for (;;) {
     const lease = await grantAs(store, randomId(), ttlMs);
     if (lease !== undefined) return lease;
@@ -100,16 +95,16 @@ export async function newLease(
 /** Creates a lease. Returns `undefined` if the id exists. */
 async function grantAs(
   store: EtcdStore,
-  lease: number,
+  lease: KvLeaseId,
   ttlMs: number,
-): Promise<number | undefined> {
+): Promise<KvLeaseId | undefined> {
   const result = await store.propose({ type: "grant", ttlMs, lease });
   if (result.type === "leaseExists") return undefined;
   if (result.type !== "lease") throw unexpected(result);
   return lease;
 }
 
-/** Returns a number from 1 to 2^48. */
+/** Returns a number from 1 to 2^48, which JavaScript clients can hold exactly. */
 function randomId(): number {
   const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2));
   return (high >>> 16) * 2 ** 32 + low + 1;
@@ -119,8 +114,7 @@ async function timeToLive(
   store: EtcdStore,
   { id, keys }: Message<"LeaseTimeToLiveRequest">,
 ): Promise<Reply<"LeaseTimeToLiveResponse">> {
-  const isPossible = id > 0 && Number.isSafeInteger(id);
-  const answer = isPossible
+  const answer = id !== 0
     ? await store.read({ type: "leases", lease: id })
     : undefined;
   const [found] = answer?.type === "leases" ? answer.leases : [];
@@ -132,7 +126,7 @@ async function timeToLive(
     id,
     ttl: Math.floor(remainingMs / 1_000),
     grantedTtl: Math.ceil(found.ttlMs / 1_000),
-    keys: keys ? found.keys.map(bytesOf) : [],
+    keys: keys ? found.keys.map(keyToBytes) : [],
   };
 }
 
@@ -168,9 +162,8 @@ class KeepAlives implements Receiver<Message<"LeaseKeepAliveRequest">> {
     if (this.#waiting >= MAX_WAITING) await this.#answered;
   }
 
-  async #renew(id: number): Promise<Reply<"LeaseKeepAliveResponse">> {
-    const isPossible = id > 0 && Number.isSafeInteger(id);
-    const result = isPossible
+  async #renew(id: KvLeaseId): Promise<Reply<"LeaseKeepAliveResponse">> {
+    const result = id !== 0
       ? await this.#store.propose({ type: "renew", lease: id })
       : undefined;
     // If the lease has ended, etcd responds with the time 0, not with an error.

@@ -10,10 +10,14 @@
  *
  * @module
  */
-import type { KvItem, KvOperation } from "@balsa/raft/machines/kv";
+import {
+  keyToBytes,
+  type KvItem,
+  type KvOperation,
+} from "@balsa/raft/machines/kv";
 import { noop } from "@balsa/raft/internal";
 import { EtcdError, etcdError } from "./errors.ts";
-import { bytesOf } from "./keys.ts";
+import { keyOf } from "./keys.ts";
 import { newLease } from "./leases.ts";
 import type { Message, Reply } from "./messages.ts";
 import {
@@ -23,7 +27,7 @@ import {
   stream,
   unary,
 } from "./service.ts";
-import { type EtcdStore, keyValue, leaseOf, unexpected } from "./store.ts";
+import { type EtcdStore, keyValue, unexpected } from "./store.ts";
 
 /** Duration of the lease for a client that has none, in milliseconds. */
 const LEASE_MS = 60_000;
@@ -41,10 +45,10 @@ export function lockServices(
           { ...request, value: NO_VALUE },
           closed,
         );
-        return { header: store.header(), key: bytesOf(item.key) };
+        return { header: store.header(), key: keyToBytes(item.key) };
       }),
       Unlock: unary("UnlockRequest", "UnlockResponse", async ({ key }) => {
-        await store.propose({ type: "delete", key: store.writableKey(key) });
+        await store.propose({ type: "delete", key: keyOf(key) });
         return { header: store.header() };
       }),
     },
@@ -55,7 +59,12 @@ export function lockServices(
         async (request, closed) => {
           const item = await acquire(store, request, closed);
           const { created: rev, key, lease } = item;
-          const leader = { name: request.name, key: bytesOf(key), rev, lease };
+          const leader = {
+            name: request.name,
+            key: keyToBytes(key),
+            rev,
+            lease,
+          };
           return { header: store.header(), leader };
         },
       ),
@@ -74,7 +83,7 @@ export function lockServices(
       ),
       Leader: unary("LeaderRequest", "LeaderResponse", async ({ name }) => {
         await store.catchUp();
-        const [first] = candidates(store, nameOf(store, name));
+        const [first] = candidates(store, keyOf(name));
         if (first === undefined) {
           throw new EtcdError(9, "no leader", "election");
         }
@@ -91,11 +100,6 @@ export function lockServices(
       }),
     },
   };
-}
-
-/** Returns the name of a lock or an election as text. */
-function nameOf(store: EtcdStore, name: Uint8Array): string {
-  return store.writableKey(name);
 }
 
 /** Returns the keys of the clients, the oldest first. */
@@ -142,9 +146,9 @@ async function acquire(
   request: Message<"CampaignRequest">,
   closed: AbortSignal,
 ): Promise<KvItem> {
-  const name = nameOf(store, request.name);
-  const lease = leaseOf(request.lease) || await newLease(store, LEASE_MS);
-  const key = store.writableKey(bytesOf(`${name}/${lease.toString(16)}`));
+  const name = keyOf(request.name);
+  const lease = request.lease || await newLease(store, LEASE_MS);
+  const key = keyOf(keyToBytes(`${name}/${lease.toString(16)}`));
   const { value } = request;
   const result = await store.propose({
     type: "txn",
@@ -201,7 +205,7 @@ async function asLeader(
   if (leader === undefined) {
     throw new EtcdError(3, '"leader" field must be provided');
   }
-  const key = store.writableKey(leader.key);
+  const key = keyOf(leader.key);
   const result = await store.propose({
     type: "txn",
     if: [{ key, field: "created", is: "equal", than: leader.rev }],
@@ -231,7 +235,7 @@ class Observer implements Receiver<Message<"LeaderRequest">> {
       );
     }
     this.#hasRequest = true;
-    const election = nameOf(this.#store, name);
+    const election = keyOf(name);
     await this.#store.catchUp();
     void this.#follow(election).catch((error) => this.#client.end(error));
   }

@@ -4,14 +4,15 @@
  *
  * @module
  */
+import type { KvLeaseId } from "@balsa/raft/machines/kv";
 
 /**
  * The fields of each message, with their numbers and types. In JSON, each field
  * has its name in snake case. If etcd uses a different name in JSON, that name
  * follows the type. `repeated` marks a list.
  *
- * Integers are JavaScript numbers. A number beyond 2^53 loses its last digits.
- * Handlers must refuse such numbers where the digits matter.
+ * Integers are JavaScript numbers, which lose their last digits beyond 2^53. The
+ * type `id` is an `int64` that keeps them: it is a `KvLeaseId`.
  */
 export const MESSAGES = {
   ResponseHeader: {
@@ -26,7 +27,7 @@ export const MESSAGES = {
     modRevision: "3 int64",
     version: "4 int64",
     value: "5 bytes",
-    lease: "6 int64",
+    lease: "6 id",
   },
   RangeRequest: {
     key: "1 bytes",
@@ -52,7 +53,7 @@ export const MESSAGES = {
   PutRequest: {
     key: "1 bytes",
     value: "2 bytes",
-    lease: "3 int64",
+    lease: "3 id",
     prevKv: "4 bool",
     ignoreValue: "5 bool",
     ignoreLease: "6 bool",
@@ -88,7 +89,7 @@ export const MESSAGES = {
     createRevision: "5 int64",
     modRevision: "6 int64",
     value: "7 bytes",
-    lease: "8 int64",
+    lease: "8 id",
     rangeEnd: "64 bytes",
   },
   TxnRequest: {
@@ -131,25 +132,25 @@ export const MESSAGES = {
     events: "11 repeated Event",
   },
   Event: { type: "1 EventType", kv: "2 KeyValue", prevKv: "3 KeyValue" },
-  LeaseGrantRequest: { ttl: "1 int64 TTL", id: "2 int64 ID" },
+  LeaseGrantRequest: { ttl: "1 int64 TTL", id: "2 id ID" },
   LeaseGrantResponse: {
     header: "1 ResponseHeader",
-    id: "2 int64 ID",
+    id: "2 id ID",
     ttl: "3 int64 TTL",
     error: "4 string",
   },
-  LeaseRevokeRequest: { id: "1 int64 ID" },
+  LeaseRevokeRequest: { id: "1 id ID" },
   LeaseRevokeResponse: { header: "1 ResponseHeader" },
-  LeaseKeepAliveRequest: { id: "1 int64 ID" },
+  LeaseKeepAliveRequest: { id: "1 id ID" },
   LeaseKeepAliveResponse: {
     header: "1 ResponseHeader",
-    id: "2 int64 ID",
+    id: "2 id ID",
     ttl: "3 int64 TTL",
   },
-  LeaseTimeToLiveRequest: { id: "1 int64 ID", keys: "2 bool" },
+  LeaseTimeToLiveRequest: { id: "1 id ID", keys: "2 bool" },
   LeaseTimeToLiveResponse: {
     header: "1 ResponseHeader",
-    id: "2 int64 ID",
+    id: "2 id ID",
     ttl: "3 int64 TTL",
     grantedTtl: "4 int64 grantedTTL",
     keys: "5 repeated bytes",
@@ -159,7 +160,7 @@ export const MESSAGES = {
     header: "1 ResponseHeader",
     leases: "2 repeated LeaseStatus",
   },
-  LeaseStatus: { id: "1 int64 ID" },
+  LeaseStatus: { id: "1 id ID" },
   Member: {
     id: "1 uint64 ID",
     name: "2 string",
@@ -219,7 +220,7 @@ export const MESSAGES = {
     blob: "3 bytes",
   },
   /** An entry in the database of etcd. */
-  Lease: { id: "1 int64 ID", ttl: "2 int64 TTL" },
+  Lease: { id: "1 id ID", ttl: "2 int64 TTL" },
   AlarmRequest: {
     action: "1 AlarmAction",
     memberId: "2 uint64 memberID",
@@ -232,7 +233,7 @@ export const MESSAGES = {
   AlarmMember: { memberId: "1 uint64 memberID", alarm: "2 AlarmType" },
   AuthenticateRequest: { name: "1 string", password: "2 string" },
   AuthenticateResponse: { header: "1 ResponseHeader", token: "2 string" },
-  LockRequest: { name: "1 bytes", lease: "2 int64" },
+  LockRequest: { name: "1 bytes", lease: "2 id" },
   LockResponse: { header: "1 ResponseHeader", key: "2 bytes" },
   UnlockRequest: { key: "1 bytes" },
   UnlockResponse: { header: "1 ResponseHeader" },
@@ -240,9 +241,9 @@ export const MESSAGES = {
     name: "1 bytes",
     key: "2 bytes",
     rev: "3 int64",
-    lease: "4 int64",
+    lease: "4 id",
   },
-  CampaignRequest: { name: "1 bytes", lease: "2 int64", value: "3 bytes" },
+  CampaignRequest: { name: "1 bytes", lease: "2 id", value: "3 bytes" },
   CampaignResponse: { header: "1 ResponseHeader", leader: "2 LeaderKey" },
   ProclaimRequest: { leader: "1 LeaderKey", value: "2 bytes" },
   ProclaimResponse: { header: "1 ResponseHeader" },
@@ -275,6 +276,7 @@ export type MessageName = keyof Messages;
 
 /** The value of a field with this type. */
 type Value<T> = T extends "int64" | "uint64" | "uint32" ? number
+  : T extends "id" ? KvLeaseId
   : T extends "bytes" ? Uint8Array
   : T extends "string" ? string
   : T extends "bool" ? boolean
@@ -372,6 +374,12 @@ export function missing({ fields, isList, type, values }: Field): unknown {
   if (type === "bytes") return NO_BYTES;
   if (type === "string") return "";
   return type === "bool" ? false : 0;
+}
+
+/** Returns the value of a field of the type `id`. */
+export function idOf(integer: bigint): KvLeaseId {
+  const id = BigInt.asIntN(64, integer);
+  return Number.isSafeInteger(Number(id)) ? Number(id) : id;
 }
 
 /** Returns true for a value that is the same as a missing field. */

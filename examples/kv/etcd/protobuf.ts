@@ -6,6 +6,7 @@
 import {
   type Field,
   fieldsOf,
+  idOf,
   isDefault,
   type Message,
   type MessageName,
@@ -123,6 +124,7 @@ class Reader {
       const low = this.#low();
       if (type === "bool") return low !== 0 || this.#high !== 0;
       if (values !== undefined) return valueAt(field, low);
+      if (type === "id") return idOf(BigInt(this.#high) << 32n | BigInt(low));
       return (type === "int64" ? this.#high | 0 : this.#high) * HIGH + low;
     }
     const last = this.#end(end);
@@ -215,8 +217,9 @@ class Writer {
 
   #field({ fields, number, values }: Field, value: unknown): void {
     if (typeof value === "boolean") this.#varint(Number(value));
-    else if (typeof value === "number") this.#varint(value);
-    else if (values !== undefined) this.#varint(values.indexOf(`${value}`));
+    else if (typeof value === "number" || typeof value === "bigint") {
+      this.#varint(value);
+    } else if (values !== undefined) this.#varint(values.indexOf(`${value}`));
     else {
       const end = this.#at - this.#bytes.length;
       if (typeof value === "string") this.#copy(encoder.encode(value));
@@ -235,14 +238,14 @@ class Writer {
     this.#bytes.set(bytes, this.#at);
   }
 
-  #varint(value: number): void {
-    if (value >= 0 && value < 0x80) {
+  #varint(value: number | bigint): void {
+    if (typeof value === "number" && value >= 0 && value < 0x80) {
       this.#reserve(1);
       this.#bytes[this.#at] = value;
       return;
     }
     const bytes: number[] = [];
-    if (value < 0) {
+    if (typeof value === "bigint" || value < 0) {
       // Negative numbers take ten bytes.
       let rest = BigInt.asUintN(64, BigInt(value));
       for (; rest >= 0x80n; rest >>= 7n) {

@@ -345,7 +345,7 @@ function revisionKey(revision: number, sub: number): Uint8Array {
   return bytes;
 }
 
-function integer(value: number): Uint8Array {
+function integer(value: number | bigint): Uint8Array {
   const bytes = new Uint8Array(8);
   new DataView(bytes.buffer).setBigUint64(0, BigInt(value));
   return bytes;

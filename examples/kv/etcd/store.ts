@@ -5,19 +5,18 @@
  */
 import type { RaftGroup } from "@balsa/raft";
 import {
+  keyToBytes,
   type KvAnswer,
   KvBatcher,
-  type KvChange,
   type KvCommand,
   type KvItem,
   type KvMachine,
   type KvQuery,
   type KvResult,
   type KvSingleCommand,
-  LOCK_PREFIX,
 } from "@balsa/raft/machines/kv";
+import { reservedKey } from "@balsa/raft/internal";
 import { etcdError } from "./errors.ts";
-import { bytesOf, textKey } from "./keys.ts";
 import type { Reply } from "./messages.ts";
 
 /** A group whose machine is a `KvMachine`. */
@@ -30,12 +29,6 @@ export interface StoreOptions {
   /** The machine of this member. */
   readonly machine: KvMachine;
   /**
-   * Clients cannot write keys with these prefixes. Such a write fails with code
-   * 7, and the removal of a range does not remove these keys. Default:
-   * `/locks/`, because the machine manages these keys.
-   */
-  readonly readOnly?: readonly string[] | undefined;
-  /**
    * How long a request waits for a leader and a quorum, in milliseconds.
    *
    * @default {5_000}
@@ -43,22 +36,20 @@ export interface StoreOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-/** The key that a new store writes and removes. */
-const FIRST_KEY = "etcd";
+/** The key that a new store writes. */
+const FIRST_KEY = reservedKey("etcd");
 
 /** Reads and writes the group. */
 export class EtcdStore {
   readonly group: KvGroup;
   readonly machine: KvMachine;
   readonly timeoutMs: number;
-  readonly readOnly: readonly string[];
   readonly #batcher: KvBatcher;
   #beginning: Promise<unknown> | undefined;
 
   constructor({ group, machine, ...options }: StoreOptions) {
     this.group = group;
     this.machine = machine;
-    this.readOnly = options.readOnly ?? [LOCK_PREFIX];
     this.timeoutMs = options.timeoutMs ?? 5_000;
     this.#batcher = new KvBatcher(group, { timeoutMs: this.timeoutMs });
   }
@@ -68,19 +59,6 @@ export class EtcdStore {
     const { group, id } = this.group;
     const { term } = this.group.status();
     return { clusterId: group, memberId: id, revision, raftTerm: term };
-  }
-
-  /**
-   * Returns the key that a request writes.
-   *
-   * @throws {EtcdError} Code 3 or 7, if clients cannot write this key.
-   */
-  writableKey(bytes: Uint8Array): string {
-    const key = textKey(bytes);
-    if (this.readOnly.some((prefix) => key.startsWith(prefix))) {
-      throw etcdError("permissionDenied");
-    }
-    return key;
   }
 
   /** @throws {EtcdError} Code 8, if the store is full. */
@@ -121,19 +99,16 @@ export class EtcdStore {
 
   /**
    * The store of etcd begins with revision 1, and Kubernetes refuses revision
-   * 0. So if the store is new, this method writes and removes a key. It does
+   * 0. So if the store is new, this method writes a reserved key. It does
    * this only once, even if many requests arrive at the same time.
    */
   async #begin(): Promise<void> {
     const { timeoutMs } = this;
-    const key = FIRST_KEY;
     this.#beginning ??= this.group.propose({
-      type: "txn",
-      if: [{ key: "", end: null, field: "revision", is: "equal", than: 0 }],
-      then: [
-        { type: "put", key, value: new Uint8Array() },
-        { type: "deleteRange", key },
-      ],
+      type: "put",
+      key: FIRST_KEY,
+      value: new Uint8Array(),
+      expect: { type: "absent" },
     }, { timeoutMs });
     try {
       await this.#beginning;
@@ -144,35 +119,19 @@ export class EtcdStore {
   }
 }
 
-/**
- * Returns true for the changes of the first command in a new store. No other
- * command writes and removes the same key.
- */
-export function isBeginning(changes: readonly KvChange[]): boolean {
-  const [put, removal] = changes;
-  return put?.type === "put" && removal?.type === "delete" &&
-    put.item.key === FIRST_KEY && removal.key === FIRST_KEY;
-}
-
 /** Converts an item. */
 export function keyValue(
   { created, key, lease, revision, value, version }: KvItem,
   keysOnly = false,
 ): Reply<"KeyValue"> {
   return {
-    key: bytesOf(key),
+    key: keyToBytes(key),
     createRevision: created,
     modRevision: revision,
     version,
     value: keysOnly ? undefined : value,
     lease,
   };
-}
-
-/** Returns the id of a lease in the store, which has only safe integers. */
-export function leaseOf(id: number): number {
-  if (id < 0 || !Number.isSafeInteger(id)) throw etcdError("leaseNotFound");
-  return id;
 }
 
 /** Returns the error for a result that a request cannot have. */

@@ -48,48 +48,33 @@ function countOf(
 }
 
 /**
- * Returns the writes of a branch.
+ * Returns the writes of a branch, and checks them by the rules of etcd. These miss
+ * two conflicts: a removal without an end, and one in an inner transaction after
+ * another inner transaction has written the key. Such operations run in order.
  *
  * @throws {EtcdError} Code 3, if one operation writes a key that another one
  * writes or removes.
  */
 export function checkWrites(operations: readonly KvOperation[] = []): Writes {
   const puts = new Set<string>();
-  const deletes: SortRange[] = [];
-  for (const operation of operations) {
-    const writes = writesOf(operation);
-    if (
-      writes.puts.some((key) =>
-        puts.has(key) || deletes.some((range) => contains(range, key))
-      ) || writes.deletes.some((range) =>
-        [...puts].some((key) =>
-          contains(range, key)
-        )
-      )
-    ) throw etcdError("duplicateKey");
-    for (const key of writes.puts) puts.add(key);
-    deletes.push(...writes.deletes);
+  const deletes = operations.flatMap((one) =>
+    one.type === "deleteRange" && one.end !== null ? [toSortRange(one)] : []
+  );
+  const add = (key: string) => {
+    if (puts.has(key) || deletes.some((range) => contains(range, key))) {
+      throw etcdError("duplicateKey");
+    }
+    puts.add(key);
+  };
+  for (const inner of operations) {
+    if (inner.type !== "txn") continue;
+    const branches = [inner.then, inner.else].map(checkWrites);
+    // Only one of the branches runs, so both can write the same key.
+    new Set(branches.flatMap(({ puts }) => puts)).forEach(add);
+    deletes.push(...branches.flatMap(({ deletes }) => deletes));
+  }
+  for (const one of operations) {
+    if (one.type === "put" || one.type === "update") add(toSortKey(one.key));
   }
   return { puts: [...puts], deletes };
-}
-
-function writesOf(operation: KvOperation): Writes {
-  switch (operation.type) {
-    case "put":
-    case "update":
-      return { puts: [toSortKey(operation.key)], deletes: [] };
-    case "delete":
-    case "deleteRange":
-      return { puts: [], deletes: [toSortRange(operation)] };
-    case "txn": {
-      // Only one of the branches runs, so both can write the same key.
-      const branches = [operation.then, operation.else].map(checkWrites);
-      return {
-        puts: [...new Set(branches.flatMap(({ puts }) => puts))],
-        deletes: branches.flatMap(({ deletes }) => deletes),
-      };
-    }
-    default:
-      return { puts: [], deletes: [] };
-  }
 }

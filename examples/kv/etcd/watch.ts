@@ -4,9 +4,14 @@
  * @module
  */
 import { keyFilter, type KvWatcher } from "@balsa/raft/internal";
-import type { KvChange, KvRange, KvRevision } from "@balsa/raft/machines/kv";
+import {
+  keyToBytes,
+  type KvChange,
+  type KvRange,
+  type KvRevision,
+} from "@balsa/raft/machines/kv";
 import { etcdError } from "./errors.ts";
-import { bytesOf, rangeOf } from "./keys.ts";
+import { rangeOf } from "./keys.ts";
 import { compactedAt } from "./kv.ts";
 import type { Message, Reply } from "./messages.ts";
 import {
@@ -16,7 +21,7 @@ import {
   type StreamMethod,
   Turns,
 } from "./service.ts";
-import { type EtcdStore, isBeginning, keyValue } from "./store.ts";
+import { type EtcdStore, keyValue } from "./store.ts";
 
 /** A quiet watch may always be this many revisions behind its stream. */
 const MIN_PROGRESS_REVISIONS = 100;
@@ -303,7 +308,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       const batch = takeBatch(revisions, machine.revision);
       for (const { changes, revision } of batch.revisions) {
         if (revision > this.last) break;
-        if (!isBeginning(changes)) await this.#add(watch, changes, revision);
+        await this.#add(watch, changes, revision);
       }
       last = Math.min(batch.through, this.last);
       await this.#flush(watch, last);
@@ -323,7 +328,6 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       this.last = batch.through;
       const watches = [...this.#watches.values()];
       for (const { changes, revision } of batch.revisions) {
-        if (isBeginning(changes)) continue;
         for (const watch of watches) {
           if (revision >= watch.from) await this.#add(watch, changes, revision);
         }
@@ -373,7 +377,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       if (excluded.has(type)) continue;
       const kv = type === "put"
         ? keyValue(change.item)
-        : { key: bytesOf(key), modRevision: revision };
+        : { key: keyToBytes(key), modRevision: revision };
       const old = prevKv && previous !== undefined
         ? keyValue(previous)
         : undefined;

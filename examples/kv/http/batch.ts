@@ -23,7 +23,7 @@ import type {
   KvListAnswer,
   KvSingleCommand,
 } from "@balsa/raft/machines/kv";
-import { checkWrites, writableKey } from "./keys.ts";
+import { checkWrites } from "./keys.ts";
 import { ttlMs } from "./leases.ts";
 import { nextTask } from "../util/pause.ts";
 import {
@@ -187,7 +187,6 @@ function allowed(command: KvCommand): KvSingleCommand {
   switch (command.type) {
     case "put":
     case "delete":
-      writableKey(command.key);
       return command;
     case "txn":
       if (command.if?.some((condition) => "field" in condition) === true) {

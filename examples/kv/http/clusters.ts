@@ -8,7 +8,7 @@ import { Buffer } from "node:buffer";
 import * as z from "zod";
 import { FIRST_GROUP, groupSchema } from "./group_list.ts";
 import { createGroup } from "./group_routes.ts";
-import { writableKey, written } from "./keys.ts";
+import { written } from "./keys.ts";
 import { Problem, type Reply, textResponse, unexpected } from "./replies.ts";
 import { conditionOf, jsonOf } from "./request.ts";
 import { type Call, type KvStore, parametersOf } from "./store.ts";
@@ -70,7 +70,7 @@ export async function writeCluster(
   call: Call,
 ): Promise<Reply> {
   const query = parametersOf(call, ["key", "value"]);
-  const key = writableKey(keyOf(query));
+  const key = keyOf(query);
   if (!query.has("value")) throw missing("value");
   const value = Buffer.from(query.get("value") ?? "");
   const expect = conditionOf(call.request, call.env);

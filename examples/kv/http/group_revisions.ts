@@ -11,13 +11,12 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { CATALOG_PREFIX } from "@balsa/raft/catalog";
+import { reservedKey } from "@balsa/raft/internal";
 import { Buffer } from "node:buffer";
 import { Problem, unexpected } from "./replies.ts";
 import type { KvStore } from "./store.ts";
 
-/** Clients cannot write the keys of the marks. */
-const LOW_WATER_PREFIX = `${CATALOG_PREFIX}revisions/`;
+const LOW_WATER_PREFIX = reservedKey("revisions/");
 /**
  * Revisions that a group may still use between the start of its deletion and
  * its end: 100 seconds at 100,000 writes per second. A larger margin would let

@@ -3,18 +3,17 @@
  *
  * @module
  */
-import { CATALOG_PREFIX } from "@balsa/raft/catalog";
 import { Buffer } from "node:buffer";
 import {
   isKvKey,
   KV_LIMITS,
   type KvCommand,
   type KvKeyOperation,
+  type KvLeaseId,
   type KvOperation,
   type KvOperationResult,
   type KvQuery,
   type KvResult,
-  LOCK_PREFIX,
 } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import { nextTask } from "../util/pause.ts";
@@ -51,7 +50,6 @@ import {
 
 const GET_QUERY = [...READ_QUERY, "revision"];
 const LIST_QUERY = [...GET_QUERY, "prefix", "after", "limit"];
-const MANAGED_PREFIXES = [LOCK_PREFIX, CATALOG_PREFIX];
 const PUT_QUERY = [...WRITE_QUERY, "lease"];
 /**
  * Maximum length of the JSON of a transaction: enough for four values of the
@@ -158,7 +156,7 @@ export async function listKeys(store: KvStore, call: Call): Promise<Reply> {
 
 /** `PUT /kv/{key}` */
 export async function putKey(store: KvStore, call: Call): Promise<Reply> {
-  const key = writableKey(keyOf(call.path));
+  const key = keyOf(call.path);
   const query = parametersOf(call, PUT_QUERY);
   const lease = integerOf(query, "lease", 1);
   const expect = conditionOf(call.request, call.env);
@@ -173,7 +171,7 @@ export async function putKey(store: KvStore, call: Call): Promise<Reply> {
 
 /** `DELETE /kv/{key}` */
 export async function deleteKey(store: KvStore, call: Call): Promise<Reply> {
-  const key = writableKey(keyOf(call.path));
+  const key = keyOf(call.path);
   const query = parametersOf(call, WRITE_QUERY);
   const expect = conditionOf(call.request, call.env);
   const command: KvCommand = { type: "delete", key, expect };
@@ -220,23 +218,6 @@ export function written(result: KvResult): Reply {
 }
 
 /**
- * Returns `key` if clients may write it.
- *
- * @throws {Problem} 403, if the server manages the key.
- */
-export function writableKey(key: string): string {
-  const prefix = MANAGED_PREFIXES.find((one) => key.startsWith(one));
-  if (prefix === undefined) return key;
-  throw new Problem(
-    403,
-    prefix === LOCK_PREFIX ? "lockKey" : "groupKey",
-    `Cannot write ${
-      JSON.stringify(key)
-    }: the server manages the keys below ${prefix}`,
-  );
-}
-
-/**
  * Checks the writes of a branch. The branch must not write a key twice, and
  * must not write the keys of locks. The values must not be too long.
  */
@@ -253,7 +234,7 @@ export function checkWrites(operations: readonly KvOperation[] = []): void {
     const { key, type } = operation;
     if (type === "get") continue;
     if (type === "put") checkValue(operation.value);
-    if (written.has(writableKey(key))) {
+    if (written.has(key)) {
       throw new Problem(
         400,
         "duplicateKey",
@@ -281,7 +262,7 @@ function checkValue(value?: Uint8Array): void {
   );
 }
 
-function leaseFull(lease: number): Problem {
+function leaseFull(lease: KvLeaseId): Problem {
   return new Problem(
     409,
     "leaseFull",

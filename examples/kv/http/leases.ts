@@ -57,7 +57,7 @@ export async function grantLease(
   );
   const result = await store.write(call, query, { type: "grant", ttlMs });
   if (result.type !== "lease") throw unexpected(result.type);
-  const { lease } = result;
+  const lease = Number(result.lease);
   // A retried request gets the lease that the first request created. Renew
   // this lease, because a part of its time may have passed. If the renewal
   // fails, the lease may still exist.

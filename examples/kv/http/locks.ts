@@ -12,7 +12,7 @@ import {
   type KvLockHolder,
   type KvMachine,
   type KvResult,
-  LOCK_PREFIX,
+  lockKey,
 } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import { watchClient } from "./hang_up.ts";
@@ -381,16 +381,18 @@ function ownerOf(machine: KvMachine, name: string): string | undefined {
 
 /** Returns all holders of a lock that the history still contains. */
 function formerHolders(machine: KvMachine, name: string): TakenLock[] {
-  const key = `${LOCK_PREFIX}${name}`;
+  const key = lockKey(name);
   const revisions = machine.changesAfter(machine.oldestRevision, { key });
   return [...revisions ?? []].flatMap(({ changes, revision }) =>
     changes.flatMap((change) =>
       change.type === "put"
-        ? [{ token: revision, lease: change.item.lease }]
+        ? [{ token: revision, lease: Number(change.item.lease) }]
         : []
     )
   );
 }
+
+const LOCK_PREFIX = "/locks/";
 
 /** Returns the name in `/locks/{name}`. */
 function lockOf(path: string): string {

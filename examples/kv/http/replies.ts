@@ -140,7 +140,7 @@ export function sizeOf(content: KvAnswer | KvResult): number {
     case "leases":
       return content.leases.reduce((sum, { keys }) => sum + textSize(keys), 0);
     case "leaseIds":
-      return content.leases.reduce((sum, id) => sum + `${id},`.length, 0);
+      return content.leases.join().length;
     case "revoke":
       return textSize(content.deleted);
     default:
@@ -262,7 +262,7 @@ export function noSuchKey(
 
 /** Creates the error for a lease that does not exist or has expired. */
 export function noSuchLease(
-  lease: number,
+  lease: number | bigint,
   headers: Readonly<Record<string, string>> = {},
 ): Problem {
   return new Problem(

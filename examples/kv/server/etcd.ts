@@ -3,10 +3,8 @@
  *
  * @module
  */
-import { CATALOG_PREFIX } from "@balsa/raft/catalog";
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import { EtcdServer } from "../etcd/mod.ts";
-import { LOCK_PREFIX } from "@balsa/raft/machines/kv";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
 import { checkAccess, messageOf } from "@balsa/raft/internal";
@@ -71,7 +69,6 @@ export async function startEtcd(
       progressMs: config["etcd-progress-ms"],
       noLeaderMs: 3 * Math.max(config["election-timeout"], ETCD_ELECTION_MS),
       tls: credentials.http,
-      readOnly: [LOCK_PREFIX, CATALOG_PREFIX],
       authenticate: tokens.client && allows("client"),
       authenticateAdmin: tokens.admin && allows("admin"),
       clientUrls: (member) => urls.get(member),

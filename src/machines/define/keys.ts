@@ -17,7 +17,6 @@ import {
   type OptionTable,
   SWITCH,
 } from "../../util/option_checks.ts";
-import { afterPrefix } from "../kv/key_order.ts";
 
 /**
  * The key of a row: a number, a string, or a tuple of these, such as
@@ -205,4 +204,12 @@ function decodeWord(sortKey: string, start: number): number {
     word = (word << 7) | sortKey.charCodeAt(at);
   }
   return word;
+}
+
+/** Returns the first sort key after all those with a prefix, if there is one. */
+function afterPrefix(prefix: string): string | null {
+  const rest = prefix.replace(/\uffff+$/, "");
+  if (rest === "") return null;
+  const last = rest.charCodeAt(rest.length - 1);
+  return rest.slice(0, -1) + String.fromCharCode(last + 1);
 }

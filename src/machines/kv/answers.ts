@@ -4,7 +4,13 @@
  *
  * @module
  */
-import { contains, fromSortKey, toSortKey, toSortRange } from "./key_order.ts";
+import {
+  contains,
+  fromSortKey,
+  isReserved,
+  prefixRange,
+  toSortRange,
+} from "./key_order.ts";
 import type { Lease } from "./leases.ts";
 import type { Change } from "./store.ts";
 import type { StoredValue } from "../tree/records.ts";
@@ -45,14 +51,15 @@ export function* toRevisions(
   isShared: boolean,
 ): Generator<KvRevision, void, undefined> {
   const { key, previous = false, range, selects } = filter;
-  const prefix = toSortKey(filter.prefix ?? "");
   const one = range ?? (key === undefined ? undefined : { key });
-  const only = one === undefined ? undefined : toSortRange(one);
+  const ranges = one === undefined ? [] : [toSortRange(one)];
+  if (one === undefined || filter.prefix) {
+    ranges.push(prefixRange(filter.prefix ?? ""));
+  }
   let found: { revision: number; changes: KvChange[] } | undefined;
   for (const change of changes) {
     const { revision, sortKey } = change;
-    if (!sortKey.startsWith(prefix)) continue;
-    if (only !== undefined && !contains(only, sortKey)) continue;
+    if (!ranges.every((range) => contains(range, sortKey))) continue;
     const key = fromSortKey(sortKey);
     if (selects?.(key, revision) === false) continue;
     if (found?.revision !== revision) {
@@ -111,7 +118,8 @@ export async function* watchMachine(
   }
 }
 
-/** Returns a lease with its keys in order. */
+/** Returns a lease with its keys in order, except for that of its lock. */
 export function toLeaseItem({ id, keys, ttlMs }: Lease): KvLeaseItem {
-  return { lease: id, ttlMs, keys: [...keys].sort().map(fromSortKey) };
+  const all = [...keys].sort().map(fromSortKey);
+  return { lease: id, ttlMs, keys: all.filter((key) => !isReserved(key)) };
 }

@@ -76,7 +76,9 @@ function holdsForAll(comparison: KvComparison, reading: Reading): boolean {
   for (const [, stored] of reading.content.entries(toSortRange(comparison))) {
     isEmpty = false;
     const isValue = than instanceof Uint8Array;
-    reading.visit(isValue ? Math.min(than.length, stored.length) : 0);
+    const bytes = isValue ? Math.min(than.length, stored.length) : 0;
+    reading.visit(bytes);
+    reading.comparedBytes += bytes;
     // The transaction is refused, so the result does not matter.
     if (reading.isTooLarge) return false;
     if (!isOrdered(compare(stored[field], than), is)) return false;
@@ -86,9 +88,9 @@ function holdsForAll(comparison: KvComparison, reading: Reading): boolean {
 }
 
 /**
- * Measures how much a transaction reads. For a transaction that writes, the
- * size depends only on the current keys. So all members refuse the same
- * transactions. This calculation must never change.
+ * Measures how much a transaction reads. The size depends only on replicated
+ * state, so all members refuse the same transactions. This calculation must never
+ * change.
  */
 export class Reading {
   readonly content: Content;
@@ -99,15 +101,20 @@ export class Reading {
   bytes = 0;
   /** Number of visited keys and past changes. */
   visits = 0;
+  /** Size of the compared values. Unlike other reads, they take time per byte. */
+  comparedBytes = 0;
 
-  constructor(content: Content) {
+  readonly #maxBytes: number;
+
+  constructor(content: Content, { maxResultBytes }: KvTxn) {
     this.content = content;
+    this.#maxBytes = maxResultBytes ?? KV_LIMITS.maxTxnResultBytes;
   }
 
   /** True if the transaction must not run. */
   get isTooLarge(): boolean {
-    return this.bytes > KV_LIMITS.maxTxnResultBytes ||
-      this.visits > KV_LIMITS.maxTxnVisits;
+    return this.bytes > this.#maxBytes ||
+      this.visits + this.comparedBytes / 1024 > KV_LIMITS.maxTxnVisits;
   }
 
   /** Counts a key of which the transaction reads some bytes. */
@@ -135,21 +142,24 @@ export class Reading {
   }
 
   #addRange(query: KvRangeQuery, written: ReadonlyMap<string, number>): void {
-    const { limit = Infinity, revision } = query;
+    const { keysOnly = false, limit = Infinity, revision } = query;
     const { store } = this.content;
     const range = toSortRange(query);
-    const isPast = revision !== undefined && revision !== store.revision;
+    // After a write, even the newest revision is in the past.
+    const isPast = revision !== undefined &&
+      (revision !== store.revision || written.size > 0);
     if (isPast) this.visits += store.changesAfter(revision).length;
     let count = 0;
-    for (const [key, { value }] of this.content.entries(range, revision)) {
+    for (const [key, { length }] of this.content.entries(range, revision)) {
       // Stop at the limit if the range reads the current state. A range in the
       // past visits all keys, even those after its limit.
       if (this.isTooLarge || count === limit && !isPast) break;
       const isFound = count < limit;
-      this.visit(isFound ? utf8Length(key) + value.length + ITEM_BYTES : 0);
+      const bytes = key.length + (keysOnly ? 0 : length) + ITEM_BYTES;
+      this.visit(isFound ? bytes : 0);
       if (isFound) count += 1;
     }
-    if (limit === 0) return;
+    if (limit === 0 || keysOnly || isPast) return;
     for (const [sortKey, bytes] of written) {
       if (contains(range, sortKey)) this.bytes += bytes;
     }
@@ -158,11 +168,11 @@ export class Reading {
 
 /** Returns a number that is negative, 0 or positive, like `left - right`. */
 function compare(
-  left: number | Uint8Array,
-  right: number | Uint8Array,
+  left: KvComparison["than"],
+  right: KvComparison["than"],
 ): number {
-  if (typeof left === "number" || typeof right === "number") {
-    return Number(left) - Number(right);
+  if (typeof left !== "object" || typeof right !== "object") {
+    return Number(left > right) - Number(left < right);
   }
   const length = Math.min(left.length, right.length);
   for (let at = 0; at < length; at++) {
@@ -218,7 +228,7 @@ export function mostResultBytes(
 }
 
 function mostTxnBytes(txn: KvTxn, content: Content): number {
-  const reading = new Reading(content);
+  const reading = new Reading(content, txn);
   const conditions = txn.if ?? [];
   for (const condition of conditions) {
     // The result does not matter here.

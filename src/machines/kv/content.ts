@@ -15,6 +15,7 @@ import { Store } from "./store.ts";
 import {
   KV_LIMITS,
   type KvItem,
+  type KvLeaseId,
   type KvQuery,
   type KvRangeAnswer,
   type KvRangeQuery,
@@ -26,6 +27,7 @@ import { Waiters } from "./waiters.ts";
 
 /** Approximate memory that a lease needs without its keys. */
 const LEASE_BYTES = 512;
+const NO_VALUE = new Uint8Array();
 
 /** The replicated state. Every write of a key goes through this class. */
 export class Content {
@@ -48,7 +50,7 @@ export class Content {
   }
 
   /** Writes a key. `lease` is 0 or the id of an existing lease. */
-  write(sortKey: string, value: Uint8Array, lease: number): void {
+  write(sortKey: string, value: Uint8Array, lease: KvLeaseId): void {
     const before = this.store.put(sortKey, value, lease);
     this.leases.move(sortKey, before?.lease ?? 0, lease);
     this.waiters.wake(sortKey);
@@ -68,10 +70,10 @@ export class Content {
   leaseRefusal(
     writes: readonly {
       readonly key: string;
-      readonly lease?: number | undefined;
+      readonly lease?: KvLeaseId | undefined;
     }[],
   ): KvSingleResult | undefined {
-    const sizes = new Map<number, number>();
+    const sizes = new Map<KvLeaseId, number>();
     for (const { key, lease = 0 } of writes) {
       if (lease === 0) continue;
       const keys = this.leases.get(lease)?.keys;
@@ -90,7 +92,7 @@ export class Content {
     revision?: number,
   ): Generator<[string, StoredValue], void> {
     for (const entry of this.store.from(from, revision)) {
-      if (to !== null && entry[0] >= to) return;
+      if (entry[0] >= to) return;
       yield entry;
     }
   }
@@ -114,19 +116,19 @@ export class Content {
 
   /** Reads a range at a revision that is available. */
   range(query: Omit<KvRangeQuery, "type">, isShared: boolean): KvRangeAnswer {
-    const { limit = Infinity, revision } = query;
+    const { keysOnly = false, limit = Infinity, revision } = query;
     const range = toSortRange(query);
     const { store } = this;
-    const isPast = revision !== undefined && revision !== store.revision;
+    const isPast = revision !== undefined && revision !== store.latest;
     const items: KvItem[] = [];
     let count = 0;
     for (const [sortKey, stored] of this.entries(range, revision)) {
       if (count < limit) {
-        items.push(toItem(fromSortKey(sortKey), stored, isShared));
+        const item = toItem(fromSortKey(sortKey), stored, isShared || keysOnly);
+        items.push(keysOnly ? { ...item, value: NO_VALUE } : item);
       } else if (!isPast) {
         // Count the other current keys without visiting them.
-        const { from, to } = range;
-        count = (to === null ? store.size : store.rank(to)) - store.rank(from);
+        count = store.rank(range.to) - store.rank(range.from);
         break;
       }
       count += 1;

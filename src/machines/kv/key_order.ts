@@ -1,54 +1,119 @@
 /**
- * Orders keys by their UTF-8 bytes, which is the order of their code points.
- * This order is the same on every runtime and in every locale (H127).
+ * Keys, their order and their ranges.
  *
- * JavaScript compares strings by UTF-16 code units. That order differs for
- * surrogates and U+E000 to U+FFFF. So the map stores *sort keys*, in which
- * these two ranges of code units are swapped. `<` then gives the right order.
- * Nearly all keys contain no such units and are their own sort keys.
+ * A key is a sequence of bytes, written as a string: valid UTF-8 is text, and
+ * any other byte is the lone surrogate U+DC00 + byte, as in Python's
+ * `surrogateescape`. Keys are ordered by their bytes, which is the same on every
+ * runtime and in every locale (H127).
+ *
+ * JavaScript compares strings by UTF-16 code units, so the store uses *sort
+ * keys*, which have one code unit for each byte. ASCII keys are their own sort
+ * keys.
+ *
+ * *Reserved keys* hold locks and the catalog of groups. They begin with a mark
+ * that stands for no byte and sorts after all bytes, so no range, prefix or
+ * watch of ordinary keys reaches them.
  *
  * @module
  */
 import { KV_LIMITS } from "./limits.ts";
-import { isUtf8Text } from "../../util/utf8_text.ts";
 
-/** Matches the code units that UTF-8 and UTF-16 can order differently. */
-const HIGH_UNITS = /[\ud800-\uffff]/;
+const ESCAPE = 0xdc00;
+/** It would escape the byte 0, which is valid UTF-8 and needs no escape. */
+const RESERVED = "\udc00";
+const RESERVED_SORT_KEY = "\u0100";
+const AFTER_RESERVED = "\u0101";
+
+const NOT_ASCII = /[\x80-\uffff]/;
+const CHARACTERS = /[\x80-\u{10ffff}]/gu;
+/** The well-formed sequences of RFC 3629, section 4, or else one high byte. */
+const SEQUENCES = new RegExp(
+  [
+    /[\xc2-\xdf][\x80-\xbf]/,
+    /(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]/,
+    /[\xe1-\xec\xee\xef][\x80-\xbf]{2}/,
+    /(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{2}/,
+    /[\x80-\xff]/,
+  ].map(({ source }) => source).join("|"),
+  "g",
+);
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
- * Returns the sort key of a key or prefix. A sort key has as many code units as
- * its key.
+ * Returns the key that stands for these bytes. Valid UTF-8 becomes text, and
+ * any other byte becomes the lone surrogate U+DC00 + byte.
+ *
+ * @example
+ * ```ts
+ * import { assertEquals } from "@std/assert";
+ * import { keyFromBytes, keyToBytes } from "@balsa/raft/machines/kv";
+ *
+ * const bytes = Uint8Array.of(0x65, 0xff);
+ * assertEquals(keyFromBytes(bytes), "e\udcff");
+ * assertEquals(keyToBytes("e\udcff"), bytes);
+ * ```
  */
+export function keyFromBytes(bytes: Uint8Array): string {
+  const text = decoder.decode(bytes);
+  if (!text.includes("\ufffd")) return text;
+  let sortKey = "";
+  for (const byte of bytes) sortKey += String.fromCharCode(byte);
+  return fromSortKey(sortKey);
+}
+
+/** Returns the bytes of a key. The inverse of {@linkcode keyFromBytes}. */
+export function keyToBytes(key: string): Uint8Array<ArrayBuffer> {
+  if (key.isWellFormed()) return encoder.encode(key);
+  const sortKey = toSortKey(key);
+  return new Uint8Array(sortKey.length).map((_, at) => sortKey.charCodeAt(at));
+}
+
+/** Returns the sort key of a key, a prefix or the bound of a range. */
 export function toSortKey(key: string): string {
-  return HIGH_UNITS.test(key) ? mapUnits(key, raiseSurrogate) : key;
+  if (!NOT_ASCII.test(key)) return key;
+  return isReserved(key)
+    ? RESERVED_SORT_KEY + toSortKey(key.slice(1))
+    : key.replace(CHARACTERS, encodeCharacter);
 }
 
 /** The inverse of {@linkcode toSortKey}. */
 export function fromSortKey(sortKey: string): string {
-  return HIGH_UNITS.test(sortKey) ? mapUnits(sortKey, lowerSurrogate) : sortKey;
+  if (!NOT_ASCII.test(sortKey)) return sortKey;
+  return sortKey >= RESERVED_SORT_KEY
+    ? RESERVED + fromSortKey(sortKey.slice(1))
+    : sortKey.replace(SEQUENCES, decodeSequence);
 }
 
-/** Moves U+D800–DFFF to F800–FFFF, and U+E000–FFFF down to D800–F7FF. */
-function raiseSurrogate(unit: number): number {
-  if (unit < 0xd800) {
-    return unit;
-  }
-  return unit < 0xe000 ? unit + 0x2000 : unit - 0x800;
+/** Returns true for the sort key of an ordinary or a reserved key. */
+export function isSortKey(text: string): boolean {
+  const bytes = text.startsWith(RESERVED_SORT_KEY) ? text.slice(1) : text;
+  return bytes !== "" && bytes.length <= KV_LIMITS.maxKeyBytes &&
+    !/[\u0100-\uffff]/.test(bytes);
 }
 
-function lowerSurrogate(unit: number): number {
-  if (unit < 0xd800) {
-    return unit;
+function encodeCharacter(character: string): string {
+  const code = character.codePointAt(0) ?? 0;
+  if (!character.isWellFormed()) return String.fromCharCode(code & 0xff);
+  const length = code < 0x800 ? 2 : code < 0x1_0000 ? 3 : 4;
+  let shift = 6 * (length - 1);
+  // The first byte begins with as many ones as the sequence has bytes.
+  let sequence = String.fromCharCode((0xf00 >> length | code >> shift) & 0xff);
+  while ((shift -= 6) >= 0) {
+    sequence += String.fromCharCode(0x80 | code >> shift & 0x3f);
   }
-  return unit < 0xf800 ? unit + 0x800 : unit - 0x2000;
+  return sequence;
 }
 
-function mapUnits(text: string, map: (unit: number) => number): string {
-  let mapped = "";
-  for (let at = 0; at < text.length; at++) {
-    mapped += String.fromCharCode(map(text.charCodeAt(at)));
+function decodeSequence(sequence: string): string {
+  const first = sequence.charCodeAt(0);
+  if (sequence.length === 1) return String.fromCharCode(ESCAPE + first);
+  let code = first & 0x7f >> sequence.length;
+  for (let at = 1; at < sequence.length; at++) {
+    code = code << 6 | sequence.charCodeAt(at) & 0x3f;
   }
-  return mapped;
+  return String.fromCodePoint(code);
 }
 
 /** Returns the length of well-formed text in UTF-8 bytes. */
@@ -66,19 +131,65 @@ export function utf8Length(text: string): number {
 }
 
 /**
- * Returns true if `key` is well-formed, has 1 to `KV_LIMITS.maxKeyBytes` bytes
- * and does not begin with a byte order mark.
+ * Returns true if `key` is well-formed text or a result of
+ * {@linkcode keyFromBytes}, and has 1 to `KV_LIMITS.maxKeyBytes` bytes. Returns
+ * false for reserved keys, so check the keys of untrusted clients with it.
  */
 export function isKvKey(key: string): boolean {
-  return key.length > 0 && key.length <= KV_LIMITS.maxKeyBytes &&
-    isUtf8Text(key) &&
-    (key.length * 3 <= KV_LIMITS.maxKeyBytes ||
-      utf8Length(key) <= KV_LIMITS.maxKeyBytes);
+  return key !== "" && standsForBytes(key, KV_LIMITS.maxKeyBytes);
+}
+
+/** Returns true if `text` is the one spelling of at most `most` bytes. */
+export function standsForBytes(text: string, most: number): boolean {
+  if (text.length > most) return false;
+  if (text.isWellFormed()) {
+    return text.length * 3 <= most || utf8Length(text) <= most;
+  }
+  const sortKey = text.replace(CHARACTERS, encodeCharacter);
+  return sortKey.length <= most && fromSortKey(sortKey) === text;
+}
+
+/** Returns the reserved key or prefix with this name. */
+export function reservedKey(name: string): string {
+  return RESERVED + name;
+}
+
+/** Returns true for a result of {@linkcode reservedKey}. */
+export function isReserved(key: string): boolean {
+  return key.startsWith(RESERVED);
+}
+
+/** Returns a key without its mark, if it is reserved. */
+export function withoutMark(key: string): string {
+  return isReserved(key) ? key.slice(1) : key;
 }
 
 /**
- * Selects one key, or all keys from `key` on. The order is that of the UTF-8
- * bytes.
+ * Returns the reserved key that shows who holds a lock. It exists while the lock
+ * is held: its value is the owner, its revision the token, and its lease that of
+ * the holder. You can read and watch it, but the machine refuses to write it.
+ *
+ * @example
+ * ```ts
+ * import { assertEquals } from "@std/assert";
+ * import { KvMachine, lockKey } from "@balsa/raft/machines/kv";
+ *
+ * const machine = new KvMachine();
+ * const holders = machine.watch({ key: lockKey("job") });
+ * const command = { type: "lock", name: "job", owner: "a", ttlMs: 5_000 } as const;
+ * machine.apply([{ index: 1, term: 1, command }]);
+ * const { value: event } = await holders.next();
+ * assertEquals(event && "revision" in event && event.revision, 1);
+ * await holders.return();
+ * ```
+ */
+export function lockKey(name: string): string {
+  return reservedKey(`locks/${name}`);
+}
+
+/**
+ * Selects one key, or all keys from `key` on, in the order of their bytes. A
+ * range that begins at an ordinary key contains no reserved keys.
  */
 export interface KvRange {
   /** The first key. It does not have to exist. */
@@ -93,31 +204,29 @@ export interface KvRange {
 /** A range of sort keys. */
 export interface SortRange {
   readonly from: string;
-  /** The first sort key after the range, or `null` if the range has no end. */
-  readonly to: string | null;
+  /** The first sort key after the range. */
+  readonly to: string;
 }
 
 /** Converts a range of keys. */
 export function toSortRange({ end, key }: KvRange): SortRange {
   const from = toSortKey(key);
   if (end === undefined) return { from, to: `${from}\0` };
-  return { from, to: end === null ? null : toSortKey(end) };
+  const last = isReserved(key) ? AFTER_RESERVED : RESERVED_SORT_KEY;
+  const to = end === null ? last : toSortKey(end);
+  return { from, to: to < last ? to : last };
+}
+
+/** Returns the range of the keys with a prefix. */
+export function prefixRange(prefix: string): SortRange {
+  const from = toSortKey(prefix);
+  // The mark sorts after every byte that can follow the prefix.
+  return { from, to: from + RESERVED_SORT_KEY };
 }
 
 /** Returns true if a range contains a sort key. */
 export function contains({ from, to }: SortRange, sortKey: string): boolean {
-  return sortKey >= from && (to === null || sortKey < to);
-}
-
-/**
- * Returns the first sort key after all sort keys with a prefix, or `null` if there
- * is none.
- */
-export function afterPrefix(prefix: string): string | null {
-  const rest = prefix.replace(/\uffff+$/, "");
-  if (rest === "") return null;
-  const last = rest.charCodeAt(rest.length - 1);
-  return rest.slice(0, -1) + String.fromCharCode(last + 1);
+  return sortKey >= from && sortKey < to;
 }
 
 /** Returns a function that tells whether a range contains a key. */

@@ -6,8 +6,8 @@
  *
  * @module
  */
-import { hashInteger, hashText } from "../../codec/hash.ts";
-import { KV_LIMITS } from "./types.ts";
+import { hashInteger, hashInteger64, hashText } from "../../codec/hash.ts";
+import { KV_LIMITS, type KvLeaseId } from "./types.ts";
 
 /**
  * A lease lasts this many milliseconds longer than its `ttlMs`. A client may
@@ -28,7 +28,7 @@ const STEP_SIZE = 10_000;
 
 /** A lease. */
 export interface Lease {
-  readonly id: number;
+  readonly id: KvLeaseId;
   readonly ttlMs: number;
   /**
    * Number of renewals. A command that ends an expired lease contains this
@@ -72,18 +72,18 @@ export interface LeasesCapture {
   readonly lastId: number;
   readonly digest: number;
   /** The id, `ttlMs` and `renewals` of each lease, ascending by id. */
-  readonly leases: readonly (readonly [number, number, number])[];
+  readonly leases: readonly (readonly [KvLeaseId, number, number])[];
   /** The locks by name. Each item of `clients` is a lease id and an owner. */
   readonly locks: readonly {
     readonly name: string;
     readonly token: number;
-    readonly clients: readonly (readonly [number, string])[];
+    readonly clients: readonly (readonly [KvLeaseId, string])[];
   }[];
 }
 
 /** All leases and locks. */
 export class Leases {
-  readonly #leases = new Map<number, Lease>();
+  readonly #leases = new Map<KvLeaseId, Lease>();
   readonly #locks = new Map<string, Lock>();
   #lastId: number;
   /** Sum of the hashes of all leases and waiting clients, modulo 2^32. */
@@ -125,13 +125,15 @@ export class Leases {
   }
 
   /** Returns a lease. */
-  get(id: number): Lease | undefined {
+  get(id: KvLeaseId): Lease | undefined {
     return this.#leases.get(id);
   }
 
   /** Returns all leases, in the order of their ids. */
   all(): Lease[] {
-    return [...this.#leases.values()].sort((left, right) => left.id - right.id);
+    return [...this.#leases.values()].sort((left, right) =>
+      left.id < right.id ? -1 : 1
+    );
   }
 
   /** Returns a lock, or `undefined` if nobody holds it. */
@@ -162,7 +164,7 @@ export class Leases {
   }
 
   /** Creates a lease with a chosen id, which must be free. */
-  restore(id: number, ttlMs: number, renewals: number): Lease {
+  restore(id: KvLeaseId, ttlMs: number, renewals: number): Lease {
     const lease: Lease = {
       id,
       ttlMs,
@@ -203,7 +205,7 @@ export class Leases {
   }
 
   /** Moves a key from one lease to another. 0 means no lease. */
-  move(sortKey: string, from: number, to: number): void {
+  move(sortKey: string, from: KvLeaseId, to: KvLeaseId): void {
     if (from === to) return;
     this.#leases.get(from)?.keys.delete(sortKey);
     this.#leases.get(to)?.keys.add(sortKey);
@@ -326,9 +328,9 @@ function durationOf({ isWaiting, ttlMs }: Lease): number {
 }
 
 function hashOf({ id, renewals, ttlMs }: Lease): number {
-  return hashInteger(id, hashInteger(ttlMs, renewals));
+  return hashInteger64(id, hashInteger(ttlMs, renewals));
 }
 
 function hashOfClient(name: string, owner: string, { id }: Lease): number {
-  return hashText(name, hashText(owner, id));
+  return hashText(name, hashText(owner, hashInteger64(id)));
 }

@@ -10,11 +10,14 @@
 
 /** The limits of a `KvMachine`. */
 export const KV_LIMITS = {
-  /** Maximum length of a key in bytes of UTF-8. Keys have at least one byte. */
-  maxKeyBytes: 1_024,
+  /** Maximum length of a key in bytes (32 KiB). Keys have at least one byte. */
+  maxKeyBytes: 32_768,
 
-  /** Maximum length of a value in bytes (1 MiB). Values may be empty. */
-  maxValueBytes: 1_048_576,
+  /** Maximum length of the name of a lock, and of its owner, in bytes of UTF-8. */
+  maxNameBytes: 1_024,
+
+  /** Maximum length of a value in bytes (10 MiB). Values may be empty. */
+  maxValueBytes: 10_485_760,
 
   /** Maximum number of items in one list. */
   maxListLimit: 1_000,
@@ -45,22 +48,28 @@ export const KV_LIMITS = {
   maxTxnSteps: 128,
 
   /**
-   * Maximum size of all values that one transaction returns, in bytes (4 MiB).
-   * Must never change.
+   * Default maximum size of all values that one transaction returns, in bytes
+   * (4 MiB). Must never change.
    */
   maxTxnResultBytes: 4_194_304,
 
+  /** Highest value of `maxResultBytes` of a transaction (256 MiB). */
+  highestTxnResultBytes: 268_435_456,
+
   /**
    * Maximum number of keys and past changes that the comparisons and ranges of one
-   * transaction visit. All members wait while a transaction runs. Must never
+   * transaction visit. Each KiB of compared values counts as one more. All members wait while a transaction runs. Must never
    * change.
    */
   maxTxnVisits: 200_000,
 
+  /** Default number of changes that the history keeps. Must never change. */
+  historyChanges: 10_000,
+
   /**
    * Default maximum size of all values that the changes in the history replaced or
    * removed, in bytes (256 MiB). If the values exceed this size, the store
-   * removes the oldest changes.
+   * removes the oldest changes. Must never change.
    */
   maxHistoryBytes: 268_435_456,
 
@@ -76,9 +85,3 @@ export const KV_LIMITS = {
    */
   waitingTtlMs: 2_000,
 } as const;
-
-/**
- * The lock `job` has the key `/locks/job`. Its value is the holder's name. Must
- * never change.
- */
-export const LOCK_PREFIX: string = "/locks/";

@@ -13,9 +13,10 @@ import { expiryCommands } from "./expiry.ts";
 import {
   fromSortKey,
   type KvRange,
+  lockKey,
+  prefixRange,
   toSortKey,
   toSortRange,
-  utf8Length,
 } from "./key_order.ts";
 import { holdsLock, type Leases, type Lock } from "./leases.ts";
 import { parseKvCommand, parseKvQuery } from "./schema.ts";
@@ -30,6 +31,7 @@ import {
   type KvExpectation,
   type KvGetQuery,
   type KvItem,
+  type KvLeaseId,
   type KvList,
   type KvLock,
   type KvPut,
@@ -42,7 +44,6 @@ import {
   type KvWatcher,
   type KvWatchFilter,
   type KvWatchOptions,
-  LOCK_PREFIX,
 } from "./types.ts";
 import type {
   CommittedCommand,
@@ -60,16 +61,18 @@ const ADDING: ReadonlySet<string> = new Set(["put", "grant", "lock"]);
 export interface KvOptions {
   /**
    * Minimum number of past changes that the store keeps, for watches and for
-   * reads of earlier revisions. The store keeps at most twice as many. Use the
-   * same number on all members. Default: 10,000.
+   * reads of earlier revisions. The store keeps at most twice as many. With
+   * `"manual"`, it keeps all changes until a client proposes `compact`, as etcd
+   * does, and they count towards `maxBytes`. The value of the leader applies to
+   * all members. Default: 10,000.
    */
-  readonly history?: number | undefined;
+  readonly history?: number | "manual" | undefined;
   /**
    * Maximum size of the values that the changes in the history replaced or
    * removed, in bytes. If they are larger, the store keeps fewer changes than
    * `history`. The memory is not limited exactly: a change of a short value can
-   * need five times the size of its key and value. Use the same number on all
-   * members. Default: `KV_LIMITS.maxHistoryBytes`.
+   * need five times the size of its key and value. The value of the leader
+   * applies to all members, unless its `history` is `"manual"`. Default: `KV_LIMITS.maxHistoryBytes`.
    */
   readonly historyBytes?: number | undefined;
   /**
@@ -97,7 +100,9 @@ const BYTES = z.custom<number>(
 
 const OPTIONS = z.strictObject(
   {
-    history: wholeNumber().default(10_000),
+    history: z.union([wholeNumber(), z.literal("manual")], {
+      error: 'a whole number or "manual"',
+    }).default(KV_LIMITS.historyChanges),
     historyBytes: BYTES.default(KV_LIMITS.maxHistoryBytes),
     maxBytes: BYTES.default(Infinity),
     shareValues: z.boolean().default(false),
@@ -142,7 +147,9 @@ export class KvMachine
       options,
     );
     this.maxBytes = maxBytes;
-    this.#history = { changes: history, bytes: historyBytes };
+    this.#history = history === "manual"
+      ? { changes: Infinity, bytes: Infinity }
+      : { changes: history, bytes: historyBytes };
     this.#shareValues = shareValues;
   }
 
@@ -169,14 +176,14 @@ export class KvMachine
     return this.#store.oldest;
   }
 
-  /** Number of keys. */
+  /** Number of keys, including the reserved ones. */
   get size(): number {
     return this.#store.size;
   }
 
   /**
    * Approximate memory that the keys, values and leases need, in bytes. The
-   * history is not included.
+   * history is included only if it is `"manual"`.
    */
   get bytes(): number {
     return this.#content.bytes;
@@ -233,8 +240,13 @@ export class KvMachine
           return { type: "lock", holder: null };
         }
         const { clients: { length }, token } = lock;
-        const { lease: { id: lease }, owner } = first;
-        const holder = { owner, token, lease, waiting: length - 1 };
+        const lease = Number(first.lease.id);
+        const holder = {
+          owner: first.owner,
+          token,
+          lease,
+          waiting: length - 1,
+        };
         return { type: "lock", holder };
       }
       default: {
@@ -277,12 +289,12 @@ export class KvMachine
   /**
    * Resolves after the next change on this member, or if `signal` aborts.
    *
-   * @param subjects Ignores all other changes. A string is a key. A number is the
-   * id of a lease, which changes when it gets a lock or ends.
+   * @param subjects Ignores all other changes. A string is a key. An integer is
+   * the id of a lease, which changes when it gets a lock or ends.
    */
   changed(
     signal?: AbortSignal,
-    subjects?: readonly (string | number)[],
+    subjects?: readonly (string | KvLeaseId)[],
   ): Promise<void> {
     return this.#content.waiters.wait(
       signal,
@@ -295,7 +307,7 @@ export class KvMachine
    * `undefined` if the lease does not exist. The leader measures the time, so
    * the value of another member is an estimate.
    */
-  remainingMs(lease: number, now: number): number | undefined {
+  remainingMs(lease: KvLeaseId, now: number): number | undefined {
     const found = this.#leases.get(lease);
     return found === undefined
       ? undefined
@@ -306,7 +318,7 @@ export class KvMachine
    * Returns the token of the lock that a lease holds. `undefined` if the lease
    * waits for a lock, has none, or has ended.
    */
-  tokenOf(lease: number): number | undefined {
+  tokenOf(lease: KvLeaseId): number | undefined {
     const found = this.#leases.get(lease);
     return found !== undefined && holdsLock(found)
       ? found.lock?.token
@@ -314,8 +326,8 @@ export class KvMachine
   }
 
   /**
-   * Returns the commands that end expired leases, and the command that marks
-   * the store as full or no longer full.
+   * Returns the commands that end expired leases, and those that apply the
+   * limits of this member to the store.
    *
    * The members may have different limits, for example while an operator
    * changes the limit. So `apply` must not compare the size with the limit, or
@@ -328,6 +340,10 @@ export class KvMachine
     stalledMs: number = 0,
   ): DueCommands<KvCommand> | undefined {
     const commands: KvCommand[] = [];
+    const { bytes, changes } = this.#store.limits;
+    if (bytes !== this.#history.bytes || changes !== this.#history.changes) {
+      commands.push({ type: "setHistory", ...this.#history });
+    }
     const isFull = this.bytes >= this.maxBytes;
     if (isFull !== this.isFull) commands.push({ type: "setFull", isFull });
     if (this.#leases.size === 0) {
@@ -376,7 +392,7 @@ export class KvMachine
 
   /**
    * Returns the items of a range in the order of their keys, as they are now.
-   * Later changes do not affect the iteration. Default: all items.
+   * Later changes do not affect the iteration. Default: all ordinary keys.
    */
   entries(range: KvRange = { key: "", end: null }): Iterable<KvItem> {
     const { from, to } = toSortRange(range);
@@ -385,7 +401,7 @@ export class KvMachine
     return {
       *[Symbol.iterator]() {
         for (const [sortKey, stored] of keys.entries(from)) {
-          if (to !== null && sortKey >= to) return;
+          if (sortKey >= to) return;
           yield toItem(fromSortKey(sortKey), stored, isShared);
         }
       },
@@ -422,7 +438,7 @@ export class KvMachine
   #run(command: KvSingleCommand): KvSingleResult {
     const result = this.#apply(command);
     this.#store.commit();
-    this.#store.trim(this.#history);
+    this.#store.trim();
     return result;
   }
 
@@ -471,6 +487,9 @@ export class KvMachine
       case "setFull":
         this.#content.isFull = command.isFull;
         return { type: "setFull" };
+      case "setHistory":
+        this.#store.limits = { changes: command.changes, bytes: command.bytes };
+        return { type: "setHistory" };
       default: {
         const unreachable: never = command;
         throw unknownType("command", unreachable);
@@ -499,13 +518,13 @@ export class KvMachine
     ) return { type: "noSuchLease", lease };
     const lock = this.#leases.dequeue(found);
     const heir = lock?.clients[0];
-    const lockKey = lock === undefined ? "" : lockKeyOf(lock);
+    const ofLock = lock === undefined ? "" : lockKeyOf(lock);
     const deleted: string[] = [];
     for (const sortKey of [...found.keys].sort()) {
-      // Keep the key of the lock: the next holder overwrites it below.
-      if (sortKey === lockKey && heir !== undefined) continue;
+      if (sortKey !== ofLock) deleted.push(fromSortKey(sortKey));
+      // The next holder overwrites the key of the lock below.
+      else if (heir !== undefined) continue;
       this.#content.remove(sortKey);
-      deleted.push(fromSortKey(sortKey));
     }
     this.#leases.remove(found);
     this.#content.waiters.wake(lease);
@@ -524,7 +543,7 @@ export class KvMachine
     const lease = this.#leases.grant(ttlMs);
     const lock = this.#leases.enqueue(name, owner, lease);
     const token = holder === undefined ? this.#giveToFirst(lock) : null;
-    return { type: "lock", lease: lease.id, token };
+    return { type: "lock", lease: Number(lease.id), token };
   }
 
   /** Gives a lock to the first client in its queue. Returns the new token. */
@@ -570,16 +589,14 @@ export class KvMachine
   #list(query: KvList): KvAnswer {
     const { revision = this.#store.revision } = query;
     const limit = query.limit ?? DEFAULT_LIST_LIMIT;
-    const prefix = toSortKey(query.prefix ?? "");
+    const { from, to } = prefixRange(query.prefix ?? "");
     const after = toSortKey(query.after ?? "");
-    const first = after > prefix ? after : prefix;
+    const range = { from: after < from ? from : `${after}\0`, to };
     let bytesLeft = query.maxBytes ?? DEFAULT_LIST_BYTES;
     const items: KvItem[] = [];
-    for (const [sortKey, stored] of this.#store.from(first, revision)) {
-      if (sortKey === after) continue;
-      if (!sortKey.startsWith(prefix)) break;
+    for (const [sortKey, stored] of this.#content.entries(range, revision)) {
       const key = fromSortKey(sortKey);
-      bytesLeft -= utf8Length(key) + stored.length;
+      bytesLeft -= sortKey.length + stored.length;
       if (items.length > 0 && (items.length === limit || bytesLeft < 0)) {
         const next = items.at(-1)?.key ?? null;
         return { type: "list", items, next, revision };
@@ -591,5 +608,5 @@ export class KvMachine
 }
 
 function lockKeyOf({ name }: Lock): string {
-  return toSortKey(`${LOCK_PREFIX}${name}`);
+  return toSortKey(lockKey(name));
 }

@@ -20,8 +20,14 @@
 export { KvMachine, type KvOptions } from "./machine.ts";
 export { KvBatcher, type KvBatcherOptions } from "./batcher.ts";
 export { withLock, type WithLockOptions } from "./with_lock.ts";
-export { isKvKey, type KvRange } from "./key_order.ts";
-export { KV_LIMITS, LOCK_PREFIX } from "./limits.ts";
+export {
+  isKvKey,
+  keyFromBytes,
+  keyToBytes,
+  type KvRange,
+  lockKey,
+} from "./key_order.ts";
+export { KV_LIMITS } from "./limits.ts";
 export type {
   KvBatch,
   KvCommand,
@@ -42,6 +48,7 @@ export type {
   KvResult,
   KvRevoke,
   KvSetFull,
+  KvSetHistory,
   KvSingleCommand,
   KvSingleResult,
   KvStartAt,
@@ -57,6 +64,7 @@ export type {
   KvGetQuery,
   KvItem,
   KvLeaseAnswer,
+  KvLeaseId,
   KvLeaseIdsAnswer,
   KvLeaseIdsQuery,
   KvLeaseItem,

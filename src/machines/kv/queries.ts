@@ -5,6 +5,13 @@
  */
 import type { KvRange } from "./key_order.ts";
 
+/**
+ * The id of a lease: a signed 64-bit integer other than 0, which means no lease.
+ * It is a `bigint` only if it is not a safe integer, so equal ids are always
+ * `===`. The ids that the store chooses are positive numbers.
+ */
+export type KvLeaseId = number | bigint;
+
 /** Reads one key. */
 export interface KvGet {
   /** The type of the query. */
@@ -19,7 +26,7 @@ export interface KvGetQuery extends KvGet {
   readonly revision?: number | undefined;
 }
 
-/** Reads the keys with a common prefix, in the order of their UTF-8 bytes. */
+/** Reads the keys with a common prefix, in the order of their bytes. */
 export interface KvList {
   /** The type of the query. */
   readonly type: "list";
@@ -56,6 +63,8 @@ export interface KvRangeQuery extends KvRange {
   readonly revision?: number | undefined;
   /** Maximum number of items. Default: all. */
   readonly limit?: number | undefined;
+  /** Whether the items have empty values. Default: false. */
+  readonly keysOnly?: boolean | undefined;
 }
 
 /** Reads all leases, or one of them. */
@@ -63,7 +72,7 @@ export interface KvLeaseQuery {
   /** The type of the query. */
   readonly type: "leases";
   /** Only this lease. Default: all leases. */
-  readonly lease?: number | undefined;
+  readonly lease?: KvLeaseId | undefined;
 }
 
 /** Reads the ids of all leases. */
@@ -93,11 +102,7 @@ export type KvQuery =
 export interface KvItem {
   /** The key. */
   readonly key: string;
-  /**
-   * The value. It is a copy, unless the machine shares its values. The items of
-   * a {@linkcode KvRangeQuery}, of a `range` and of a `deleteRange` always
-   * contain the stored bytes, which the caller must not change.
-   */
+  /** The value. It is a copy, unless the machine shares its values. */
   readonly value: Uint8Array<ArrayBuffer>;
   /** Revision of the key's last write. */
   readonly revision: number;
@@ -106,7 +111,7 @@ export interface KvItem {
   /** Number of writes since the key was created. The creation counts, too. */
   readonly version: number;
   /** The lease that the key belongs to, or 0. */
-  readonly lease: number;
+  readonly lease: KvLeaseId;
 }
 
 /** The answer to a {@linkcode KvGetQuery}. */
@@ -135,9 +140,7 @@ export interface KvListAnswer {
 export interface KvRangeAnswer {
   /** The type of the answer. */
   readonly type: "range";
-  /**
-   * Ascending by key. The values are not copied, so you must not change them.
-   */
+  /** Ascending by key. */
   readonly items: readonly KvItem[];
   /** Number of keys in the range, without regard to `limit`. */
   readonly count: number;
@@ -161,7 +164,7 @@ export interface KvUnavailable {
 /** A lease with its keys. */
 export interface KvLeaseItem {
   /** The id. */
-  readonly lease: number;
+  readonly lease: KvLeaseId;
   /** Duration after each renewal, in milliseconds. */
   readonly ttlMs: number;
   /** The keys that the end of the lease removes, in order. */
@@ -181,7 +184,7 @@ export interface KvLeaseIdsAnswer {
   /** The type of the answer. */
   readonly type: "leaseIds";
   /** Ascending. */
-  readonly leases: readonly number[];
+  readonly leases: readonly KvLeaseId[];
 }
 
 /** The holder of a lock. */

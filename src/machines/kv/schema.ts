@@ -6,30 +6,63 @@
 import * as z from "zod";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { parserOf } from "../../contracts/state_machine.ts";
-import { isKvKey, utf8Length } from "./key_order.ts";
+import {
+  isKvKey,
+  isReserved,
+  lockKey,
+  standsForBytes,
+  utf8Length,
+  withoutMark,
+} from "./key_order.ts";
 import {
   KV_LIMITS,
   type KvBatch,
   type KvCommand,
   type KvGetQuery,
+  type KvLeaseId,
   type KvOperation,
   type KvPut,
   type KvQuery,
   type KvSingleCommand,
-  type KvTxn,
-  LOCK_PREFIX,
 } from "./types.ts";
 
-const key = z.string().refine(isKvKey, {
-  error: `must be well-formed text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
+/** An ordinary or a reserved key. */
+const key = z.string().refine(
+  (text) => isKvKey(withoutMark(text)),
+  {
+    error: `must be well-formed text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
+  },
+);
+
+const writable = key.refine((text) => !text.startsWith(lockKey("")), {
+  error: "must not be the key of a lock",
 });
 
-const value = z.instanceof(Uint8Array).refine(
+/** The value of a key. */
+export const value: z.ZodType<Uint8Array> = z.instanceof(Uint8Array).refine(
   (bytes) => bytes.length <= KV_LIMITS.maxValueBytes,
   { error: `must have at most ${KV_LIMITS.maxValueBytes} bytes` },
 );
 
-const id = z.int().min(1);
+/** The id of a lease, or 0. */
+export const leaseOrNone: z.ZodType<KvLeaseId> = z.custom<KvLeaseId>(
+  (id) =>
+    typeof id === "bigint"
+      ? id === BigInt.asIntN(64, id) && !Number.isSafeInteger(Number(id))
+      : Number.isSafeInteger(id),
+  "must be a safe integer, or a larger bigint of 64 bits",
+);
+/** The id of a lease. */
+export const leaseId: z.ZodType<KvLeaseId> = leaseOrNone.refine(
+  (id) => id !== 0,
+  {
+    error: "must not be 0",
+  },
+);
+/** A limit of the history. */
+export const historyLimit: z.ZodType<number> = z.number().min(0).or(
+  z.literal(Infinity),
+);
 const revision = z.int().min(0);
 const ttlMs = z.int().min(KV_LIMITS.minTtlMs).max(KV_LIMITS.maxTtlMs);
 const revisions = z.array(revision).max(KV_LIMITS.maxExpectedRevisions);
@@ -55,12 +88,11 @@ const keyCondition = z.strictObject({
 );
 
 /**
- * The bounds of a range are not always keys. They can be empty, or longer than
- * any key by one character.
+ * A prefix or the bound of a range. It can be empty, or longer than any key by
+ * one character.
  */
 const bound = z.string().refine(
-  (text) =>
-    text.isWellFormed() && utf8Length(text) <= KV_LIMITS.maxKeyBytes + 4,
+  (text) => standsForBytes(withoutMark(text), KV_LIMITS.maxKeyBytes + 4),
   {
     error: `must be well-formed text of at most ${
       KV_LIMITS.maxKeyBytes + 4
@@ -78,7 +110,7 @@ const condition = z.union([
   z.strictObject({
     ...comparison,
     field: z.enum(["version", "created", "revision", "lease"]),
-    than: z.int(),
+    than: leaseOrNone,
   }),
 ]);
 
@@ -87,23 +119,30 @@ const rangeQuery = z.strictObject({
   ...range,
   revision: revision.optional(),
   limit: z.int().min(0).optional(),
+  keysOnly: z.boolean().optional(),
 });
 
 const operation = z.discriminatedUnion("type", [
-  z.strictObject({ type: z.literal("put"), key, value, lease: id.optional() }),
-  z.strictObject({ type: z.literal("delete"), key }),
+  z.strictObject({
+    type: z.literal("put"),
+    key: writable,
+    value,
+    lease: leaseId.optional(),
+  }),
+  z.strictObject({ type: z.literal("delete"), key: writable }),
   z.strictObject({ type: z.literal("get"), key }),
   z.strictObject({
     type: z.literal("update"),
-    key,
+    key: writable,
     value: value.optional(),
-    lease: z.int().min(0).optional(),
+    lease: leaseOrNone.optional(),
   }),
   rangeQuery,
   z.strictObject({
     type: z.literal("deleteRange"),
     ...range,
-    except: z.array(key).max(KV_LIMITS.maxTxnSteps).optional(),
+  }).refine(({ key }) => !isReserved(key), {
+    error: "must not remove reserved keys",
   }),
   z.strictObject({
     type: z.literal("txn"),
@@ -135,93 +174,73 @@ const branch: z.ZodOptional<z.ZodType<readonly KvOperation[]>> = z.array(
   { error: "must write each key only once" },
 ).optional();
 
-const lockName = z.string().refine(
-  (name) => name !== "" && isKvKey(`${LOCK_PREFIX}${name}`),
-  {
-    error: `must be well-formed text of 1 to ${
-      KV_LIMITS.maxKeyBytes - LOCK_PREFIX.length
-    } bytes`,
-  },
+/** The name of a lock, or of its owner. */
+export const name: z.ZodString = z.string().refine(
+  (text) =>
+    text !== "" && text.isWellFormed() &&
+    utf8Length(text) <= KV_LIMITS.maxNameBytes,
+  { error: `must be well-formed text of 1 to ${KV_LIMITS.maxNameBytes} bytes` },
 );
-
-/**
- * Returns true if an operation passes a test. For a transaction, returns true
- * if one of its operations does.
- */
-function some(
-  operation: KvOperation,
-  test: (operation: KvOperation) => boolean,
-): boolean {
-  if (operation.type !== "txn") return test(operation);
-  const { else: other = [], then = [] } = operation;
-  return [...then, ...other].some((one) => some(one, test));
-}
-
-function readsPast(txn: KvTxn): boolean {
-  return some(txn, (one) => one.type === "range" && one.revision !== undefined);
-}
 
 const single = z.discriminatedUnion("type", [
   z.strictObject({
     type: z.literal("put"),
-    key,
+    key: writable,
     value,
     expect: expectation,
-    lease: id.optional(),
+    lease: leaseId.optional(),
   }),
-  z.strictObject({ type: z.literal("delete"), key, expect: expectation }),
+  z.strictObject({
+    type: z.literal("delete"),
+    key: writable,
+    expect: expectation,
+  }),
   z.strictObject({
     type: z.literal("txn"),
     if: conditions,
     then: branch,
     else: branch,
-  }).refine(
-    (txn) =>
-      !readsPast(txn) ||
-      !some(txn, ({ type }) => type !== "range" && type !== "get"),
-    { error: "must not write if it reads an earlier revision" },
-  ),
-  z.strictObject({ type: z.literal("grant"), ttlMs, lease: id.optional() }),
-  z.strictObject({ type: z.literal("renew"), lease: id }),
+    maxResultBytes: revision.max(KV_LIMITS.highestTxnResultBytes).optional(),
+  }),
+  z.strictObject({
+    type: z.literal("grant"),
+    ttlMs,
+    lease: leaseId.optional(),
+  }),
+  z.strictObject({ type: z.literal("renew"), lease: leaseId }),
   z.strictObject({
     type: z.literal("revoke"),
-    lease: id,
+    lease: leaseId,
     renewals: z.int().min(0).optional(),
     waiting: z.boolean().optional(),
   }),
   z.strictObject({
     type: z.literal("lock"),
-    name: lockName,
-    owner: key,
+    name,
+    owner: name,
     ttlMs,
     wait: z.boolean().optional(),
   }),
   z.strictObject({ type: z.literal("compact"), revision }),
-  z.strictObject({ type: z.literal("startAt"), revision: id.max(2 ** 52) }),
+  z.strictObject({
+    type: z.literal("startAt"),
+    revision: z.int().min(1).max(2 ** 52),
+  }),
   z.strictObject({ type: z.literal("setFull"), isFull: z.boolean() }),
+  z.strictObject({
+    type: z.literal("setHistory"),
+    changes: historyLimit,
+    bytes: historyLimit,
+  }),
 ]) satisfies z.ZodType<KvSingleCommand>;
 
 const command = z.discriminatedUnion("type", [
   single,
   z.strictObject({
     type: z.literal("batch"),
-    commands: z.array(single).max(KV_LIMITS.maxBatchCount).refine(
-      // The members can have different histories, so the results of these reads
-      // could have different sizes. The sizes decide how many commands of the
-      // batch run, and this number must be equal on all members.
-      (commands) =>
-        !commands.some((one) => one.type === "txn" && readsPast(one)),
-      { error: "must not read earlier revisions" },
-    ),
+    commands: z.array(single).max(KV_LIMITS.maxBatchCount),
   }),
 ]) satisfies z.ZodType<KvCommand>;
-
-const prefix = z.string().max(KV_LIMITS.maxKeyBytes).refine(
-  (text) => text === "" || isKvKey(text),
-  {
-    error: `must be well-formed text of at most ${KV_LIMITS.maxKeyBytes} bytes`,
-  },
-);
 
 const query = z.discriminatedUnion("type", [
   z.strictObject({
@@ -231,16 +250,16 @@ const query = z.discriminatedUnion("type", [
   }),
   z.strictObject({
     type: z.literal("list"),
-    prefix: prefix.optional(),
-    after: prefix.optional(),
+    prefix: bound.optional(),
+    after: bound.optional(),
     limit: z.int().min(1).max(KV_LIMITS.maxListLimit).optional(),
     maxBytes: z.int().min(1).max(KV_LIMITS.maxListBytes).optional(),
     revision: revision.optional(),
   }),
   rangeQuery,
-  z.strictObject({ type: z.literal("leases"), lease: id.optional() }),
+  z.strictObject({ type: z.literal("leases"), lease: leaseId.optional() }),
   z.strictObject({ type: z.literal("leaseIds") }),
-  z.strictObject({ type: z.literal("lock"), name: lockName }),
+  z.strictObject({ type: z.literal("lock"), name }),
 ]) satisfies z.ZodType<KvQuery>;
 
 const parseCommand = parserOf<KvCommand>({ "~standard": command["~standard"] });

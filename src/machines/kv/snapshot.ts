@@ -2,7 +2,8 @@
  * The snapshot format of the key-value store. A snapshot consists of frames:
  *
  * ```text
- * ["balsa.kv", 1, oldest revision, last lease id, true if it is full]
+ * ["balsa.kv", 1, oldest revision, last lease id, true if it is full,
+ *  changes and bytes that the history keeps]
  * [1, [key, value, revision, created, version, lease, key…]]   keys ascending
  * [2, [revision, key, value or null, lease, revision…]]        the history
  * [3, [lease, ttlMs, renewals, lease…]]                        ascending
@@ -10,7 +11,7 @@
  * [5, revision, keys, digest of the store, digest of leases]   the end
  * ```
  *
- * The keys are those of the oldest revision in the history. The changes of the
+ * All keys are sort keys (see `key_order.ts`). The items are those of the oldest revision in the history. The changes of the
  * history then lead to the current state. Equal stores have equal bytes (H127).
  *
  * @module
@@ -25,11 +26,12 @@ import {
   SnapshotFrameWriter,
 } from "../../codec/snapshot_frames.ts";
 import { Content } from "./content.ts";
-import { fromSortKey, isKvKey, toSortKey } from "./key_order.ts";
+import { isSortKey } from "./key_order.ts";
 import { Leases, type LeasesCapture } from "./leases.ts";
 import type { KeyEntry } from "../tree/record_tree.ts";
 import { type Change, Store, type StoreCapture } from "./store.ts";
-import { KV_LIMITS } from "./types.ts";
+import { historyLimit, leaseId, leaseOrNone, name, value } from "./schema.ts";
+import { KV_LIMITS, type KvLeaseId } from "./types.ts";
 
 /** Number of clients of a lock in a frame. A frame has a maximum size. */
 const CLIENTS_PER_FRAME = 1_000;
@@ -51,32 +53,31 @@ const ROW_OVERHEAD_BYTES = 32;
 const count = z.int().min(0);
 const id = z.int().min(1);
 const rows = z.array(z.unknown());
-const key = z.string().refine(isKvKey);
-const value = z.instanceof(Uint8Array).refine(({ length }) =>
-  length <= KV_LIMITS.maxValueBytes
-);
+const key = z.string().refine(isSortKey);
 const header = z.tuple([
   z.literal(NAME),
   z.literal(VERSION),
   count,
   count,
   z.boolean(),
+  historyLimit,
+  historyLimit,
 ]);
 const bodyFrame = z.union([
   z.tuple([z.literal(KIND.items), rows]),
   z.tuple([z.literal(KIND.changes), rows]),
   z.tuple([z.literal(KIND.leases), rows]),
-  z.tuple([z.literal(KIND.lock), key, id, rows]),
+  z.tuple([z.literal(KIND.lock), name, id, rows]),
   z.tuple([z.literal(KIND.end), count, count, count, count]),
 ]);
-const item = z.tuple([key, value, id, id, id, count]);
-const change = z.tuple([id, key, value.nullable(), count]);
+const item = z.tuple([key, value, id, id, id, leaseOrNone]);
+const change = z.tuple([id, key, value.nullable(), leaseOrNone]);
 const lease = z.tuple([
-  id,
+  leaseId,
   z.int().min(KV_LIMITS.minTtlMs).max(KV_LIMITS.maxTtlMs),
   count,
 ]);
-const lockClient = z.tuple([id, key]);
+const lockClient = z.tuple([id, name]);
 
 /** Encodes captured data in chunks. */
 export async function* snapshotChunks(
@@ -93,7 +94,16 @@ function* snapshotFrames(
   isFull: boolean,
 ): Generator<Uint8Array, void, undefined> {
   const writer = new SnapshotFrameWriter();
-  yield writer.frame([NAME, VERSION, store.oldest, leases.lastId, isFull]);
+  const { limits: { bytes, changes }, oldest } = store;
+  yield writer.frame([
+    NAME,
+    VERSION,
+    oldest,
+    leases.lastId,
+    isFull,
+    changes,
+    bytes,
+  ]);
   yield* rowFrames(writer, ITEM_ROWS, store.entries());
   yield* rowFrames(writer, CHANGE_ROWS, store.changes);
   yield* rowFrames(writer, LEASE_ROWS, leases.leases);
@@ -110,6 +120,8 @@ function* snapshotFrames(
 /** How to write the rows of one kind of frame. */
 interface RowFormat<Row> {
   readonly kind: number;
+  /** Number of fields in a row. */
+  readonly width: number;
   /**
    * Writes the fields of a row. Returns the total length of the key and the
    * value.
@@ -119,32 +131,35 @@ interface RowFormat<Row> {
 
 const ITEM_ROWS: RowFormat<KeyEntry> = {
   kind: KIND.items,
+  width: 6,
   write(cbor, [sortKey, stored]) {
-    cbor.value(fromSortKey(sortKey));
+    cbor.value(sortKey);
     cbor.bytes(stored.value);
     cbor.uint(stored.revision);
     cbor.uint(stored.created);
     cbor.uint(stored.version);
-    cbor.uint(stored.lease);
+    cbor.value(stored.lease);
     return sortKey.length + stored.length;
   },
 };
 
 const CHANGE_ROWS: RowFormat<Change> = {
   kind: KIND.changes,
+  width: 4,
   write(cbor, { after, revision, sortKey }) {
     cbor.uint(revision);
-    cbor.value(fromSortKey(sortKey));
+    cbor.value(sortKey);
     cbor.value(after?.value ?? null);
-    cbor.uint(after?.lease ?? 0);
+    cbor.value(after?.lease ?? 0);
     return sortKey.length + (after?.length ?? 0);
   },
 };
 
-const LEASE_ROWS: RowFormat<readonly number[]> = {
+const LEASE_ROWS: RowFormat<readonly KvLeaseId[]> = {
   kind: KIND.leases,
+  width: 3,
   write(cbor, numbers) {
-    for (const number of numbers) cbor.uint(number);
+    for (const number of numbers) cbor.value(number);
     return 0;
   },
 };
@@ -152,18 +167,20 @@ const LEASE_ROWS: RowFormat<readonly number[]> = {
 /** Groups rows into frames of about {@linkcode FRAME_TARGET_BYTES}. */
 function* rowFrames<Row>(
   writer: SnapshotFrameWriter,
-  { kind, write }: RowFormat<Row>,
+  { kind, width, write }: RowFormat<Row>,
   rows: Iterable<Row>,
 ): Generator<Uint8Array, void, undefined> {
   const fields = new CborWriter();
   let bytes = 0;
+  let count = 0;
   for (const row of rows) {
     bytes += ROW_OVERHEAD_BYTES + write(fields, row);
+    count += width;
     if (bytes < FRAME_TARGET_BYTES) continue;
-    yield takeFrame(writer, kind, fields);
-    bytes = 0;
+    yield takeFrame(writer, kind, fields, count);
+    bytes = count = 0;
   }
-  if (bytes > 0) yield takeFrame(writer, kind, fields);
+  if (count > 0) yield takeFrame(writer, kind, fields, count);
 }
 
 /** Returns the frame `[kind, [field, field…]]`, and empties `fields`. */
@@ -171,11 +188,12 @@ function takeFrame(
   writer: SnapshotFrameWriter,
   kind: number,
   fields: CborWriter,
+  count: number,
 ): Uint8Array {
   const head = new CborWriter();
   head.array(2);
   head.uint(kind);
-  head.array(fields.items);
+  head.array(count);
   const frame = writer.encodedFrame(head.take(), fields.writtenSince(0));
   fields.clear();
   return frame;
@@ -192,8 +210,11 @@ export async function readSnapshot(
 ): Promise<Content> {
   const reader = new SnapshotFrameReader(chunks);
   try {
-    const [, , oldest, lastId, isFull] = parseHeader(await reader.next());
+    const [, , oldest, lastId, isFull, changes, bytes] = parseHeader(
+      await reader.next(),
+    );
     const store = new Store(oldest);
+    store.limits = { changes, bytes };
     const leases = new Leases(lastId);
     const content = new Content(store, leases);
     content.isFull = isFull;
@@ -236,8 +257,7 @@ function restoreItems(
   let previous = last;
   for (const row of parseRows(item, rows)) {
     const [key, value, revision, created, version, lease] = row;
-    const sortKey = toSortKey(key);
-    if (sortKey <= previous) {
+    if (key <= previous) {
       throw corrupt(`key ${JSON.stringify(key)} is not in order`);
     }
     if (revision > store.revision) {
@@ -248,8 +268,8 @@ function restoreItems(
           `revision ${store.revision}`,
       );
     }
-    store.restore(sortKey, value, { revision, created, version, lease });
-    previous = sortKey;
+    store.restore(key, value, { revision, created, version, lease });
+    previous = key;
   }
   return previous;
 }
@@ -262,9 +282,8 @@ function restoreChanges(store: Store, rows: readonly unknown[]): void {
     if (revision !== store.revision + 1) {
       throw corrupt(`revision ${revision} of its history is not in order`);
     }
-    const sortKey = toSortKey(key);
-    if (value === null) store.delete(sortKey);
-    else store.put(sortKey, value, lease);
+    if (value === null) store.delete(key);
+    else store.put(key, value, lease);
   }
 }
 

@@ -5,7 +5,8 @@
  * @module
  */
 import { hashInteger } from "../../codec/hash.ts";
-import type { KvWatcher } from "./queries.ts";
+import { KV_LIMITS } from "./limits.ts";
+import type { KvLeaseId, KvWatcher } from "./queries.ts";
 import {
   type KeyEntry,
   RecordTree,
@@ -15,6 +16,8 @@ import { type KeyData, StoredValue } from "../tree/records.ts";
 
 /** Approximate memory that a key needs besides its text and its value. */
 const KEY_BYTES = 100;
+/** The same for a change in the history, with the record that it replaced. */
+const CHANGE_BYTES = 200;
 
 /**
  * A write or a removal of one key. The history keeps thousands of changes, and
@@ -62,11 +65,14 @@ export class Change {
   }
 }
 
-/** How much history a store keeps. */
+/**
+ * How much history a store keeps. The limits are replicated state, because a
+ * transaction that reads the past succeeds only if the history reaches it.
+ */
 export interface HistoryLimits {
   /**
    * Number of changes to keep. The store removes older changes only when it has
-   * more than twice this number.
+   * more than twice this number. With `Infinity`, only clients compact.
    */
   readonly changes: number;
   /**
@@ -79,6 +85,7 @@ export interface HistoryLimits {
 
 /** The content of a store at one time. */
 export interface StoreCapture {
+  readonly limits: HistoryLimits;
   readonly revision: number;
   /** The oldest revision in the history. */
   readonly oldest: number;
@@ -99,6 +106,10 @@ export interface StoreCapture {
  * without changes uses none.
  */
 export class Store {
+  limits: HistoryLimits = {
+    changes: KV_LIMITS.historyChanges,
+    bytes: KV_LIMITS.maxHistoryBytes,
+  };
   readonly #records = new RecordTree();
   /** The last assigned revision. */
   #revision: number;
@@ -118,6 +129,8 @@ export class Store {
   #removed: Change[] = [];
   /** Size of all values that `#changes` replaced or removed, in bytes. */
   #oldBytes = 0;
+  /** Approximate memory that `#changes` needs besides these values. */
+  #changeBytes = 0;
   /** The oldest revision that can be read. */
   #oldest: number;
   /**
@@ -159,10 +172,12 @@ export class Store {
 
   /**
    * Approximate size of the current keys and values in memory, in bytes. The
-   * history is not included, because it has a limit of its own.
+   * history is included unless it has a limit of its own.
    */
   get bytes(): number {
-    return this.#bytes;
+    return this.limits.changes === Infinity
+      ? this.#bytes + this.#oldBytes + this.#changeBytes
+      : this.#bytes;
   }
 
   /** A digest of the current content, without the history. O(1). */
@@ -195,10 +210,10 @@ export class Store {
    */
   from(
     sortKey: string,
-    revision: number = this.#revision,
+    revision: number = this.latest,
   ): Iterable<KeyEntry> {
     const current = this.#records.from(sortKey);
-    return revision === this.#revision
+    return revision === this.latest
       ? current
       : undo(current, this.changesAfter(revision), { from: sortKey, revision });
   }
@@ -249,7 +264,7 @@ export class Store {
   put(
     sortKey: string,
     value: Uint8Array,
-    lease: number,
+    lease: KvLeaseId,
   ): StoredValue | undefined {
     const revision = this.#revision + 1;
     const { after, before } = this.#records.put(sortKey, value, (before) => ({
@@ -289,7 +304,8 @@ export class Store {
    * Removes old changes if the history exceeds a limit, but never a part of a
    * revision. Call this method only between two commands.
    */
-  trim({ bytes, changes }: HistoryLimits): void {
+  trim(): void {
+    const { bytes, changes } = this.limits;
     const { length } = this.#changes;
     if (length > 2 * changes) {
       const first = this.#changes[length - changes];
@@ -322,11 +338,9 @@ export class Store {
     const changes = this.#changes;
     // Captures use the old array, so do not change it.
     this.#changes = this.changesAfter(revision);
-    const count = changes.length - this.#changes.length;
-    this.#removed = this.#removed.concat(changes.slice(0, count));
-    for (let at = 0; at < count; at++) {
-      this.#oldBytes -= oldBytesOf(changes[at]);
-    }
+    const removed = changes.slice(0, changes.length - this.#changes.length);
+    this.#removed = this.#removed.concat(removed);
+    for (const change of removed) this.#countChange(change, -1);
     this.#oldest = revision;
     this.#knownAfter = revision;
   }
@@ -362,6 +376,7 @@ export class Store {
     const changes = this.#changes.slice();
     const oldest = this.#oldest;
     return {
+      limits: this.limits,
       revision: this.#revision,
       oldest,
       digest: this.digest,
@@ -374,7 +389,12 @@ export class Store {
 
   #record(change: Change): void {
     this.#changes.push(change);
-    this.#oldBytes += oldBytesOf(change);
+    this.#countChange(change, 1);
+  }
+
+  #countChange(change: Change, sign: 1 | -1): void {
+    this.#oldBytes += sign * oldBytesOf(change);
+    this.#changeBytes += sign * (CHANGE_BYTES + change.sortKey.length);
   }
 
   #count(
@@ -399,8 +419,8 @@ function after(changes: readonly Change[], revision: number): Change[] {
   return changes.slice(low);
 }
 
-function oldBytesOf(change: Change | undefined): number {
-  return change?.before?.length ?? 0;
+function oldBytesOf(change: Change): number {
+  return change.before?.length ?? 0;
 }
 
 function sizeOf(sortKey: string, stored: StoredValue | undefined): number {

@@ -6,14 +6,7 @@
 import { isTrue, Reading, type Step, unknownType } from "./conditions.ts";
 import { toItem } from "./answers.ts";
 import type { Content } from "./content.ts";
-import {
-  afterPrefix,
-  fromSortKey,
-  type SortRange,
-  toSortKey,
-  toSortRange,
-} from "./key_order.ts";
-import type { StoredValue } from "../tree/records.ts";
+import { fromSortKey, toSortKey, toSortRange } from "./key_order.ts";
 import type {
   KvOperationResult,
   KvSingleResult,
@@ -37,7 +30,7 @@ export function runTxn(
   txn: KvTxn,
   shareValues: boolean,
 ): KvSingleResult {
-  const reading = new Reading(content);
+  const reading = new Reading(content, txn);
   const branch = choose(reading, txn);
   const steps = flatten(branch);
   const refusal = firstOf(steps, (step) => refusalOf(content, step)) ??
@@ -102,29 +95,6 @@ function run(
   return { type: "txn", revision: content.store.latest, succeeded, results };
 }
 
-/** Yields the entries of a range whose keys have none of the prefixes. */
-function* entriesExcept(
-  content: Content,
-  { from, to }: SortRange,
-  prefixes: readonly string[],
-): Generator<[string, StoredValue], void> {
-  let next: string | null = from;
-  while (next !== null) {
-    const range: SortRange = { from: next, to };
-    next = null;
-    for (const entry of content.entries(range)) {
-      const [key] = entry;
-      const prefix = prefixes.find((prefix) => key.startsWith(prefix));
-      if (prefix !== undefined) {
-        // There can be many keys with this prefix, so do not visit them.
-        next = afterPrefix(prefix);
-        break;
-      }
-      yield entry;
-    }
-  }
-}
-
 function operate(
   content: Content,
   step: Step,
@@ -145,8 +115,7 @@ function operate(
     case "delete":
       return { type: "delete", deleted: content.remove(sortKey) !== undefined };
     case "deleteRange": {
-      const kept = (step.except ?? []).map(toSortKey);
-      const found = [...entriesExcept(content, toSortRange(step), kept)];
+      const found = [...content.entries(toSortRange(step))];
       for (const [key] of found) content.remove(key);
       const removed = found.map(([key, stored]) =>
         toItem(fromSortKey(key), stored, shareValues)

@@ -8,6 +8,7 @@ import type {
   KvGet,
   KvGetAnswer,
   KvItem,
+  KvLeaseId,
   KvRangeAnswer,
   KvRangeQuery,
   KvUnavailable,
@@ -42,7 +43,7 @@ export type KvExpectation =
 export interface KvPut {
   /** The type of the command. */
   readonly type: "put";
-  /** Well-formed text of 1 to `KV_LIMITS.maxKeyBytes` bytes. */
+  /** 1 to `KV_LIMITS.maxKeyBytes` bytes, see `isKvKey`. */
   readonly key: string;
   /** At most `KV_LIMITS.maxValueBytes` bytes. */
   readonly value: Uint8Array;
@@ -53,14 +54,14 @@ export interface KvPut {
    * Default: no lease. A later write without `lease` detaches the key from its
    * lease. The key then remains when the lease ends.
    */
-  readonly lease?: number | undefined;
+  readonly lease?: KvLeaseId | undefined;
 }
 
 /** Removes a key. Succeeds even if the key does not exist. */
 export interface KvDelete {
   /** The type of the command. */
   readonly type: "delete";
-  /** Well-formed text of 1 to `KV_LIMITS.maxKeyBytes` bytes. */
+  /** 1 to `KV_LIMITS.maxKeyBytes` bytes, see `isKvKey`. */
   readonly key: string;
   /** The condition for the removal. Default: `any`. */
   readonly expect?: KvExpectation | undefined;
@@ -71,10 +72,8 @@ export interface KvDelete {
  * operations of `then` are carried out, otherwise those of `else`. Later
  * operations see the effects of earlier ones. All writes have the same
  * revision. Each list has at most `KV_LIMITS.maxTxnSteps` items. The
- * operations together may read at most `KV_LIMITS.maxTxnResultBytes`, and
- * visit at most `KV_LIMITS.maxTxnVisits` keys. A transaction that writes or
- * is in a batch cannot read earlier revisions, because the members can have
- * different histories.
+ * operations together may read at most `maxResultBytes`, and visit at most
+ * `KV_LIMITS.maxTxnVisits` keys.
  *
  * An operation can be a transaction, too. All conditions, including those of
  * inner transactions, see the state before the first operation.
@@ -88,6 +87,12 @@ export interface KvTxn {
   readonly then?: readonly KvOperation[] | undefined;
   /** Default: no operations. Each key may be written only once. */
   readonly else?: readonly KvOperation[] | undefined;
+  /**
+   * Maximum size of the data that the transaction reads, in bytes, up to
+   * `KV_LIMITS.highestTxnResultBytes`. Inner transactions share the limit of the
+   * outermost one. Default: `KV_LIMITS.maxTxnResultBytes`.
+   */
+  readonly maxResultBytes?: number | undefined;
 }
 
 /** A condition of a transaction. */
@@ -120,8 +125,8 @@ export interface KvComparison extends KvRange {
   readonly field: "version" | "created" | "revision" | "lease" | "value";
   /** How the field must relate to `than`. */
   readonly is: "equal" | "notEqual" | "greater" | "less";
-  /** Bytes for the field `value`, and a safe integer for the others. */
-  readonly than: number | Uint8Array;
+  /** Bytes for the field `value`, and an integer for the others. */
+  readonly than: number | bigint | Uint8Array;
 }
 
 /** An operation of a transaction on one key. */
@@ -150,15 +155,13 @@ export interface KvUpdate {
   /** The new value, as in {@linkcode KvPut}. Default: the current value. */
   readonly value?: Uint8Array | undefined;
   /** The new lease, or 0 for none. Default: the current lease. */
-  readonly lease?: number | undefined;
+  readonly lease?: KvLeaseId | undefined;
 }
 
 /** Removes all keys of a range. */
 export interface KvDeleteRange extends KvRange {
   /** The type of the operation. */
   readonly type: "deleteRange";
-  /** Keeps the keys with these prefixes. Default: none. */
-  readonly except?: readonly string[] | undefined;
 }
 
 /**
@@ -176,7 +179,7 @@ export interface KvGrant {
    */
   readonly ttlMs: number;
   /**
-   * The id of the lease, a safe integer of at least 1. If a lease has this id,
+   * The id of the lease. If a lease has this id,
    * the result is `leaseExists`. Default: a new id. The new id differs from all
    * earlier default ids. But a client may have chosen the same id for a lease
    * that has ended.
@@ -184,7 +187,7 @@ export interface KvGrant {
    * Choose each id only once. The leader may be ending an expired lease while a
    * client revokes it and uses its id again. The new lease can then end early.
    */
-  readonly lease?: number | undefined;
+  readonly lease?: KvLeaseId | undefined;
 }
 
 /** Gives a lease its full time again. */
@@ -192,7 +195,7 @@ export interface KvRenew {
   /** The type of the command. */
   readonly type: "renew";
   /** The id of the lease. */
-  readonly lease: number;
+  readonly lease: KvLeaseId;
 }
 
 /** Ends a lease, removes its keys, and releases its lock. */
@@ -200,7 +203,7 @@ export interface KvRevoke {
   /** The type of the command. */
   readonly type: "revoke";
   /** The id of the lease. */
-  readonly lease: number;
+  readonly lease: KvLeaseId;
   /**
    * Expected number of renewals. If the lease has another number, the command
    * has no effect. So the leader cannot end a lease that was renewed just
@@ -226,9 +229,9 @@ export interface KvRevoke {
 export interface KvLock {
   /** The type of the command. */
   readonly type: "lock";
-  /** Text that is a valid key after {@linkcode LOCK_PREFIX}. */
+  /** Well-formed text of 1 to `KV_LIMITS.maxNameBytes` bytes. */
   readonly name: string;
-  /** Describes the client to others. At most `KV_LIMITS.maxKeyBytes` bytes. */
+  /** Describes the client to others. It has the same limits as `name`. */
   readonly owner: string;
   /** Duration of the lease, as in {@linkcode KvGrant}. */
   readonly ttlMs: number;
@@ -272,6 +275,19 @@ export interface KvSetFull {
 }
 
 /**
+ * Sets how much history the store keeps. The leader writes this command when the
+ * limits of the store differ from its own, see `history` of `KvOptions`.
+ */
+export interface KvSetHistory {
+  /** The type of the command. */
+  readonly type: "setHistory";
+  /** Number of changes, or `Infinity` if only clients compact. */
+  readonly changes: number;
+  /** Size of the old values in bytes, or `Infinity`. */
+  readonly bytes: number;
+}
+
+/**
  * Carries out many commands. A batch takes much less time than the same
  * commands in separate log entries. Each command succeeds or fails on its own,
  * with its own revision, as if it were a separate command.
@@ -302,7 +318,8 @@ export type KvSingleCommand =
   | KvLock
   | KvCompact
   | KvStartAt
-  | KvSetFull;
+  | KvSetFull
+  | KvSetHistory;
 
 /** The result of a command. */
 export type KvResult =
@@ -339,17 +356,21 @@ export type KvSingleResult =
    */
   | { readonly type: "tooLarge"; readonly bytes: number }
   /** The lease was created or renewed. */
-  | { readonly type: "lease"; readonly lease: number; readonly ttlMs: number }
+  | {
+    readonly type: "lease";
+    readonly lease: KvLeaseId;
+    readonly ttlMs: number;
+  }
   /** A lease with the chosen id exists, so nothing changed. */
-  | { readonly type: "leaseExists"; readonly lease: number }
+  | { readonly type: "leaseExists"; readonly lease: KvLeaseId }
   /** A {@linkcode KvUpdate} found no key, so nothing changed. */
   | { readonly type: "noSuchKey"; readonly key: string }
   /** A range cannot be read at its revision, so nothing changed. */
   | KvUnavailable
   /** The lease does not exist or has expired, so nothing changed. */
-  | { readonly type: "noSuchLease"; readonly lease: number }
+  | { readonly type: "noSuchLease"; readonly lease: KvLeaseId }
   /** The lease would exceed `KV_LIMITS.maxLeaseKeys`, so nothing changed. */
-  | { readonly type: "leaseFull"; readonly lease: number }
+  | { readonly type: "leaseFull"; readonly lease: KvLeaseId }
   /** The lease has ended. `deleted` contains the removed keys in order. */
   | {
     readonly type: "revoke";
@@ -380,8 +401,8 @@ export type KvSingleResult =
   | { readonly type: "full" }
   /** The result of a {@linkcode KvStartAt}, with the revision of the store. */
   | { readonly type: "startAt"; readonly revision: number }
-  /** The result of a {@linkcode KvSetFull}. */
-  | { readonly type: "setFull" };
+  /** The result of a {@linkcode KvSetFull} or a {@linkcode KvSetHistory}. */
+  | { readonly type: "setFull" | "setHistory" };
 
 /** The result of a transaction. */
 export interface KvTxnResult {

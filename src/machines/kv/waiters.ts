@@ -3,9 +3,10 @@
  *
  * @module
  */
+import type { KvLeaseId } from "./queries.ts";
 
 /** A key as a sort key (see `key_order.ts`), or the id of a lease. */
-type Subject = string | number;
+type Subject = string | KvLeaseId;
 
 /** Stands for the whole store. No key is empty. */
 const STORE = "";

@@ -306,7 +306,8 @@ export class KeptLease {
     const sentAt = now();
     const { result } = await group.propose({ type: "grant", ttlMs });
     if (result.type !== "lease") throw refusalOf(result, "create a lease");
-    const { lease: id } = result;
+    // The ids that the store chooses are numbers.
+    const id = Number(result.lease);
     const lease = new KeptLease(group, { id, ttlMs, what: `the lease ${id}` });
     lease.#renewedAt = sentAt;
     return lease;

@@ -299,7 +299,10 @@ class Page {
   /** Copies the records in use to a new buffer of this length. */
   #move(room = this.#usualRoom): void {
     const source = this.#bytes;
-    const target = new Uint8Array(Math.max(MIN_BUFFER_BYTES, room));
+    // A record with a long key can be larger than a whole page.
+    const target = new Uint8Array(
+      Math.max(MIN_BUFFER_BYTES, room, this.#usedBytes),
+    );
     const oldValues = this.#longValues;
     this.#longValues = undefined;
     let length = 0;

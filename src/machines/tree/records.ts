@@ -4,7 +4,7 @@
  *
  * ```text
  * 0   flags: 1 if the key has units of 16 bits, 2 if the record has revision
- *     metadata, 4 if the value is long
+ *     metadata, 4 if the value is long, 8 if the lease is a bigint
  * 1   length of the sort key in units
  * 3   length of the value in bytes
  * 7   hash
@@ -24,6 +24,7 @@
 import {
   hashBytes,
   hashInteger,
+  hashInteger64,
   hashPart,
   hashText,
 } from "../../codec/hash.ts";
@@ -37,12 +38,13 @@ export interface KeyData {
   /** Number of writes since the key was created. The creation counts, too. */
   readonly version: number;
   /** The lease that the key belongs to, or 0. */
-  readonly lease: number;
+  readonly lease: number | bigint;
 }
 
 const IS_WIDE = 1;
 const HAS_METADATA = 2;
 const IS_LONG = 4;
+const HAS_BIG_LEASE = 8;
 const KEY_LENGTH = 1;
 const VALUE_LENGTH = 3;
 const HASH = 7;
@@ -98,7 +100,10 @@ export class StoredValue implements KeyData {
   }
 
   /** The lease that the key belongs to, or 0. */
-  get lease(): number {
+  get lease(): number | bigint {
+    if ((this.view.getUint8(this.at) & HAS_BIG_LEASE) !== 0) {
+      return this.view.getBigInt64(this.at + LEASE, LITTLE_ENDIAN);
+    }
     return this.#hasMetadata ? this.#number(LEASE) : 0;
   }
 
@@ -177,7 +182,9 @@ export function writeRecord(
   if ((flags & HAS_METADATA) !== 0) {
     view.setFloat64(at + CREATED, created, LITTLE_ENDIAN);
     view.setFloat64(at + VERSION, version, LITTLE_ENDIAN);
-    view.setFloat64(at + LEASE, lease, LITTLE_ENDIAN);
+    if (typeof lease === "bigint") {
+      view.setBigInt64(at + LEASE, lease, LITTLE_ENDIAN);
+    } else view.setFloat64(at + LEASE, lease, LITTLE_ENDIAN);
   }
   const keyAt = at + bytesOf(flags, 0, 0);
   for (let unit = 0; unit < sortKey.length; unit++) {
@@ -189,7 +196,10 @@ export function writeRecord(
   if (!isLong(value)) bytes.set(value, valueAt);
   const numbers = hashInteger(
     revision,
-    hashInteger(created, hashInteger(version, lease)),
+    hashInteger(
+      created,
+      hashInteger(version, lease === 0 ? 0 : hashInteger64(lease)),
+    ),
   );
   const seed = hashText(sortKey, numbers);
   const hash = isLong(value)
@@ -254,7 +264,8 @@ function flagsOf(
 ): number {
   const hasMetadata = created !== revision || version !== 1 || lease !== 0;
   return (isWide(sortKey) ? IS_WIDE : 0) |
-    (hasMetadata ? HAS_METADATA : 0) | (isLong(value) ? IS_LONG : 0);
+    (hasMetadata ? HAS_METADATA : 0) | (isLong(value) ? IS_LONG : 0) |
+    (typeof lease === "bigint" ? HAS_BIG_LEASE : 0);
 }
 
 /** Returns true if a code unit of the key needs 16 bits. */

@@ -1,4 +1,5 @@
 /** Runs programs that use the API of etcd. */
+import type { KvLeaseId } from "../../../src/machines/kv/mod.ts";
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import {
@@ -159,7 +160,7 @@ describe("examples/etcd_copy.ts", () => {
       await withMembers(1, async (to) => {
         assert(to !== undefined);
         const apply = to.machine.apply.bind(to.machine);
-        const revoke = (lease: number) =>
+        const revoke = (lease: KvLeaseId) =>
           [{ index: 1, term: 1, command: { type: "revoke", lease } }] as const;
         to.machine.apply = (entries) => {
           const results = apply(entries);

@@ -149,7 +149,7 @@ async function runCommands(): Promise<boolean> {
     const isEqual = await moveToEtcd(endpoints[0] ?? "");
     isRight &&= isEqual;
     console.log(`${isEqual ? "ok    " : "FAILED"} etcdctl snapshot`);
-  }, { readOnly: [] });
+  });
   return isRight;
 }
 

@@ -80,13 +80,13 @@ describe("KvBatcher", () => {
     const results = await Promise.all([
       batcher.propose(put("a")),
       batcher.propose({ type: "renew", lease }),
-      batcher.propose({ type: "renew", lease: lease + 1 }),
+      batcher.propose({ type: "renew", lease: Number(lease) + 1 }),
       batcher.propose(put("b")),
     ]);
     assertEquals(results, [
       { type: "put", revision: 1 },
       { type: "lease", lease, ttlMs: 1_000 },
-      { type: "noSuchLease", lease: lease + 1 },
+      { type: "noSuchLease", lease: Number(lease) + 1 },
       { type: "put", revision: 2 },
     ]);
     assertEquals(group.log.map(({ type }) => type), ["grant", "batch"]);

@@ -3,6 +3,9 @@ import { assert, assertEquals } from "@std/assert";
 import {
   fromSortKey,
   isKvKey,
+  keyFromBytes,
+  keyToBytes,
+  lockKey,
   toSortKey,
   utf8Length,
 } from "../../../src/machines/kv/key_order.ts";
@@ -76,8 +79,39 @@ describe("toSortKey()", () => {
     }
   });
 
-  it("does not change keys that contain neither surrogates nor high code units", () => {
-    assertEquals(toSortKey("plain/ключ/鍵"), "plain/ключ/鍵");
+  it("has one code unit for each byte of any key", () => {
+    const random = seededRandom(6);
+    const some = [
+      0,
+      0x41,
+      0x80,
+      0x8f,
+      0x90,
+      0x9f,
+      0xa0,
+      0xbb,
+      0xbd,
+      0xbf,
+      0xc0,
+      0xc2,
+      0xe0,
+      0xed,
+      0xef,
+      0xf0,
+      0xf4,
+      0xf5,
+      0xff,
+    ];
+    for (let count = 0; count < 20_000; count++) {
+      const bytes = new Uint8Array(1 + below(random, 6))
+        .map(() => some[below(random, some.length)] ?? 0);
+      const key = keyFromBytes(bytes);
+      assert(isKvKey(key), `${bytes}`);
+      assertEquals(keyToBytes(key), bytes);
+      assertEquals(toSortKey(key), String.fromCharCode(...bytes));
+      assertEquals(fromSortKey(toSortKey(key)), key);
+      assert(toSortKey(key) < toSortKey(lockKey("")));
+    }
   });
 });
 
@@ -92,31 +126,35 @@ describe("utf8Length()", () => {
 });
 
 describe("isKvKey()", () => {
-  it("accepts 1 to 1024 bytes of well-formed text", () => {
+  it("accepts 1 to 32,768 bytes", () => {
     for (
       const key of [
         "a",
         "\u0000",
-        "x".repeat(1024),
-        "é".repeat(512),
-        "鍵".repeat(341),
-        "\u{1f600}".repeat(256),
+        "x".repeat(32_768),
+        "é".repeat(16_384),
+        "鍵".repeat(10_922),
+        "\u{1f600}".repeat(8_192),
         "__proto__",
+        "\ufeffa",
       ]
     ) {
       assert(isKvKey(key), key.slice(0, 10));
     }
   });
 
-  it("rejects empty, too long and ill-formed text, and a byte order mark", () => {
+  it("rejects empty, too long and reserved keys, and text that stands for no bytes", () => {
     for (
       const key of [
         "",
-        "\ufeffa",
-        "x".repeat(1025),
-        "é".repeat(512) + "x",
-        "鍵".repeat(342),
-        "\u{1f600}".repeat(256) + "x",
+        lockKey("a"),
+        "a\udc00",
+        "\udc41",
+        "\udcff".repeat(32_769),
+        "x".repeat(32_769),
+        "é".repeat(16_384) + "x",
+        "鍵".repeat(10_923),
+        "\u{1f600}".repeat(8_192) + "x",
         "a\ud800",
         "\udc00\ud800",
       ]

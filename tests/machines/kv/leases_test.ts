@@ -43,7 +43,7 @@ class Store {
   async grant(ttlMs: number): Promise<number> {
     const granted = await this.run({ type: "grant", ttlMs });
     assert(granted.type === "lease");
-    const { lease } = granted;
+    const lease = Number(granted.lease);
     const value = utf8("value");
     await this.run({ type: "put", key: `${lease}`, value, lease });
     return lease;

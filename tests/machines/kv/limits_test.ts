@@ -6,11 +6,10 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { mostResultBytes } from "../../../src/machines/kv/conditions.ts";
 import { Content } from "../../../src/machines/kv/content.ts";
-import { toSortKey } from "../../../src/machines/kv/key_order.ts";
+import { lockKey, toSortKey } from "../../../src/machines/kv/key_order.ts";
 import {
   KV_LIMITS,
   type KvSingleCommand,
-  LOCK_PREFIX,
 } from "../../../src/machines/kv/types.ts";
 
 describe("limits of KvMachine, which must be equal in all releases", () => {
@@ -19,7 +18,9 @@ describe("limits of KvMachine, which must be equal in all releases", () => {
     assertEquals(KV_LIMITS.maxLeaseKeys, 10_000);
     assertEquals(KV_LIMITS.maxTxnResultBytes, 4_194_304);
     assertEquals(KV_LIMITS.maxTxnVisits, 200_000);
-    assertEquals(LOCK_PREFIX, "/locks/");
+    assertEquals(KV_LIMITS.historyChanges, 10_000);
+    assertEquals(KV_LIMITS.maxHistoryBytes, 268_435_456);
+    assertEquals(toSortKey(lockKey("a")), "\u0100locks/a");
   });
 
   it("include the estimated size of a result in a batch", () => {
@@ -32,7 +33,7 @@ describe("limits of KvMachine, which must be equal in all releases", () => {
     const value = new Uint8Array(300);
     const cases: readonly (readonly [KvSingleCommand, number])[] = [
       [{ type: "put", key: "a", value }, 128],
-      [{ type: "revoke", lease: lease.id }, 137],
+      [{ type: "revoke", lease: lease.id }, 139],
       [{ type: "lock", name: "door", owner: "bo", ttlMs: 5_000 }, 134],
       [{ type: "txn" }, 128],
       [{ type: "txn", if: [{ key: "a", exists: true }] }, 256],

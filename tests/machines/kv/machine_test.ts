@@ -1,3 +1,4 @@
+import { machineWith } from "./support.ts";
 import { describe, it } from "node:test";
 import {
   assert,
@@ -14,6 +15,7 @@ import {
   KvMachine,
   type KvOperation,
   type KvResult,
+  lockKey,
 } from "../../../src/machines/kv/mod.ts";
 import type { KvList } from "../../../src/machines/kv/queries.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
@@ -68,13 +70,30 @@ function keys(machine: KvMachine, query: Omit<KvList, "type"> = {}): string[] {
 }
 
 describe("KvMachine with the option history", () => {
-  it("has the same state as a machine with another history", () => {
-    const few = new KvMachine({ history: 1 });
-    const many = new KvMachine({ history: 100 });
-    const writes = ["1", "2", "3", "4", "5"].map((text) => put("a", text));
-    assertEquals(run(few, ...writes), run(many, ...writes));
-    assertEquals(few.checksum(), many.checksum());
-    assertEquals([few.oldestRevision, many.oldestRevision], [4, 0]);
+  it("keeps as much history as the leader does", () => {
+    const leader = new KvMachine({ history: 1 });
+    const follower = new KvMachine({ history: 100 });
+    const commands = [
+      ...leader.dueCommands(0, 1)?.commands ?? [],
+      ...["1", "2", "3", "4", "5"].map((text) => put("a", text)),
+    ];
+    assertEquals(run(leader, ...commands), run(follower, ...commands));
+    assertEquals([leader.oldestRevision, follower.oldestRevision], [4, 4]);
+    assertEquals(leader.dueCommands(0, 1), undefined);
+  });
+
+  it('leaves compaction to clients if it is "manual", and counts the history as data', async () => {
+    const machine = machineWith({ history: "manual", maxBytes: 3_000_000 });
+    const writes = Array.from({ length: 25_000 }, () => put("a", "1"));
+    run(machine, ...writes);
+    assertEquals(machine.oldestRevision, 0);
+    const full = [{ type: "setFull", isFull: true }] as const;
+    assertEquals(machine.dueCommands(0, 1)?.commands, full);
+    const copy = new KvMachine();
+    await copy.restore(inChunks(await readAll(machine.snapshot())));
+    assertEquals(copy.bytes, machine.bytes);
+    run(machine, { type: "compact", revision: 25_000 });
+    assertEquals(machine.bytes, 102);
   });
 });
 
@@ -133,7 +152,7 @@ describe("KvMachine contract", () => {
 describe("KvMachine transactions", () => {
   it("change nothing if they would return more than 4 MiB", () => {
     const machine = new KvMachine();
-    const value = new Uint8Array(KV_LIMITS.maxValueBytes);
+    const value = new Uint8Array(1 << 20);
     const get: KvOperation = { type: "get", key: "a" };
     const reads = Array<KvOperation>(KV_LIMITS.maxTxnResultBytes / value.length)
       .fill(get);
@@ -248,7 +267,7 @@ describe("KvMachine get", () => {
   });
 
   it("returns copies from ranges too, also of values that only the history has (H121)", () => {
-    const machine = new KvMachine({ history: 10 });
+    const machine = machineWith({ history: 10 });
     run(machine, put("a", "value"));
     const all = { key: "a", end: "b" };
     const answer = machine.query({ type: "range", ...all });
@@ -406,7 +425,7 @@ describe("KvMachine list", () => {
       run(machine, put(`${at}`, ""));
     }
     assertEquals(keys(machine).length, 100);
-    run(machine, put("!", "x".repeat(KV_LIMITS.maxValueBytes - 1)));
+    run(machine, put("!", "x".repeat((1 << 20) - 1)));
     assertEquals(keys(machine), ["!"]);
   });
 });
@@ -436,7 +455,7 @@ describe("KvMachine schemas", () => {
       { type: "put", key: "a", value: [1] },
       { type: "put", key: 1, value },
       { type: "put", key: "", value },
-      { type: "put", key: "x".repeat(1025), value },
+      { type: "put", key: "x".repeat(32_769), value },
       { type: "put", key: "\ud800", value },
       {
         type: "put",
@@ -469,6 +488,14 @@ describe("KvMachine schemas", () => {
       { type: "put", key: "a", value, expect: { type: "absent", revision: 1 } },
       { type: "delete", key: "a", value },
       { type: "delete" },
+      { type: "put", key: lockKey("a"), value },
+      { type: "delete", key: lockKey("a") },
+      { type: "txn", then: [{ type: "update", key: lockKey("a"), lease: 0 }] },
+      {
+        type: "txn",
+        then: [{ type: "deleteRange", key: lockKey(""), end: null }],
+      },
+      ...[0, 5n, 2 ** 53, 2n ** 63n].map((lease) => ({ type: "renew", lease })),
     ];
     for (const input of wrong) {
       assertThrows(() => command.parse(input), Error);
@@ -489,7 +516,7 @@ describe("KvMachine schemas", () => {
       { type: "list", limit: 1_001 },
       { type: "list", limit: 1.5 },
       { type: "list", prefix: "\ud800" },
-      { type: "list", prefix: "x".repeat(1025) },
+      { type: "list", prefix: "x".repeat(40_000) },
       { type: "list", after: 7 },
       { type: "list", maxBytes: 0 },
       { type: "list", maxBytes: 16 * 1024 * 1024 + 1 },
@@ -505,7 +532,7 @@ describe("KvMachine schemas", () => {
   it("describes a wrong query in one line", () => {
     const query = { type: "get", key: "" } as const;
     const error = assertThrows(() => new KvMachine().query(query), RaftError);
-    assertMentions(error.message, "key:", 1024, /^[^\n]*$/);
+    assertMentions(error.message, "key:", 32_768, /^[^\n]*$/);
   });
 });
 
@@ -533,7 +560,7 @@ describe("KvMachine under a MachineRunner", () => {
   });
 
   it("frees the memory of replaced values, although values share buffers", () => {
-    const machine = new KvMachine({ history: 10, shareValues: true });
+    const machine = machineWith({ history: 10, shareValues: true });
     const random = seededRandom(7);
     const keys = 1_000;
     const value = new Uint8Array(100);

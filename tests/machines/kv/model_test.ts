@@ -2,17 +2,22 @@
  * Compares the key-value machine with a simple model that copies its whole
  * state after every command.
  */
+import { machineWith } from "./support.ts";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import {
+  isKvKey,
+  keyToBytes,
   type KvChange,
   type KvCommand,
   type KvExpectation,
   type KvItem,
+  type KvLeaseId,
   KvMachine,
   type KvOperation,
   type KvOperationResult,
   type KvResult,
+  lockKey,
 } from "../../../src/machines/kv/mod.ts";
 import { inChunks, readAll, utf8 } from "../../rsm/support.ts";
 import { below, seededRandom } from "../../support/random.ts";
@@ -34,7 +39,7 @@ class Model {
   /** The keys after each revision. */
   readonly past: Map<string, KvItem>[] = [new Map()];
   readonly changes: KvChange[][] = [[]];
-  readonly leases = new Map<number, ModelLease>();
+  readonly leases = new Map<KvLeaseId, ModelLease>();
   readonly locks = new Map<string, { token: number; clients: ModelClient[] }>();
   lastLease = 0;
   #changes: KvChange[] = [];
@@ -144,7 +149,7 @@ class Model {
           return { type: "lock", lease, token: null };
         }
         const lease = this.#grant(ttlMs);
-        const token = this.#write(`/locks/${name}`, utf8(owner), lease);
+        const token = this.#write(lockKey(name), utf8(owner), lease);
         this.locks.set(name, { token, clients: [{ lease, owner }] });
         return { type: "lock", lease, token };
       }
@@ -153,7 +158,7 @@ class Model {
     }
   }
 
-  #revoke(lease: number): KvResult {
+  #revoke(lease: KvLeaseId): KvResult {
     this.leases.delete(lease);
     let heir: [string, ModelClient] | undefined;
     for (const [name, lock] of this.locks) {
@@ -167,13 +172,13 @@ class Model {
     const all = [...this.keys].sort(([a], [b]) => utf8Order(a, b));
     for (const [key, item] of all) {
       if (item.lease !== lease) continue;
-      if (heir !== undefined && key === `/locks/${heir[0]}`) continue;
+      if (heir !== undefined && key === lockKey(heir[0])) continue;
       this.#remove(key);
-      deleted.push(key);
+      if (isKvKey(key)) deleted.push(key);
     }
     if (heir !== undefined) {
       const [name, { lease: next, owner }] = heir;
-      const token = this.#write(`/locks/${name}`, utf8(owner), next);
+      const token = this.#write(lockKey(name), utf8(owner), next);
       const lock = this.locks.get(name);
       if (lock !== undefined) lock.token = token;
       const found = this.leases.get(next);
@@ -187,7 +192,7 @@ class Model {
     return this.lastLease;
   }
 
-  #write(key: string, value: Uint8Array, lease: number): number {
+  #write(key: string, value: Uint8Array, lease: KvLeaseId): number {
     const before = this.keys.get(key);
     const revision = this.revision + 1;
     const item = {
@@ -350,15 +355,21 @@ function compareState(machine: KvMachine, model: Model, draw: Draw): void {
   const keys = [...(model.past[at] ?? [])].sort(([a], [b]) => utf8Order(a, b));
   const answer = machine.query({ type: "list", revision: at, limit: 1_000 });
   assert(answer.type === "list");
-  assertEquals(answer.items, keys.map(([, item]) => item));
+  const items = keys.map(([, item]) => item);
+  assertEquals(answer.items, items.filter(({ key }) => isKvKey(key)));
   for (const [key, item] of keys.slice(0, 3)) {
     const one = machine.query({ type: "get", key, revision: at });
     assertEquals(one, { type: "get", item });
   }
-  const wanted = model.changes.flatMap((changes, revision) =>
-    revision > at ? [{ revision, changes }] : []
-  );
-  assertEquals([...machine.changesAfter(at) ?? []], wanted);
+  for (const prefix of ["", lockKey("")]) {
+    const wanted = model.changes.flatMap((all, revision) => {
+      const changes = all.filter((one) =>
+        isKvKey(one.type === "put" ? one.item.key : one.key) === (prefix === "")
+      );
+      return revision > at && changes.length > 0 ? [{ revision, changes }] : [];
+    });
+    assertEquals([...machine.changesAfter(at, { prefix }) ?? []], wanted);
+  }
   assertEquals(machine.changesAfter(oldest - 1), null);
   const leases = machine.query({ type: "leases" });
   assertEquals(leases, {
@@ -367,7 +378,7 @@ function compareState(machine: KvMachine, model: Model, draw: Draw): void {
       lease,
       ttlMs,
       keys: [...model.keys.values()].filter((item) => item.lease === lease)
-        .map(({ key }) => key).sort(utf8Order),
+        .map(({ key }) => key).filter(isKvKey).sort(utf8Order),
     })),
   });
   assertEquals(machine.query({ type: "leaseIds" }), {
@@ -390,7 +401,7 @@ function compareState(machine: KvMachine, model: Model, draw: Draw): void {
 }
 
 function utf8Order(left: string, right: string): number {
-  const [a, b] = [utf8(left), utf8(right)];
+  const [a, b] = [keyToBytes(left), keyToBytes(right)];
   const at = a.findIndex((byte, at) => byte !== b[at]);
   return at < 0 ? a.length - b.length : (a[at] ?? 0) - (b[at] ?? -1);
 }
@@ -401,8 +412,8 @@ describe("KvMachine and a simple model", () => {
       const draw = new Draw(seed);
       const history = 10 + draw.below(50);
       const model = new Model();
-      let machine = new KvMachine({ history });
-      const twin = new KvMachine({ history });
+      let machine = machineWith({ history });
+      const twin = machineWith({ history });
       for (let step = 1; step <= 1_500; step++) {
         const command = machine.command.parse(draw.command(model));
         const entry = { index: step, term: 1, command };
@@ -413,7 +424,7 @@ describe("KvMachine and a simple model", () => {
         if (step % 250 === 0) {
           // Continue with a restored copy.
           const bytes = await readAll(machine.snapshot());
-          machine = new KvMachine({ history });
+          machine = new KvMachine();
           await machine.restore(inChunks(bytes, 1_000));
           compareState(machine, model, draw);
           assertEquals(machine.checksum(), twin.checksum());

@@ -6,6 +6,7 @@ import {
   KvMachine,
   type KvOperation,
   type KvResult,
+  lockKey,
 } from "../../../src/machines/kv/mod.ts";
 import type { KvComparison } from "../../../src/machines/kv/types.ts";
 import { utf8 } from "../../rsm/support.ts";
@@ -89,19 +90,26 @@ describe("ranges of KvMachine", () => {
     assertEquals(holds({ ...value, key: "x", is: "notEqual" }), false);
   });
 
-  it("can be removed, except for some prefixes", () => {
+  it("can be removed, but do not reach the keys of locks", () => {
     const store = new Store();
-    const last = "\u{10ffff}";
-    const kept = ["locks/1", "locks/2", `${last}1`];
-    store.put("a", "z", ...kept);
-    const range = { type: "deleteRange", key: "", end: null } as const;
-    const result = store.txn({ ...range, except: ["locks/", last] });
+    const keys = ["/locks/1", "a", "\u{10ffff}", "\udcff\udcff"];
+    store.put(...keys);
+    const command = {
+      type: "lock",
+      name: "1",
+      owner: "a",
+      ttlMs: 1e4,
+    } as const;
+    store.machine.apply([{ index: 1, term: 1, command }]);
+    assertEquals(store.keys("", null), keys);
+    assertEquals(store.keys("", lockKey("2")), keys);
+    const result = store.txn({ type: "deleteRange", key: "", end: null });
     assert(result.type === "txn");
     const [removed] = result.results;
     assert(removed?.type === "deleteRange");
-    assertEquals(removed.removed.map(({ key }) => key), ["a", "z"]);
+    assertEquals(removed.removed.map(({ key }) => key), keys);
     assertEquals([removed.revision, store.machine.revision], [6, 6]);
-    assertEquals(store.keys("", null), kept);
+    assertEquals(store.keys(lockKey(""), null), [lockKey("1")]);
   });
 });
 
@@ -148,25 +156,28 @@ describe("transactions in transactions of KvMachine", () => {
     assertThrows(() => store.txn({ type: "txn", then: [same, same] }), Error);
   });
 
-  it("cannot read the past if they write, as histories can differ", () => {
+  it("read the past without their own writes, and write nothing if it is not available", () => {
     const store = new Store();
     store.put("a", "b");
-    const past = { type: "range", key: "a", revision: 1 } as const;
-    const read = store.txn({ type: "txn", then: [past] });
-    assertEquals(read.type, "txn");
-    assertEquals(store.txn({ ...past, revision: 9 }).type, "future");
-    const write = { type: "deleteRange", key: "a" } as const;
-    assertThrows(
-      () => store.txn(past, { type: "txn", else: [write] }),
-      Error,
-      "must not write if it reads an earlier revision",
+    const all = { type: "range", key: "", end: null } as const;
+    const removal = { type: "deleteRange", key: "a" } as const;
+    assertEquals(store.txn(removal, { ...all, revision: 3 }).type, "future");
+    const result = store.txn(
+      removal,
+      { type: "put", key: "c", value: utf8("") },
+      ...[1, 2, undefined].map((revision) => ({ ...all, revision })),
     );
-    const commands = [{ type: "txn", then: [past] } as const];
-    assertThrows(
-      () => store.run({ type: "batch", commands }),
-      Error,
-      "must not read earlier revisions",
+    assert(result.type === "txn");
+    assertEquals(
+      result.results.flatMap((one) =>
+        one.type === "range" ? [one.items.map(({ key }) => key)] : []
+      ),
+      [["a"], ["a", "b"], ["b", "c"]],
     );
+    store.run({ type: "compact", revision: 2 });
+    const past = { ...all, revision: 1 };
+    assertEquals(store.txn({ ...removal, key: "b" }, past).type, "compacted");
+    assertEquals(store.keys("", null), ["b", "c"]);
   });
 
   it("change nothing if they would visit too many keys", () => {
@@ -198,7 +209,7 @@ describe("transactions in transactions of KvMachine", () => {
 
   it("can count or limit a range whose values are too large to return", () => {
     const store = new Store();
-    const value = new Uint8Array(KV_LIMITS.maxValueBytes);
+    const value = new Uint8Array(1 << 20);
     for (const key of ["a", "b", "c", "d", "e"]) {
       store.run({ type: "put", key, value });
     }
@@ -213,6 +224,9 @@ describe("transactions in transactions of KvMachine", () => {
     const [, counted] = result.results;
     assertEquals(counted?.type === "range" && counted.count, 6);
     assertEquals(store.txn(range).type, "tooLarge");
+    assertEquals(store.txn({ ...range, keysOnly: true }).type, "txn");
+    const generous = { then: [range], maxResultBytes: 7 << 20 };
+    assertEquals(store.run({ type: "txn", ...generous }).type, "txn");
     const past = { ...range, revision: 5 } as const;
     assertEquals(store.txn(past).type, "tooLarge");
   });

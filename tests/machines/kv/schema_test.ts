@@ -11,7 +11,8 @@ const WRONG_KEYS = [
   "",
   "k".repeat(KV_LIMITS.maxKeyBytes + 1),
   "\ud800",
-  "\ufeffa",
+  // These bytes are the UTF-8 of "é", which is their only spelling.
+  "\udcc3\udca9",
   1,
 ];
 

@@ -1,3 +1,4 @@
+import { machineWith } from "./support.ts";
 import { describe, it } from "node:test";
 import {
   assert,
@@ -84,6 +85,31 @@ describe("KvMachine.snapshot()", () => {
     assertEquals(await readAll(copy.snapshot()), bytes);
   });
 
+  it("contains binary keys, the longest keys and values, and leases with any id", async () => {
+    const machine = new KvMachine();
+    const leases = [-(2n ** 63n), -1, 2 ** 53 - 1, 2n ** 53n, 2n ** 63n - 1n];
+    const keys = ["\0", "e\udcff", "é", "\ufeff", "\udcff".repeat(32_768)];
+    for (const [at, lease] of leases.entries()) {
+      const key = keys[at] ?? "";
+      const value = new Uint8Array(at === 1 ? KV_LIMITS.maxValueBytes : 1);
+      run(machine, { type: "grant", lease, ttlMs: 5_000 });
+      run(machine, { type: "put", key, value, lease });
+    }
+    run(machine, { type: "compact", revision: 3 });
+    const copy = await restored(await readAll(machine.snapshot()));
+    assertEquals(copy.checksum(), machine.checksum());
+    assertEquals(
+      [...copy.entries()].map(({ key, lease }) => [key, lease]),
+      keys.map((key, at) => [key, leases[at]]),
+    );
+    assertEquals(copy.query({ type: "leaseIds" }), {
+      type: "leaseIds",
+      leases,
+    });
+    run(copy, ...leases.map((lease) => ({ type: "revoke", lease } as const)));
+    assertEquals(copy.size, 0);
+  });
+
   it("includes the revision counter, which can be higher than all stored revisions", async () => {
     const machine = filled();
     machine.skipRevisions(10 ** 12);
@@ -96,7 +122,7 @@ describe("KvMachine.snapshot()", () => {
   });
 
   it("writes exactly the expected bytes", async () => {
-    const machine = new KvMachine({ history: 2 });
+    const machine = machineWith({ history: 2 });
     run(
       machine,
       { type: "grant", ttlMs: 5_000 },
@@ -112,16 +138,16 @@ describe("KvMachine.snapshot()", () => {
     assertEquals(
       toHex(bytes),
       toHex(framed([
-        ["balsa.kv", 1, 3, 3, false],
+        ["balsa.kv", 1, 3, 3, false, 2, 1 << 28],
         [1, [
-          ...["/locks/l", utf8("me"), 3, 3, 1, 2],
           ...["a", utf8("one"), 2, 2, 1, 1],
           ...["b", utf8("two"), 1, 1, 1, 0],
+          ...["\u0100locks/l", utf8("me"), 3, 3, 1, 2],
         ]],
         [2, [4, "b", utf8("2"), 0, 5, "a", null, 0]],
         [3, [1, 5_000, 1, 2, 2_000, 0, 3, 3_000, 0]],
         [4, "l", 3, [2, "me", 3, "you"]],
-        [5, 5, 2, 1_000_082_735, 2_773_601_999],
+        [5, 5, 2, 1_620_860_556, 3_919_604_452],
       ])),
     );
     const copy = await restored(bytes);
@@ -197,7 +223,7 @@ describe("KvMachine.restore()", () => {
   });
 
   it("rejects frames with valid checksums and wrong content", async () => {
-    const header = ["balsa.kv", 1, 5, 0, false];
+    const header = ["balsa.kv", 1, 5, 0, false, 10, 1_000];
     const value = utf8("v");
     const shape = "a frame has an unexpected structure";
     const numbers = "its end frame has the numbers";
@@ -210,12 +236,13 @@ describe("KvMachine.restore()", () => {
     const long = new Uint8Array(KV_LIMITS.maxValueBytes + 1);
     const wrong: [contents: (readonly unknown[])[], message: string][] = [
       [[["balsa.sessions", 2, 5, 0], end], "the header is missing"],
-      [[["balsa.kv", 1, -1, 0, false], end], shape],
+      [[["balsa.kv", 1, -1, 0, false, 10, 1_000], end], shape],
       [[["balsa.kv", 1, 5, 0], end], shape],
       [[header, [0, []], end], shape],
       [[header, [1, ["a", value]], end], shape],
       [[header, [1, row("a", 0)], end], shape],
       [[header, [1, row("")], end], shape],
+      [[header, [1, row("a\u0100")], end], shape],
       [[header, [1, ["a", "v", 1, 1, 1, 0]], end], shape],
       [[header, [1, ["a", long, 1, 1, 1, 0]], end], shape],
       [
@@ -257,7 +284,7 @@ describe("KvMachine.restore()", () => {
 
   it("rejects the new frames of a later release with unsupportedFormat", async () => {
     const error = await assertRefused(
-      framed([["balsa.kv", 1, 5, 0, false], [7, "and more"]]),
+      framed([["balsa.kv", 1, 5, 0, false, 10, 1_000], [7, "and more"]]),
       "unsupportedFormat",
     );
     assertStringIncludes(error.message, "a later version of Balsa wrote it");
@@ -267,7 +294,7 @@ describe("KvMachine.restore()", () => {
 describe("KvMachine.checksum()", () => {
   it("depends only on the current content, not on deleted keys or the history", () => {
     const value = utf8("v");
-    const straight = new KvMachine({ history: 1 });
+    const straight = machineWith({ history: 1 });
     run(straight, put("x", value), put("x", value), put("b", value));
     run(straight, { type: "delete", key: "x" }, put("a", value));
     const same = new KvMachine();

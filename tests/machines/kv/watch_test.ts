@@ -1,3 +1,4 @@
+import { machineWith } from "./support.ts";
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import {
@@ -58,7 +59,7 @@ describe("KvMachine.watch()", () => {
   });
 
   it("reports all changes that are applied together, even if one command has more changes than the history", async () => {
-    const machine = new KvMachine({ history: 2 });
+    const machine = machineWith({ history: 2 });
     const keys = ["a1", "a2", "a3", "a4", "a5"];
     run(machine, { type: "txn", then: keys.map(put) });
     const watch = machine.watch();
@@ -90,7 +91,7 @@ describe("KvMachine.watch()", () => {
   });
 
   it("reports the oldest available revision and ends if the next change was already removed from the history", async () => {
-    const machine = new KvMachine({ history: 2 });
+    const machine = machineWith({ history: 2 });
     const watch = machine.watch();
     run(machine, put("a"));
     const slow = machine.watch({ after: 0 });
@@ -108,7 +109,7 @@ describe("KvMachine.watch()", () => {
 describe("the history", () => {
   it("keeps between N and 2 N changes, but never a part of a transaction", () => {
     const history = 10;
-    const machine = new KvMachine({ history });
+    const machine = machineWith({ history });
     const lengthAt = (revision: number) => 1 + revision % 4;
     let written = 0;
     for (let revision = 1; revision <= 100; revision++) {
@@ -134,11 +135,11 @@ describe("the history", () => {
   });
 
   it("keeps fewer changes if the values that they replaced are large", () => {
-    const value = new Uint8Array(KV_LIMITS.maxValueBytes);
-    for (const historyBytes of [undefined, 10 * KV_LIMITS.maxValueBytes]) {
-      const machine = new KvMachine({ historyBytes });
+    const value = new Uint8Array(1 << 20);
+    for (const historyBytes of [undefined, 10 * (1 << 20)]) {
+      const machine = machineWith({ historyBytes });
       const most = (historyBytes ?? KV_LIMITS.maxHistoryBytes) /
-        KV_LIMITS.maxValueBytes;
+        (1 << 20);
       for (let revision = 1; revision <= 2 * most; revision++) {
         run(machine, { type: "put", key: "a", value });
         const kept = revision - machine.oldestRevision;
@@ -152,7 +153,7 @@ describe("the history", () => {
 describe("a revision whose replaced values exceed the limit", () => {
   it("stays in the history only until the next revision", () => {
     const value = new Uint8Array(100);
-    const machine = new KvMachine({ historyBytes: 1_000 });
+    const machine = machineWith({ historyBytes: 1_000 });
     const keys = Array.from({ length: 50 }, (_, at) => `a${at}`);
     run(machine, ...keys.map((key) => ({ type: "put", key, value } as const)));
     const removal = { type: "deleteRange", key: "a", end: "b" } as const;

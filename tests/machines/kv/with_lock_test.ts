@@ -80,7 +80,7 @@ describe("KeptLease", () => {
       if (command.type === "renew") renewals++;
       return group.propose(command, options);
     };
-    const options = { id: result.lease, ttlMs, what: "the lease" };
+    const options = { id: Number(result.lease), ttlMs, what: "the lease" };
     const lease = new KeptLease({ propose }, options);
     await lease.keep();
     // Timers with a longer delay than the runtime allows would fire at once.
@@ -106,7 +106,11 @@ describe("KeptLease", () => {
       }
       return await group.propose(command, options);
     };
-    const options = { id: result.lease, ttlMs: 6_000, what: "the lease" };
+    const options = {
+      id: Number(result.lease),
+      ttlMs: 6_000,
+      what: "the lease",
+    };
     const lease = new KeptLease({ propose }, options);
     const lost = await lease.keep();
     isKept = true;

@@ -51,7 +51,9 @@ describe("KvClient.lease()", () => {
       const other = await group?.propose({ type: "grant", ttlMs: 4_000 });
       assert(other?.result.type === "lease");
       const key = "lease/other";
-      const from = await kv.put(key, "1", { lease: other.result.lease });
+      const from = await kv.put(key, "1", {
+        lease: Number(other.result.lease),
+      });
       for await (const _ of kv.watch({ key, from })) break;
       assertEquals(await textAt(kv, "lease/kept"), "1");
       assertEquals(lease.lost.aborted, false);

@@ -3,6 +3,7 @@
  * a key below `/registry/`. Its resource version is the revision of its last
  * write.
  */
+import type { KvLeaseId } from "../../../../src/machines/kv/mod.ts";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { Message, Reply } from "../../../../examples/kv/etcd/messages.ts";
@@ -43,7 +44,7 @@ class Registry {
   }
 
   /** Writes an object if its last write has this revision; 0 for a new one. */
-  put(name: string, value: string, modRevision: number, lease = 0) {
+  put(name: string, value: string, modRevision: number, lease: KvLeaseId = 0) {
     const key = bytes(`/registry/pods/${name}`);
     return this.#change(key, modRevision, {
       requestPut: { key, value: bytes(value), lease },

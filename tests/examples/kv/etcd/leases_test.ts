@@ -1,3 +1,4 @@
+import type { KvLeaseId } from "../../../../src/machines/kv/mod.ts";
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { leaseGrant, leaseKeepAlive } from "./client.ts";
@@ -7,7 +8,7 @@ describe("new leases of EtcdServer", () => {
   it(
     "have other ids than the leases of an earlier cluster, so that its clients cannot renew them",
     async () => {
-      const ids: number[] = [];
+      const ids: KvLeaseId[] = [];
       const grant = onOneMember(async ({ client }) => {
         const { id } = await client.call(leaseGrant, { ttl: 60 });
         assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 60);
@@ -26,7 +27,7 @@ describe("new leases of EtcdServer", () => {
     "get another id if the first choice exists",
     onOneMember(async ({ client, group, machine }) => {
       const propose = group.propose.bind(group);
-      let first: number | undefined;
+      let first: KvLeaseId | undefined;
       group.propose = async (command, options) => {
         if (command.type === "grant" && first === undefined) {
           first = command.lease;
@@ -38,7 +39,10 @@ describe("new leases of EtcdServer", () => {
       const leases = machine.query({ type: "leaseIds" });
       assertEquals(
         leases,
-        { type: "leaseIds", leases: [first ?? 0, id].sort((a, b) => a - b) },
+        {
+          type: "leaseIds",
+          leases: [first ?? 0, id].sort((a, b) => a < b ? -1 : 1),
+        },
       );
     }),
   );

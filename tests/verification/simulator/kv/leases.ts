@@ -4,7 +4,11 @@
  * @module
  */
 import type { MemberId, Term } from "../../../../src/core/types.ts";
-import type { KvCommand, KvResult } from "../../../../src/machines/kv/mod.ts";
+import type {
+  KvCommand,
+  KvLeaseId,
+  KvResult,
+} from "../../../../src/machines/kv/mod.ts";
 import type { TraceLine } from "../../../../src/testing/sim/world/world.ts";
 
 /** A lease may end this much later than its time, in milliseconds. */
@@ -65,7 +69,7 @@ export interface Decision {
 /** Follows the leases and the leaders of a group. */
 export class LeaseChecks {
   readonly #ratePermille: readonly number[];
-  readonly #leases = new Map<number, Lease>();
+  readonly #leases = new Map<KvLeaseId, Lease>();
   readonly #leaders = new Map<Term, Leader>();
   #newest: Leader | undefined;
   /** Time at which the leader of a term first tried to end a lease. */

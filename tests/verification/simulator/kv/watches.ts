@@ -6,7 +6,11 @@
 import { setImmediate } from "node:timers";
 import { describeBoth } from "../../../../src/util/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
-import type { KvMachine, KvRevision } from "../../../../src/machines/kv/mod.ts";
+import {
+  type KvMachine,
+  type KvRevision,
+  lockKey,
+} from "../../../../src/machines/kv/mod.ts";
 import type { KvWatchFilter } from "../../../../src/machines/kv/queries.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { SimRandom } from "../../../../src/testing/mod.ts";
@@ -56,7 +60,7 @@ export class WatchClients {
     this.#random = random;
     this.#machines = machines;
     this.#reference = reference;
-    const filters = [{}, { prefix: "plain/" }, { key: "/locks/red" }];
+    const filters = [{}, { prefix: "plain/" }, { key: lockKey("red") }];
     this.#clients = filters.map((filter) => ({
       filter,
       received: [],
