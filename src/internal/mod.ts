@@ -83,4 +83,3 @@ export {
   type Headers,
 } from "../../transports/http/http2/hpack.ts";
 export { detectHttpVersion } from "../../transports/http/http_version.ts";
-export { keepAccepting } from "../../transports/node/keep_accepting.ts";

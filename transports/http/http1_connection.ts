@@ -5,6 +5,7 @@
  */
 import { createServer, type IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
+import { allowKeepAlive } from "../node/deno_bugs.ts";
 import type { Headers } from "./http2/hpack.ts";
 import { requestOf } from "./requests.ts";
 
@@ -48,9 +49,7 @@ export function serveHttp1(
       outgoing.end(body);
     }).catch(() => socket.destroy());
   });
-  // Deno closes the connection after each response if the server does not
-  // listen.
-  Object.defineProperty(server, "listening", { value: true });
+  allowKeepAlive(server);
   server.emit("connection", socket);
 }
 

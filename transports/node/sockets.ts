@@ -5,7 +5,7 @@
  * @module
  */
 import type { Server, Socket } from "node:net";
-import { keepAccepting } from "./keep_accepting.ts";
+import { keepAccepting } from "./deno_bugs.ts";
 import {
   DialError,
   type HostPort,

@@ -26,10 +26,11 @@ import {
   RejectedError,
   type SocketCredentials,
 } from "../link/channel.ts";
-import { includesAll, isWronglyTrusted } from "./certificates.ts";
+import { includesAll } from "./certificates.ts";
 import { type TlsCredentials, tlsSettings } from "./credentials.ts";
 import { connectOptions } from "./names.ts";
 import { OwnCredentials } from "./own_credentials.ts";
+import { namesOf, PeerTrust } from "./peer_trust.ts";
 import {
   connected,
   type HandshakeLimits,
@@ -72,11 +73,7 @@ export class TlsSource implements SocketCredentials {
   readonly #own: OwnCredentials;
   /** The authorities with which each open connection was checked. */
   readonly #open = new Map<Socket, string>();
-  /**
-   * The authorities with which each valid certificate was last checked, and when
-   * the certificate expires. The key is its fingerprint.
-   */
-  readonly #checked = new Map<string, { ca: string; end: number }>();
+  readonly #trust = new PeerTrust();
 
   /** @throws {TlsCredentialsError} If the first credentials are damaged. */
   constructor(tls: TlsCredentials | (() => TlsCredentials)) {
@@ -130,39 +127,14 @@ export class TlsSource implements SocketCredentials {
     const below = socket._parent ?? socket;
     if (!(socket instanceof TLSSocket)) return `${who} does not use TLS`;
     const certificate = socket.getPeerCertificate(true);
-    if (!certificate?.valid_to) return `${who} has no certificate`;
-    const { fingerprint256, valid_from: start, valid_to: end } = certificate;
-    const misnamed = address === undefined
+    const misnamed = address === undefined || !certificate?.valid_to
       ? null
       : checkName(certificate, address);
     if (misnamed !== null) return misnamed;
     const ca = this.#open.get(below);
     if (ca === undefined) return `${who} has closed the connection`;
-    if (socket.isSessionReused()) {
-      // Some runtimes do not check the certificate of a resumed session.
-      const before = this.#checked.get(fingerprint256);
-      const isTrusted = before !== undefined && includesAll(ca, before.ca) &&
-        before.end > Date.now();
-      return isTrusted
-        ? null
-        : `${who} resumed a TLS session whose certificate is not trusted`;
-    }
-    if (socket.authorized && !isWronglyTrusted(certificate, ca)) {
-      const now = Date.now();
-      for (const [fingerprint, { end }] of this.#checked) {
-        if (end <= now) this.#checked.delete(fingerprint);
-      }
-      this.#checked.set(fingerprint256, { ca, end: Date.parse(end) });
-      return null;
-    }
-    const reason = socket.authorizationError ?? "no valid authority signed it";
-    const names = namesOf(certificate);
-    return `the certificate of ${who} is not trusted: ${reason} (it is for ${names} and valid from ${start} until ${end})`;
+    return this.#trust.distrustOf(socket, ca, who);
   }
-}
-
-function namesOf({ subject, subjectaltname }: PeerCertificate): string {
-  return (subjectaltname || `CN=${subject?.CN}`).slice(0, 200);
 }
 
 /** Returns why a certificate is not for the host of `address`, or `null`. */

@@ -3,19 +3,27 @@
  *
  * @module
  */
-import {
-  createServer,
-  type IncomingMessage,
-  type Server,
-  type ServerResponse,
-} from "node:http";
+import { ByteBuffer } from "@balsa/raft/internal";
+import { type Context, Hono } from "hono";
+import type { ContentfulStatusCode } from "hono/utils/http-status";
+import type { FetchHandler, RequestEnv } from "../http/listen.ts";
 import type { Api } from "./api.ts";
-import { type Clients, REQUEST_BYTES } from "./clients.ts";
-import { etcdError, type StatusCode, toEtcdError } from "./errors.ts";
-import { ByteBuffer, type HeldData } from "@balsa/raft/internal";
+import {
+  type ClientBudgets,
+  MAX_OPEN_REQUEST_BYTES,
+  REQUEST_BYTES,
+} from "./clients.ts";
+import {
+  CANCELED,
+  EtcdError,
+  etcdError,
+  type StatusCode,
+  toEtcdError,
+} from "./errors.ts";
 import { JSON_FORMAT } from "./json.ts";
+import type { CountCall } from "./metrics.ts";
 import { malformed } from "./protobuf.ts";
-import type { StreamMethod } from "./service.ts";
+import type { StreamMethod, UnaryMethod } from "./service.ts";
 
 /** The method for each path. The prefix `/v3` is left out. */
 const ROUTES: Readonly<Record<string, string>> = {
@@ -47,12 +55,9 @@ const ROUTES: Readonly<Record<string, string>> = {
   "/election/observe": "v3electionpb.Election/Observe",
   "/election/resign": "v3electionpb.Election/Resign",
 };
-/** The methods that wait for a lock. */
-const LOCKS = /\/(Lock|Campaign)$/;
-const PREFIX = /^\/v3(alpha|beta)?(?=\/)/;
 
 /** The status for each code of gRPC. */
-const STATUS: Readonly<Record<StatusCode, number>> = {
+const STATUS: Readonly<Record<StatusCode, ContentfulStatusCode>> = {
   0: 200,
   1: 408,
   3: 400,
@@ -73,122 +78,102 @@ const STATUS: Readonly<Record<StatusCode, number>> = {
 const MAX_VALUES = 50_000;
 /** Maximum length of one request in a stream. */
 const MAX_STREAM_REQUEST = 16 * 1024;
-/** Time limit for the headers of a request. */
-const HEADERS_MS = 10_000;
+const JSON_TYPE = { "content-type": "application/json" };
 
-/**
- * Creates the HTTP server. This server does not listen on a port: `EtcdServer`
- * accepts the connections and passes them on.
- */
-export function createGateway(api: Api, clients: Clients): Server {
-  // The server's own limit for requests would end streams whose body stays open.
-  const options = { headersTimeout: HEADERS_MS, requestTimeout: 0 };
-  const server = createServer(options, (request, response) => {
-    response.on("error", () => {});
-    // `EtcdServer`, not this HTTP server, has accepted the connection. In this
-    // case, Deno 2.9 closes the connection after one response. Tell the client,
-    // because its next request could fail otherwise.
-    response.shouldKeepAlive = false;
-    respond(api, clients, request, response).catch((error) =>
-      fail(response, error)
-    );
-  });
-  // A client may close its sending side after the request and still wait for
-  // the response. `nc -N` does so.
-  return Object.assign(server, { httpAllowHalfOpen: true });
+type Env = { Bindings: RequestEnv };
+
+interface Call {
+  readonly api: Api;
+  readonly budgets: ClientBudgets;
+  readonly count: CountCall;
 }
 
-async function respond(
-  api: Api,
-  clients: Clients,
-  request: IncomingMessage,
-  response: ServerResponse,
-): Promise<void> {
-  const { headers, method, url = "/" } = request;
-  const path = url.split("?")[0] ?? "/";
-  // Only browsers send this header. A web page must not write to the store.
-  if (headers.origin !== undefined) throw etcdError("permissionDenied");
-  const isRead = method === "GET" || method === "HEAD";
-  if (isRead && path === "/version") {
-    return void send(response, 200, api.version());
-  }
-  if (isRead && path === "/health") {
-    const isHealthy = api.isHealthy();
-    return void send(response, isHealthy ? 200 : 503, {
-      health: `${isHealthy}`,
+/** Creates the routes of the gateway. */
+export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
+  const methods = new Hono<Env>();
+  for (const [path, name] of Object.entries(ROUTES)) {
+    methods.post(path, async (c) => {
+      const count = api.metrics.begin(`/${name}`);
+      try {
+        const method = api.methodOf(`/${name}`);
+        api.authorize(method, c.req.header("authorization"));
+        const call = { api, budgets, count };
+        return await (method.type === "unary"
+          ? respondOnce(c, method, call)
+          : openStream(c, method, call));
+      } catch (error) {
+        count(error);
+        throw error;
+      }
+    });
+    methods.all(path, (c) => {
+      const message = `Cannot ${c.req.method} ${c.req.path}: expected POST`;
+      return c.json(errorBody({ code: 12, message }), 405, { allow: "POST" });
     });
   }
-  const route = PREFIX.test(path)
-    ? ROUTES[path.replace(PREFIX, "")]
-    : undefined;
-  if (route === undefined) {
-    const message = `Cannot find ${path}: there is no such route`;
-    return void send(response, 404, { error: message, message, code: 5 });
-  }
-  if (method !== "POST") {
-    response.setHeader("allow", "POST");
-    const message = `Cannot ${method} ${path}: expected POST`;
-    return void send(response, 405, { error: message, message, code: 12 });
-  }
-  const found = api.methodOf(`/${route}`);
-  api.authorize(found, headers.authorization);
-  if (found.type === "stream") {
-    return openStream({ api, clients, method: found }, request, response);
-  }
-  const { held, unfinished } = clients;
-  const text = await bodyOf(request, unfinished, api.maxRequestBytes);
-  response.once("close", clients.begin(request.socket));
-  const closing = new AbortController();
-  // The client may be gone, so the server must not give it a lock.
-  if (LOCKS.test(route)) onEnd(request, () => closing.abort());
-  let isClosed = false;
-  response.once("close", () => {
-    isClosed = true;
-    closing.abort();
-    held.remove(response);
+  const app = new Hono<Env>();
+  app.use((c, next) => {
+    // Only browsers send this header. A web page must not write to the store.
+    if (c.req.header("origin") === undefined) return next();
+    throw etcdError("permissionDenied");
   });
-  const result = found.respond(JSON_FORMAT, parse(text), closing.signal);
-  const bytes = send(response, 200, await result);
-  if (!isClosed) held.add(response, bytes, () => response.destroy());
+  app.get("/version", (c) => c.json(api.version()));
+  app.route("/", api.health);
+  for (const prefix of ["/v3", "/v3alpha", "/v3beta"]) {
+    app.route(prefix, methods);
+  }
+  app.notFound((c) => {
+    const message = `Cannot find ${c.req.path}: there is no such route`;
+    return c.json(errorBody({ code: 5, message }), 404);
+  });
+  app.onError((error, c) => {
+    const known = toEtcdError(error);
+    return c.json(errorBody(known), STATUS[known.code]);
+  });
+  return app.fetch;
 }
 
-/** Calls `leave` when the client has closed its sending side. */
-function onEnd({ socket }: IncomingMessage, leave: () => void): void {
-  if (socket.readableEnded) leave();
-  else socket.once("end", leave);
+function errorBody({ code, message }: Pick<EtcdError, "code" | "message">) {
+  return { error: message, message, code };
 }
 
-/** Returns the complete body of a request. */
-async function bodyOf(
-  request: IncomingMessage,
-  unfinished: HeldData,
-  maxRequestBytes: number,
-): Promise<string> {
+async function respondOnce(
+  c: Context<Env>,
+  method: UnaryMethod,
+  { api, budgets, count }: Call,
+): Promise<Response> {
+  const budget = method.isOpen ? budgets.strangers : budgets.unfinished;
+  // Values are in base64, which needs a third more bytes.
+  const maxBytes = method.isOpen
+    ? MAX_OPEN_REQUEST_BYTES
+    : 2 * api.maxRequestBytes;
   const body = new ByteBuffer();
-  const stop = () => request.destroy();
-  unfinished.add(request, REQUEST_BYTES, stop);
+  const stop = () => c.env.disconnect?.();
+  budget.add(body, REQUEST_BYTES, stop);
   try {
-    for await (const chunk of request) {
-      if (!(chunk instanceof Uint8Array)) continue;
-      unfinished.add(request, chunk.length, stop);
+    for await (const chunk of chunksOf(c)) {
+      if (body.length + chunk.length > maxBytes) throw etcdError("tooLarge");
+      budget.add(body, chunk.length, stop);
       body.add(chunk);
-      // Values are in base64, which needs a third more bytes.
-      if (body.length > 2 * maxRequestBytes) throw etcdError("tooLarge");
     }
   } finally {
-    unfinished.remove(request);
+    budget.remove(body);
   }
-  return new TextDecoder().decode(body.take());
+  const request = parse(new TextDecoder().decode(body.take()));
+  const text = JSON.stringify(
+    await method.respond(JSON_FORMAT, request, c.req.raw.signal),
+  );
+  if (c.env.reserve?.(text.length) === false) {
+    // A write has been applied, so the code must not claim that it was refused.
+    throw new EtcdError(14, "clients leave too many responses unread");
+  }
+  count();
+  return c.body(text, 200, JSON_TYPE);
 }
 
-/** Yields the parts of a body as text. */
-async function* textOf(request: IncomingMessage): AsyncGenerator<string, void> {
-  const decoder = new TextDecoder();
-  for await (const chunk of request) {
-    if (chunk instanceof Uint8Array) {
-      yield decoder.decode(chunk, { stream: true });
-    }
-  }
+/** Cancelling the body would close the connection before an error is sent. */
+function chunksOf(c: Context<Env>): AsyncIterable<Uint8Array> | [] {
+  return c.req.raw.body?.values({ preventCancel: true }) ?? [];
 }
 
 function parse(text: string): unknown {
@@ -212,93 +197,107 @@ function parseOrNothing(text: string): unknown[] {
   }
 }
 
-/**
- * Runs a method with a stream of requests. A request ends with its line or with
- * a piece of the body. Each response is one line.
- */
-async function openStream(
-  { api, clients, method }: {
-    readonly api: Api;
-    readonly clients: Clients;
-    readonly method: StreamMethod;
-  },
-  request: IncomingMessage,
-  response: ServerResponse,
-): Promise<void> {
-  const { held } = clients;
-  response.once("close", clients.begin(request.socket));
-  let isOver = false;
-  const end = (error?: unknown) => {
-    if (isOver) return;
-    isOver = true;
-    forget();
-    receiver.close();
-    if (error === undefined) response.end();
-    else fail(response, error);
-  };
-  /** Each function ends the wait for a response that was not sent yet. */
-  const waiting = new Set<() => void>();
-  response.once("close", () => {
-    end();
-    for (const goOn of waiting) goOn();
-  });
-  const receiver = method.open(JSON_FORMAT, {
-    async send(result) {
-      if (isOver) return;
-      if (!response.headersSent) {
-        response.writeHead(200, { "content-type": "application/json" });
-      }
-      const line = `${JSON.stringify({ result })}\n`;
-      held.add(response, line.length, () => response.destroy());
-      await new Promise<void>((resolve) => {
-        const goOn = () => {
-          waiting.delete(goOn);
-          resolve();
-        };
-        waiting.add(goOn);
-        response.write(line, goOn);
-      });
-      held.remove(response, line.length);
-    },
-    end,
-  });
-  const forget = api.opened(end, {
-    needsLeader: false,
-    token: request.headers.authorization,
-  }, receiver);
-  onEnd(request, () => end());
-  try {
-    let text = "";
-    for await (const part of textOf(request)) {
-      for (const line of part.split(/(?<=\n)/)) {
-        text += line;
-        if (text.length > MAX_STREAM_REQUEST) throw etcdError("tooLarge");
-        const found = line.trimEnd().endsWith("}") ? parseOrNothing(text) : [];
-        if (found.length > 0) text = "";
-        if (isOver) return;
-        for (const one of found) await receiver.receive(one);
-      }
+/** Yields the requests of a stream. Each ends with its line or with a chunk. */
+async function* requestsOf(c: Context<Env>): AsyncGenerator<unknown, void> {
+  const decoder = new TextDecoder();
+  let text = "";
+  for await (const chunk of chunksOf(c)) {
+    const lines = decoder.decode(chunk, { stream: true }).split(/(?<=\n)/);
+    for (const line of lines) {
+      text += line;
+      if (text.length > MAX_STREAM_REQUEST) throw etcdError("tooLarge");
+      const found = line.trimEnd().endsWith("}") ? parseOrNothing(text) : [];
+      if (found.length > 0) text = "";
+      yield* found;
     }
-    if (isOver) return;
-    if (text.trim() !== "") await receiver.receive(parse(text));
-    receiver.requestsEnded();
-  } catch (error) {
-    end(error);
   }
+  if (text.trim() !== "") yield parse(text);
 }
 
-function fail(response: ServerResponse, error: unknown): void {
-  const { code, message } = toEtcdError(error);
-  const body = { error: message, message, code };
-  if (!response.headersSent) return void send(response, STATUS[code], body);
-  // The first response has already sent the status.
-  response.end(`${JSON.stringify({ error: body })}\n`);
+/**
+ * Runs a method with a stream of requests. Each response is one line. Resolves
+ * at the first line, so that an earlier error still decides the status.
+ */
+function openStream(
+  c: Context<Env>,
+  method: StreamMethod,
+  { api, budgets: { held }, count }: Call,
+): Promise<Response> {
+  return new Promise((resolve, reject) => {
+    const lines = new Lines(held, () => c.env.disconnect?.());
+    let response: Response | undefined;
+    const begin = () =>
+      resolve(response ??= c.body(lines.body, 200, JSON_TYPE));
+    let isOver = false;
+    const end = (error?: unknown) => {
+      if (isOver) return;
+      isOver = true;
+      count(error);
+      forget();
+      receiver.close();
+      if (error === undefined) begin();
+      else if (response === undefined) return reject(toEtcdError(error));
+      else void lines.send({ error: errorBody(toEtcdError(error)) });
+      lines.end();
+    };
+    const receiver = method.open(JSON_FORMAT, {
+      async send(result) {
+        if (isOver) return;
+        begin();
+        await lines.send({ result });
+      },
+      end,
+    });
+    const token = c.req.header("authorization");
+    const forget = api.opened(end, { needsLeader: false, token }, receiver);
+    const { signal } = c.req.raw;
+    if (signal.aborted) end(CANCELED);
+    signal.addEventListener("abort", () => end(CANCELED));
+    const receive = async () => {
+      for await (const request of requestsOf(c)) {
+        if (isOver) return;
+        await receiver.receive(request);
+      }
+      if (!isOver) receiver.requestsEnded();
+    };
+    receive().catch(end);
+  });
 }
 
-/** Sends a response with a JSON body. Returns the length of the body. */
-function send(response: ServerResponse, status: number, body: unknown): number {
-  const text = JSON.stringify(body);
-  response.writeHead(status, { "content-type": "application/json" });
-  response.end(text);
-  return text.length;
+/** A body of JSON lines, which count as held until the socket has taken them. */
+class Lines {
+  readonly body: ReadableStream<Uint8Array>;
+  readonly #held: ClientBudgets["held"];
+  readonly #disconnect: () => void;
+  readonly #waiting: (() => void)[] = [];
+  #controller: ReadableStreamDefaultController<Uint8Array> | undefined;
+
+  constructor(held: ClientBudgets["held"], disconnect: () => void) {
+    this.#held = held;
+    this.#disconnect = disconnect;
+    this.body = new ReadableStream({
+      start: (controller) => void (this.#controller = controller),
+      // The server asks for more only when it has sent all earlier lines.
+      pull: () => this.#release(),
+      cancel: () => this.#controller = undefined,
+    }, { highWaterMark: 0 });
+  }
+
+  /** Resolves when the line is sent or the body has ended. */
+  send(message: unknown): Promise<void> {
+    const line = new TextEncoder().encode(`${JSON.stringify(message)}\n`);
+    this.#held.add(this, line.length, this.#disconnect);
+    this.#controller?.enqueue(line);
+    return new Promise((resolve) => this.#waiting.push(resolve));
+  }
+
+  #release(): void {
+    this.#held.remove(this);
+    for (const resolve of this.#waiting.splice(0)) resolve();
+  }
+
+  end(): void {
+    this.#controller?.close();
+    this.#release();
+  }
 }

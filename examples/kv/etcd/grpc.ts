@@ -6,7 +6,11 @@
 import type { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
 import type { Api, OpenStream } from "./api.ts";
-import { type Clients, REQUEST_BYTES } from "./clients.ts";
+import {
+  type ClientBudgets,
+  MAX_OPEN_REQUEST_BYTES,
+  REQUEST_BYTES,
+} from "./clients.ts";
 import {
   ByteBuffer,
   type CallHandler,
@@ -61,17 +65,17 @@ const SUCCESS = encodeHeaders({ "grpc-status": "0" });
 /** The connection of a call. */
 interface Client {
   readonly api: Api;
-  readonly clients: Clients;
-  readonly socket: Duplex;
-  readonly count: CountCall;
+  readonly budgets: ClientBudgets;
+  /** Marks the connection as busy until the returned function is called. */
+  readonly beginCall: () => () => void;
 }
 
-/** Handles the calls of a connection. All connections share `clients`. */
-export function serveGrpc(
-  api: Api,
-  socket: Duplex,
-  clients: Clients,
-): Http2Connection {
+type CountedClient = Client & { readonly count: CountCall };
+
+/** Handles the calls of a connection. */
+export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
+  const { api, budgets } = client;
+  let isStranger = true;
   let refused = 0;
   const open = (call: Http2Call, headers: Headers): CallHandler => {
     refused += 1;
@@ -82,15 +86,14 @@ export function serveGrpc(
       api.authorize(method, headers.get("token"));
       checkHeaders(headers);
       refused = method.isOpen === true ? refused - 1 : 0;
+      isStranger &&= method.isOpen === true;
       const needsLeader = headers.has("hasleader");
       if (needsLeader) api.requireLeader();
       return method.type === "unary"
-        ? respondOnce(call, method, { api, clients, count, socket })
+        ? respondOnce(call, method, { ...client, count })
         : openStream(call, method, {
-          api,
-          clients,
+          ...client,
           count,
-          socket,
           needsLeader,
           token: headers.get("token"),
         });
@@ -103,8 +106,15 @@ export function serveGrpc(
   };
   return new Http2Connection(socket, {
     ...LIMITS,
-    held: clients.held,
-    waiting: clients.waiting,
+    held: budgets.held,
+    waiting: {
+      add: (key, bytes, end) =>
+        (isStranger ? budgets.strangers : budgets.waiting).add(key, bytes, end),
+      remove(key, bytes) {
+        budgets.strangers.remove(key, bytes);
+        budgets.waiting.remove(key, bytes);
+      },
+    },
     open,
   });
 }
@@ -123,23 +133,28 @@ function checkHeaders(headers: Headers): void {
 function respondOnce(
   call: Http2Call,
   method: UnaryMethod,
-  { api, clients, count, socket }: Client,
+  { api, beginCall, budgets, count }: CountedClient,
 ): CallHandler {
-  const { unfinished } = clients;
-  const frames = new Frames(api.maxRequestBytes);
+  const { isOpen = false } = method;
+  const budget = isOpen ? budgets.strangers : budgets.unfinished;
+  const maxBytes = isOpen ? MAX_OPEN_REQUEST_BYTES : api.maxRequestBytes;
+  const frames = new Frames(maxBytes);
   const refuse = (error: unknown) => {
     count(error);
     fail(call, error);
   };
-  const stop = () =>
+  const stop = () => {
     refuse(new EtcdError(8, "the request did not arrive completely"));
-  unfinished.add(call, REQUEST_BYTES, stop);
+    // The error may have to wait behind a response that the client does not read.
+    call.cancel(ERROR.calm);
+  };
+  budget.add(call, REQUEST_BYTES, stop);
   let request: Frame | undefined;
   const closing = new AbortController();
   let finish = () => {};
   return {
     data(chunk) {
-      unfinished.add(call, chunk.length, stop);
+      budget.add(call, chunk.length, stop);
       try {
         // Copy the request. The chunk can be a small part of a large buffer,
         // which would otherwise stay in memory.
@@ -151,15 +166,16 @@ function respondOnce(
       }
     },
     end() {
-      unfinished.remove(call);
+      // A stranger's call counts until its response is sent.
+      if (!isOpen) budget.remove(call);
       if (request === undefined) {
         return refuse(new EtcdError(3, "the request is incomplete"));
       }
-      finish = clients.begin(socket);
+      if (!isOpen) finish = beginCall();
       const respond = (bytes: Uint8Array) =>
         method.respond(PROTOBUF, bytes, closing.signal);
       const responded = request.isCompressed
-        ? inflate(request.bytes, api.maxRequestBytes).then(respond)
+        ? inflate(request.bytes, maxBytes).then(respond)
         : respond(request.bytes);
       responded.then((response) => {
         count();
@@ -169,7 +185,7 @@ function respondOnce(
       }, refuse);
     },
     close() {
-      unfinished.remove(call);
+      budget.remove(call);
       finish();
       count(CANCELED);
       closing.abort();
@@ -180,11 +196,12 @@ function respondOnce(
 function openStream(
   call: Http2Call,
   method: StreamMethod,
-  { api, clients, count, socket, ...needs }: Client & OpenStream,
+  { api, beginCall, budgets: { held }, count, ...needs }:
+    & CountedClient
+    & OpenStream,
 ): CallHandler {
-  const { held } = clients;
   const frames = new Frames(api.maxRequestBytes);
-  const finish = clients.begin(socket);
+  const finish = beginCall();
   let isOver = false;
   const end = (error?: unknown) => {
     if (isOver) return;
@@ -255,7 +272,8 @@ async function inflate(bytes: Uint8Array, limit: number): Promise<Uint8Array> {
   // The last four bytes declare the length.
   const length = bytes.subarray(-4).reduceRight((sum, it) => sum * 256 + it, 0);
   checkRequestBytes(length, limit);
-  await inflating.take(length);
+  // Otherwise, strangers could fill the queue with calls that they cancel.
+  if (length > MAX_OPEN_REQUEST_BYTES) await inflating.take(length);
   try {
     // A copy has the plain type, and does not share the memory of a pool.
     return new Uint8Array(gunzipSync(bytes, { maxOutputLength: length || 1 }));

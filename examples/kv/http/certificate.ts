@@ -4,10 +4,10 @@
  * @module
  */
 import { X509Certificate } from "node:crypto";
-import { createSecureContext, type SecureContext } from "node:tls";
 import { messageOf } from "@balsa/raft/internal";
 import type { TlsProblem } from "@balsa/raft/transports/tcp";
 import { parseHostPort, type ServeConfig } from "../config/config.ts";
+import type { ServerCertificate } from "./tls.ts";
 
 /** A refused certificate is checked this often: it may become valid. */
 const RECHECK_MS = 10_000;
@@ -16,9 +16,7 @@ const CERTIFICATE =
   /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /** The content of the files, in PEM. */
-interface Files {
-  readonly cert: string;
-  readonly key: string;
+interface Files extends ServerCertificate {
   /** The authorities with which other members check the certificate. */
   readonly ca: string | undefined;
 }
@@ -52,8 +50,6 @@ export function httpHostsOf(
  * or reach the member under another name.
  */
 export class HttpCertificate {
-  /** The certificate for new connections. */
-  context: SecureContext;
   /** When it expires, in milliseconds since 1970. 0 before the first check. */
   expiresAt = 0;
   readonly #options: HttpCertificateOptions;
@@ -68,7 +64,11 @@ export class HttpCertificate {
   constructor(options: HttpCertificateOptions) {
     this.#options = options;
     this.#inUse = options.read();
-    this.context = contextOf(this.#inUse);
+  }
+
+  /** The certificate for new connections. */
+  get inUse(): ServerCertificate {
+    return this.#inUse;
   }
 
   /** Checks the newest files if necessary. Never rejects. */
@@ -102,7 +102,6 @@ export class HttpCertificate {
         const gap = findGap(next.cert, this.#inUse.cert);
         if (gap !== undefined) return this.#keep(gap);
       }
-      this.context = contextOf(next);
       this.#inUse = next;
       log(`uses the new certificate in ${file}`, "info");
     }
@@ -151,8 +150,4 @@ function issuersOf(pem: string): readonly string[] {
     link = chain.find(({ subject }) => subject === issuer);
   }
   return names.map((name = "") => JSON.stringify(name.replaceAll("\n", ", ")));
-}
-
-function contextOf({ cert, key }: Files): SecureContext {
-  return createSecureContext({ cert, key });
 }

@@ -1,6 +1,6 @@
 /**
- * The HTTP server. Deno's own server can neither limit connections nor close idle
- * ones.
+ * A port for clients: `node:http` with `@hono/node-server`, on every runtime.
+ * The servers of Deno and Bun give no access to their connections.
  *
  * @module
  */
@@ -10,16 +10,25 @@ import {
   type Server,
   type ServerResponse,
 } from "node:http";
-import { createServer as createListener, type Socket } from "node:net";
-import type { Readable } from "node:stream";
+import { createServer as createTcpServer, type Socket } from "node:net";
 import { finished } from "node:stream/promises";
-import { type SecureContext, TLSSocket } from "node:tls";
-import { keepAccepting, messageOf } from "@balsa/raft/internal";
-import { getRequestListener } from "@hono/node-server";
-import { EXIT, ExitError } from "@balsa/raft/internal/cli";
-import { Connections } from "./connections.ts";
-import { formatHostPort, type HostPort } from "../config/config.ts";
-import { badRequest, responseOf } from "./replies.ts";
+import { setImmediate } from "node:timers/promises";
+import {
+  describeFailure,
+  detectHttpVersion,
+  messageOf,
+  NOT_CACHED,
+  Problem,
+  sleep,
+} from "@balsa/raft/internal";
+import { allowKeepAlive, listenOn } from "@balsa/raft/internal/node";
+import { getRequestListener, type HttpBindings } from "@hono/node-server";
+import {
+  type ConnectionLimits,
+  Connections,
+  isHealthCheck,
+} from "./connections.ts";
+import { TlsHandshakes, type TlsOptions } from "./tls.ts";
 
 /** What the server passes to the handler besides the `Request`. */
 export interface RequestEnv {
@@ -33,6 +42,8 @@ export interface RequestEnv {
    * too many responses unread. The response must not be sent then.
    */
   readonly reserve?: ((bytes: number) => boolean) | undefined;
+  /** Closes the connection immediately. */
+  readonly disconnect?: (() => void) | undefined;
 }
 
 /**
@@ -44,46 +55,34 @@ export type FetchHandler = (
   env: RequestEnv,
 ) => Response | Promise<Response>;
 
-/** Options of an HTTP server. */
-export interface HttpOptions {
-  /**
-   * Returns the certificate for a new connection. Default: none, so the server
-   * uses no TLS.
-   */
-  readonly tls?: (() => SecureContext) | undefined;
-  /** Maximum number of connections. @default {10_000} */
-  readonly maxConnections?: number | undefined;
+/** Options of {@linkcode listen}. */
+export interface HttpOptions extends TlsOptions, Partial<ConnectionLimits> {
   /**
    * Maximum number of connections that wait in the operating system until the
    * server accepts them. Further clients retry after a second. @default {511}
    */
   readonly maxWaiting?: number | undefined;
+  /** New connections are closed while this returns false. */
+  readonly isReady?: (() => boolean) | undefined;
   /**
-   * Milliseconds after which an idle connection is closed. @default {75_000}
+   * Takes over a connection of HTTP/2. Default: the port serves only HTTP/1.1.
+   *
+   * @param beginCall See {@linkcode Connections.beginCall}.
    */
-  readonly idleMs?: number | undefined;
+  readonly serveHttp2?:
+    | ((socket: Socket, beginCall: () => () => void) => { close(): void })
+    | undefined;
   /**
-   * Time limit for the headers of a request, in milliseconds. For the first
-   * request it starts with the connection. It is also the time limit for a TLS
-   * handshake. @default {10_000}
+   * Whether `@hono/node-server` replaces the global `Request` and `Response`
+   * with its faster ones. @default {true}
    */
-  readonly headMs?: number | undefined;
-  /**
-   * How long a client may take to read a response after the server has written
-   * it, in milliseconds. @default {30_000}
-   */
-  readonly responseMs?: number | undefined;
-  /**
-   * Maximum size of all large responses that clients have not read, in bytes.
-   * @default {134_217_728}
-   */
-  readonly maxUnreadBytes?: number | undefined;
+  readonly overrideGlobalObjects?: boolean | undefined;
 }
 
-/** A listening HTTP server. */
+/** A listening server. */
 export interface HttpServer {
   /** The address, with the actual port. */
-  readonly address: HostPort;
+  readonly address: { readonly host: string; readonly port: number };
   readonly connections: Connections;
   /**
    * Stops accepting connections and waits up to `graceMs` for running requests.
@@ -92,148 +91,175 @@ export interface HttpServer {
   close(graceMs: number): Promise<void>;
 }
 
-/** How often the server checks for incomplete requests. */
-const CHECK_MS = 1_000;
-/** Time limit for a whole request, including its body. */
-const REQUEST_MS = 60_000;
+const DEFAULT_LIMITS: ConnectionLimits = {
+  maxConnections: 10_000,
+  admitsHealthChecks: true,
+  maxPipelined: 4_000,
+  headMs: 10_000,
+  idleMs: 75_000,
+  responseMs: 30_000,
+  maxUnreadBytes: 128 << 20,
+};
+const SOCKET_OPTIONS = {
+  noDelay: true,
+  // Detects clients that disappear while they watch.
+  keepAlive: true,
+  keepAliveInitialDelay: 60_000,
+};
+/** How often the server checks its time limits. */
+const SWEEP_MS = 1_000;
+/** How often a closing server looks for idle connections. */
+const CLOSING_SWEEP_MS = 20;
+/**
+ * A closing server closes a connection only after it has been idle for this
+ * long, because a request may be on its way.
+ */
+const LAST_REQUEST_MS = 500;
+/** How long a closing server takes the connections that wait for it. */
+const LAST_CONNECTIONS_MS = 100;
 /** How long a refused client may keep sending its body. */
 const LINGER_MS = 30_000;
 /** A `Host` header with an IPv6 address. */
 const IPV6_HOST = /^\[[\da-f:.]+\](:\d+)?$/i;
 
 /**
- * Starts the server.
- *
- * @throws {ExitError} Code 4, if the server cannot listen on the address.
+ * Starts a server. Rejects if it cannot listen on the address, or cannot use the
+ * TLS settings.
  */
-export function listen(
-  where: HostPort,
+export async function listen(
+  where: HttpServer["address"],
   fetch: FetchHandler,
   options: HttpOptions = {},
 ): Promise<HttpServer> {
-  const {
-    maxConnections = 10_000,
-    maxWaiting = 511,
-    idleMs = 75_000,
-    headMs = 10_000,
-    responseMs = 30_000,
-    maxUnreadBytes = 128 << 20,
-    tls,
-  } = options;
-  const listener = createListener({
-    allowHalfOpen: true,
-    noDelay: true,
-  });
-  const connections = new Connections(listener, {
-    maxConnections,
-    idleMs,
-    responseMs,
-    maxUnreadBytes,
-  });
-  const respond = createResponder(fetch, connections);
-  const server = createHttpServer(respond, connections, { idleMs, headMs });
-  const accept = (socket: Socket) => {
-    server.emit("connection", socket);
-    // Bun ignores `headersTimeout` for this connection.
-    if ("Bun" in globalThis) connections.expect(socket, headMs);
+  const { clientCa, isReady, maxWaiting = 511, serveHttp2, tls } = options;
+  if (clientCa !== undefined && tls === undefined) {
+    throw new RangeError(
+      "Cannot check client certificates: `tls` is missing, expected the certificate of the server",
+    );
+  }
+  const limits = { ...DEFAULT_LIMITS, ...options };
+  const connections = new Connections(limits);
+  const handshakes = tls && new TlsHandshakes(tls, clientCa);
+  const distrusts = new WeakMap<Socket, string>();
+  const http = createHttpServer(fetch, { ...limits, connections, distrusts });
+  const serve = (socket: Socket) => {
+    if (serveHttp2 === undefined) return void http.emit("connection", socket);
+    detectHttpVersion(socket, (version) => {
+      if (version === 1) return void http.emit("connection", socket);
+      const session = serveHttp2(socket, () => connections.beginCall(socket));
+      connections.useHttp2(socket, () => session.close());
+    });
   };
+  const add = (socket: Socket) => {
+    socket.on("error", () => socket.destroy());
+    connections.add(socket);
+    return !socket.destroyed;
+  };
+  // TLS and HTTP/2 have to see a connection before `node:http` gets it.
+  const isPlain = handshakes === undefined && serveHttp2 === undefined;
+  const listener = isPlain ? http : createTcpServer(SOCKET_OPTIONS);
+  if (!isPlain) allowKeepAlive(http);
+  let acceptedCount = 0;
   listener.on("connection", (socket: Socket) => {
-    if (tls === undefined) {
-      connections.add(socket);
-      return accept(socket);
-    }
-    const secure = secured(socket, tls(), headMs);
-    connections.add(secure);
-    secure.once("secure", () => accept(secure));
-  });
-  return new Promise((resolve, reject) => {
-    // `reject` has no effect after the start. Each later error affects
-    // only one connection, and the client notices it.
-    listener.on("error", (error) => reject(cannotListen(where, error)));
-    listener.listen(where.port, where.host, maxWaiting, () => {
-      keepAccepting(listener, maxWaiting);
-      const bound = listener.address();
-      const port = bound !== null && typeof bound === "object"
-        ? bound.port
-        : where.port;
-      resolve({
-        address: { host: where.host, port },
-        connections,
-        close: async (graceMs) => {
-          await connections.close(graceMs);
-          server.close();
-        },
-      });
+    acceptedCount += 1;
+    if (isReady?.() === false) return void socket.destroy();
+    if (!add(socket) || isPlain) return;
+    if (handshakes === undefined) return serve(socket);
+    handshakes.start(socket, (secure, distrust) => {
+      secure.once("close", () => socket.destroy());
+      connections.forget(socket);
+      if (!add(secure)) return;
+      if (distrust === null) return serve(secure);
+      if (!limits.admitsHealthChecks) return void secure.destroy();
+      distrusts.set(secure, distrust);
+      http.emit("connection", secure);
     });
   });
+  await listenOn(listener, { ...where, backlog: maxWaiting });
+  const timer = setInterval(() => {
+    connections.sweep();
+    handshakes?.review();
+  }, Math.min(SWEEP_MS, limits.headMs, limits.idleMs, limits.responseMs));
+  const bound = listener.address();
+  const { port } = typeof bound === "object" && bound !== null ? bound : where;
+  return {
+    address: { host: where.host, port },
+    connections,
+    async close(graceMs) {
+      const start = performance.now();
+      const isWithin = (ms: number) => performance.now() - start < ms;
+      // The operating system would reset the connections that it has accepted
+      // but not yet passed on.
+      for (let seen = -1; seen < acceptedCount; await nextTurn(1)) {
+        if (!isWithin(Math.min(graceMs, LAST_CONNECTIONS_MS))) break;
+        seen = acceptedCount;
+      }
+      listener.close();
+      while (connections.open > 0 && isWithin(graceMs)) {
+        connections.drain();
+        connections.sweep(LAST_REQUEST_MS);
+        await nextTurn(CLOSING_SWEEP_MS);
+      }
+      connections.closeAll();
+      clearInterval(timer);
+    },
+  };
 }
 
-/** Returns a function that handles requests of `node:http`. */
-function createResponder(
+function createHttpServer(
   fetch: FetchHandler,
-  connections: Connections,
-): ReturnType<typeof getRequestListener> {
+  { connections, distrusts, idleMs, overrideGlobalObjects = true }:
+    & HttpOptions
+    & Pick<ConnectionLimits, "idleMs">
+    & {
+      readonly connections: Connections;
+      /** Why the certificate of a connection is refused. */
+      readonly distrusts: WeakMap<Socket, string>;
+    },
+): Server {
+  /** The original request targets that `normalize` has changed. */
+  const targets = new WeakMap<IncomingMessage, string | undefined>();
   const respond = getRequestListener(
-    async (request, { incoming, outgoing }) => {
-      const response = await fetch(request, {
-        target: incoming.url,
-        reserve: (bytes) => connections.reserve(outgoing, bytes),
-      });
-      // After a disconnect, nothing reads the response body, so cancel it here.
-      if (outgoing.destroyed) void response.body?.cancel();
-      return incoming.complete ? response : lingering(response, incoming);
+    async (request, bindings) => {
+      const { incoming, outgoing } = bindings as HttpBindings;
+      const distrust = distrusts.get(incoming.socket);
+      if (distrust !== undefined) outgoing.setHeader("connection", "close");
+      const response = distrust !== undefined && !isHealthCheck(outgoing)
+        ? refusal(unauthorized(distrust), request.method)
+        : await fetch(request, {
+          target: targets.get(incoming) ?? incoming.url,
+          reserve: (bytes) => connections.reserve(outgoing, bytes),
+          disconnect: () => incoming.socket.destroy(),
+        });
+      // On Bun, the adapter sends `Content-Length` only if `Headers` exist.
+      if ("Bun" in globalThis) void response.headers;
+      if (incoming.complete) return response;
+      outgoing.once("close", () => discard(incoming));
+      return lingering(response, incoming);
     },
     {
       // HTTP/1.0 allows requests without a Host header.
       hostname: "localhost",
       autoCleanupIncoming: false,
-      errorHandler: (error) => responseOf(badRequest(error)),
+      overrideGlobalObjects,
+      errorHandler: (error) =>
+        refusal(new Problem(400, "badRequest", messageOf(error)), "GET"),
     },
   );
-  return (incoming, outgoing) => {
-    const { headers } = incoming;
-    if (headers.host !== undefined) headers.host = shortestHost(headers.host);
-    return respond(incoming, outgoing);
-  };
-}
-
-/**
- * Writes a `Host` header in lower case, and an IPv6 address in its shortest form.
- * Hono refuses other forms.
- */
-function shortestHost(host: string): string {
-  const url = `http://${host}`;
-  return IPV6_HOST.test(host) && URL.canParse(url)
-    ? new URL(url).host
-    : host.toLowerCase();
-}
-
-/**
- * Creates a server that does not listen. It serves the sockets of its
- * "connection" events.
- */
-function createHttpServer(
-  respond: ReturnType<typeof getRequestListener>,
-  connections: Connections,
-  { headMs, idleMs }: { readonly headMs: number; readonly idleMs: number },
-): Server {
   const serve = (incoming: IncomingMessage, outgoing: ServerResponse) => {
-    if (!connections.begin(outgoing)) return;
-    outgoing.once("close", () => connections.end(outgoing));
-    // `OPTIONS *` is about the whole server, but a URL needs a path.
-    if (incoming.url === "*") incoming.url = "/*";
+    if (!connections.beginRequest(outgoing)) return;
+    const { url } = incoming;
+    normalize(incoming);
+    if (incoming.url !== url) targets.set(incoming, url === "*" ? "/*" : url);
     // A client may pipeline requests. Each request runs after the response to
     // the previous one (RFC 9112, section 9.3.2).
     if (outgoing.socket === null) {
       outgoing.once("socket", () => respond(incoming, outgoing));
     } else respond(incoming, outgoing);
   };
-  const server = createServer({
-    keepAliveTimeout: idleMs,
-    headersTimeout: headMs,
-    requestTimeout: REQUEST_MS,
-    connectionsCheckingInterval: Math.min(headMs, CHECK_MS),
-  }, serve);
+  // `Connections` limits the time for headers, and the handler that for bodies.
+  const times = { keepAliveTimeout: idleMs, requestTimeout: 0 };
+  const server = createServer({ ...SOCKET_OPTIONS, ...times }, serve);
   // Send "100 Continue" only when a handler reads the body. If the request is
   // refused before that, the client does not send its body.
   server.on("checkContinue", (incoming, outgoing) => {
@@ -245,59 +271,37 @@ function createHttpServer(
   // Without this listener, Node responds to an unknown Expect header with an
   // empty 417 response.
   server.on("checkExpectation", serve);
-  // Deno closes the connection after each response if the server does not
-  // listen.
-  Object.defineProperty(server, "listening", { value: true });
-  // The server checks its time limits only after this event.
-  server.emit("listening");
   return server;
 }
 
-/**
- * Begins a TLS handshake on a new connection. Closes the connection if the
- * handshake fails or takes longer than `limitMs`.
- *
- * This does not use the HTTPS server of `node:https`, because that server cannot
- * exchange its certificate on Bun.
- */
-function secured(
-  socket: Socket,
-  secureContext: SecureContext,
-  limitMs: number,
-): TLSSocket {
-  const secure = new TLSSocket(socket, { isServer: true, secureContext });
-  const close = () => {
-    secure.destroy();
-    socket.destroy();
-  };
-  const timer = setTimeout(close, limitMs);
-  secure.once("secure", () => clearTimeout(timer));
-  secure.once("close", () => clearTimeout(timer));
-  secure.on("error", close);
-  socket.on("error", close);
-  return secure;
+/** Rewrites the valid forms of a request that `@hono/node-server` refuses. */
+function normalize(incoming: IncomingMessage): void {
+  const { headers, url = "" } = incoming;
+  // `OPTIONS *` is about the whole server, but a URL needs a path.
+  incoming.url = url === "*" ? "/*" : url.replace(/%2e/gi, ".");
+  const origin = `http://${headers.host}`;
+  if (IPV6_HOST.test(headers.host ?? "") && URL.canParse(origin)) {
+    headers.host = new URL(origin).host;
+  }
 }
 
 /**
- * Sends the content of a response immediately, but ends the response only after
+ * Sends the content of a refusal immediately, but ends the response only after
  * the client has sent its whole request body. Many clients do not read the
  * response before that, and would lose it if the connection closed earlier (RFC
  * 9112, section 9.6).
  */
-function lingering(
-  response: Response,
-  incoming: Readable & Pick<IncomingMessage, "headers">,
-): Response {
-  const { headers: { "content-length": length = "0", ...others } } = incoming;
+function lingering(response: Response, incoming: IncomingMessage): Response {
+  const { "content-length": length = "0", ...others } = incoming.headers;
   const isBody = length !== "0" || others["transfer-encoding"] !== undefined;
   // After a body timeout, the client will not send the rest.
-  const isOver = !isBody || response.status === 408;
+  const isOver = !isBody || response.ok || response.status === 408;
   if (isOver || response.body === null) return response;
   const { status, headers, body } = response;
   headers.set("connection", "close");
   const ending = new TransformStream<Uint8Array, Uint8Array>({
     async flush() {
-      incoming.resume();
+      discard(incoming);
       const signal = AbortSignal.timeout(LINGER_MS);
       await finished(incoming, { signal }).catch(() => {});
     },
@@ -305,10 +309,24 @@ function lingering(
   return new Response(body.pipeThrough(ending), { status, headers });
 }
 
-function cannotListen(where: HostPort, error: unknown): ExitError {
-  return new ExitError(
-    EXIT.address,
-    `Cannot listen on ${formatHostPort(where)} for HTTP: ${messageOf(error)}`,
-    error,
-  );
+/** Reads the rest of a body without keeping it in the stream of the `Request`. */
+function discard(incoming: IncomingMessage): void {
+  incoming.removeAllListeners("data").resume();
+}
+
+function unauthorized(distrust: string): Problem {
+  const message = `Cannot accept the request: ${distrust}`;
+  return new Problem(401, "unauthorized", message);
+}
+
+function refusal(problem: Problem, method: string): Response {
+  const { body, status } = describeFailure(problem, method);
+  const headers = { "cache-control": NOT_CACHED };
+  return Response.json(body, { status, headers });
+}
+
+/** Waits for `ms` and then until pending input has been read. */
+async function nextTurn(ms: number): Promise<void> {
+  await sleep(ms);
+  await setImmediate();
 }

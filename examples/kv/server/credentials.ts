@@ -4,7 +4,6 @@
  * @module
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import type { SecureContext } from "node:tls";
 import type { Transport } from "@balsa/raft";
 import {
   linesOf,
@@ -18,6 +17,7 @@ import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { type AccessTokens, messageOf } from "@balsa/raft/internal";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";
 import { HttpCertificate } from "../http/certificate.ts";
+import type { ServerCertificate } from "../http/tls.ts";
 
 /**
  * The credentials of a member. The functions return the newest ones. A
@@ -27,7 +27,9 @@ export interface Credentials {
   /** Tokens for the requests of clients and administrators. */
   readonly tokens: AccessTokens;
   /** Certificate of the HTTP server. */
-  readonly http: (() => SecureContext) | undefined;
+  readonly http: (() => ServerCertificate) | undefined;
+  /** Authorities of the certificates of clients, in PEM. */
+  readonly clientCa: (() => string) | undefined;
   /** Authorities for HTTPS requests to other members, in PEM. */
   readonly ca: (() => string) | undefined;
   /** Certificate for connections between members. */
@@ -47,9 +49,6 @@ export interface Credentials {
    */
   readonly httpExpiresAt: () => number | undefined;
 }
-
-/** A certificate and its private key, in PEM. */
-type CertificatePair = Pick<TlsCredentials, "cert" | "key">;
 
 /** Shortest secret, in bytes. */
 const LEAST_SECRET_BYTES = 32;
@@ -95,15 +94,32 @@ export function readCredentials(
     hosts: httpHosts,
     log,
   });
+  const clientCa = read(["client-ca"], parseCertificates);
+  const token = read(["token-file"], parseTokens);
+  const secret = read(["secret-file"], parseSecrets);
+  if (clientCa !== undefined && token !== undefined) {
+    log(
+      "ignores --token-file, because the certificate of a client counts as its token",
+      "warn",
+    );
+  }
+  if (secret === undefined && overlap(clientCa?.(), authorities?.())) {
+    log(
+      "has the same authority in --client-ca and --tls-ca, so every client can act as a member; use another authority for clients, or add --secret-file",
+      "warn",
+    );
+  }
   return {
     tokens: {
-      client: read(["token-file"], parseTokens),
+      // The ports let no request pass without a certificate.
+      client: clientCa === undefined ? token : undefined,
       admin: read(["admin-token-file"], parseTokens),
     },
-    http: http && (() => http.context),
+    http: http && (() => http.inUse),
+    clientCa,
     ca,
     tls: pair && authorities && (() => ({ ...pair(), ca: authorities() })),
-    secret: read(["secret-file"], parseSecrets),
+    secret,
     async readChanged() {
       for (const file of reloaded) void file.value;
       await http?.check();
@@ -124,6 +140,13 @@ export function certificateEnd(
   return ends.length === 0 ? 0 : Math.min(...ends);
 }
 
+/** Returns true if two PEM texts have a certificate in common. */
+function overlap(one = "", other = ""): boolean {
+  const bodiesOf = (pem: string): string[] =>
+    pem.replace(/\s/g, "").match(/(?<=BEGINCERTIFICATE-----)[^-]+/g) ?? [];
+  return bodiesOf(one).some((body) => bodiesOf(other).includes(body));
+}
+
 function parseSecrets(text = ""): readonly string[] {
   const secrets = linesOf(text);
   for (const secret of secrets) {
@@ -140,7 +163,7 @@ function parseSecrets(text = ""): readonly string[] {
  * Checks that a certificate belongs to a key. On Deno, `createSecureContext`
  * accepts any texts, and then every handshake fails.
  */
-function parsePair(certificates = "", key = ""): CertificatePair {
+function parsePair(certificates = "", key = ""): ServerCertificate {
   const cert = parseCertificates(certificates);
   const own = new X509Certificate(cert);
   if (own.checkPrivateKey(createPrivateKey(key))) return { cert, key };

@@ -69,6 +69,7 @@ export async function startEtcd(
       progressMs: config["etcd-progress-ms"],
       noLeaderMs: 3 * Math.max(config["election-timeout"], ETCD_ELECTION_MS),
       tls: credentials.http,
+      clientCa: credentials.clientCa,
       authenticate: tokens.client && allows("client"),
       authenticateAdmin: tokens.admin && allows("admin"),
       clientUrls: (member) => urls.get(member),

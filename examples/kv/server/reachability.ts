@@ -4,24 +4,25 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
-import { type AccessTokens, isExposed } from "@balsa/raft/internal";
+import { isExposed } from "@balsa/raft/internal";
 import {
   formatHostPort,
   type HostPort,
   parseHostPort,
   type ServeConfig,
 } from "../config/config.ts";
+import type { Credentials } from "./credentials.ts";
 import { usage } from "@balsa/raft/internal/cli";
 
 /**
- * Returns the addresses at which clients on other hosts need no token, not
- * even for the requests of operators.
+ * Returns the addresses at which clients on other hosts need no
+ * credentials, not even for the requests of operators.
  */
 export async function findOpenAddresses(
-  { admin, client }: AccessTokens,
+  { clientCa, tokens }: Pick<Credentials, "clientCa" | "tokens">,
   addresses: readonly HostPort[],
 ): Promise<string[]> {
-  if (admin !== undefined || client !== undefined) return [];
+  if ((tokens.admin ?? tokens.client ?? clientCa) !== undefined) return [];
   const all = addresses.map(formatHostPort);
   const areOpen = await Promise.all(all.map((one) => isExposed(one, lookup)));
   return all.filter((_, at) => areOpen[at]);

@@ -147,8 +147,13 @@ export async function serve(
   // the port is 0, the system chooses it now.
   const server = await listen(config.http, app.fetch, {
     tls: credentials.http,
+    clientCa: credentials.clientCa,
     maxConnections: shares.clients,
     maxWaiting: shares.waiting,
+  }).catch((error) => {
+    const where = formatHostPort(config.http);
+    const message = `Cannot listen on ${where} for HTTP: ${messageOf(error)}`;
+    throw new ExitError(EXIT.address, message, error);
   });
   const { connections } = server;
   app.metrics.add({
@@ -240,7 +245,7 @@ export async function serve(
       `member ${group.id} listens at ${host.address}, a loopback address that other hosts cannot reach; see --raft-listen`,
     );
   }
-  const open = await findOpenAddresses(credentials.tokens, [
+  const open = await findOpenAddresses(credentials, [
     server.address,
     ...config.etcd && etcd ? [{ ...config.etcd, port: etcd.port }] : [],
   ]);
@@ -248,7 +253,7 @@ export async function serve(
     warn(
       `anyone who can reach ${
         open.join(" or ")
-      } can change all data and remove members; see --token-file`,
+      } can change all data and remove members; see --token-file and --client-ca`,
     );
   }
   const page = `${scheme || "http://"}${config.advertise ?? http}/`;

@@ -134,30 +134,6 @@ describe("the HTTP server", () => {
     });
   });
 
-  it("does not count a connection as idle while a short request arrives", async () => {
-    await withServer({ maxConnections: 3 }, async ({ address: { port } }) => {
-      const put = "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\n";
-      const first = new Client(port);
-      const answered = first.answer();
-      first.send(`${put}more`);
-      await answered;
-      const second = new Client(port);
-      await second.ask();
-      first.send(`${put}ha`);
-      // When the server has responded to these requests, it has received this
-      // part.
-      const third = new Client(port);
-      for (let i = 0; i < 3; i++) await third.ask();
-      const fourth = new Client(port);
-      await fourth.ask();
-      await second.closed;
-      const response = first.answer();
-      first.send("lf");
-      await response;
-      for (const client of [first, third, fourth]) client.end();
-    });
-  });
-
   it("closes a connection with an incomplete request body if a new connection exceeds the limit", async () => {
     let begun: () => void = () => {};
     const running = new Promise<void>((resolve) => begun = resolve);
@@ -240,13 +216,13 @@ describe("the HTTP server", () => {
   it("limits the number of requests that wait for all clients together", async () => {
     let finish = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);
-    await withServer({}, async ({ address, connections }) => {
+    await withServer({ maxPipelined: 250 }, async ({ address, connections }) => {
       const clients = Array.from(
-        { length: 21 },
-        () => new Client(address.port).send(GET.repeat(1_000)),
+        { length: 3 },
+        () => new Client(address.port).send(GET.repeat(100)),
       );
       await Promise.race(clients.map(({ closed }) => closed));
-      assert(connections.running <= 20_000);
+      assert(connections.running <= 250 + clients.length);
       for (const client of clients) client.end();
       finish();
       while (connections.running > 0) await nextTurn();

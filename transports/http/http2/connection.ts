@@ -18,7 +18,7 @@ import {
   type Http2Frame,
   MAX_FRAME_BYTES,
 } from "./frames.ts";
-import { HeldData } from "./held_data.ts";
+import { type Budget, HeldData } from "./held_data.ts";
 import { HeaderDecoder, type Headers } from "./hpack.ts";
 
 const NOTHING = new Uint8Array();
@@ -96,7 +96,7 @@ export interface Http2Options {
    * a limit is exceeded, closes the connections that have waited longest. All
    * connections of a server share this object. Default: no limits.
    */
-  readonly waiting?: HeldData;
+  readonly waiting?: Budget;
   /** Maximum size of the headers of a call. */
   readonly maxHeaderBytes?: number;
 }

@@ -7,7 +7,7 @@ import type { Duplex } from "node:stream";
 import { viewOf } from "../../../src/util/bytes.ts";
 import { scheduler } from "../../../src/util/scheduler.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
-import type { HeldData } from "./held_data.ts";
+import type { Budget } from "./held_data.ts";
 
 /** The types of frames. */
 export const FRAME = {
@@ -102,7 +102,7 @@ export interface FrameHandler {
 export class FrameSocket {
   readonly #socket: Duplex;
   readonly #handler: FrameHandler;
-  readonly #waiting: HeldData | undefined;
+  readonly #waiting: Budget | undefined;
   readonly #schedule = scheduler();
   /** Received bytes that were not handled yet. */
   #rest: Uint8Array = new Uint8Array();
@@ -126,7 +126,7 @@ export class FrameSocket {
       readonly handler: FrameHandler;
       readonly isServer: boolean;
       /** See {@linkcode Http2Options.waiting}. */
-      readonly waiting: HeldData | undefined;
+      readonly waiting: Budget | undefined;
     },
   ) {
     this.#socket = socket;

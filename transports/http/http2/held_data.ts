@@ -10,6 +10,9 @@ interface Holder {
   readonly end: () => void;
 }
 
+/** The part of {@linkcode HeldData} that a connection uses. */
+export type Budget = Pick<HeldData, "add" | "remove">;
+
 /**
  * Limits the memory for data that waits for clients: responses that clients do
  * not read, or requests that clients do not finish. All connections of a server

@@ -1,11 +1,14 @@
 /** Tests the limits that all clients of a server share. */
 import { assert, assertEquals } from "@std/assert";
-import { connect, createServer, type Server } from "node:net";
+import { once } from "node:events";
+import { connect } from "node:net";
 import { describe, it } from "node:test";
 import { Api } from "../../../../examples/kv/etcd/api.ts";
-import { Clients } from "../../../../examples/kv/etcd/clients.ts";
-import { createGateway } from "../../../../examples/kv/etcd/gateway.ts";
-import { serveGrpc } from "../../../../examples/kv/etcd/grpc.ts";
+import {
+  type ClientBudgets,
+  createBudgets,
+} from "../../../../examples/kv/etcd/clients.ts";
+import { openPort } from "../../../../examples/kv/etcd/server.ts";
 import { Http2Connection } from "../../../../transports/http/http2/connection.ts";
 import { HeldData } from "../../../../transports/http/http2/held_data.ts";
 import { encodeHeaders } from "../../../../transports/http/http2/hpack.ts";
@@ -15,42 +18,30 @@ import {
   START,
 } from "../../../transports/http/http2/raw_client.ts";
 import { put, TestClient, watch } from "./client.ts";
-import { onOneMember } from "./cluster.ts";
+import { type EtcdMember, onOneMember } from "./cluster.ts";
 import { until } from "../../../support/waiting.ts";
 
 const LENGTH = 100_000;
 const key = new TextEncoder().encode("k");
 
-/** Returns a test that serves gRPC and the gateway on separate ports. */
+/** Returns a test with a server that has other budgets than usual. */
 function onServer(
-  clients: Clients,
-  work: (ports: {
-    readonly grpc: number;
-    readonly gateway: number;
-  }) => Promise<void>,
+  budgets: Partial<ClientBudgets>,
+  work: (port: number, member: EtcdMember) => Promise<void>,
 ): () => Promise<void> {
-  return onOneMember(async ({ group, machine }) => {
-    const api = new Api({ group, machine });
-    const grpc = createServer((socket) => {
-      socket.on("error", () => {});
-      serveGrpc(api, socket, clients);
+  return onOneMember(async (member) => {
+    const api = new Api({ group: member.group, machine: member.machine });
+    const server = await openPort(api, { host: "127.0.0.1", port: 0 }, {
+      ...createBudgets(),
+      ...budgets,
     });
-    const servers = [grpc, createGateway(api, clients)];
-    const [grpcPort = 0, gateway = 0] = await Promise.all(servers.map(listen));
     try {
-      await work({ grpc: grpcPort, gateway });
+      await work(server.address.port, member);
     } finally {
       api.close();
-      for (const server of servers) server.close();
+      await server.close(0);
     }
   });
-}
-
-async function listen(server: Server): Promise<number> {
-  await new Promise<void>((done) => server.listen(0, "127.0.0.1", done));
-  const address = server.address();
-  assert(typeof address === "object" && address !== null);
-  return address.port;
 }
 
 /** Sends a part of a request to the gateway. Resolves when the server closes. */
@@ -64,12 +55,12 @@ function sendPart(port: number, body: string): Promise<void> {
   return new Promise((resolve) => socket.once("close", () => resolve()));
 }
 
-describe("Clients", () => {
+describe("the budgets of clients", () => {
   const few = new HeldData(2.5 * LENGTH);
   it(
     "ends the oldest unfinished request if all clients together send too much",
-    onServer(new Clients({ unfinished: few }), async (ports) => {
-      const clients = [1, 2, 3].map(() => new TestClient(ports.grpc));
+    onServer({ unfinished: few }, async (port) => {
+      const clients = [1, 2, 3].map(() => new TestClient(port));
       const send = (client: TestClient | undefined) => {
         assert(client !== undefined);
         const call = client.stream(put);
@@ -78,7 +69,7 @@ describe("Clients", () => {
       };
       const first = send(clients[0]);
       await until(() => few.bytes > LENGTH);
-      const second = sendPart(ports.gateway, " ".repeat(LENGTH));
+      const second = sendPart(port, " ".repeat(LENGTH));
       await until(() => few.bytes > 2 * LENGTH);
       const third = send(clients[1]);
       assertEquals((await first.ended)?.code, 8);
@@ -96,10 +87,10 @@ describe("Clients", () => {
   const brief = new HeldData(LENGTH, 1);
   it(
     "ends a request that does not arrive in time",
-    onServer(new Clients({ unfinished: brief }), async (ports) => {
-      const client = new TestClient(ports.grpc);
+    onServer({ unfinished: brief }, async (port) => {
+      const client = new TestClient(port);
       assertEquals((await client.stream(put).ended)?.code, 8);
-      await sendPart(ports.gateway, "{");
+      await sendPart(port, "{");
       assertEquals(brief.bytes, 0);
       client.close();
     }),
@@ -108,12 +99,12 @@ describe("Clients", () => {
   const held = new HeldData(2.5 * LENGTH);
   it(
     "ends the oldest stream if the incomplete messages of all streams are too long",
-    onServer(new Clients({ held }), async (ports) => {
+    onServer({ held }, async (port) => {
       const message = new Uint8Array(5 + LENGTH);
       new DataView(message.buffer).setUint32(1, LENGTH + 1);
       const headers = encodeHeaders({ ":method": "POST", ":path": watch.path });
       const ended: number[] = [];
-      const sockets = [1, 2, 3].map(() => connect(ports.grpc, "127.0.0.1"));
+      const sockets = [1, 2, 3].map(() => connect(port, "127.0.0.1"));
       for (const [at, socket] of sockets.entries()) {
         const client = new Http2Connection(socket, {
           maxCalls: 1,
@@ -135,9 +126,9 @@ describe("Clients", () => {
   it(
     "closes a connection that does not complete its headers in time",
     onServer(
-      new Clients({ waiting: new HeldData(undefined, 1) }),
-      async (ports) => {
-        const socket = connect(ports.grpc, "127.0.0.1");
+      { strangers: new HeldData(undefined, 1) },
+      async (port) => {
+        const socket = connect(port, "127.0.0.1");
         socket.resume();
         socket.write(START);
         socket.write(frame(1, encodeHeaders({ ":path": "/" })));
@@ -148,8 +139,8 @@ describe("Clients", () => {
 
   it(
     "sends no error messages after 100 refused calls, and shortens a long path in a message",
-    onServer(new Clients(), async (ports) => {
-      const socket = connect(ports.grpc, "127.0.0.1");
+    onServer({}, async (port) => {
+      const socket = connect(port, "127.0.0.1");
       const received: number[] = [];
       socket.on("data", (chunk: Uint8Array) => received.push(...chunk));
       socket.write(START);
@@ -162,6 +153,35 @@ describe("Clients", () => {
       );
       assert(received.length < 250_000, `${received.length} bytes`);
       socket.destroy();
+    }),
+  );
+
+  const unread = new HeldData(10 * LENGTH);
+  it(
+    "closes the connection of a watch on the gateway whose client does not read",
+    onServer({ held: unread }, async (port, { group }) => {
+      const body = JSON.stringify({ create_request: { key: btoa("k") } });
+      const sockets = [1, 2].map(() => connect(port, "127.0.0.1"));
+      for (const socket of sockets) {
+        socket.on("error", () => {});
+        socket.write(
+          `POST /v3/watch HTTP/1.1\r\nhost: x\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+        );
+        await once(socket, "readable");
+      }
+      // These events do not fit into the buffers of the operating system.
+      const value = new Uint8Array(10 * LENGTH);
+      for (let count = 0; count < 20; count++) {
+        await group.propose({ type: "put", key: "k", value });
+      }
+      await until(() => unread.bytes > value.length);
+      await Promise.race(
+        sockets.map((socket) =>
+          new Promise((resolve) => socket.resume().once("close", resolve))
+        ),
+      );
+      for (const socket of sockets) socket.destroy();
+      await until(() => unread.bytes === 0);
     }),
   );
 });

@@ -1,12 +1,9 @@
-import { assert, assertEquals, assertMatch } from "@std/assert";
-import { connect } from "node:net";
+import { assert, assertEquals, fail } from "@std/assert";
 import { describe, it } from "node:test";
-import { connect as connectTls, createSecureContext } from "node:tls";
-import { Api } from "../../../../examples/kv/etcd/api.ts";
-import { Clients } from "../../../../examples/kv/etcd/clients.ts";
-import { createGateway } from "../../../../examples/kv/etcd/gateway.ts";
-import { HeldData } from "../../../../transports/http/http2/held_data.ts";
+import { connect as connectTls } from "node:tls";
 import { HOSTS } from "../../../support/certificates.ts";
+import { until } from "../../../support/waiting.ts";
+import { RawClient } from "../support/raw_client.ts";
 import { type EtcdMember, onOneMember } from "./cluster.ts";
 
 describe("the JSON gateway", () => {
@@ -74,38 +71,65 @@ describe("the JSON gateway", () => {
   );
 
   it(
-    "serves even long ranges after the client has closed its sending side, but grants no lock",
-    onOneMember(async (member) => {
-      const send = async (start: string, body = "") => {
-        const { port } = member.server;
-        const host = "127.0.0.1";
-        const socket = connect({ port, host, allowHalfOpen: true });
-        socket.end(
-          `${start} HTTP/1.1\r\nhost: x\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
-        );
-        let text = "";
-        for await (const chunk of socket) text += chunk;
-        return text;
-      };
-      assertMatch(await send("GET /health"), /^HTTP\/1.1 200 .*"true"/s);
-      const value = new Uint8Array();
-      for (let first = 0; first < 3_000; first += 1_000) {
-        const commands = Array.from(
-          { length: 1_000 },
-          (_, at) => ({ type: "put", key: `k${first + at}`, value }) as const,
-        );
-        await member.group.propose({ type: "batch", commands });
+    "keeps the connection open after responses and errors",
+    onOneMember(async ({ server: { port } }) => {
+      const client = new RawClient({ address: { host: "127.0.0.1", port } });
+      for (
+        const [start, expected] of [
+          ["GET /health", `"health":"true"`],
+          ["GET /v3/kv/put", "expected POST"],
+          ["POST /v3/kv/put", "key is not provided"],
+          ["GET /version", "etcdcluster"],
+        ] as const
+      ) {
+        client.send(`${start} HTTP/1.1\r\nhost: x\r\n\r\n`);
+        const closed = client.closed.then(() => fail(client.text));
+        await Promise.race([client.includes(expected), closed]);
       }
-      const all = JSON.stringify({ key: btoa("k"), rangeEnd: btoa("l") });
-      const found = await send("POST /v3/kv/range", all);
-      assertMatch(found, /^HTTP\/1.1 200 .*"count":"3000"/s);
+      await client.end();
+    }),
+  );
+
+  it(
+    "takes a client that hangs up out of the queue of a lock",
+    onOneMember(async (member) => {
       const name = btoa("a");
       await post(member, "/v3/lock/lock", { name });
-      const waiting = await send("POST /v3/lock/lock", `{"name":"${name}"}`);
-      assertMatch(waiting, /^HTTP\/1.1 503 /);
-      const range = { key: btoa("a/"), rangeEnd: btoa("a0") };
-      const [, { count }] = await post(member, "/v3/kv/range", range);
-      assertEquals(count, "1");
+      const queued = (count: string) =>
+        until(async () => {
+          const range = { key: btoa("a/"), rangeEnd: btoa("a0") };
+          return (await post(member, "/v3/kv/range", range))[1].count === count;
+        });
+      const body = JSON.stringify({ name });
+      const address = { host: "127.0.0.1", port: member.server.port };
+      const client = new RawClient({ address }).send(
+        `POST /v3/lock/lock HTTP/1.1\r\nhost: x\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+      );
+      await queued("2");
+      await client.end();
+      await queued("1");
+    }),
+  );
+
+  it(
+    "responds to each request of a stream whose body stays open, and ends it with an error line",
+    onOneMember(async (member) => {
+      await post(member, "/v3/lease/grant", { ID: "7", TTL: "60" });
+      const address = { host: "127.0.0.1", port: member.server.port };
+      const client = new RawClient({ address }).send(
+        "POST /v3/lease/keepalive HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n",
+      );
+      for (
+        const [line, expected] of [
+          [`{"ID":"7"}`, `"ID":"7","TTL":"60"`],
+          [`{"ID":"8"}`, `"ID":"8"`],
+          ["x".repeat(20_000), `too large","code":3}}\n\r\n0\r\n\r\n`],
+        ] as const
+      ) {
+        client.send(`${line.length.toString(16)}\r\n${line}\r\n`);
+        await client.includes(expected);
+      }
+      await client.end();
     }),
   );
 
@@ -122,7 +146,7 @@ describe("the JSON gateway", () => {
         })
       );
       assertEquals(await Promise.all(protocols), ["http/1.1", "h2"]);
-    }, { tls: () => createSecureContext(HOSTS.host) }),
+    }, { tls: () => HOSTS.host }),
   );
 
   it(
@@ -156,61 +180,6 @@ describe("the JSON gateway", () => {
         btoa("x"),
       );
       await reader.cancel();
-    }),
-  );
-});
-
-describe("The JSON gateway with clients that do not read", () => {
-  it(
-    "closes their connections if the server holds too many responses",
-    onOneMember(async ({ group, machine }) => {
-      const value = new Uint8Array(1_000_000);
-      await Promise.all(
-        Array.from(
-          { length: 12 },
-          (_, at) => group.propose({ type: "put", key: `k${at}`, value }),
-        ),
-      );
-      const api = new Api({ group, machine });
-      // The idle client gets 16 MB in base64.
-      const held = new HeldData(17_000_000);
-      const gateway = createGateway(api, new Clients({ held }));
-      await new Promise<void>((resolve) =>
-        gateway.listen(0, "127.0.0.1", resolve)
-      );
-      const address = gateway.address();
-      assert(typeof address === "object" && address !== null);
-      const { port } = address;
-      const request = (key: string) => {
-        const body = JSON.stringify({ key: btoa(key), range_end: "AA==" });
-        return [
-          "POST /v3/kv/range HTTP/1.1",
-          "host: localhost",
-          `content-length: ${body.length}`,
-          "",
-          body,
-        ].join("\r\n");
-      };
-      const idle = connect(port, "127.0.0.1");
-      idle.on("error", () => {});
-      idle.pause();
-      idle.write(request("k"));
-      const wait = () => new Promise((resolve) => setTimeout(resolve, 5));
-      while (held.bytes === 0) await wait();
-      const body = JSON.stringify({ key: btoa("k1") });
-      const url = `http://127.0.0.1:${port}/v3/kv/range`;
-      const response = await fetch(url, { method: "POST", body });
-      assertEquals((await response.json()).count, "1");
-      // The response does not fit into the socket buffers of the idle client.
-      let received = 0;
-      idle.on("data", (chunk: Uint8Array) => received += chunk.length);
-      const closed = new Promise((resolve) => idle.once("close", resolve));
-      idle.resume();
-      await closed;
-      assert(received < 12_000_000, `the client got ${received} bytes`);
-      while (held.bytes > 0) await wait();
-      await new Promise((resolve) => gateway.close(resolve));
-      api.close();
     }),
   );
 });

@@ -1,6 +1,5 @@
 import { assert, assertMatch } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { createSecureContext } from "node:tls";
 import {
   type HttpServer,
   listen,
@@ -8,8 +7,6 @@ import {
 import { CA, HOSTS } from "../../../support/certificates.ts";
 import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
 import { Trio } from "../support/trio.ts";
-
-const context = createSecureContext(HOSTS.host);
 
 for (const isTls of [false, true]) {
   describe(`A client that waits for a lock, ${isTls ? "with" : "without"} TLS`, () => {
@@ -21,7 +18,7 @@ for (const isTls of [false, true]) {
       assert(member !== undefined);
       server = {
         ...await listen({ host: "127.0.0.1", port: 0 }, member.app.fetch, {
-          tls: isTls ? () => context : undefined,
+          tls: isTls ? () => HOSTS.host : undefined,
         }),
         ca: isTls ? CA : undefined,
       };

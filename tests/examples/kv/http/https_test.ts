@@ -4,11 +4,7 @@ import { fetchWithCa } from "@balsa/raft/tools";
 import { once } from "node:events";
 import { connect, createServer } from "node:net";
 import { after, before, describe, it } from "node:test";
-import {
-  connect as connectTls,
-  createSecureContext,
-  type SecureContext,
-} from "node:tls";
+import { connect as connectTls } from "node:tls";
 import {
   type HttpServer,
   listen,
@@ -27,7 +23,7 @@ const LOCAL = { host: "127.0.0.1", port: 0 };
 
 const ca = CA;
 /** The certificate of the server. */
-let context: SecureContext = createSecureContext(HOSTS.host);
+let certificate = HOSTS.host;
 let server: HttpServer;
 /** Number of connections that the server has accepted. */
 let connections = 0;
@@ -55,7 +51,7 @@ async function answer(request: Request): Promise<Response> {
 before(async () => {
   const tls = () => {
     connections++;
-    return context;
+    return certificate;
   };
   server = await listen(LOCAL, answer, { tls });
   url = `https://127.0.0.1:${server.address.port}`;
@@ -103,8 +99,7 @@ describe("fetchWithCa()", () => {
 
   it("refuses a server whose certificate has another name, has expired or is forged", async () => {
     for (const wrong of [HOSTS.elsewhere, HOSTS.expired, HOSTS.forged]) {
-      const context = createSecureContext({ cert: wrong.cert, key: wrong.key });
-      const tls = () => context;
+      const tls = () => wrong;
       const other = await listen(LOCAL, answer, { tls });
       const { port } = other.address;
       // The second request may resume the TLS session of the first one.
@@ -118,8 +113,7 @@ describe("fetchWithCa()", () => {
   });
 
   it("trusts a chain by its root or by its intermediate authority", async () => {
-    const { cert, key } = HOSTS.chained;
-    const tls = () => createSecureContext({ cert, key });
+    const tls = () => HOSTS.chained;
     const other = await listen(LOCAL, answer, { tls });
     for (const ca of [OTHER_CA + CA, INTERMEDIATE]) {
       const at = `https://127.0.0.1:${other.address.port}`;
@@ -183,7 +177,7 @@ describe("Servers", () => {
 describe("the HTTP server with TLS", () => {
   it("uses a new certificate for new connections", async () => {
     assertEquals(await shownName(), "host");
-    context = createSecureContext(HOSTS.renewed);
+    certificate = HOSTS.renewed;
     assertEquals(await shownName(), "renewed");
   });
 
@@ -193,7 +187,7 @@ describe("the HTTP server with TLS", () => {
 
   it("closes a connection without a handshake at the time limit", async () => {
     const strict = await listen(LOCAL, answer, {
-      tls: () => context,
+      tls: () => certificate,
       headMs: 50,
     });
     await new Promise<void>((resolve) => {
@@ -207,7 +201,7 @@ describe("the HTTP server with TLS", () => {
 
   it("closes a connection that is idle for too long", async () => {
     const strict = await listen(LOCAL, answer, {
-      tls: () => context,
+      tls: () => certificate,
       idleMs: 1_000,
     });
     // On a busy host, the time can pass before the server has read the

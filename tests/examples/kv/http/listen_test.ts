@@ -7,8 +7,6 @@ import {
 } from "@std/assert";
 import { connect } from "node:net";
 import { after, before, describe, it } from "node:test";
-import { createSecureContext } from "node:tls";
-import { EXIT, ExitError } from "@balsa/raft/internal/cli";
 import {
   type HttpServer,
   listen,
@@ -47,13 +45,11 @@ async function echo(request: Request, env?: RequestEnv): Promise<Response> {
   }
 }
 
-const context = createSecureContext(HOSTS.host);
-
 for (const isTls of [false, true]) {
   describe(`the HTTP server on this runtime, ${isTls ? "with" : "without"} TLS`, () => {
     let server: HttpServer & RawTarget;
     before(async () => {
-      const options = isTls ? { tls: () => context } : {};
+      const options = isTls ? { tls: () => HOSTS.host } : {};
       server = {
         ...await listen({ host: "127.0.0.1", port: 0 }, echo, options),
         ca: isTls ? CA : undefined,
@@ -247,13 +243,8 @@ for (const isTls of [false, true]) {
       assertStringIncludes(response, `{"key":"after","bytes":0}`);
     });
 
-    it("refuses an address that is in use, with exit code 4", async () => {
-      const error = await assertRejects(
-        () => listen(server.address, echo),
-        ExitError,
-        `Cannot listen on 127.0.0.1:${server.address.port} for HTTP`,
-      );
-      assertEquals(error.exitCode, EXIT.address);
+    it("rejects if the address is in use", async () => {
+      await assertRejects(() => listen(server.address, echo), Error, "in use");
     });
   });
 }

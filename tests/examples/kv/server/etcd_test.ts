@@ -53,6 +53,7 @@ describe("The list of members for etcd clients", () => {
         credentials: {
           tokens: {},
           http: undefined,
+          clientCa: undefined,
           ca: undefined,
           tls: undefined,
           secret: undefined,

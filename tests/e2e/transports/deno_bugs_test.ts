@@ -6,7 +6,7 @@ import { it } from "node:test";
 import { assertEquals, fail } from "@std/assert";
 
 const MODULE = new URL(
-  "../../../transports/node/keep_accepting.ts",
+  "../../../transports/node/deno_bugs.ts",
   import.meta.url,
 );
 const CLIENTS = 60;

@@ -1,0 +1,127 @@
+/**
+ * TLS for the ports of clients, with or without client certificates.
+ *
+ * @module
+ */
+import type { Socket } from "node:net";
+import { createServer, type Server, type TLSSocket } from "node:tls";
+import {
+  includesAll,
+  PeerTrust,
+  trustOptions,
+} from "@balsa/raft/internal/node";
+
+/** A certificate and its private key. */
+export interface ServerCertificate {
+  /** The certificate in PEM, followed by its intermediate certificates. */
+  readonly cert: string;
+  /** The private key in PEM, without a password. */
+  readonly key: string;
+}
+
+/** The TLS settings of a port. The functions may return new texts at any time. */
+export interface TlsOptions {
+  /**
+   * Returns the certificate for a new connection. Default: none, so the port
+   * uses no TLS.
+   */
+  readonly tls?: (() => ServerCertificate) | undefined;
+  /**
+   * Returns authorities in PEM. Clients must present a certificate that one of
+   * them has signed. A connection is closed when its certificate expires or an
+   * authority is removed. Needs `tls`. Default: clients need no certificate.
+   */
+  readonly clientCa?: (() => string) | undefined;
+}
+
+/** `distrust` explains why the client's certificate is refused, or is `null`. */
+type Secured = (socket: TLSSocket, distrust: string | null) => void;
+
+/**
+ * Runs the handshakes of a port. `node:https` cannot do this, because on Bun it
+ * can neither replace its certificate nor show that of a client.
+ */
+export class TlsHandshakes {
+  readonly #tls: () => ServerCertificate;
+  readonly #clientCa: (() => string) | undefined;
+  readonly #trust = new PeerTrust();
+  /** The running handshakes, by {@linkcode nameOf} their connection. */
+  readonly #running = new Map<string, Secured>();
+  /** What the trust in each open connection depends on. */
+  readonly #trusted = new Map<TLSSocket, { ca: string; end: number }>();
+  #current: ServerCertificate & { ca: string | undefined; server: Server };
+
+  /** Throws if the first texts cannot be parsed. */
+  constructor(tls: () => ServerCertificate, clientCa?: () => string) {
+    this.#tls = tls;
+    this.#clientCa = clientCa;
+    this.#current = this.#load(tls(), clientCa?.());
+  }
+
+  /** Begins a handshake. The caller limits its time. */
+  start(socket: Socket, secured: Secured): void {
+    const name = nameOf(socket);
+    this.#running.set(name, secured);
+    socket.once("close", () => {
+      if (this.#running.get(name) === secured) this.#running.delete(name);
+    });
+    this.#refresh().emit("connection", socket);
+  }
+
+  /** Closes the connections whose certificates may no longer be valid. */
+  review(): void {
+    if (this.#trusted.size === 0) return;
+    this.#refresh();
+    const { ca: current = "" } = this.#current;
+    for (const [socket, { ca, end }] of this.#trusted) {
+      if (end <= Date.now() || !includesAll(current, ca)) socket.destroy();
+    }
+  }
+
+  /** Returns the server for the newest texts that can be parsed. */
+  #refresh(): Server {
+    const { ca, cert, key } = this.#current;
+    try {
+      const [next, nextCa] = [this.#tls(), this.#clientCa?.()];
+      if (next.cert !== cert || next.key !== key || nextCa !== ca) {
+        this.#current = this.#load(next, nextCa);
+      }
+    } catch {
+      // A file may be half written, so the next call tries again.
+    }
+    return this.#current.server;
+  }
+
+  #load({ cert, key }: ServerCertificate, ca: string | undefined) {
+    const server = createServer({
+      cert,
+      key,
+      // Only clients of gRPC offer nothing but HTTP/2.
+      ALPNProtocols: ["http/1.1", "h2"],
+      // `PeerTrust` refuses clients, because the runtimes accept too many.
+      ...this.#clientCa &&
+        { ...trustOptions(ca ?? ""), requestCert: true },
+      rejectUnauthorized: false,
+    }, (socket) => {
+      const secured = this.#running.get(nameOf(socket));
+      if (secured === undefined) return void socket.destroy();
+      secured(socket, ca === undefined ? null : this.#check(socket, ca));
+    });
+    server.on("tlsClientError", (_, socket) => socket.destroy());
+    return { ca, cert, key, server };
+  }
+
+  #check(socket: TLSSocket, ca: string): string | null {
+    const distrust = this.#trust.distrustOf(socket, ca, "the client");
+    if (distrust !== null) return distrust;
+    const end = Date.parse(socket.getPeerCertificate().valid_to);
+    this.#trusted.set(socket, { ca, end });
+    socket.once("close", () => this.#trusted.delete(socket));
+    return null;
+  }
+}
+
+/** Returns a name that a TLS socket shares with the socket below it. */
+function nameOf({ localAddress, remoteAddress, remotePort }: Socket): string {
+  return `${localAddress} ${remoteAddress} ${remotePort}`;
+}

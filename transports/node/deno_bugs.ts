@@ -1,0 +1,49 @@
+/**
+ * Workarounds for two bugs in the servers of Deno 2.9. No other module may touch
+ * the internals of a server; a lint rule checks this. The tests of this module
+ * fail when Deno no longer has a bug, or when a later version still has it.
+ *
+ * @module
+ */
+
+/** Other versions have other internals, so the workarounds could harm them. */
+const IS_AFFECTED = /^2\.9\./.test(
+  Reflect.get(globalThis, "Deno")?.version.deno ?? "",
+);
+/** Milliseconds between two attempts to resume a server. */
+const RESUME_MS = 100;
+
+/**
+ * Makes a server of `node:net` or `node:http` recover from a shortage of file
+ * descriptors. Call this function after each successful `server.listen()`.
+ *
+ * When the process has no free file descriptor, accepting a connection fails.
+ * Deno reports no error and never accepts another connection on this port. So a
+ * single burst of connections could block the port until a restart. This
+ * function starts a timer that makes Deno retry. The timer ends when the server
+ * closes, and it does not keep the process alive.
+ *
+ * @param backlog The `backlog` with which the server listens.
+ */
+export function keepAccepting(
+  server: { readonly listening: boolean },
+  backlog: number = 511,
+): void {
+  if (!IS_AFFECTED) return;
+  const timer = setInterval(() => {
+    if (!server.listening) return clearInterval(timer);
+    // The socket is already listening. This call only makes Deno accept the
+    // connections that are waiting.
+    Reflect.get(server, "_handle")?.listen?.(backlog);
+  }, RESUME_MS);
+  Object(timer).unref?.();
+}
+
+/**
+ * Makes keep-alive work on a server of `node:http` that gets its sockets through
+ * the event "connection". Deno closes the connection after each response unless
+ * the server listens itself.
+ */
+export function allowKeepAlive(server: { readonly listening: boolean }): void {
+  if (IS_AFFECTED) Object.defineProperty(server, "listening", { value: true });
+}
