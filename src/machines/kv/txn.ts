@@ -33,10 +33,14 @@ export function runTxn(
   const reading = new Reading(content, txn);
   const branch = choose(reading, txn);
   const steps = flatten(branch);
-  const refusal = firstOf(steps, (step) => refusalOf(content, step)) ??
-    content.leaseRefusal(
-      steps.filter(({ type }) => type === "put" || type === "update"),
-    );
+  const writes = steps.filter(({ type }) =>
+    type === "put" || type === "update"
+  );
+  const ranges = steps.filter((step) => step.type === "range");
+  // If several operations fail, report the same one as etcd.
+  const refusal = firstOf(writes, (step) => refusalOf(content, step)) ??
+    content.leaseRefusal(writes) ??
+    firstOf(ranges, (range) => content.unavailable(range));
   if (refusal !== undefined) return refusal;
   reading.add(steps);
   if (reading.isTooLarge) return { type: "tooLarge", bytes: reading.bytes };
@@ -60,9 +64,9 @@ function flatten({ steps }: Branch): Step[] {
 }
 
 /** Returns the first result that is not `undefined`. */
-function firstOf(
-  steps: readonly Step[],
-  check: (step: Step) => KvSingleResult | undefined,
+function firstOf<S extends Step>(
+  steps: readonly S[],
+  check: (step: S) => KvSingleResult | undefined,
 ): KvSingleResult | undefined {
   for (const step of steps) {
     const found = check(step);
@@ -71,14 +75,12 @@ function firstOf(
   return undefined;
 }
 
-/** Returns why an operation is not possible. Ignores the other operations. */
+/** Returns why a write is not possible. Ignores the other operations. */
 function refusalOf(content: Content, step: Step): KvSingleResult | undefined {
   const { key, type } = step;
   if (type === "update" && content.store.get(toSortKey(key)) === undefined) {
     return { type: "noSuchKey", key };
   }
-  if (type === "range") return content.unavailable(step);
-  if (type !== "put" && type !== "update") return undefined;
   return content.isFull ? { type: "full" } : content.leaseRefusal([step]);
 }
 

@@ -37,14 +37,28 @@ export interface Operation {
 const encoder = new TextEncoder();
 const bytes = (text: string) => encoder.encode(text);
 
-/** The keys. They include characters that UTF-8 and UTF-16 order differently. */
-const KEYS = ["a", "b", "b/1", "b/2", "c", "é", "ÿ", "\uffee", "😀", "z"].map(
-  bytes,
-);
-/** Bounds of ranges. Some are not valid UTF-8. */
+/**
+ * The keys. They include characters that UTF-8 and UTF-16 order differently, bytes
+ * that are not UTF-8, and the paths of the server's own routes.
+ */
+const KEYS = [
+  ...["a", "b", "b/1", "b/2", "c", "é", "ÿ", "\uffee", "😀", "z"].map(bytes),
+  ...["/locks/a", "/groups/names/7", "\ufeff", "\ufffd", "k".repeat(1_025)].map(
+    bytes,
+  ),
+  Uint8Array.of(0),
+  Uint8Array.of(0x65, 0xff),
+  Uint8Array.of(0xc3),
+  // The surrogate that marks reserved keys, encoded like a character.
+  Uint8Array.of(0xed, 0xb0, 0x80),
+  Uint8Array.of(0xff, 0xff),
+];
+/** Ids of leases. The first two are equal as floating-point numbers. */
+const LEASES = [2n ** 63n - 1n, 2n ** 63n - 2n, -(2n ** 63n), -1, 7];
+const WHOLE_PUT = { ignoreValue: false, ignoreLease: false } as const;
+/** Bounds of ranges. */
 const BOUNDS = [
   ...KEYS,
-  Uint8Array.of(0),
   Uint8Array.of(0x80),
   Uint8Array.of(0xc3, 0xc0),
   Uint8Array.of(0xf0, 0x9f),
@@ -71,7 +85,7 @@ export function* operations(
   /** Usually 0, otherwise a revision close to the newest one. */
   const pastRevision = () =>
     maybe(0.8) ? 0 : Math.max(revisionOf() + 3 - below(random, 40), 0);
-  const leaseId = () => maybe(0.6) ? 0 : 1 + below(random, 5);
+  const leaseId = () => maybe(0.6) ? 0 : pick(LEASES);
   const keyRange = () => ({
     key: pick(maybe(0.9) ? KEYS : BOUNDS),
     rangeEnd: maybe(0.5) ? undefined : pick(BOUNDS),
@@ -110,14 +124,6 @@ export function* operations(
     ...keyRange(),
     prevKv: maybe(0.3),
   });
-  /**
-   * In a transaction, etcd does not detect a conflict between a write and the
-   * removal of a range without an end.
-   */
-  const boundedDelete = (): Reply<"DeleteRangeRequest"> => {
-    const request = deleteRequest();
-    return request.rangeEnd?.[0] === 0 ? { key: request.key } : request;
-  };
   const compare = (): Reply<"Compare"> => ({
     key: pick(KEYS),
     rangeEnd: maybe(0.9) ? undefined : pick(BOUNDS),
@@ -132,24 +138,20 @@ export function* operations(
   });
   const many = <T>(most: number, make: () => T): T[] =>
     Array.from({ length: below(random, most + 1) }, make);
-  // If one inner transaction writes a key and the next one removes it, etcd does
-  // not notice this. So inner transactions either write or remove.
   const txnRequest = (
     depth: number,
-    removes: boolean = maybe(0.3),
+    removes: boolean = maybe(0.5),
   ): Reply<"TxnRequest"> => {
-    // Only transactions without writes can read earlier revisions.
-    const isRead = depth === 0 && maybe(0.2);
     const one = (): Reply<"RequestOp"> => {
       const which = random();
-      if (isRead) return { requestRange: rangeRequest() };
-      if (which < 0.35) {
-        return { requestRange: { ...rangeRequest(), revision: 0 } };
-      }
+      if (which < 0.4) return { requestRange: rangeRequest() };
+      // etcd panics if it misses a conflict, and then finds no key to update.
+      const write = { ...putRequest(), ...removes ? WHOLE_PUT : {} };
+      if (which < 0.75) return { requestPut: write };
       if (which < 0.9 || depth > 1) {
-        return (depth === 0 ? which < 0.8 : !removes)
-          ? { requestPut: putRequest() }
-          : { requestDeleteRange: boundedDelete() };
+        return removes
+          ? { requestDeleteRange: deleteRequest() }
+          : { requestPut: write };
       }
       return which < 0.91 ? {} : { requestTxn: txnRequest(depth + 1, removes) };
     };
@@ -161,7 +163,7 @@ export function* operations(
   };
   for (;;) {
     const which = random();
-    const id = 1 + below(random, 5);
+    const id = pick(LEASES);
     if (which < 0.3) yield operation(put, putRequest());
     else if (which < 0.5) yield operation(range, rangeRequest());
     else if (which < 0.6) yield operation(deleteRange, deleteRequest());

@@ -285,7 +285,7 @@ class Draw {
   }
 
   #key(): string {
-    return `${["a", "é", "\uffff", "\u{1f600}"][this.below(4)]}${
+    return `${["a", "é", "\uffff", "\u{1f600}", "\udcc3"][this.below(5)]}${
       this.below(6)
     }`;
   }

@@ -20,6 +20,9 @@ type Seen = readonly (KvResult | KvAnswer)[];
 /** Keys that no lease removes. */
 export const PLAIN_PREFIX = "plain/";
 
+/** The key of the transactions that read the past. */
+export const PAST_KEY = "past";
+
 const PLAIN_KEYS = 4;
 const LEASED_KEYS = 3;
 const LOCKS = ["red", "blue"];
@@ -69,17 +72,41 @@ function drawCommand(
   const value = new TextEncoder().encode(`${serial}`);
   const draw = random.below(16);
   if (draw < 6) return drawTransaction(random, value, seen);
-  if (draw < 8) return { type: "put", key: plainKey(random), value };
+  if (draw < 7) return { type: "put", key: plainKey(random), value };
+  if (draw < 8) return drawPastRead(random, value, seen);
   if (draw < 11) {
     const owner = `client ${serial}`;
     const wait = random.chance(600);
     return { type: "lock", name: random.pick(LOCKS), owner, ttlMs, wait };
   }
-  if (lease === undefined) return { type: "grant", ttlMs };
+  if (lease === undefined) {
+    const id = random.chance(300) ? -(2n ** 62n) - BigInt(serial) : undefined;
+    return { type: "grant", ttlMs, lease: id };
+  }
   if (draw < 13) return { type: "renew", lease };
   if (draw < 14) return { type: "revoke", lease };
-  const key = `leased/${random.below(LEASED_KEYS)}`;
+  const key = `leased/\udcff${random.below(LEASED_KEYS)}`;
   return { type: "put", key, value, lease };
+}
+
+/** Draws a write that happens only if the history reaches back far enough. */
+function drawPastRead(
+  random: SimRandom,
+  value: Uint8Array,
+  seen: Seen,
+): KvCommand {
+  const newest = Math.max(
+    0,
+    ...seen.map((one) => "revision" in one ? one.revision : 0),
+  );
+  const revision = Math.max(1, newest - random.below(10));
+  return {
+    type: "txn",
+    then: [
+      { type: "put", key: PAST_KEY, value },
+      { type: "range", key: "", end: null, revision },
+    ],
+  };
 }
 
 function drawTransaction(

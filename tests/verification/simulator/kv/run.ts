@@ -15,8 +15,10 @@ import {
   type KvAnswer,
   type KvCommand,
   KvMachine,
+  type KvOptions as MachineOptions,
   type KvQuery,
   type KvResult,
+  lockKey,
 } from "../../../../src/machines/kv/mod.ts";
 import {
   type SimOverrides,
@@ -29,14 +31,17 @@ import type { MachineOwner } from "../../../../src/testing/sim/base/workload.ts"
 import { drawOptions } from "../../../../src/testing/sim/options/draw_options.ts";
 import { overridden } from "../../../../src/testing/sim/options/overrides.ts";
 import type { TraceLine } from "../../../../src/testing/sim/world/world.ts";
+import { machineWith } from "../../../machines/kv/support.ts";
 import { type AppliedCommand, type Decision, LeaseChecks } from "./leases.ts";
 import { checkTokens, type KvHistory } from "./locks.ts";
 import { drawOperation } from "./operations.ts";
 import { checkTransactions } from "./transactions.ts";
 import { expectEqual, WatchClients } from "./watches.ts";
 
-/** Larger than the number of changes in any run. */
-const ALL_CHANGES = 1_000_000;
+type History = NonNullable<MachineOptions["history"]>;
+
+/** The numbers are too small for some watches and some reads of the past. */
+const HISTORIES: readonly History[] = [3, 10, "manual"];
 
 /** Clients that wait less than usual. */
 const CLIENTS: SimOverrides["clients"] = { count: 4, thinkMs: 1_000 };
@@ -93,9 +98,12 @@ export async function simulateKv(
 class SimulatedStore {
   /** The machine of each member since its last start. */
   readonly #machines = new Map<MemberId, KvMachine>();
-  /** Applies each command once, and keeps all changes. */
-  readonly #reference = new KvMachine({ history: ALL_CHANGES });
-  readonly #history: number;
+  /** Applies each command once. */
+  readonly #reference = new KvMachine();
+  /** Has the same keys, but keeps all changes. */
+  readonly #complete = machineWith({ history: "manual" });
+  /** Returns the setting of a member that starts. */
+  readonly #history: () => History;
   /** Commands that were applied for the first time during this event. */
   readonly #applied: (AppliedCommand & { readonly index: number })[] = [];
   /** Commands that machines have returned during this event. */
@@ -117,16 +125,19 @@ class SimulatedStore {
 
   constructor(seed: number, ratePermille: readonly number[]) {
     const random = new SimRandom(seed).fork("watches");
-    // With a short history, some watches must start again.
-    this.#history = random.chance(200) ? 10 : ALL_CHANGES;
+    const histories = new SimRandom(seed).fork("histories");
+    // Members with different settings must still agree on what is compacted.
+    this.#history = random.chance(300)
+      ? () => histories.pick(HISTORIES)
+      : () => "manual";
     this.#leases = new LeaseChecks(ratePermille);
-    this.#watches = new WatchClients(random, this.#machines, this.#reference);
+    this.#watches = new WatchClients(random, this.#machines, this.#complete);
   }
 
   newMachine(owner: MachineOwner | undefined): KvMachine {
     if (owner === undefined) return new KvMachine();
     const { id } = owner;
-    const machine = new ObservedMachine(this.#history, {
+    const machine = new ObservedMachine(this.#history(), {
       applied: (entries, results) => this.#note(entries, results),
       decided: (command, term) => this.#decisions.push({ id, term, command }),
     });
@@ -157,6 +168,10 @@ class SimulatedStore {
     for (const one of this.#applied.splice(0)) {
       const [expected] = this.#reference.apply([one]);
       expectEqual(`The result of entry ${one.index}`, one.result, expected);
+      const { type } = one.result;
+      if (type !== "setHistory" && type !== "compacted") {
+        this.#complete.apply([one]);
+      }
       this.#leases.applied(one, at);
       this.#checkHolders(one, at);
     }
@@ -171,9 +186,11 @@ class SimulatedStore {
     );
     if (furthest !== undefined) await this.#watches.finish(furthest[0]);
     const { all, resumedCount } = this.#watches;
+    // Locks take revisions too, but a watch of all keys does not report them.
+    const ofLocks = this.#complete.changesAfter(0, { prefix: lockKey("") });
     const order = all === undefined
       ? "undecided"
-      : checkTransactions(history, all);
+      : checkTransactions(history, [...ofLocks ?? [], ...all]);
     if (order === "violated") {
       throw new Error("No order of the transactions explains all results");
     }
@@ -236,7 +253,7 @@ interface MachineObserver {
 class ObservedMachine extends KvMachine {
   readonly #observer: MachineObserver;
 
-  constructor(history: number, observer: MachineObserver) {
+  constructor(history: History, observer: MachineObserver) {
     super({ history });
     this.#observer = observer;
   }

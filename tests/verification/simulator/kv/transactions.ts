@@ -20,7 +20,7 @@ import type {
   KvRevision,
 } from "../../../../src/machines/kv/mod.ts";
 import type { KvHistory } from "./locks.ts";
-import { PLAIN_PREFIX } from "./operations.ts";
+import { PAST_KEY, PLAIN_PREFIX } from "./operations.ts";
 
 /** The value of a key as text, and the revision that wrote it. */
 interface Value {
@@ -122,8 +122,10 @@ function isModelled({ consistency, operation }: KvHistory[number]): boolean {
     return consistency !== "stale" && (type === "get" || type === "list");
   }
   const { command } = operation;
-  return command.type === "txn" ||
-    command.type === "put" && command.lease === undefined;
+  if (command.type === "txn") {
+    return !command.then?.some((one) => "key" in one && one.key === PAST_KEY);
+  }
+  return command.type === "put" && command.lease === undefined;
 }
 
 /** Returns the value that a revision has written to the keys of the model. */
