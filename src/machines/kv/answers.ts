@@ -67,9 +67,14 @@ export function* toRevisions(
       found = { revision, changes: [] };
     }
     const { after, before } = change;
-    const old = previous && before !== undefined
-      ? { previous: toItem(key, before, isShared) }
-      : {};
+    const item = !previous || before === undefined
+      ? undefined
+      : before.revision < revision
+      ? toItem(key, before, isShared)
+      // The same transaction has written the key before.
+      : found.changes.find((one) => one.type === "put" && one.item.key === key)
+        ?.previous;
+    const old = item === undefined ? {} : { previous: item };
     found.changes.push(
       after === undefined
         ? { type: "delete", key, ...old }

@@ -94,7 +94,11 @@ async function compare(seed: number, count: number): Promise<boolean> {
       }
       if (!isEqual) return;
       const [ours, theirs] = await Promise.all(watches.map((end) => end()));
-      assertEquals(ours, theirs);
+      for (const [id, events] of theirs?.entries() ?? []) {
+        for (const [at, event] of [...events, undefined].entries()) {
+          assertEquals(ours?.[id]?.[at], event, `event ${at} of watch ${id}`);
+        }
+      }
       console.log(`${ours?.flat().length} events of watches are equal`);
     });
   } finally {
