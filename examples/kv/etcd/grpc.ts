@@ -188,7 +188,8 @@ function respondOnce(
       budget.remove(call);
       finish();
       count(CANCELED);
-      closing.abort();
+      // Without a reason, each call would create an error with a stack trace.
+      closing.abort(CANCELED);
     },
   };
 }

@@ -148,8 +148,8 @@ async function txn(
 ): Promise<Reply<"TxnResponse">> {
   checkSize(request);
   const operation = txnOperation(request);
-  checkWrites(request.success);
-  checkWrites(request.failure);
+  checkWrites(operation.then);
+  checkWrites(operation.else);
   const result = await store.propose({ ...operation, ...UNLIMITED });
   if (result.type !== "txn") throw unexpected(result);
   return withHeader(store, txnResponse(request, result));

@@ -95,10 +95,55 @@ export class Watches {
   count = 0;
   /** Approximate memory that the watches need without their events. */
   bytes = 0;
+  readonly #streams = new Set<WatchStream>();
+  #following: AbortController | undefined;
 
   constructor(store: EtcdStore, progressMs: number) {
     this.store = store;
     this.progressMs = progressMs;
+  }
+
+  add(stream: WatchStream): void {
+    this.#streams.add(stream);
+    this.store.machine.watchers.add(stream);
+    if (this.#following !== undefined) return;
+    this.#following = new AbortController();
+    void this.#follow(this.#following.signal);
+  }
+
+  delete(stream: WatchStream): void {
+    this.#streams.delete(stream);
+    this.store.machine.watchers.delete(stream);
+    if (this.#streams.size > 0) return;
+    this.#following?.abort();
+    this.#following = undefined;
+  }
+
+  /**
+   * Reads the keys of new changes once for all streams. Kubernetes has a stream
+   * for each kind of object, so most changes concern only one of many streams.
+   */
+  async #follow(signal: AbortSignal): Promise<void> {
+    const { machine } = this.store;
+    while (!signal.aborted) {
+      const after = machine.revision;
+      await machine.changed(signal);
+      const keys = this.#keysAfter(after);
+      for (const stream of this.#streams) stream.advance(after, keys);
+    }
+  }
+
+  /** Returns `null` if the keys are unknown, or too many for one turn. */
+  #keysAfter(revision: number): string[] | null {
+    const revisions = this.store.machine.changesAfter(revision);
+    if (revisions === null) return null;
+    const keys: string[] = [];
+    for (const { changes } of revisions) {
+      const count = keys.length + changes.length;
+      if (count * Math.max(this.count, 1) > CHECKS_PER_TURN) return null;
+      for (const change of changes) keys.push(keyOf(change));
+    }
+    return keys;
   }
 }
 
@@ -125,8 +170,12 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   #flushed = 0;
   /** The work in progress. Requests and events are handled one after another. */
   #turn: Promise<void> = Promise.resolve();
+  /** How much work is in progress or waits. */
+  #queued = 0;
+  /** True if work waits that will send the latest changes. */
+  #isWoken = false;
   #hasMoreRequests = true;
-  readonly #closing = new AbortController();
+  #isClosed = false;
   readonly #timer: ReturnType<typeof setInterval>;
 
   constructor(all: Watches, client: Client<WatchResponse>) {
@@ -136,12 +185,35 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     this.#client = client;
     this.#turns = turns;
     this.last = store.machine.revision;
-    store.machine.watchers.add(this);
+    all.add(this);
     this.#timer = setInterval(
       () => void this.#next(() => this.#notify()),
       progressMs,
     );
-    void this.#follow();
+  }
+
+  /**
+   * Continues after the machine has changed.
+   *
+   * @param keys The keys of all changes after the revision `after`, if known.
+   */
+  advance(after: number, keys: readonly string[] | null): void {
+    const { revision } = this.#store.machine;
+    const concerns = (watch: Watch) =>
+      keys === null || keys.some(watch.contains) ||
+      this.#needsProgress(watch, revision);
+    if (
+      this.#queued === 0 && this.last >= after &&
+      ![...this.#watches.values()].some(concerns)
+    ) {
+      this.last = this.#flushed = revision;
+    } else if (!this.#isWoken) {
+      this.#isWoken = true;
+      void this.#next(() => {
+        this.#isWoken = false;
+        return this.#sendChanges();
+      });
+    }
   }
 
   receive(request: Message<"WatchRequest">): Promise<void> {
@@ -189,13 +261,13 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
 
   close(): void {
     clearInterval(this.#timer);
-    this.#store.machine.watchers.delete(this);
-    this.#closing.abort();
+    this.#all.delete(this);
+    this.#isClosed = true;
     for (const id of this.#watches.keys()) this.#remove(id);
   }
 
   #insert(watch: Watch): void {
-    if (this.#closing.signal.aborted) return;
+    if (this.#isClosed) return;
     this.#watches.set(watch.id, watch);
     this.#all.count += 1;
     this.#all.bytes += watch.size;
@@ -215,23 +287,16 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
    * has no watches and cannot get new ones.
    */
   #next(work: () => Promise<void>): Promise<void> {
+    this.#queued += 1;
     this.#turn = this.#turn.then(async () => {
-      if (this.#closing.signal.aborted) return;
+      if (this.#isClosed) return;
       await work();
       if (!this.#hasMoreRequests && this.#watches.size === 0) {
         this.#client.end();
       }
-    }).catch((error) => this.#client.end(error));
+    }).catch((error) => this.#client.end(error))
+      .finally(() => this.#queued -= 1);
     return this.#turn;
-  }
-
-  async #follow(): Promise<void> {
-    const { machine } = this.#store;
-    const { signal } = this.#closing;
-    while (!signal.aborted) {
-      await this.#next(() => this.#sendChanges());
-      if (machine.revision <= this.last) await machine.changed(signal);
-    }
   }
 
   async #create(request: Message<"WatchCreateRequest">): Promise<void> {
@@ -372,7 +437,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     await this.#turns.take(changes.length);
     for (const change of changes) {
       const { previous, type } = change;
-      const key = type === "put" ? change.item.key : change.key;
+      const key = keyOf(change);
       if (!contains(key)) continue;
       if (excluded.has(type)) continue;
       const kv = type === "put"
@@ -426,10 +491,10 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
    * history before the next timer. If this member then failed, the watch would
    * end as compacted on the next member.
    */
-  #needsProgress({ progressNotify, sent }: Watch): boolean {
+  #needsProgress({ progressNotify, sent }: Watch, last = this.last): boolean {
     if (!progressNotify) return false;
-    const half = (this.last - this.#store.machine.oldestRevision) / 2;
-    return this.last - sent >= Math.max(half, MIN_PROGRESS_REVISIONS);
+    const half = (last - this.#store.machine.oldestRevision) / 2;
+    return last - sent >= Math.max(half, MIN_PROGRESS_REVISIONS);
   }
 
   /** Sends a progress notification if the watch wants one. */
@@ -475,6 +540,10 @@ function takeBatch(revisions: Iterable<KvRevision>, now: number): Batch {
     }
   }
   return { revisions: taken, through: now };
+}
+
+function keyOf(change: KvChange): string {
+  return change.type === "put" ? change.item.key : change.key;
 }
 
 function isEmpty({ end, key }: KvRange): boolean {

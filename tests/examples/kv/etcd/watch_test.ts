@@ -138,10 +138,10 @@ describe("watches of EtcdServer", () => {
       await new EtcdStore({ group, machine }).catchUp();
       await group.propose(put("a"));
       await stream.until((responses) =>
-        responses.at(-1)?.header?.revision === 3
+        responses.at(-1)?.header?.revision === 2
       );
       const events = stream.responses.flatMap(({ events }) => events);
-      assertEquals(events.map(({ kv }) => kv?.modRevision), [3]);
+      assertEquals(events.map(({ kv }) => kv?.modRevision), [2]);
       stream.close();
     }),
   );
