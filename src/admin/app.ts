@@ -4,7 +4,7 @@
  * @module
  */
 import { OpenAPIHono } from "@hono/zod-openapi";
-import type { Context, Hono } from "hono";
+import type { Context, Env, Hono } from "hono";
 import { basePath } from "hono/route";
 import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
@@ -199,30 +199,32 @@ function addDocument(app: OpenAPIHono, { guard, settings }: Parts): void {
     type: "http",
     scheme: "bearer",
   });
-  let document: ReturnType<typeof app.getOpenAPI31Document> | undefined;
-  const describe = () => {
-    const info = { title: `${settings.title}: administration`, version: "1" };
-    const created = app.getOpenAPI31Document({ openapi: "3.1.0", info });
-    for (const [path, item] of Object.entries(created.paths ?? {})) {
-      if (!path.includes(GROUP_PARAMETER)) continue;
-      const schema = { type: "string" } as const;
-      const name = GROUP_PARAMETER;
-      item.parameters = [{ name, in: "path", required: true, schema }];
-    }
-    return created;
-  };
+  let document: object | undefined;
   app.openapi({
     ...route("get", "/openapi.json", guard, "open"),
     summary: "Returns this document",
     responses: streams("application/json"),
   }, (c) => {
-    document ??= describe();
+    document ??= describeRoutes(app, `${settings.title}: administration`);
     return c.json({ ...document, servers: [{ url: basePath(c) }] });
   });
 }
 
+/** Creates the OpenAPI document of an app. */
+export function describeRoutes(app: OpenAPIHono, title: string): object {
+  const info = { title, version: "1" };
+  const document = app.getOpenAPI31Document({ openapi: "3.1.0", info });
+  for (const [path, item] of Object.entries(document.paths ?? {})) {
+    if (!path.includes(GROUP_PARAMETER)) continue;
+    const schema = { type: "string" } as const;
+    const name = GROUP_PARAMETER;
+    item.parameters = [{ name, in: "path", required: true, schema }];
+  }
+  return document;
+}
+
 /** Responds to OPTIONS with the allowed methods, and other methods with 405. */
-function refuseOtherMethods(app: OpenAPIHono): void {
+export function refuseOtherMethods<E extends Env>(app: Hono<E>): void {
   const methods = new Map<string, Set<string>>();
   for (const { method, path } of app.routes) {
     const name = method === "GET" ? "GET, HEAD" : method;

@@ -6,6 +6,7 @@
  */
 import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
 import { HTTPException } from "hono/http-exception";
+import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
 import { joinBytes } from "../util/bytes.ts";
 import type { Access, Guard } from "./guard.ts";
@@ -100,7 +101,20 @@ async function readAsJson({ req: request }: Context): Promise<void> {
   request.raw = new Request(request.url, { method: "POST", headers, body });
 }
 
-/** @throws {Problem} 400, if the validation of a request has failed. */
+/** What an error message calls the parts of a request and their items. */
+const PARTS = {
+  json: ["body", "field"],
+  form: ["body", "field"],
+  query: ["query", "parameter"],
+  param: ["path", "parameter"],
+  header: ["headers", "header"],
+  cookie: ["cookies", "cookie"],
+} as const;
+
+/**
+ * @throws {Problem} 400, if the validation of a request has failed. A custom issue
+ *   can choose another `status` and `code` in its `params`.
+ */
 export function refuseInvalid(
   result:
     & { readonly target: keyof ValidationTargets }
@@ -109,9 +123,7 @@ export function refuseInvalid(
 ): undefined {
   if (result.success) return;
   const { error: { issues }, target } = result;
-  const [what, part] = target === "json"
-    ? ["body", "field"]
-    : ["query", "parameter"];
+  const [what, part] = PARTS[target];
   // A misspelled field causes two issues: an unknown field and a missing field.
   for (const issue of issues) {
     if (issue.code !== "unrecognized_keys") continue;
@@ -120,10 +132,14 @@ export function refuseInvalid(
     }"`;
     throw new Problem(400, "badRequest", message);
   }
-  const [{ message, path = [] } = {}] = issues;
-  const where = path.length === 0 ? "" : `${path.join(".")}: `;
-  const code = target === "json" ? malformedCode(context) : "badRequest";
-  throw new Problem(400, code, `Cannot read the ${what}: ${where}${message}`);
+  const [issue] = issues;
+  const where = issue?.path.length ? `${issue.path.join(".")}: ` : "";
+  const {
+    status = 400,
+    code = target === "json" ? malformedCode(context) : "badRequest",
+  } = issue?.code === "custom" && issue.params || {};
+  const message = `Cannot read the ${what}: ${where}${issue?.message}`;
+  throw new Problem(status, code, message);
 }
 
 /** Creates the response for a failed request. */
@@ -137,14 +153,12 @@ export function respondToError(error: Error, context: Context): Response {
     context.req.method,
   );
   const bytes = new TextEncoder().encode(JSON.stringify(body));
-  return new Response(bytes, {
-    status,
-    headers: {
-      "content-type": "application/json",
-      "content-length": `${bytes.length}`,
-      "cache-control": NOT_CACHED,
-      ...headers,
-    },
+  // This keeps the headers that the handler had set before it failed.
+  return context.newResponse(bytes, status as StatusCode, {
+    "content-type": "application/json",
+    "content-length": `${bytes.length}`,
+    "cache-control": NOT_CACHED,
+    ...headers,
   });
 }
 

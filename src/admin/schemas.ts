@@ -250,7 +250,8 @@ export const restartPlanSchema: z.ZodType<RestartPlanBody> = z.object({
 });
 
 export const errorSchema: z.ZodType<ErrorBody> = z.object({
-  error: z.object({
+  // Some errors have further fields, such as the owner of a lock.
+  error: z.looseObject({
     code: z.string(),
     message: z.string(),
     outcome: z.enum(["notAppended", "unknown"]).optional(),

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { RAW_TEXT_TAG } from "./cbor_writer.ts";
 
 /** Limits for an untrusted CBOR item. */
 export interface CborLimits {
@@ -18,6 +19,13 @@ export interface CborLimits {
    * @default {false}
    */
   readonly objects?: boolean | undefined;
+  /**
+   * If `true`, all numbers, bigints of 64 bits and text that is not
+   * well-formed are accepted too.
+   *
+   * @default {false}
+   */
+  readonly allScalars?: boolean | undefined;
 }
 
 /** The result of a scan. */
@@ -26,6 +34,7 @@ export interface CborScan {
   readonly hasBytes: boolean;
 }
 
+const FLOAT64 = 0xfb;
 const HAS_BYTES: CborScan = { hasBytes: true };
 const NO_BYTES: CborScan = { hasBytes: false };
 
@@ -39,7 +48,7 @@ const NO_BYTES: CborScan = { hasBytes: false };
  * @throws {Error} If the check fails. The message contains the position.
  */
 export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
-  const { objects = false } = limits;
+  const { allScalars = false, objects = false } = limits;
   const end = bytes.length;
   // Number of remaining items in each open array. The outermost "array" is the
   // input, which contains exactly one item.
@@ -65,6 +74,10 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     }
     const head = bytes[at] ?? 0;
     const major = head >> 5;
+    if (head === FLOAT64 && allScalars && at + 9 <= end) {
+      at += 9;
+      continue;
+    }
     if (major === 7) {
       if (head < 0xf4 || head > (objects ? 0xf7 : 0xf6)) {
         fail("an unsupported value", at);
@@ -72,7 +85,8 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
       at++;
       continue;
     }
-    if (major === 1 || major > (objects ? 5 : 4)) {
+    const isScalar = major === 1 || major === 6;
+    if (isScalar ? !allScalars : major === 5 && !objects) {
       fail(`unexpected item of type ${major}`, at);
     }
     const width = headBytes(head);
@@ -80,7 +94,14 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     const value = width === 1 ? head & 31 : argument(bytes, at, width);
     if (value > Number.MAX_SAFE_INTEGER) fail("an integer above 2^53-1", at);
     at += width;
-    if (major === 0) continue;
+    if (major <= 1) continue;
+    if (major === 6) {
+      if (!isScalarTag(value, bytes[at] ?? 0)) fail("an unsupported tag", at);
+      // The content of the tag is the item.
+      remaining++;
+      items--;
+      continue;
+    }
     // Each item takes at least one byte, so there cannot be more items than
     // remaining bytes.
     if (value > end - at) fail("a length exceeds the input", at);
@@ -95,6 +116,12 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     remaining = major === 4 ? value : 2 * value;
     open.push(remaining);
   }
+}
+
+/** @param head The first byte of the tag's content, which must be a byte string. */
+function isScalarTag(tag: number, head: number): boolean {
+  if (head >> 5 !== 2) return false;
+  return tag === RAW_TEXT_TAG || (tag === 2 || tag === 3) && (head & 31) <= 8;
 }
 
 /** Returns the length of an item head, or 0 for an unsupported form. */

@@ -14,7 +14,7 @@ import {
   writeOutput,
 } from "@balsa/raft/internal/cli";
 import { KvClient, KvError, type KvWatchEvent } from "../client/mod.ts";
-import { base64 } from "../http/replies.ts";
+import { base64 } from "../http/schemas.ts";
 import { escapeText, escapeValue } from "./escapes.ts";
 
 /**

@@ -20,6 +20,7 @@ import {
   type KvItem,
   type KvKeyCondition,
   type KvKeyOperation,
+  type KvLeaseId,
   type KvListAnswer,
   type KvPut,
   type KvQuery,
@@ -89,7 +90,7 @@ export interface KvPutOptions extends KvDeleteOptions {
    * The lease of the key. The key is removed when the lease ends. @default
    * {none}
    */
-  readonly lease?: number | undefined;
+  readonly lease?: KvLeaseId | undefined;
 }
 
 /** A transaction, see `KvTxn`. Its values can also be text. */
@@ -123,6 +124,14 @@ export interface KvLease {
   readonly lost: AbortSignal;
   /** Ends the lease and removes its keys. */
   revoke(): Promise<void>;
+}
+
+/** The client that holds a lock. */
+export interface KvHolder {
+  /** The `owner` that the client gave when it took the lock. */
+  readonly owner: string;
+  /** The fencing token. It is higher than that of all earlier holders. */
+  readonly token: number;
 }
 
 const CALL_OPTIONS: OptionTable<KvCallOptions> = { signal: null };
@@ -372,6 +381,40 @@ export class KvClient {
   }
 
   /**
+   * Yields the current holder of a lock, and then each new one. `null` means that
+   * the lock is free. Use it to follow the leader of an election. It shares the
+   * connections of {@linkcode watch}, and fails in the same cases.
+   */
+  watchLock(
+    name: string,
+    options: KvCallOptions = {},
+  ): AsyncGenerator<KvHolder | null, void, undefined> {
+    checkOptions("Cannot watch the lock", options, CALL_OPTIONS);
+    return interruptible(
+      (signal) => this.#holders(lockKey(name), signal),
+      options.signal,
+    );
+  }
+
+  async *#holders(
+    key: string,
+    signal: AbortSignal,
+  ): AsyncGenerator<KvHolder | null, void, undefined> {
+    // Unlike a `get`, a list also tells the revision if the key is missing. The
+    // key sorts before all others that begin with it.
+    const query = { type: "list", prefix: key, limit: 1 } as const;
+    const page = await this.#read(query, { signal });
+    if (page.type !== "list") throw unexpected(page.type);
+    const [item] = page.items;
+    yield item?.key === key ? holderOf(item.value, item.revision) : null;
+    const events = this.#watches.watch({ key, from: page.revision, signal });
+    for await (const { changes, revision } of events) {
+      const last = changes.at(-1);
+      yield last?.type === "put" ? holderOf(last.value, revision) : null;
+    }
+  }
+
+  /**
    * Creates a lease and renews it until you revoke it. If this program dies, the
    * lease ends after `ttlMs`, and its keys are removed.
    *
@@ -474,6 +517,10 @@ export class KvClient {
 
 function bytesOf(value: KvValue): Uint8Array {
   return typeof value === "string" ? encoder.encode(value) : value;
+}
+
+function holderOf(owner: Uint8Array, token: number): KvHolder {
+  return { owner: new TextDecoder().decode(owner), token };
 }
 
 function operationOf(step: KvStep): KvKeyOperation {

@@ -69,7 +69,7 @@ export interface BatchRequest {
 export interface KvRefusal {
   /** Distinguishes the refusal from a result. */
   readonly type: "refused";
-  /** The code of the HTTP interface, for example `lockKey`. */
+  /** The code of the HTTP interface, for example `badKey`. */
   readonly code: string;
   /** Describes the error for people. */
   readonly message: string;
@@ -105,20 +105,26 @@ const requestSchema = z.tuple(
 );
 const REQUEST_LIMITS = { maxDepth: 1, maxItems: KV_LIMITS.maxBatchCount + 4 };
 /** Enough for the longest transaction. */
-const OPERATION_LIMITS = { maxDepth: 3, maxItems: 4_096, objects: true };
+const OPERATION_LIMITS = {
+  maxDepth: 3,
+  maxItems: 4_096,
+  objects: true,
+  allScalars: true,
+};
 
 const value = z.instanceof(Uint8Array).transform((bytes) =>
   // Copy the value. The decoder returns a view, which would keep the whole
   // response in memory.
   new Uint8Array(bytes)
 );
+const lease = z.union([z.int(), z.bigint()]);
 const item = z.object({
   key: z.string(),
   value,
   revision: integer,
   created: integer,
   version: integer,
-  lease: integer,
+  lease,
 }) satisfies z.ZodType<KvItem>;
 const get = z.object({ type: z.literal("get"), item: item.nullable() });
 const outcome = z.discriminatedUnion("type", [
@@ -152,9 +158,9 @@ const outcome = z.discriminatedUnion("type", [
     token: integer.nullable(),
   }),
   z.object({ type: z.literal("locked"), owner: z.string() }),
-  z.object({ type: z.literal("lease"), lease: integer, ttlMs: integer }),
-  z.object({ type: z.literal("noSuchLease"), lease: integer }),
-  z.object({ type: z.literal("leaseFull"), lease: integer }),
+  z.object({ type: z.literal("lease"), lease, ttlMs: integer }),
+  z.object({ type: z.literal("noSuchLease"), lease }),
+  z.object({ type: z.literal("leaseFull"), lease }),
   z.object({ type: z.literal("tooLarge"), bytes: integer }),
   z.object({
     type: z.literal("revoke"),

@@ -9,7 +9,9 @@ import {
   describeFound,
   messageOf,
   type OptionTable,
+  toSortKey,
 } from "@balsa/raft/internal";
+import { lockKey } from "@balsa/raft/machines/kv";
 import { KvError } from "./members.ts";
 import {
   badStream,
@@ -37,6 +39,8 @@ const FROM_BYTES = 48;
 /** How long new watches wait for a stream that is still catching up. */
 const CATCH_UP_MS = 1_000;
 
+const LOCKS = lockKey("");
+
 const readySchema = z.object({
   newest: z.int(),
   refused: z.array(z.object({
@@ -49,6 +53,22 @@ const changeSchema = z.object({
   changes: z.array(z.discriminatedUnion("type", [
     z.object({ type: z.literal("put"), key: z.string(), value: z.string() }),
     z.object({ type: z.literal("delete"), key: z.string() }),
+    // Watches see a lock as its reserved key, whose value is the owner.
+    z.object({
+      type: z.literal("acquire"),
+      name: z.string(),
+      owner: z.string(),
+    })
+      .transform(({ name, owner }) => ({
+        type: "put" as const,
+        key: lockKey(name),
+        value: btoa(toSortKey(owner)),
+      })),
+    z.object({ type: z.literal("release"), name: z.string() })
+      .transform(({ name }) => ({
+        type: "delete" as const,
+        key: lockKey(name),
+      })),
   ])),
 });
 
@@ -184,9 +204,11 @@ export class WatchStream {
   constructor(watches: readonly Watch[]) {
     this.#requested = watches;
     this.request = encoder.encode(JSON.stringify({
-      watches: watches.map(({ key, last, prefix }) => (
-        { key, prefix, from: last }
-      )),
+      watches: watches.map(({ key, last, prefix }) =>
+        key?.startsWith(LOCKS)
+          ? { lock: key.slice(LOCKS.length), prefix, from: last }
+          : { key, prefix, from: last }
+      ),
     }));
   }
 
@@ -248,7 +270,9 @@ export class WatchStream {
       watch.last ??= newest;
       if (watch.last >= newest) watch.setSynced(true);
       this.#watches.add(watch);
-      const { key, prefix = "" } = watch;
+      const { key } = watch;
+      // A prefix may end within a character, so compare bytes.
+      const prefix = toSortKey(watch.prefix ?? "");
       if (key === undefined) this.#prefixLengths.add(prefix.length);
       addTo(
         key === undefined ? this.#byPrefix : this.#byKey,
@@ -280,9 +304,10 @@ export class WatchStream {
 
   #watchesOf(key: string): Watch[] {
     const lists = [this.#byKey.get(key) ?? []];
-    for (const length of this.#prefixLengths) {
-      if (length > key.length) continue;
-      lists.push(this.#byPrefix.get(key.slice(0, length)) ?? []);
+    const bytes = toSortKey(key);
+    for (const length of key.startsWith(LOCKS) ? [] : this.#prefixLengths) {
+      if (length > bytes.length) continue;
+      lists.push(this.#byPrefix.get(bytes.slice(0, length)) ?? []);
     }
     return lists.flat().filter((one) => one.isActive && this.#watches.has(one));
   }

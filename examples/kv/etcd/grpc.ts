@@ -161,6 +161,9 @@ function respondOnce(
         const [message] = frames.split(chunk);
         request ??= message &&
           { ...message, bytes: new Uint8Array(message.bytes) };
+        // The result lets the client continue a request that is longer than
+        // the window of its call.
+        if (request === undefined) return Promise.resolve();
       } catch (error) {
         refuse(error);
       }

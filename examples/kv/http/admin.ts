@@ -1,114 +1,85 @@
 /**
- * Connects the server to the admin app of the library, which has the routes of
- * operators.
+ * The routes of operators: the admin app of the library, and what the server adds
+ * to it.
  *
  * @module
  */
 import type { GroupHost } from "@balsa/raft";
-import { adminApp, Traffic } from "@balsa/raft/admin";
-import type { AccessTokens } from "@balsa/raft/internal";
-import type { Hono } from "hono";
-import { withoutReceiver } from "./receiver.ts";
-import { SAFE_METHODS } from "./replies.ts";
-import { headerOf, refuseTags } from "./request.ts";
-import type { Call, KvStore } from "./store.ts";
+import { adminApp, type Traffic } from "@balsa/raft/admin";
+import { SAFE_METHODS } from "@balsa/raft/internal";
+import { GROUP_PARAMETER } from "@balsa/raft/internal/admin";
+import { Hono, type MiddlewareHandler } from "hono";
+import { withoutTags } from "./conditions.ts";
+import { forAdmin, withStore } from "./middleware.ts";
+import type { KvEnv, Services } from "./routes.ts";
 
-/** The routes of the admin app that respond even while a member starts. */
-export const STATE_ROUTES: readonly string[] = [
-  "/",
-  "/dashboard/stream",
-  "/openapi.json",
-  "/status",
-  "/readyz",
-  "/explain",
-];
-/** The routes of the admin app that wait for their group. */
-export const GROUP_ROUTES: readonly string[] = [
+/** The routes that wait for their group. The others describe a starting member. */
+const GROUP_PATHS = [
   "/members",
   "/leader",
   "/snapshot",
   "/backup",
   "/record",
-  "/restart-plan",
   "/clients/*",
 ];
-
-/** The headers that the admin app reads. */
-const HEADERS = [
-  "accept-encoding",
-  "authorization",
-  "host",
-  "origin",
-  "sec-fetch-site",
-];
 /** Requests for keys, as opposed to those of operators. */
-const DATA_PATH = /^\/(?:kv|txn|batch)(?![^/])/;
-/** A batch of reads. A batch of writes has no parameter `consistency`. */
-const READ_BATCH = /\/batch\?.*\bconsistency=/;
+const DATA_PATH = /^(?:\/groups\/\d+)?\/(?:kv|txn|batch)(?![^/])/;
 /** Status of a response if the store is full. */
 const STORE_FULL = 507;
 
-/** Settings of {@linkcode KvAdmin}. */
-export interface KvAdminOptions {
-  readonly stores: ReadonlyMap<number, KvStore>;
-  readonly tokens: AccessTokens;
-  readonly hostNames: readonly string[] | undefined;
-  readonly timeoutMs: number;
+/** Creates the library's admin app with the tokens and names of the server. */
+export function createAdmin(
+  host: GroupHost,
+  { groups, hostNames, tokens: { admin, client } }: Services,
+  options: { readonly timeoutMs: number; readonly traffic: Traffic },
+): Hono {
+  const token = admin ?? client;
+  return adminApp(host, {
+    ...options,
+    ...token && { token },
+    ...admin && client && { readToken: client },
+    // Without tokens, the keys are open too, and the server warns about it.
+    anonymous: client ? "none" : admin ? "read" : "all",
+    hostNames: [...hostNames],
+    title: "Key-value cluster",
+    namesAreNumbers: true,
+    problemOf(group) {
+      const machine = groups.running.get(group)?.machine;
+      return machine?.isFull !== true ? undefined : {
+        summary: `group ${group} is full`,
+        advice:
+          `The store refuses new data: it has ${machine.bytes} bytes, and --max-store-bytes is ${machine.maxBytes}. Delete keys that nobody needs.`,
+      };
+    },
+  });
 }
 
-/** The admin app of a host. */
-export class KvAdmin {
-  readonly #app: Hono;
-  /** The host would count a batch of many requests only once. */
-  readonly #traffic = new Traffic();
+/** The middleware in front of the admin app. */
+export const beforeAdmin: Hono<KvEnv> = new Hono<KvEnv>()
+  .get("/groups", withStore)
+  .get("/restart-plan", withStore)
+  .get(`/groups/:${GROUP_PARAMETER}/explain`, withStore);
+for (const path of GROUP_PATHS) {
+  beforeAdmin.use(path, withStore, withoutTags);
+  beforeAdmin.use(`/groups/:${GROUP_PARAMETER}${path}`, withStore, withoutTags);
+}
+beforeAdmin.use(forAdmin);
 
-  constructor(host: GroupHost, { stores, tokens, ...others }: KvAdminOptions) {
-    const { admin, client } = tokens;
-    const token = admin ?? client;
-    this.#app = adminApp(host, {
-      ...others,
-      ...token && { token },
-      ...admin && client && { readToken: client },
-      // Without tokens, the keys are open too, and the server warns about it.
-      anonymous: client ? "none" : admin ? "read" : "all",
-      title: "Key-value cluster",
-      namesAreNumbers: true,
-      traffic: this.#traffic,
-      problemOf(group) {
-        const machine = stores.get(group)?.machine;
-        return machine?.isFull !== true ? undefined : {
-          summary: `group ${group} is full`,
-          advice:
-            `The store refuses new data: it has ${machine.bytes} bytes, and --max-store-bytes is ${machine.maxBytes}. Delete keys that nobody needs.`,
-        };
-      },
-    });
-  }
-
-  /** Passes a request on. The server has already read its body. */
-  async respond(
-    { env, request, target }: Call,
-    body: Uint8Array | null = null,
-  ): Promise<Response> {
-    const { method } = request;
-    if (method === "POST" || method === "DELETE") refuseTags(request, env);
-    const headers = new Headers();
-    for (const name of HEADERS) {
-      const value = headerOf(request, env, name);
-      if (value !== undefined) headers.set(name, value);
-    }
-    const url = `http://localhost${withoutReceiver(target)}`;
-    const init = { method, headers, body: body && new Uint8Array(body) };
-    return await this.#app.fetch(new Request(url, init));
-  }
-
-  /** Counts a request for the charts of the dashboard, if it is for a key. */
-  count({ path, request, target }: Call, status: number, ms: number): void {
+/**
+ * Counts the requests for keys for the charts of the dashboard. The host would
+ * count a batch of many requests only once.
+ */
+export function countTraffic(traffic: Traffic): MiddlewareHandler<KvEnv> {
+  return async (c, next) => {
+    const startedAt = performance.now();
+    await next();
+    const { req, res: { status } } = c;
     // A full store is not a failure of the cluster. The page shows it separately.
-    if (status === STORE_FULL || !DATA_PATH.test(path)) return;
-    const isRead = SAFE_METHODS.has(request.method) || READ_BATCH.test(target);
+    if (status === STORE_FULL || !DATA_PATH.test(req.path)) return;
+    // A batch of writes has no parameter `consistency`.
+    const isRead = SAFE_METHODS.has(req.method) || req.query("consistency");
     const kind = isRead ? "read" : "write";
-    if (status >= 500) this.#traffic.failed(kind);
-    else this.#traffic.succeeded(kind, ms);
-  }
+    if (status >= 500) traffic.failed(kind);
+    else traffic.succeeded(kind, performance.now() - startedAt);
+  };
 }

@@ -4,7 +4,8 @@
  *
  * @module
  */
-import { messageOf, sleep } from "@balsa/raft/internal";
+import { messageOf, Problem, sleep } from "@balsa/raft/internal";
+import { refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
 import {
   BATCH_TYPE,
   type BatchRequest,
@@ -23,22 +24,19 @@ import type {
   KvListAnswer,
   KvSingleCommand,
 } from "@balsa/raft/machines/kv";
-import { checkWrites } from "./keys.ts";
-import { ttlMs } from "./leases.ts";
 import { nextTask } from "../util/pause.ts";
-import {
-  NOT_CACHED,
-  Problem,
-  type Reply,
-  storeFull,
-  unexpected,
-} from "./replies.ts";
+import { withoutTags } from "./conditions.ts";
+import { withStore } from "./middleware.ts";
+import { expect, storeFull } from "./problems.ts";
+import { type KvContext, Routes } from "./routes.ts";
 import {
   type IdempotencyKey,
-  idempotencyKeyOf,
-  refuseTags,
-} from "./request.ts";
-import { type Call, type KvStore, parametersOf, reserve } from "./store.ts";
+  idempotencyKey,
+  readQuery,
+  ttlMs,
+} from "./schemas.ts";
+import { ask, reserve, type Serving, write } from "./store.ts";
+import { checkStep, checkTxn } from "./txn.ts";
 
 /**
  * Once the answers in a response exceed this size, the server skips the
@@ -58,34 +56,34 @@ const PAST_BYTES = 64 << 10;
  * After decoding this many bytes of commands, the server lets other work run.
  */
 const STEP_BYTES = 256 << 10;
-const STALE: ReadonlyMap<string, string> = new Map([["consistency", "stale"]]);
 
-/** `POST /batch` */
-export async function runBatch(store: KvStore, call: Call): Promise<Reply> {
-  const query = parametersOf(call, ["consistency"]);
-  refuseTags(call.request, call.env);
-  const body = await store.body(call, query, MAX_BATCH_BYTES);
-  const { once, operations } = parse(() => decodeRequest(body));
-  // Reserve memory for the whole response below, not for each of its parts.
-  const part = { ...call, env: undefined };
+export const batches: Routes = new Routes(withStore, withoutTags);
+
+batches.define({
+  method: "post",
+  path: "/batch",
+  summary: "Runs many reads or many writes for `KvClient`",
+  limits: { maxBytes: MAX_BATCH_BYTES },
+  request: {
+    query: readQuery.omit({ forward: true }),
+    body: { content: { [BATCH_TYPE]: { schema: { type: "string" } } } },
+  },
+  responses: streams(BATCH_TYPE),
+}, async (c) => {
+  const { once, operations } = parse(() => decodeRequest(c.get("body")));
+  if (once !== null) {
+    parse(() => idempotencyKey.parse(`${once.client}/${once.sequence}`));
+  }
   const outcomes = once === null
-    ? await readAll(store, part, operations)
-    : await writeAll(
-      store,
-      part,
-      { ...once, ...idempotencyKeyOf(`${once.client}/${once.sequence}`) },
-      operations,
-    );
-  const index = store.group.status().appliedIndex;
+    ? await readAll(c, operations, c.req.valid("query"))
+    : await writeAll(c, operations, once);
+  const index = c.get("store").group.status().appliedIndex;
   const encoded = new Uint8Array(encodeResponse({ index, outcomes }));
-  reserve(call, encoded.length, once === null ? undefined : "unknown");
-  const headers = {
-    "content-type": BATCH_TYPE,
-    "cache-control": NOT_CACHED,
-    "content-length": `${encoded.length}`,
-  };
-  return { status: 200, headers, body: encoded };
-}
+  reserve(c, encoded.length, once === null ? undefined : "unknown");
+  return c.body(encoded, 200, { "content-type": BATCH_TYPE });
+});
+
+refuseOtherMethods(batches);
 
 /**
  * Proposes all commands as one, so that they need only one entry of the log.
@@ -94,10 +92,9 @@ export async function runBatch(store: KvStore, call: Call): Promise<Reply> {
  * out, and their outcomes are `null`.
  */
 async function writeAll(
-  store: KvStore,
-  call: Call,
-  once: IdempotencyKey,
+  c: KvContext,
   operations: BatchRequest["operations"],
+  once: IdempotencyKey,
 ): Promise<(KvOutcome | null)[]> {
   const commands: KvSingleCommand[] = [];
   const refusals: (KvRefusal | null)[] = [];
@@ -115,11 +112,8 @@ async function writeAll(
     bytes = 0;
   }
   if (commands.length === 0) return refusals;
-  const query = parametersOf(call, ["consistency"]);
-  const batch = { type: "batch", commands } as const;
-  const result = await store.write(call, query, batch, once);
-  if (result.type !== "batch") throw unexpected(result.type);
-  const results = result.results.map((each) =>
+  const result = await write(c, { type: "batch", commands }, {}, once);
+  const results = expect(result, "batch").results.map((each) =>
     each.type === "full" ? refusalOf(storeFull()) : each
   ).values();
   return refusals.map((refusal) => refusal ?? results.next().value ?? null);
@@ -131,12 +125,11 @@ async function writeAll(
  * see.
  */
 async function readAll(
-  store: KvStore,
-  call: Call,
+  c: KvContext,
   operations: BatchRequest["operations"],
+  serving: Serving,
 ): Promise<(KvOutcome | null)[]> {
   const outcomes: (KvOutcome | null)[] = [];
-  let query = parametersOf(call, ["consistency"]);
   let bytes = 0;
   for (const operation of operations) {
     if (bytes > MAX_RESPONSE_BYTES) {
@@ -148,15 +141,15 @@ async function readAll(
       if (question.type !== "get" && question.type !== "list") {
         throw notAllowed(question.type);
       }
-      const [answer] = await store.read(call, query, question);
-      if (answer.type !== "get" && answer.type !== "list") {
-        throw unexpected(answer.type);
-      }
-      query = STALE;
+      // The key of a list is its prefix.
+      const key = question.type === "get" ? question.key : question.prefix;
+      if (key) checkStep({ type: "get", key }, "badKey");
+      const answer = await ask(c, question, serving);
+      serving = { consistency: "stale" };
       outcomes.push(answer);
       bytes += sizeOf(answer);
       const { revision = Infinity } = question;
-      const isPast = revision < store.machine.revision;
+      const isPast = revision < c.get("store").machine.revision;
       if (isPast) bytes += PAST_BYTES;
       // A list can take milliseconds.
       if (isPast || answer.type === "list") await sleep(0);
@@ -181,19 +174,16 @@ function sizeOf(answer: KvGetAnswer | KvListAnswer): number {
 /**
  * Returns the command if clients may send it.
  *
- * @throws {Problem} 403 or 400.
+ * @throws {Problem} 400 or 413.
  */
 function allowed(command: KvCommand): KvSingleCommand {
   switch (command.type) {
     case "put":
     case "delete":
+      checkStep(command, "badKey");
       return command;
     case "txn":
-      if (command.if?.some((condition) => "field" in condition) === true) {
-        throw notAllowed("a condition on a range");
-      }
-      checkWrites(command.then);
-      checkWrites(command.else);
+      checkTxn(command);
       return command;
     case "renew":
       return command;

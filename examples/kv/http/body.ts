@@ -4,11 +4,8 @@
  *
  * @module
  */
-import { Readable } from "node:stream";
-import { KV_LIMITS } from "@balsa/raft/machines/kv";
-import type { RequestEnv } from "./listen.ts";
-import { Problem, unavailable } from "./replies.ts";
-import { headerOf } from "./request.ts";
+import { Problem, unavailable } from "@balsa/raft/internal";
+import { MAX_VALUE_BYTES } from "./schemas.ts";
 
 /** Settings of {@linkcode BodyReader}. */
 export interface BodyLimits {
@@ -26,11 +23,6 @@ export interface BodyLimits {
 
 /** A body that has not arrived completely. */
 interface Reading {
-  /**
-   * Time at which the body must be complete, on the clock of
-   * `performance.now()`.
-   */
-  readonly deadline: number;
   /** Fails the request. The rest of the body is ignored. */
   readonly abort: (problem: Problem) => void;
   /** Maximum length of the body. */
@@ -38,11 +30,13 @@ interface Reading {
   /** Bytes of the budget that the body uses, at most `mostBytes`. */
   heldBytes: number;
   /** The received bytes, followed by free space. */
-  buffer: Uint8Array;
+  buffer: Uint8Array<ArrayBuffer>;
   /** Number of received bytes, at most `buffer.length`. */
   length: number;
-  /** Time at which the last data arrived, on the clock of `deadline`. */
+  /** Time at which the last data arrived, on the clock of `performance.now()`. */
   receivedAt: number;
+  /** Ends the body when its time is over. */
+  readonly timer: ReturnType<typeof setTimeout>;
 }
 
 const DEFAULT_BUDGET_BYTES = 64 << 20;
@@ -73,16 +67,8 @@ export class BodyReader {
   readonly #timeoutMs: number;
   /** Sum of `heldBytes` over `#waiting`; at most `#budgetBytes`. */
   #heldBytes = 0;
-  /**
-   * Unfinished bodies in the order in which they started. All have the same
-   * time limit, so this is also the order of their deadlines.
-   */
+  /** Unfinished bodies in the order in which they started. */
   readonly #waiting = new Set<Reading>();
-  /**
-   * One timer for all bodies. It is not stopped when a body is complete. A
-   * separate timer for each small body would cost more than reading the body.
-   */
-  #timer: ReturnType<typeof setTimeout> | undefined;
 
   /** Creates a reader. The limits apply to all bodies together. */
   constructor(limits: BodyLimits = {}) {
@@ -96,7 +82,7 @@ export class BodyReader {
   }
 
   /**
-   * Reads a body of at most `mostBytes`.
+   * Reads a body of at most `limit` bytes.
    *
    * @throws {Problem} 413 if the body is too long, 503 if all bodies together
    *   would exceed the budget, 408 if the body does not arrive in time, 400 if
@@ -105,56 +91,52 @@ export class BodyReader {
    */
   read(
     request: Request,
-    env?: RequestEnv,
-    mostBytes: number = KV_LIMITS.maxValueBytes,
-  ): Promise<Uint8Array> {
-    checkBodyHeaders(request, env);
-    const header = headerOf(request, env, "content-length");
-    const length = header === undefined ? mostBytes : Number(header);
-    if (Number.isNaN(length)) throw badLength(header);
-    if (length > mostBytes) throw tooLarge(mostBytes);
-    const incoming = Readable.from(request.body ?? []);
-    return new Promise((resolve, reject) => {
-      const reading = this.#begin(length, (problem) => {
-        incoming.removeAllListeners("data");
-        reject(problem);
-      });
-      const broken = (cause: unknown) => {
-        this.#end(reading);
-        reject(brokenBody(cause));
+    limit: number = MAX_VALUE_BYTES,
+  ): Promise<Uint8Array<ArrayBuffer>> {
+    checkBodyHeaders(request.headers);
+    const header = request.headers.get("content-length");
+    const mostBytes = header === null ? limit : Number(header);
+    if (Number.isNaN(mostBytes)) {
+      throw unreadable(`Content-Length is "${header}", expected one number`);
+    }
+    if (mostBytes > limit) throw tooLarge(limit);
+    return new Promise((resolve, abort) => {
+      const timeOut = () => this.#giveUp(reading, bodyTimeout(this.#timeoutMs));
+      const reading: Reading = {
+        abort,
+        mostBytes,
+        heldBytes: 0,
+        buffer: NO_BYTES,
+        length: 0,
+        receivedAt: performance.now(),
+        timer: setTimeout(timeOut, this.#timeoutMs),
       };
-      incoming.on("data", (chunk: Uint8Array) => this.#add(reading, chunk));
-      incoming.on("end", () => {
-        resolve(bodyOf(reading));
-        this.#end(reading);
-      });
-      incoming.on("error", broken);
-      incoming.on("close", () => {
-        if (!incoming.readableEnded) broken("the connection closed");
-      });
+      this.#waiting.add(reading);
+      this.#receive(reading, request.body).then(resolve, abort);
     });
   }
 
-  /** Stops the timer. Call it after the server has closed. */
-  close(): void {
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
-  }
-
-  #begin(mostBytes: number, abort: (problem: Problem) => void): Reading {
-    const now = performance.now();
-    const reading: Reading = {
-      deadline: now + this.#timeoutMs,
-      abort,
-      mostBytes,
-      heldBytes: 0,
-      buffer: NO_BYTES,
-      length: 0,
-      receivedAt: now,
-    };
-    this.#waiting.add(reading);
-    this.#timer ??= setTimeout(this.#sweep, this.#timeoutMs);
-    return reading;
+  /**
+   * After a failure, the rest of the body is read and dropped. Cancelling the
+   * stream would close the connection before the client has its response.
+   */
+  async #receive(
+    reading: Reading,
+    body: Request["body"],
+  ): Promise<Uint8Array<ArrayBuffer>> {
+    try {
+      for (const reader = body?.getReader(); reader !== undefined;) {
+        const { done, value } = await reader.read();
+        if (done) break;
+        if (this.#waiting.has(reading)) this.#add(reading, value);
+      }
+      const { buffer, length } = reading;
+      return length === buffer.length ? buffer : buffer.slice(0, length);
+    } catch (error) {
+      throw unreadable(String(error));
+    } finally {
+      this.#end(reading);
+    }
   }
 
   /**
@@ -162,7 +144,7 @@ export class BodyReader {
    * are copied into one buffer, which doubles when it is full. Many separate
    * tiny chunks would use more memory than the budget counts.
    */
-  #add(reading: Reading, chunk: Uint8Array): void {
+  #add(reading: Reading, chunk: Uint8Array<ArrayBuffer>): void {
     reading.receivedAt = performance.now();
     const { buffer, length, mostBytes } = reading;
     const wanted = length + chunk.length;
@@ -221,63 +203,48 @@ export class BodyReader {
   #end(reading: Reading): void {
     if (!this.#waiting.delete(reading)) return;
     this.#heldBytes -= reading.heldBytes;
-    // Free the buffer now, because the listeners keep `reading` in memory until
-    // the connection closes.
+    clearTimeout(reading.timer);
+    // `reading` stays in memory until the client has sent the rest.
     reading.buffer = NO_BYTES;
     reading.length = 0;
   }
-
-  readonly #sweep = (): void => {
-    this.#timer = undefined;
-    const now = performance.now();
-    for (const reading of this.#waiting) {
-      if (reading.deadline > now) {
-        this.#timer = setTimeout(
-          this.#sweep,
-          Math.ceil(reading.deadline - now),
-        );
-        return;
-      }
-      this.#giveUp(reading, bodyTimeout(this.#timeoutMs));
-    }
-  };
 }
 
 /**
  * Refuses requests with unsupported headers, for example if the body is
  * compressed or is only a part of the value.
  */
-function checkBodyHeaders(request: Request, env?: RequestEnv): void {
-  const range = headerOf(request, env, "content-range");
-  if (range !== undefined) {
+function checkBodyHeaders(headers: Headers): void {
+  const range = headers.get("content-range");
+  if (range !== null) {
     throw new Problem(
       400,
       "badRequest",
       `Cannot write a part of a value: Content-Range is "${range}", expected the whole value without this header`,
     );
   }
-  const coding = headerOf(request, env, "content-encoding");
-  if (coding !== undefined && !IDENTITY.test(coding)) {
+  const coding = headers.get("content-encoding");
+  if (coding !== null && !IDENTITY.test(coding)) {
     throw unsupported(415, `Content-Encoding is "${coding}", expected none`, {
       "accept-encoding": "identity",
     });
   }
-  const type = headerOf(request, env, "content-type");
-  if (type !== undefined && ENVELOPE.test(type)) {
+  const type = headers.get("content-type");
+  if (type !== null && ENVELOPE.test(type)) {
     throw unsupported(
       415,
       `Content-Type is "${type}", expected the bare value`,
     );
   }
-  const transfer = headerOf(request, env, "transfer-encoding");
-  if (transfer !== undefined && transfer.toLowerCase() !== "chunked") {
+  const transfer = headers.get("transfer-encoding");
+  if (transfer !== null && transfer.toLowerCase() !== "chunked") {
     throw unsupported(
       501,
       `Transfer-Encoding is "${transfer}", expected chunked or none`,
     );
   }
-  const expect = headerOf(request, env, "expect");
-  if (expect !== undefined && expect.toLowerCase() !== "100-continue") {
+  const expect = headers.get("expect");
+  if (expect !== null && expect.toLowerCase() !== "100-continue") {
     throw unsupported(417, `Expect is "${expect}", expected 100-continue`);
   }
 }
@@ -290,25 +257,8 @@ function isTight({ buffer, length }: Uint8Array): boolean {
   return buffer.byteLength <= 2 * length + SLACK_BYTES;
 }
 
-/** Returns the received bytes without the free space. */
-function bodyOf({ buffer, length }: Reading): Uint8Array {
-  return length === buffer.length ? buffer : buffer.slice(0, length);
-}
-
-function brokenBody(cause: unknown): Problem {
-  return new Problem(
-    400,
-    "badRequest",
-    `Cannot read the body: ${String(cause)}`,
-  );
-}
-
-function badLength(header: string | undefined): Problem {
-  return new Problem(
-    400,
-    "badRequest",
-    `Cannot read the body: Content-Length is "${header}", expected one number`,
-  );
+function unreadable(reason: string): Problem {
+  return new Problem(400, "badRequest", `Cannot read the body: ${reason}`);
 }
 
 function unsupported(

@@ -4,19 +4,24 @@
  *
  * @module
  */
+import { noSuchGroup } from "@balsa/raft/internal";
+import { json, refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
+import { keyToBytes } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import { FIRST_GROUP, groupSchema } from "./group_list.ts";
-import { createGroup } from "./group_routes.ts";
-import { written } from "./keys.ts";
-import { Problem, type Reply, textResponse, unexpected } from "./replies.ts";
-import { conditionOf, jsonOf } from "./request.ts";
-import { type Call, type KvStore, parametersOf } from "./store.ts";
+import { conditionHeaders, conditionOf, withoutTags } from "./conditions.ts";
+import { GROUP_NUMBER } from "./group_stores.ts";
+import { createGroup, groupNumber } from "./groups.ts";
+import { requireAdmin, withStore } from "./middleware.ts";
+import { expect } from "./problems.ts";
+import { Routes } from "./routes.ts";
+import { anyKey, writableKey, writeHeaders } from "./schemas.ts";
+import { read, write } from "./store.ts";
 
 const id = z.int().min(1);
 const count = z.int().min(0);
-const clusterSchema = z.strictObject({
-  clusterId: groupSchema,
+const settings = z.strictObject({
+  clusterId: groupNumber,
   nodeId: id,
   electionRTT: count,
   heartbeatRTT: count,
@@ -24,75 +29,77 @@ const clusterSchema = z.strictObject({
   compactionOverhead: count,
   peers: z.array(z.strictObject({ nodeId: id, address: z.string() })).max(100),
 });
+const params = z.object({ id: z.string().describe("The group's number") });
+const responses = streams("text/plain");
 
-/** `POST /clusters`: creates the group `clusterId`, unless it exists. */
-export async function startCluster(
-  first: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const body = await first.body(call, parametersOf(call, []));
-  const cluster = jsonOf(body, clusterSchema, "start the cluster");
-  const { clusterId } = cluster;
-  if (clusterId !== FIRST_GROUP) {
-    await createGroup(first, call, clusterId).catch((error) => {
-      if (error instanceof Problem && error.code === "groupExists") return;
-      throw error;
-    });
-  }
-  return text([
-    `cluster_id: ${clusterId}`,
+export const clusters: Routes = new Routes(
+  requireAdmin,
+  withStore,
+  withoutTags,
+);
+
+clusters.define({
+  method: "post",
+  path: "/clusters",
+  summary: "Creates the group `clusterId`, unless it exists",
+  request: {
+    headers: writeHeaders,
+    body: json(settings, "Only `clusterId` has an effect"),
+  },
+  responses,
+}, async (c) => {
+  const cluster = c.req.valid("json");
+  const once = c.req.valid("header")["idempotency-key"];
+  await createGroup(c, cluster.clusterId, once);
+  return c.text([
+    `cluster_id: ${cluster.clusterId}`,
     `node_id: ${cluster.nodeId}`,
     `election_rtt: ${cluster.electionRTT}`,
     `heartbeat_rtt: ${cluster.heartbeatRTT}`,
     `snapshot_interval: ${cluster.snapshotInterval}`,
     `compaction_overhead: ${cluster.compactionOverhead}`,
   ].join(", "));
-}
+});
 
-/** `GET /cluster/{id}?key=…` */
-export async function readCluster(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const key = keyOf(parametersOf(call, ["key"]));
-  const query = new Map<string, string>();
-  const [answer] = await store.read(call, query, { type: "get", key });
-  if (answer.type !== "get") throw unexpected(answer.type);
-  const { item } = answer;
-  return text(
-    `completed:${item === null ? "NOT FOUND" : Buffer.from(item.value)}`,
-  );
-}
+refuseOtherMethods(clusters);
 
-/** `PUT /cluster/{id}?key=…&value=…` */
-export async function writeCluster(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const query = parametersOf(call, ["key", "value"]);
-  const key = keyOf(query);
-  if (!query.has("value")) throw missing("value");
-  const value = Buffer.from(query.get("value") ?? "");
-  const expect = conditionOf(call.request, call.env);
-  const command = { type: "put", key, value, expect } as const;
-  written(await store.write(call, new Map(), command));
-  return text("completed:OK");
-}
+export const clusterKeys: Routes = new Routes(async (c, next) => {
+  const id = c.req.param("id") ?? "";
+  if (!GROUP_NUMBER.test(id)) throw noSuchGroup(id);
+  c.set("store", await c.env.groups.open(Number(id)));
+  await next();
+});
 
-function keyOf(query: ReadonlyMap<string, string>): string {
-  const key = query.get("key") ?? "";
-  if (key !== "") return key;
-  throw missing("key");
-}
+clusterKeys.define({
+  method: "get",
+  path: "/cluster/{id}",
+  summary: "Returns a value as text",
+  request: { params, query: z.strictObject({ key: anyKey() }) },
+  responses,
+}, async (c) => {
+  const { item } = await read(c, { type: "get", ...c.req.valid("query") }, {});
+  return c.text(`completed:${item ? Buffer.from(item.value) : "NOT FOUND"}`);
+});
 
-function missing(name: string): Problem {
-  return new Problem(
-    400,
-    "badRequest",
-    `Cannot use the cluster: expected the query parameter ${name}`,
-  );
-}
+clusterKeys.define({
+  method: "put",
+  path: "/cluster/{id}",
+  summary: "Writes a text",
+  request: {
+    params,
+    query: z.strictObject({
+      key: writableKey(),
+      value: z.string().transform((text) => keyToBytes(text)),
+    }),
+    headers: writeHeaders.extend(conditionHeaders.shape),
+  },
+  responses,
+}, async (c) => {
+  const header = c.req.valid("header");
+  const { key, value } = c.req.valid("query");
+  const put = { type: "put", key, value, expect: conditionOf(header) } as const;
+  expect(await write(c, put, {}, header["idempotency-key"]), "put");
+  return c.text("completed:OK");
+});
 
-function text(content: string): Reply {
-  return textResponse(content, "text/plain; charset=utf-8");
-}
+refuseOtherMethods(clusterKeys);

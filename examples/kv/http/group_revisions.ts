@@ -11,9 +11,9 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { reservedKey } from "@balsa/raft/internal";
+import { Problem, reservedKey } from "@balsa/raft/internal";
 import { Buffer } from "node:buffer";
-import { Problem, unexpected } from "./replies.ts";
+import { expect } from "./problems.ts";
 import type { KvStore } from "./store.ts";
 
 const LOW_WATER_PREFIX = reservedKey("revisions/");
@@ -62,14 +62,15 @@ export function startRevisions(
  * Raises the low-water mark above the revisions of a group. Call it before a
  * deletion.
  *
+ * @param store This member's store with the number, if it runs one.
  * @param listed The Raft group that has this number.
  */
 export async function retireRevisions(
   first: KvStore,
+  store: KvStore | undefined,
   number: number,
   listed: number,
 ): Promise<void> {
-  const store = first.groups.get(number);
   // A group without a quorum must be deletable, too.
   const isKnown = store?.group.group === listed &&
     await catchUp(store, first.timeoutMs / 2).then(() => true, (error) => {
@@ -104,8 +105,7 @@ async function raiseLowWaterMark(
   const deadline = performance.now() + timeoutMs;
   do {
     const answer = await group.read({ type: "get", key }, { timeoutMs });
-    if (answer.type !== "get") throw unexpected(answer.type);
-    const { revision = 0, value = [] } = answer.item ?? {};
+    const { revision = 0, value = [] } = expect(answer, "get").item ?? {};
     const mark = Number(`${Buffer.from(value)}`) + machine.revision - revision;
     const result = await first.propose({
       type: "put",

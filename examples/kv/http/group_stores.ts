@@ -1,37 +1,57 @@
 /**
- * Finds the store that may answer a request to a group.
+ * Finds the store that may answer a request to a group. The name of each group in
+ * the catalog is its number.
  *
  * @module
  */
-import { FIRST_GROUP } from "./group_list.ts";
+import type { Catalog } from "@balsa/raft/catalog";
+import { noSuchGroup, type Problem, unavailable } from "@balsa/raft/internal";
+import type { KvMachine } from "@balsa/raft/machines/kv";
 import { hasStarted, startRevisions } from "./group_revisions.ts";
-import {
-  noSuchGroup,
-  type Problem,
-  SAFE_METHODS,
-  unavailable,
-} from "./replies.ts";
-import type { Call, KvStore } from "./store.ts";
+import { clusterOf } from "./receiver.ts";
+import { type KvGroup, KvStore } from "./store.ts";
 
-const DIAGNOSTICS = ["/members", "/record", "/explain"];
+/** The first group of a server, which lists the others. */
+export const FIRST_GROUP = 1;
+/** The number of a group in a path. */
+export const GROUP_NUMBER: RegExp = /^[1-9]\d{0,14}$/;
 
 /** The groups of this member. */
 export class GroupStores {
-  readonly #stores: Map<number, KvStore>;
+  /** The running groups by their numbers. */
+  readonly running: Map<number, KvStore> = new Map();
   readonly #timeoutMs: number;
-  /** Callbacks that resume the requests that wait for a group. */
+  readonly #deployment: string | undefined;
+  /** Callbacks that resume the requests that wait for the first group. */
   readonly #early = new Set<() => void>();
+  #catalog: Catalog<KvGroup> | undefined;
 
-  /** @param stores The groups by their numbers. */
-  constructor(stores: Map<number, KvStore>, timeoutMs: number) {
-    this.#stores = stores;
+  constructor(timeoutMs: number, deployment?: string) {
     this.#timeoutMs = timeoutMs;
+    this.#deployment = deployment;
   }
 
-  /** Adds a group, and resumes the requests that wait for it. */
-  attach(number: number, store: KvStore): void {
-    this.#stores.set(number, store);
-    for (const goOn of this.#early) goOn();
+  /** @throws {Problem} 503, until the first group runs. */
+  get catalog(): Catalog<KvGroup> {
+    if (this.#catalog === undefined) throw starting();
+    return this.#catalog;
+  }
+
+  /** The id of the cluster. */
+  get cluster(): string {
+    const { clusterId } = this.catalog.member.status().conf;
+    return clusterOf(clusterId, this.#deployment);
+  }
+
+  /** Adds the first group, and resumes the requests that wait for it. */
+  addFirst(catalog: Catalog<KvGroup>, machine: KvMachine): void {
+    this.#catalog = catalog;
+    this.add(FIRST_GROUP, catalog.member, machine);
+    for (const resume of this.#early) resume();
+  }
+
+  add(number: number, group: KvGroup, machine: KvMachine): void {
+    this.running.set(number, new KvStore(group, machine, this.#timeoutMs));
   }
 
   /**
@@ -40,74 +60,58 @@ export class GroupStores {
    * clients.
    */
   async first(): Promise<KvStore> {
-    await this.#until(() => this.#stores.has(FIRST_GROUP));
-    return this.attached(FIRST_GROUP);
+    if (this.#catalog === undefined) {
+      await new Promise<void>((resolve) => {
+        const resume = () => {
+          clearTimeout(timer);
+          this.#early.delete(resume);
+          resolve();
+        };
+        const timer = setTimeout(resume, this.#timeoutMs);
+        this.#early.add(resume);
+      });
+    }
+    return this.#get(FIRST_GROUP);
   }
 
   /** Returns the store of a group if it can serve without further checks. */
   usable(group: number): KvStore | undefined {
-    const store = this.#stores.get(group);
+    const store = this.running.get(group);
     if (store === undefined || group === FIRST_GROUP) return store;
-    // Until the catalog is ready, an attached group may be a deleted one.
-    const first = this.#stores.get(FIRST_GROUP);
-    const isListed = first?.catalog.get(`${group}`) === store.group;
+    // Until the catalog is ready, a running group may be a deleted one.
+    const isListed = this.#catalog?.get(`${group}`) === store.group;
     return isListed && hasStarted(store) ? store : undefined;
   }
 
   /**
-   * Returns the store of the request's group. A new group does not start on all
-   * members at the same time, and a member that has just started may still run
-   * a deleted group. In both cases, the catalog decides.
+   * Returns the store of a group. A new group does not start on all members at
+   * the same time, and a member that has just started may still run a deleted
+   * group. In both cases, the catalog decides.
+   *
+   * @param isStale True for a request that accepts an old state, and so must work
+   *   without a quorum.
    */
-  async of(call: Call): Promise<KvStore> {
-    const { group } = call;
+  async open(group: number, isStale = false): Promise<KvStore> {
     const first = await this.first();
-    const isStale = acceptsOldState(call);
-    const known = isStale ? this.#stores.get(group) : this.usable(group);
+    const known = isStale ? this.running.get(group) : this.usable(group);
     if (known !== undefined) return known;
     const wait = { timeoutMs: this.#timeoutMs };
-    const member = await first.catalog.open(`${group}`, wait);
-    if (member === undefined) throw noSuchGroup(group);
-    const store = this.attached(group);
+    if (!await this.catalog.open(`${group}`, wait)) throw noSuchGroup(group);
+    const store = this.#get(group);
     if (!isStale && !hasStarted(store)) {
       await startRevisions(first, store, group);
     }
     return store;
   }
 
-  /** Returns the store of a group without waiting or checking. */
-  attached(group: number): KvStore {
-    const store = this.#stores.get(group);
+  #get(group: number): KvStore {
+    const store = this.running.get(group);
     if (store !== undefined) return store;
-    if (this.#stores.has(FIRST_GROUP)) throw noSuchGroup(group);
-    throw starting("the member");
-  }
-
-  /** Waits for the attachment of a group, but not longer than the timeout. */
-  async #until(isAttached: () => boolean): Promise<void> {
-    if (isAttached()) return;
-    await new Promise<void>((resolve) => {
-      const end = () => {
-        clearTimeout(timer);
-        this.#early.delete(check);
-        resolve();
-      };
-      const check = () => {
-        if (isAttached()) end();
-      };
-      const timer = setTimeout(end, this.#timeoutMs);
-      this.#early.add(check);
-    });
+    throw this.#catalog === undefined ? starting() : noSuchGroup(group);
   }
 }
 
-/** Returns true for stale reads and diagnostics, which need no quorum. */
-function acceptsOldState({ path, request, target }: Call): boolean {
-  return SAFE_METHODS.has(request.method) &&
-    (DIAGNOSTICS.includes(path) || /[?&]consistency=stale(&|$)/.test(target));
-}
-
-/** Creates the error for a part of the server that does not run yet. */
-export function starting(what: string): Problem {
-  return unavailable("starting", `Cannot serve: ${what} is starting`);
+/** Creates the error for a request that comes too early. */
+export function starting(): Problem {
+  return unavailable("starting", "Cannot serve: the member is starting");
 }

@@ -3,148 +3,141 @@
  *
  * @module
  */
-import { KV_LIMITS } from "@balsa/raft/machines/kv";
+import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
+import { keyToBytes, type KvLeaseId } from "@balsa/raft/machines/kv";
 import * as z from "zod";
+import { withoutTags } from "./conditions.ts";
+import { withStore } from "./middleware.ts";
+import { expect, noSuchLease, withOutcome } from "./problems.ts";
+import { Routes } from "./routes.ts";
 import {
-  jsonResponse,
-  noSuchLease,
-  Problem,
-  type Reply,
-  unexpected,
-  withOutcome,
-} from "./replies.ts";
-import { jsonOf, nothing, pathOf, refuseTags } from "./request.ts";
-import {
-  type Call,
-  keyOfCall,
-  type KvStore,
-  parametersOf,
-  READ_QUERY,
-  WRITE_QUERY,
-} from "./store.ts";
+  base64,
+  leaseId,
+  readQuery,
+  ttlMs,
+  writeHeaders,
+  writeQuery,
+} from "./schemas.ts";
+import { read, write } from "./store.ts";
 
-const KEEPALIVE = "/keepalive";
-/** Longest duration of a lease in a request, in milliseconds: one day. */
-const MAX_TTL_MS = 86_400_000;
-/** The duration of a lease in a request. */
-export const ttlMs: z.ZodType<number> = z.int().min(KV_LIMITS.minTtlMs).max(
-  MAX_TTL_MS,
-);
-const grant = z.strictObject({ ttlMs });
+const params = z.object({ id: leaseId({ status: 404, code: "noSuchLease" }) });
+const id = z.union([z.int(), z.string()])
+  .describe("A string if it is not a safe integer of JavaScript");
+const granted = z.object({ lease: id, ttlMs: z.int() });
+const keys = z.array(z.string());
+const binaryKeys = z.array(z.base64()).optional()
+  .describe("The same list, only if one of its keys is not UTF-8");
+const { 200: created, ...errors } = returns(granted);
 
-/** `GET /leases` */
-export async function listLeases(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const query = parametersOf(call, READ_QUERY);
-  const [answer, headers] = await store.read(call, query, { type: "leaseIds" });
-  if (answer.type !== "leaseIds") throw unexpected(answer.type);
-  return jsonResponse({ leases: answer.leases }, { headers });
-}
+export const leases: Routes = new Routes(withStore, withoutTags);
 
-/** `POST /leases` */
-export async function grantLease(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const query = parametersOf(call, WRITE_QUERY);
-  refuseTags(call.request, call.env);
-  const { ttlMs } = jsonOf(
-    await store.body(call, query),
-    grant,
-    "grant a lease",
-  );
-  const result = await store.write(call, query, { type: "grant", ttlMs });
-  if (result.type !== "lease") throw unexpected(result.type);
-  const lease = Number(result.lease);
-  // A retried request gets the lease that the first request created. Renew
-  // this lease, because a part of its time may have passed. If the renewal
-  // fails, the lease may still exist.
-  if (keyOfCall(call) !== null) {
-    await renew(store, call, query, lease).catch((error) => {
+leases.define({
+  method: "get",
+  path: "/leases",
+  summary: "Lists the ids of all leases",
+  request: { query: readQuery },
+  responses: returns(z.object({ leases: z.array(id) })),
+}, async (c) => {
+  const { leases } = await read(c, { type: "leaseIds" }, c.req.valid("query"));
+  return c.json({ leases: leases.map(idBody) }, 200);
+});
+
+leases.define({
+  method: "post",
+  path: "/leases",
+  summary: "Creates a lease",
+  request: {
+    query: writeQuery,
+    headers: writeHeaders,
+    body: json(z.strictObject({ ttlMs }), "How long the lease lasts"),
+  },
+  responses: { 201: created, ...errors },
+}, async (c) => {
+  const { ttlMs } = c.req.valid("json");
+  const query = c.req.valid("query");
+  const once = c.req.valid("header")["idempotency-key"];
+  const result = await write(c, { type: "grant", ttlMs }, query, once);
+  const { lease } = expect(result, "lease");
+  // A retry gets the lease of the first request, and a part of its time may have
+  // passed. If the renewal fails, the lease may still exist.
+  if (once !== undefined) {
+    try {
+      expect(await write(c, { type: "renew", lease }, query), "lease");
+    } catch (error) {
       throw withOutcome(error, "unknown");
-    });
+    }
   }
-  const headers = { location: `${pathOf(call.target)}/${lease}` };
-  return jsonResponse({ lease, ttlMs }, { status: 201, headers });
+  const location = `${c.req.path}/${lease}`;
+  return c.json({ lease: idBody(lease), ttlMs }, 201, { location });
+});
+
+leases.define({
+  method: "get",
+  path: "/leases/{id}",
+  summary: "Returns the remaining time and the keys of a lease",
+  request: { params, query: readQuery },
+  responses: returns(
+    granted.extend({ remainingMs: z.number(), keys, keysBase64: binaryKeys }),
+  ),
+}, async (c) => {
+  const { id: lease } = c.req.valid("param");
+  const query = c.req.valid("query");
+  const { leases: [found] } = await read(c, { type: "leases", lease }, query);
+  if (found === undefined) throw noSuchLease(lease);
+  const { keys: [...keys], ttlMs } = found;
+  const { machine } = c.get("store");
+  const remainingMs = machine.remainingMs(lease, performance.now()) ?? 0;
+  return c.json({
+    lease: idBody(lease),
+    ttlMs,
+    remainingMs,
+    keys,
+    keysBase64: binaries(keys),
+  }, 200);
+});
+
+leases.define({
+  method: "post",
+  path: "/leases/{id}/keepalive",
+  summary: "Gives a lease its full time again",
+  request: {
+    params,
+    query: writeQuery,
+    body: { ...json(z.strictObject({}), "Nothing"), required: false },
+  },
+  responses: returns(granted),
+}, async (c) => {
+  const { id: lease } = c.req.valid("param");
+  // A retry must renew the lease again, so the `Idempotency-Key` is ignored.
+  const result = await write(c, { type: "renew", lease }, c.req.valid("query"));
+  const { ttlMs } = expect(result, "lease");
+  return c.json({ lease: idBody(lease), ttlMs }, 200);
+});
+
+leases.define({
+  method: "delete",
+  path: "/leases/{id}",
+  summary: "Ends a lease, and deletes its keys",
+  request: { params, query: writeQuery, headers: writeHeaders },
+  responses: returns(
+    z.object({ revision: z.int(), deleted: keys, deletedBase64: binaryKeys }),
+  ),
+}, async (c) => {
+  const revoke = { type: "revoke", lease: c.req.valid("param").id } as const;
+  const once = c.req.valid("header")["idempotency-key"];
+  const result = await write(c, revoke, c.req.valid("query"), once);
+  const { deleted: [...deleted], revision } = expect(result, "revoke");
+  return c.json({ revision, deleted, deletedBase64: binaries(deleted) }, 200);
+});
+
+refuseOtherMethods(leases);
+
+/** Most JSON parsers would round a larger number. */
+function idBody(lease: KvLeaseId): number | string {
+  return typeof lease === "bigint" ? `${lease}` : lease;
 }
 
-/** `GET /leases/{id}` */
-export async function getLease(store: KvStore, call: Call): Promise<Reply> {
-  const lease = leaseOf(call.path);
-  const query = parametersOf(call, READ_QUERY);
-  const question = { type: "leases", lease } as const;
-  const [answer, headers] = await store.read(call, query, question);
-  if (answer.type !== "leases") throw unexpected(answer.type);
-  const [found] = answer.leases;
-  if (found === undefined) throw noSuchLease(lease, headers);
-  const { keys, ttlMs } = found;
-  const remainingMs = store.machine.remainingMs(lease, performance.now()) ?? 0;
-  return jsonResponse({ lease, ttlMs, remainingMs, keys }, { headers });
-}
-
-/** `POST /leases/{id}/keepalive` */
-export async function renewLease(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const lease = leaseOf(call.path.slice(0, -KEEPALIVE.length));
-  const query = parametersOf(call, WRITE_QUERY);
-  refuseTags(call.request, call.env);
-  const body = await store.body(call, query);
-  if (body.length > 0) jsonOf(body, nothing, "renew the lease");
-  const ttlMs = await renew(store, call, query, lease);
-  return jsonResponse({ lease, ttlMs });
-}
-
-/** `DELETE /leases/{id}` */
-export async function revokeLease(
-  store: KvStore,
-  call: Call,
-): Promise<Reply> {
-  const lease = leaseOf(call.path);
-  const query = parametersOf(call, WRITE_QUERY);
-  refuseTags(call.request, call.env);
-  const result = await store.write(call, query, { type: "revoke", lease });
-  if (result.type === "noSuchLease") throw noSuchLease(lease);
-  if (result.type !== "revoke") throw unexpected(result.type);
-  const { deleted, revision } = result;
-  return jsonResponse({ revision, deleted });
-}
-
-/**
- * Renews a lease for its full duration. A retried request renews the lease
- * again, even if the request has the same `Idempotency-Key`.
- *
- * @returns The duration of the lease in milliseconds.
- * @throws {Problem} 404, if the lease does not exist.
- */
-async function renew(
-  store: KvStore,
-  call: Call,
-  query: ReadonlyMap<string, string>,
-  lease: number,
-): Promise<number> {
-  const command = { type: "renew", lease } as const;
-  const result = await store.write(call, query, command, null);
-  if (result.type === "noSuchLease") throw noSuchLease(lease);
-  if (result.type !== "lease") throw unexpected(result.type);
-  return result.ttlMs;
-}
-
-/**
- * Returns the id in `/leases/{id}`.
- *
- * @throws {Problem} 404, if no lease can have this id.
- */
-function leaseOf(path: string): number {
-  const text = path.slice("/leases/".length);
-  const id = /^[1-9]\d{0,15}$/.test(text) ? Number(text) : NaN;
-  if (Number.isSafeInteger(id)) return id;
-  throw new Problem(
-    404,
-    "noSuchLease",
-    `Cannot find the lease: its id is "${text}", expected 1 to ${Number.MAX_SAFE_INTEGER}`,
-  );
+function binaries(keys: readonly string[]): string[] | undefined {
+  if (keys.every((key) => key.isWellFormed())) return undefined;
+  return keys.map((key) => base64(keyToBytes(key)));
 }

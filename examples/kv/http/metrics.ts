@@ -3,7 +3,11 @@
  *
  * @module
  */
+import { codeOf } from "@balsa/raft/internal";
+import type { MiddlewareHandler } from "hono";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
+import { isOpen } from "./middleware.ts";
+import type { KvEnv } from "./routes.ts";
 
 /** Upper bounds of the duration buckets, in seconds. */
 const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];
@@ -34,20 +38,6 @@ export interface Reading {
   /** Description in the metrics output. */
   readonly help: string;
   readonly read: () => number;
-}
-
-/**
- * Requests that wait for other clients. Their duration does not show how fast
- * the server is.
- */
-const waiting = new WeakSet<Request>();
-
-/**
- * Leaves the duration of a request out of the metrics, because the request waits
- * for other clients.
- */
-export function ignoreDuration(request: Request): void {
-  waiting.add(request);
 }
 
 /** Counts the responses and collects the values of other components. */
@@ -98,22 +88,22 @@ export class Metrics {
     for (const reading of readings) observe(this.#server, reading);
   }
 
-  /** Counts the response to a request. */
-  count(request: Request, status: number, ms: number): void {
-    const { counts, labels } = this.#responses.get(request.method) ??
-      this.#others;
-    counts.set(status, (counts.get(status) ?? 0) + 1);
-    if (!waiting.has(request)) this.#durations.observe(labels, ms / 1_000);
-  }
-
   /**
-   * Counts an error response.
-   *
-   * @param code The `code` in the response. There is only a fixed set of codes.
+   * Counts and times the responses. Health checks are left out, or a failed one
+   * would look like the failed request of a client.
    */
-  countError(code: string): void {
-    this.#errors.inc({ code });
-  }
+  readonly middleware: MiddlewareHandler<KvEnv> = async (c, next) => {
+    if (isOpen(c.req.path)) return await next();
+    const startedAt = performance.now();
+    await next();
+    const { counts, labels } = this.#responses.get(c.req.method) ??
+      this.#others;
+    counts.set(c.res.status, (counts.get(c.res.status) ?? 0) + 1);
+    if (c.error !== undefined) this.#errors.inc({ code: codeOf(c.error) });
+    // The time that a client waits for a lock says nothing about the server.
+    if (c.get("isWaiting")) return;
+    this.#durations.observe(labels, (performance.now() - startedAt) / 1_000);
+  };
 
   /** Returns all metrics in the text format of Prometheus. */
   render(): Promise<string> {

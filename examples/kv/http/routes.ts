@@ -1,70 +1,157 @@
 /**
- * The routes of a group, and their handlers.
+ * What all routes are made of: their context, and a Hono app that validates and
+ * documents them.
  *
  * @module
  */
-import { runBatch } from "./batch.ts";
-import { deleteKey, getKey, listKeys, putKey, runTxn } from "./keys.ts";
+import { type AccessTokens, messageOf, Problem } from "@balsa/raft/internal";
+import { refuseInvalid } from "@balsa/raft/internal/admin";
 import {
-  getLease,
-  grantLease,
-  listLeases,
-  renewLease,
-  revokeLease,
-} from "./leases.ts";
-import { getLock, releaseLock, renewLock, takeLock } from "./locks.ts";
-import type { Reply } from "./replies.ts";
-import type { Call, KvStore } from "./store.ts";
-import { watch, watchMany } from "./watch_routes.ts";
+  OpenAPIHono,
+  type RouteConfig,
+  type RouteHandler,
+} from "@hono/zod-openapi";
+import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
+import type { H } from "hono/types";
+import * as z from "zod";
+import { parseJson } from "../util/json.ts";
+import type { BodyReader } from "./body.ts";
+import type { GroupStores } from "./group_stores.ts";
+import type { RequestEnv } from "./listen.ts";
+import { type KvStore, redirectToLeader } from "./store.ts";
+import { queryOf, targetOf } from "./target.ts";
+import type { Watches } from "./watch.ts";
 
-/** Handles a request to a group. */
-export type StoreHandler = (
-  store: KvStore,
-  call: Call,
-) => Reply | Promise<Reply>;
+/** What all requests to a member share. */
+export interface Services {
+  readonly groups: GroupStores;
+  readonly bodies: BodyReader;
+  readonly watches: Watches;
+  readonly tokens: AccessTokens;
+  /** The names of this server, in lower case. */
+  readonly hostNames: ReadonlySet<string>;
+  /** Aborts when the server begins to close. */
+  readonly closing: AbortSignal;
+}
 
-/** The handler of each method. The GET handler also responds to HEAD. */
-export type Handlers<H> = readonly (readonly [method: string, handler: H])[];
+/** The bindings and variables of a request. */
+export interface KvEnv {
+  Bindings: RequestEnv & Services;
+  Variables: {
+    /** The group in the path, or the first group. */
+    store: KvStore;
+    /** The body of a route that declares one. */
+    body: Uint8Array<ArrayBuffer>;
+    /** True if the request waits for other clients. */
+    isWaiting?: boolean;
+  };
+}
 
-/** The handlers of `/kv/{key}`. */
-const KEY_HANDLERS: Handlers<StoreHandler> = [
-  ["GET", getKey],
-  ["PUT", putKey],
-  ["DELETE", deleteKey],
-];
+export type KvContext = Context<KvEnv>;
 
-/**
- * The routes of a group. The first matching route wins. `/kv/*` also matches
- * `/kv`, so `/kv` must come first. The same applies to `/leases`.
- */
-export const ROUTES: readonly (readonly [string, Handlers<StoreHandler>])[] = [
-  ["/kv", [["GET", listKeys]]],
-  ["/kv/*", KEY_HANDLERS],
-  ["/txn", [["POST", runTxn]]],
-  ["/batch", [["POST", runBatch]]],
-  ["/watch", [["GET", watch]]],
-  ["/watches", [["POST", watchMany]]],
-  ["/leases", [["GET", listLeases], ["POST", grantLease]]],
-  ["/leases/:id/keepalive", [["POST", renewLease]]],
-  ["/leases/*", [["GET", getLease], ["DELETE", revokeLease]]],
-  // The name of a lock may contain slashes.
-  ["/locks/:name{.+}/keepalive", [["POST", renewLock]]],
-  ["/locks/*", [["GET", getLock], ["POST", takeLock], ["DELETE", releaseLock]]],
-];
+interface BodyLimit {
+  /** Default: the length of the longest value that clients may write. */
+  readonly maxBytes?: number;
+  /** Maximum number of fields, objects and lists in JSON. Default: 10,000. */
+  readonly maxParts?: number;
+}
 
-const KEY_METHODS: ReadonlyMap<string, StoreHandler> = new Map(KEY_HANDLERS);
+/** A route of `@hono/zod-openapi` with limits for its body. */
+interface Route extends Omit<RouteConfig, "middleware"> {
+  /** The regular expression of the path parameter, if it may contain slashes. */
+  readonly pattern?: string;
+  readonly limits?: BodyLimit;
+}
 
-/**
- * Returns the handler for `/kv/{key}`, `/txn` or `/batch`, and `undefined` for
- * other requests. These three routes get most requests. They skip the router,
- * because routing would take longer than responding.
- */
-export function frequentHandler(
-  method: string,
-  path: string,
-): StoreHandler | undefined {
-  if (path.startsWith("/kv/")) return KEY_METHODS.get(method);
-  if (method !== "POST") return undefined;
-  if (path === "/txn") return runTxn;
-  return path === "/batch" ? runBatch : undefined;
+/** The routes of one resource. */
+export class Routes extends OpenAPIHono<KvEnv> {
+  readonly #middleware: readonly MiddlewareHandler<KvEnv>[];
+
+  /**
+   * @param middleware Runs before each handler. Unlike `use()`, it runs neither
+   *   for a wrong method nor for other routes below the same prefix.
+   */
+  constructor(...middleware: MiddlewareHandler<KvEnv>[]) {
+    super();
+    this.#middleware = middleware;
+  }
+
+  /**
+   * Adds a route like `openapi()`, whose validators do not fit a store: they lose
+   * bytes that are not UTF-8, refuse the content type of `curl -d`, and read bodies
+   * of any size.
+   */
+  define<const R extends Route & RouteConfig>(
+    route: R,
+    handler: RouteHandler<R, KvEnv>,
+  ): void {
+    const { limits, pattern, ...documented }: Route = route;
+    this.openAPIRegistry.registerPath({
+      security: [{ token: [] }],
+      ...documented,
+    });
+    const parameter = pattern === undefined ? ":$1" : `:$1{${pattern}}`;
+    const path = route.path.replace(/\{(\w+)\}/, parameter);
+    const body = route.request?.body;
+    const steps = [...this.#middleware, validateHead(route)];
+    if (body !== undefined) steps.push(validateBody(body, limits));
+    const all: H[] = [...steps, handler];
+    this.on([route.method], [path], ...all);
+  }
+}
+
+function validateHead({ request = {} }: Route): MiddlewareHandler<KvEnv> {
+  const { headers, params, query = z.strictObject({}) } = request;
+  const names = headers instanceof z.ZodObject
+    ? Object.keys(headers.shape)
+    : [];
+  return (c, next) => {
+    if (params) validate(c, "param", params, c.req.param());
+    validate(c, "query", query, queryOf(targetOf(c.req.raw, c.env)));
+    if (headers instanceof z.ZodObject) {
+      const sent: Record<string, string | undefined> = {};
+      for (const name of names) sent[name] = c.req.header(name);
+      validate(c, "header", headers, sent);
+    }
+    return next();
+  };
+}
+
+function validateBody(
+  declared: NonNullable<NonNullable<Route["request"]>["body"]>,
+  { maxBytes, maxParts }: BodyLimit = {},
+): MiddlewareHandler<KvEnv> {
+  const content = declared.content["application/json"];
+  const schema = content && "schema" in content ? content.schema : undefined;
+  return async (c, next) => {
+    // A client that is redirected need not send its body twice.
+    if (c.req.query("forward") === "no") redirectToLeader(c);
+    const body = await c.env.bodies.read(c.req.raw, maxBytes);
+    c.set("body", body);
+    if (schema instanceof z.ZodType) {
+      const isOmitted = body.length === 0 && declared.required === false;
+      validate(c, "json", schema, isOmitted ? {} : jsonOf(body, maxParts));
+    }
+    await next();
+  };
+}
+
+function validate(
+  c: KvContext,
+  target: keyof ValidationTargets,
+  schema: z.ZodType,
+  input: unknown,
+): void {
+  const result = schema.safeParse(input);
+  if (result.success) c.req.addValidatedData(target, Object(result.data));
+  else refuseInvalid({ success: false, error: result.error, target }, c);
+}
+
+function jsonOf(body: Uint8Array, maxParts?: number): unknown {
+  try {
+    return parseJson(body, maxParts);
+  } catch (error) {
+    const why = `it is not valid JSON: ${messageOf(error)}`;
+    throw new Problem(400, "badRequest", `Cannot read the body: ${why}`);
+  }
 }

@@ -1,6 +1,5 @@
 /**
- * A group as the HTTP handlers use it: reads and writes with the options of a
- * request.
+ * Reads and writes a group with the options of a request.
  *
  * @module
  */
@@ -11,57 +10,32 @@ import {
   RaftError,
   type RaftGroup,
   type ReadConsistency,
-  type ReadOptions,
 } from "@balsa/raft";
+import { Problem } from "@balsa/raft/internal";
 import {
   type KvAnswer,
   KvBatcher,
   type KvCommand,
+  type KvItem,
   type KvMachine,
   type KvQuery,
   type KvResult,
 } from "@balsa/raft/machines/kv";
-import type { Catalog } from "@balsa/raft/catalog";
-import type { BodyReader } from "./body.ts";
 import { SCHEME } from "../config/config.ts";
-import type { RequestEnv } from "./listen.ts";
-import {
-  addressTo,
-  clusterOf,
-  findMismatch,
-  MISDIRECTED,
-  nameOf,
-} from "./receiver.ts";
-import { compacted, Problem, sizeOf, storeFull } from "./replies.ts";
-import {
-  choiceOf,
-  headerOf,
-  type IdempotencyKey,
-  idempotencyKeyOf,
-  queryOf,
-} from "./request.ts";
-import type { Watches } from "./watch.ts";
+import { expect, storeFull } from "./problems.ts";
+import { addressTo } from "./receiver.ts";
+import type { KvContext } from "./routes.ts";
+import type { IdempotencyKey } from "./schemas.ts";
+import { targetOf } from "./target.ts";
 
 /** The group of a KV server. */
 export type KvGroup = RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
 
-/** A request to a group. */
-export interface Call {
-  readonly request: Request;
-  readonly env: RequestEnv | undefined;
-  /** The path and query as the client sent them. */
-  readonly target: string;
-  /** The number of the group. */
-  readonly group: number;
-  /** The path without the prefix of the group. */
-  readonly path: string;
+/** The query parameters that say where and how a request is served. */
+export interface Serving {
+  readonly forward?: "yes" | "no" | undefined;
+  readonly consistency?: ReadConsistency | undefined;
 }
-
-/** Query parameters that every read accepts. */
-export const READ_QUERY: readonly string[] = ["consistency", "forward"];
-
-/** Query parameters that every write accepts. */
-export const WRITE_QUERY: readonly string[] = ["forward"];
 
 /**
  * Stale reads within this time share one status, because building a status
@@ -69,121 +43,22 @@ export const WRITE_QUERY: readonly string[] = ["forward"];
  */
 const MAX_STATUS_AGE_MS = 1;
 
-const NO_HEADERS: Readonly<Record<string, string>> = {};
-
-/** The status of a member, and the time at which it was taken. */
-interface TimedStatus {
-  readonly status: GroupStatus;
-  readonly takenAt: number;
-}
-
-/** Dependencies of {@linkcode KvStore}. */
-export interface KvStoreOptions {
-  readonly group: KvGroup;
-  /** The member's machine. Reports changes and the remaining time of leases. */
-  readonly machine: KvMachine;
-  /** Returns the catalog of this member's host. */
-  readonly catalog: () => Catalog<KvGroup>;
-  /** All groups of this member, by their numbers. */
-  readonly groups: ReadonlyMap<number, KvStore>;
-  readonly bodies: BodyReader;
-  readonly watches: Watches;
-  /** Aborts when the server begins to close. */
-  readonly closing: AbortSignal;
-  /** How long a request waits for a leader and a quorum, in milliseconds. */
-  readonly timeoutMs: number;
-  /** Returns false if the token of a call is not valid any more. */
-  readonly isAllowed: (call: Call) => boolean;
-  /** Name of the deployment, if known. */
-  readonly deployment?: string | undefined;
-}
-
-/** Reads and writes one group for the HTTP handlers. */
+/** This process's member of a group. */
 export class KvStore {
   readonly group: KvGroup;
+  /** Reports changes and the remaining time of leases. */
   readonly machine: KvMachine;
-  readonly groups: ReadonlyMap<number, KvStore>;
-  readonly watches: Watches;
-  readonly closing: AbortSignal;
+  /** How long a request waits for a leader and a quorum, in milliseconds. */
   readonly timeoutMs: number;
-  readonly deployment: string | undefined;
-  readonly isAllowed: (call: Call) => boolean;
   readonly #batcher: KvBatcher;
-  readonly #bodies: BodyReader;
-  readonly #catalog: () => Catalog<KvGroup>;
-  /** The status for stale reads. */
-  #status: TimedStatus;
+  #status: { readonly status: GroupStatus; readonly takenAt: number };
 
-  /** Uses the member of the group that runs in this process. */
-  constructor(options: KvStoreOptions) {
-    this.group = options.group;
-    this.machine = options.machine;
-    this.groups = options.groups;
-    this.watches = options.watches;
-    this.closing = options.closing;
-    this.timeoutMs = options.timeoutMs;
-    this.deployment = options.deployment;
-    this.isAllowed = options.isAllowed;
-    const { group, timeoutMs } = options;
+  constructor(group: KvGroup, machine: KvMachine, timeoutMs: number) {
+    this.group = group;
+    this.machine = machine;
+    this.timeoutMs = timeoutMs;
     this.#batcher = new KvBatcher(group, { timeoutMs });
-    this.#bodies = options.bodies;
-    this.#catalog = options.catalog;
     this.#status = { status: group.status(), takenAt: -Infinity };
-  }
-
-  /** The catalog of the groups. Its own group is the first group. */
-  get catalog(): Catalog<KvGroup> {
-    return this.#catalog();
-  }
-
-  /** The id of the cluster. */
-  get cluster(): string {
-    return clusterOf(
-      this.catalog.member.status().conf.clusterId,
-      this.deployment,
-    );
-  }
-
-  /** The name of this member in the parameter `receiver`. */
-  get name(): string {
-    return nameOf({ id: this.group.id, cluster: this.cluster });
-  }
-
-  /** @throws {Problem} 421, if a request is for another member. */
-  checkReceiver(receiver: string): void {
-    const who = findMismatch(receiver, this.name);
-    if (who === undefined) return;
-    throw new Problem(
-      MISDIRECTED,
-      "wrongMember",
-      `Cannot serve a request for member ${
-        Number.parseInt(receiver, 10)
-      }: it has reached ${who}; give each member its own address with --advertise`,
-    );
-  }
-
-  /**
-   * Proposes a command. With `forward=no`, a follower redirects the client to
-   * the leader instead.
-   *
-   * @param once By default the `Idempotency-Key` of the request. `null` for a
-   * command that must be applied each time.
-   */
-  async write(
-    call: Call,
-    query: ReadonlyMap<string, string>,
-    command: KvCommand,
-    once: IdempotencyKey | null = keyOfCall(call),
-  ): Promise<KvResult> {
-    const forward = isForwarded(query);
-    const result =
-      await (forward
-        ? this.#submit(command, { forward, once })
-        : orRedirect(this, call.target, () =>
-          this.#submit(command, { forward, once })));
-    if (result.type === "full") throw storeFull();
-    reserve(call, sizeOf(result), "unknown");
-    return result;
   }
 
   /**
@@ -193,118 +68,132 @@ export class KvStore {
    */
   async propose(
     command: KvCommand,
-    { once = null }: { readonly once?: IdempotencyKey | null } = {},
+    once?: IdempotencyKey,
+    forward = true,
   ): Promise<KvResult> {
-    const result = await this.#submit(command, { forward: true, once });
+    const { group, timeoutMs } = this;
+    let result: KvResult;
+    if (once !== undefined) {
+      const { afterIndex, client, sequence } = once;
+      const options = { afterIndex, forward, sequence, timeoutMs };
+      ({ result } = await group.session(client).propose(command, options));
+    } else if (forward && command.type !== "batch") {
+      result = await this.#batcher.propose(command);
+    } else ({ result } = await group.propose(command, { forward, timeoutMs }));
     if (result.type === "full") throw storeFull();
     return result;
   }
 
-  #submit(
-    command: KvCommand,
-    { forward, once }: {
-      readonly forward: boolean;
-      readonly once: IdempotencyKey | null;
-    },
-  ): Promise<KvResult> {
-    if (once === null && forward && command.type !== "batch") {
-      return this.#batcher.propose(command);
-    }
-    const { group, timeoutMs } = this;
-    const committed = once === null
-      ? group.propose(command, { forward, timeoutMs })
-      : group.session(once.client)
-        .propose(command, {
-          forward,
-          timeoutMs,
-          sequence: once.sequence,
-          afterIndex: once.afterIndex,
-        });
-    return committed.then(({ result }) => result);
-  }
-
-  /**
-   * Answers a query with the consistency that the request asks for. With
-   * `forward=no`, a follower redirects the client to the leader instead.
-   *
-   * A member that is behind may not have reached the requested revision yet. A
-   * stale read of such a revision becomes a linearizable one.
-   *
-   * @returns The answer, and headers that tell how recent it is.
-   * @throws {Problem} 410 or 400, if the revision of the query cannot be read.
-   */
-  async read(
-    call: Call,
-    query: ReadonlyMap<string, string>,
-    question: KvQuery,
-  ): Promise<[KvAnswer, Readonly<Record<string, string>>]> {
-    const forward = isForwarded(query);
-    const consistency: ReadConsistency = choiceOf(
-      query,
-      "consistency",
-      "linearizable",
-      "lease",
-      "stale",
-    );
-    const status = consistency === "linearizable" ? null : this.#recentStatus();
-    const { timeoutMs } = this;
-    const options = { consistency, forward, timeoutMs };
-    let answer = await this.#query(call, question, options);
-    if (answer.type === "future" && consistency === "stale") {
-      answer = await this.#query(call, question, {
-        ...options,
-        consistency: "linearizable",
-      });
-    }
-    if (answer.type === "compacted") throw compacted(answer.oldest);
-    if (answer.type === "future") throw future(answer.revision);
-    reserve(call, sizeOf(answer));
-    return [answer, status === null ? NO_HEADERS : freshnessHeaders(status)];
-  }
-
-  #query(call: Call, query: KvQuery, options: ReadOptions): Promise<KvAnswer> {
-    const { group } = this;
-    return options.forward === true || options.consistency === "stale"
-      ? group.read(query, options)
-      : orRedirect(this, call.target, () => group.read(query, options));
-  }
-
-  #recentStatus(): TimedStatus {
+  /** Returns a recent status, and the time at which it was taken. */
+  recentStatus(): { readonly status: GroupStatus; readonly takenAt: number } {
     const now = performance.now();
     if (now - this.#status.takenAt > MAX_STATUS_AGE_MS) {
       this.#status = { status: this.group.status(), takenAt: now };
     }
     return this.#status;
   }
+}
 
-  /**
-   * Reads the request body. With `forward=no`, a follower redirects the client
-   * to the leader without reading the body.
-   *
-   * @param mostBytes Maximum length. Default: the maximum length of a value.
-   */
-  body(
-    { env, request, target }: Call,
-    query: ReadonlyMap<string, string>,
-    mostBytes?: number,
-  ): Promise<Uint8Array> {
-    if (!isForwarded(query)) refuseFollower(this, target);
-    return this.#bodies.read(request, env, mostBytes);
+/**
+ * Proposes a command to the request's group.
+ *
+ * @param once The `Idempotency-Key`. Without it, each request is applied.
+ */
+export async function write(
+  c: KvContext,
+  command: KvCommand,
+  { forward }: Serving,
+  once?: IdempotencyKey,
+): Promise<KvResult> {
+  const propose = () => c.get("store").propose(command, once, forward !== "no");
+  const result = await (forward === "no" ? onLeader(c, propose) : propose());
+  // A batch reserves the exact size of its response.
+  if (result.type !== "batch") reserve(c, sizeOf(result), "unknown");
+  return result;
+}
+
+/**
+ * Answers a query, and reserves memory for the response. If the read is not
+ * linearizable, the headers of the response tell how recent the answer is.
+ *
+ * @throws {Problem} 410 or 400, if the revision of the query cannot be read.
+ */
+export async function read<Query extends KvQuery>(
+  c: KvContext,
+  query: Query,
+  serving: Serving,
+): Promise<Extract<KvAnswer, { type: Query["type"] }>> {
+  const { consistency = "linearizable" } = serving;
+  // With a status from before the read, the data is at least as new as the
+  // headers say.
+  const before = consistency === "linearizable"
+    ? undefined
+    : c.get("store").recentStatus();
+  const answer = await ask(c, query, serving);
+  if (before !== undefined) {
+    const { status: { appliedIndex, staleMs }, takenAt } = before;
+    c.header("balsa-applied", `${appliedIndex}`);
+    if (staleMs !== null) {
+      const ageMs = Math.ceil(staleMs + performance.now() - takenAt);
+      c.header("balsa-age-ms", `${ageMs}`);
+    }
+  }
+  reserve(c, sizeOf(answer));
+  return answer;
+}
+
+/** Like {@linkcode read}, for an answer that is not the whole response. */
+export async function ask<Query extends KvQuery>(
+  c: KvContext,
+  query: Query,
+  { consistency = "linearizable", forward }: Serving = {},
+): Promise<Extract<KvAnswer, { type: Query["type"] }>> {
+  const { group, timeoutMs } = c.get("store");
+  const options = { consistency, forward: forward !== "no", timeoutMs };
+  const answer =
+    await (options.forward || consistency === "stale"
+      ? group.read(query, options)
+      : onLeader(c, () => group.read(query, options)));
+  // A member that is behind may not have reached the revision yet.
+  if (answer.type === "future" && consistency === "stale") {
+    return await ask(c, query, { forward });
+  }
+  return expect<KvAnswer, Query["type"]>(answer, query.type);
+}
+
+/** Runs `work` if this member leads, and redirects to the leader otherwise. */
+async function onLeader<T>(c: KvContext, work: () => Promise<T>): Promise<T> {
+  redirectToLeader(c);
+  try {
+    return await work();
+  } catch (error) {
+    // A redirect means that the write was not appended. Send one only if that
+    // is certain.
+    if (isRaftError(error, "notLeader") && error.outcome !== "unknown") {
+      redirectToLeader(c);
+    }
+    throw error;
   }
 }
 
 /**
- * Returns the headers that tell how recent the result of a read is. The caller
- * must take the status before the read starts. Then the data is at least as new
- * as the headers say. The age includes the duration of the read.
+ * Does nothing if this member leads, or if the leader's address is unknown.
+ *
+ * @throws {Problem} 307.
  */
-function freshnessHeaders(
-  { status: { appliedIndex, staleMs }, takenAt }: TimedStatus,
-): Record<string, string> {
-  const applied = `${appliedIndex}`;
-  if (staleMs === null) return { "balsa-applied": applied };
-  const ageMs = Math.ceil(staleMs + performance.now() - takenAt);
-  return { "balsa-applied": applied, "balsa-age-ms": `${ageMs}` };
+export function redirectToLeader(c: KvContext): void {
+  const { leader: id, members, role } = c.get("store").group.status();
+  const address = members.find((member) => member.id === id)?.clientAddress;
+  if (role === "leader" || id === null || !address) return;
+  const { cluster } = c.env.groups;
+  const target = addressTo(targetOf(c.req.raw, c.env), { id, cluster });
+  const scheme = SCHEME.test(address) ? "" : "http://";
+  throw new Problem(
+    307,
+    "notLeader",
+    `Cannot serve the request here: member ${id} is the leader`,
+    { headers: { location: `${scheme}${address}${target}` } },
+  );
 }
 
 /**
@@ -314,11 +203,11 @@ function freshnessHeaders(
  * @throws {RaftError} `overloaded`, if clients leave too many bytes unread.
  */
 export function reserve(
-  { env }: Call,
+  c: KvContext,
   bytes: number,
   outcome?: ProposalOutcome,
 ): void {
-  if (env?.reserve?.(bytes) !== false) return;
+  if (c.env.reserve?.(bytes) !== false) return;
   throw new RaftError(
     "overloaded",
     `Cannot send the response: it has ${bytes} bytes, and clients have left too many other responses unread`,
@@ -326,89 +215,38 @@ export function reserve(
   );
 }
 
-/**
- * Returns the `Idempotency-Key` of a call, or `null`.
- *
- * @throws {Problem} 400, if it is malformed.
- */
-export function keyOfCall({ env, request }: Call): IdempotencyKey | null {
-  const header = headerOf(request, env, "idempotency-key");
-  return idempotencyKeyOf(header) ?? null;
-}
-
-/** Returns the query parameters of a call. */
-export function parametersOf(
-  { target }: Call,
-  known: readonly string[],
-): ReadonlyMap<string, string> {
-  return queryOf(target, known);
-}
-
-/**
- * Returns true if a follower may forward the request to the leader instead of
- * redirecting the client.
- */
-function isForwarded(query: ReadonlyMap<string, string>): boolean {
-  return choiceOf(query, "forward", "yes", "no") === "yes";
-}
-
-/** Runs `work` if this member leads, and redirects to the leader otherwise. */
-async function orRedirect<T>(
-  store: KvStore,
-  target: string,
-  work: () => Promise<T>,
-): Promise<T> {
-  refuseFollower(store, target);
-  try {
-    return await work();
-  } catch (error) {
-    // A redirect means that the write was not appended. Send one only if that
-    // is certain.
-    if (isRaftError(error, "notLeader") && error.outcome !== "unknown") {
-      refuseFollower(store, target);
-    }
-    throw error;
+/** Returns the approximate size of the response with this content, in bytes. */
+function sizeOf(content: KvAnswer | KvResult): number {
+  switch (content.type) {
+    case "get":
+      return content.item?.value.length ?? 0;
+    case "list":
+      return content.items.reduce((sum, item) => sum + jsonSize(item), 0);
+    case "txn":
+      return content.results.reduce(
+        (sum, result) =>
+          sum +
+          (result.type === "get" && result.item !== null
+            ? jsonSize(result.item)
+            : 0),
+        0,
+      );
+    case "leases":
+      return content.leases.reduce((sum, { keys }) => sum + textSize(keys), 0);
+    case "leaseIds":
+      return content.leases.join().length;
+    case "revoke":
+      return textSize(content.deleted);
+    default:
+      return 0;
   }
 }
 
-/**
- * Returns the URL of a path on another member.
- *
- * @param address The `clientAddress` of the member. It begins with `https://`
- *   if the member uses TLS.
- */
-function urlOf(address: string, target: string): string {
-  return `${SCHEME.test(address) ? "" : "http://"}${address}${target}`;
+/** Returns the size of an item in JSON, with its value in base64. */
+function jsonSize({ key, value }: KvItem): number {
+  return key.length + Math.ceil(value.length * 4 / 3);
 }
 
-/**
- * Redirects the client to the leader. Does nothing if this member leads or the
- * leader's address for clients is unknown.
- */
-function refuseFollower(store: KvStore, target: string): void {
-  const status = store.group.status();
-  if (status.role === "leader") return;
-  const leader = status.members.find(({ id }) => id === status.leader);
-  const address = leader?.clientAddress ?? null;
-  if (leader === undefined || address === null) return;
-  const receiver = { id: leader.id, cluster: store.cluster };
-  throw new Problem(
-    307,
-    "notLeader",
-    `Cannot serve the request here: member ${leader.id} is the leader`,
-    { headers: { location: urlOf(address, addressTo(target, receiver)) } },
-  );
-}
-
-/**
- * Returns the error for a revision that the store has not reached.
- *
- * @param revision The revision of the store.
- */
-export function future(revision: number): Problem {
-  return new Problem(
-    400,
-    "futureRevision",
-    `Cannot read the revision: the store is at revision ${revision}`,
-  );
+function textSize(texts: readonly string[]): number {
+  return texts.reduce((sum, text) => sum + text.length, 0);
 }

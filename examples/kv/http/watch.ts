@@ -3,11 +3,15 @@
  *
  * @module
  */
-import { sleep } from "@balsa/raft/internal";
+import {
+  NOT_CACHED,
+  type Problem,
+  sleep,
+  unavailable,
+} from "@balsa/raft/internal";
 import type { KvMachine, KvWatchFilter } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import { nextTask } from "../util/pause.ts";
-import { NOT_CACHED, type Problem, unavailable } from "./replies.ts";
 import { EventEncoder, eventText } from "./watch_events.ts";
 import type { Selection } from "./watch_selection.ts";
 
@@ -217,7 +221,11 @@ export class Watches {
         watcher = {
           feed: this.#feeds.get(machine) ?? this.#begin(machine),
           controller,
-          filter: { ...filter, selects: filter.many?.selection.selects },
+          filter: filter.many === undefined ? filter : {
+            ...filter,
+            locks: true,
+            selects: filter.many.selection.selects,
+          },
           filterText: JSON.stringify([filter.key, filter.prefix]),
           newest: machine.revision,
           last,

@@ -10,7 +10,7 @@ import type {
   KvWatchFilter,
 } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
-import { base64 } from "./replies.ts";
+import { base64, binary, holderBody, lockOf } from "./schemas.ts";
 
 /** Approximate number of bytes that are encoded in one step. */
 const STEP_BYTES = 256 << 10;
@@ -104,9 +104,15 @@ function encodeRevisions(
 }
 
 function changeBody(change: KvChange): unknown {
-  if (change.type === "delete") return change;
-  const { item: { key, value }, type } = change;
-  return { type, key, value: base64(value) };
+  const { key } = change.type === "put" ? change.item : change;
+  const name = lockOf(key);
+  if (name !== undefined) {
+    return change.type === "put"
+      ? { type: "acquire", ...holderBody(change.item) }
+      : { type: "release", name };
+  }
+  const value = change.type === "put" ? base64(change.item.value) : undefined;
+  return { type: change.type, key, keyBase64: binary(key), value };
 }
 
 /** Formats one event. A client continues after the last `id` it received. */

@@ -3,114 +3,155 @@
  *
  * @module
  */
-import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "../client/format.ts";
-import { isKvKey, KV_LIMITS, type KvMachine } from "@balsa/raft/machines/kv";
-import { Buffer } from "node:buffer";
+import { Problem } from "@balsa/raft/internal";
+import { json, refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
+import { type KvMachine, lockKey } from "@balsa/raft/machines/kv";
 import * as z from "zod";
-import { compacted, Problem, type Reply, withOutcome } from "./replies.ts";
-import { headerOf, integerOf, jsonOf, prefixOf } from "./request.ts";
-import { type Call, future, type KvStore, parametersOf } from "./store.ts";
+import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "../client/format.ts";
+import { tokenCheck, withStore } from "./middleware.ts";
+import { compacted, future, withOutcome } from "./problems.ts";
+import { type KvContext, Routes } from "./routes.ts";
+import { anyKey, integer, name, prefix } from "./schemas.ts";
+import { ask } from "./store.ts";
 import { WATCH_HEADERS } from "./watch.ts";
 import { type SelectedKeys, Selection } from "./watch_selection.ts";
 
-const WATCH_QUERY = ["prefix", "key", "from"];
 /** Length of a request without its watches. */
 const FRAME_BYTES = 64;
-/** An object and three fields for each watch, and the list around them. */
-const MAX_PARTS = 4 * MAX_WATCH_COUNT + 3;
 
-const watchesSchema = z.strictObject({
-  watches: z.array(z.strictObject({
-    key: z.string().optional(),
-    prefix: z.string().optional(),
-    // A wrong number must only end its own watch. JSON turns NaN into `null`.
-    from: z.number().nullish(),
-  })).min(1).max(MAX_WATCH_COUNT),
+const selected = z.strictObject({
+  key: z.string().optional(),
+  prefix: z.string().optional(),
+  lock: z.string().optional().describe("Watches who holds this lock"),
+});
+/** These checks come later, because a wrong watch must not end the others. */
+const checked = z.object({
+  key: anyKey("badKey").optional(),
+  prefix: prefix.optional(),
+  lock: name.optional(),
+}).refine(
+  ({ key, lock, prefix }) =>
+    [key, lock, prefix].filter((one) => one !== undefined).length <= 1,
+  "expected only one of key, prefix and lock",
+);
+// A wrong number must only end its own watch. JSON turns NaN into `null`.
+const requested = selected.extend({ from: z.number().nullish() });
+const responses = streams("text/event-stream");
+
+export const watches: Routes = new Routes(withStore);
+
+watches.define({
+  method: "get",
+  path: "/watch",
+  summary: "Streams the changes of a key, a prefix, all keys or a lock",
+  request: {
+    query: selected.extend({
+      from: integer().optional().describe("Begins after this revision"),
+    }),
+    headers: z.object({
+      "last-event-id": z.string().regex(/^\d{0,15}$/, "expected a revision")
+        .optional().describe("Takes precedence over `from`"),
+    }),
+  },
+  responses,
+}, async (c) => {
+  const { from, ...keys } = c.req.valid("query");
+  const lastId = c.req.valid("header")["last-event-id"];
+  const known = lastId ? Number(lastId) : from;
+  const { machine } = c.get("store");
+  const wrong = problemOfKeys(keys);
+  if (wrong !== undefined) throw wrong;
+  await catchUp(c, [known]);
+  const problem = problemOfStart(known, machine);
+  if (problem !== undefined) throw problem;
+  if (c.req.method === "HEAD") return c.body(null, 200, WATCH_HEADERS);
+  const filter = { ...filterOf(keys), isAllowed: tokenCheck(c) };
+  return c.env.watches.open(machine, filter, known ?? machine.revision);
 });
 
-type Requested = z.infer<typeof watchesSchema>["watches"][number];
-
-/** `GET /watch` */
-export async function watch(store: KvStore, call: Call): Promise<Reply> {
-  const query = parametersOf(call, WATCH_QUERY);
-  const { machine, watches } = store;
-  const key = query.get("key");
-  const prefix = prefixOf(query, "prefix");
-  const problem = problemOfKeys({ key, prefix });
-  if (problem !== undefined) throw problem;
-  const known = lastEventOf(call) ?? integerOf(query, "from");
-  const consistency = known === undefined ? "linearizable" : "stale";
-  let newest = await currentRevision(store, call, consistency);
-  const last = known ?? newest;
-  if (last > newest) {
-    // Either this member is behind, or the client has seen the event in another
-    // cluster, which was at the same address before.
-    newest = await currentRevision(store, call, "linearizable");
-    if (last > newest) throw future(newest);
-  }
-  if (last < machine.oldestRevision) throw compacted(machine.oldestRevision);
-  const isAllowed = () => store.isAllowed(call);
-  return call.request.method === "HEAD"
-    ? new Response(null, { headers: WATCH_HEADERS })
-    : watches.open(machine, { key, prefix, isAllowed }, last);
-}
-
-/** `POST /watches`: many watches in one stream. */
-export async function watchMany(store: KvStore, call: Call): Promise<Reply> {
-  const query = parametersOf(call, []);
-  const { machine } = store;
-  const body = await store.body(call, query, MAX_WATCHES_BYTES + FRAME_BYTES);
-  const { watches } = jsonOf(body, watchesSchema, "watch", MAX_PARTS);
-  const isKnown = watches.every(({ from }) =>
-    from !== undefined && (from ?? 0) <= machine.revision
-  );
-  await currentRevision(store, call, isKnown ? "stale" : "linearizable")
-    .catch((error) => {
-      throw withOutcome(error, "notAppended");
-    });
+watches.define({
+  method: "post",
+  path: "/watches",
+  summary: "Streams the changes of many watches over one connection",
+  limits: {
+    maxBytes: MAX_WATCHES_BYTES + FRAME_BYTES,
+    // An object and three fields for each watch, and the list around them.
+    maxParts: 4 * MAX_WATCH_COUNT + 3,
+  },
+  request: {
+    body: json(
+      z.strictObject({
+        watches: z.array(requested).min(1).max(MAX_WATCH_COUNT),
+      }),
+      "The watches",
+    ),
+  },
+  responses,
+}, async (c) => {
+  const { watches } = c.req.valid("json");
+  await catchUp(c, watches.map(({ from }) => from)).catch((error) => {
+    throw withOutcome(error, "notAppended");
+  });
+  const { machine } = c.get("store");
   const { revision: newest } = machine;
   const accepted: SelectedKeys[] = [];
   const refused: unknown[] = [];
   for (const [at, one] of watches.entries()) {
-    const problem = problemOfKeys(one) ?? problemOfStart(one, machine);
+    const problem = problemOfKeys(one) ?? problemOfStart(one.from, machine);
     if (problem === undefined) {
-      accepted.push({ ...one, from: one.from ?? newest });
+      accepted.push({ ...filterOf(one), from: one.from ?? newest });
     } else {
       const { code, details, message } = problem;
       refused.push({ watch: at, error: { code, message, ...details } });
     }
   }
   const last = accepted.reduce((low, { from }) => Math.min(low, from), newest);
-  return store.watches.open(
-    machine,
-    {
-      isAllowed: () => store.isAllowed(call),
-      many: { selection: new Selection(accepted), bytes: body.length },
-    },
-    last,
-    { newest, refused },
+  const selection = new Selection(accepted);
+  const many = { selection, bytes: c.get("body").length };
+  const filter = { many, isAllowed: tokenCheck(c) };
+  return c.env.watches.open(machine, filter, last, { newest, refused });
+});
+
+refuseOtherMethods(watches);
+
+/**
+ * Waits until this member has all acknowledged writes, unless it has reached the
+ * start of each watch. A start that is still ahead afterwards comes from another
+ * cluster, which was at the same address before.
+ *
+ * @throws {RaftError} If this member cannot answer reads, for example because it
+ *   is a witness.
+ */
+async function catchUp(
+  c: KvContext,
+  starts: readonly (number | null | undefined)[],
+): Promise<void> {
+  const { revision } = c.get("store").machine;
+  const isKnown = starts.every((from) =>
+    from !== undefined && (from ?? 0) <= revision
   );
+  const consistency = isKnown ? "stale" : "linearizable";
+  await ask(c, { type: "lock", name: "any" }, { consistency });
 }
 
-function problemOfKeys({ key, prefix }: Requested): Problem | undefined {
-  if (key !== undefined && prefix !== undefined) {
-    return badWatch("expected key or prefix, not both");
-  }
-  if (Buffer.byteLength(prefix ?? "") > KV_LIMITS.maxKeyBytes) {
-    return badWatch(
-      `expected a prefix of at most ${KV_LIMITS.maxKeyBytes} bytes`,
-    );
-  }
-  if (key === undefined || isKvKey(key)) return undefined;
-  return new Problem(
-    400,
-    "badKey",
-    `Cannot watch the key: expected 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
+function filterOf(
+  { key, lock, prefix }: z.infer<typeof selected>,
+): Omit<SelectedKeys, "from"> {
+  return { key: lock === undefined ? key : lockKey(lock), prefix };
+}
+
+function problemOfKeys(keys: z.infer<typeof selected>): Problem | undefined {
+  const [issue] = checked.safeParse(keys).error?.issues ?? [];
+  if (issue === undefined) return undefined;
+  const reason = [...issue.path, issue.message].join(": ");
+  return badWatch(
+    reason,
+    issue.code === "custom" ? issue.params?.code : undefined,
   );
 }
 
 function problemOfStart(
-  { from }: Requested,
+  from: number | null | undefined,
   { oldestRevision, revision }: KvMachine,
 ): Problem | undefined {
   if (from === undefined) return undefined;
@@ -121,37 +162,6 @@ function problemOfStart(
   return from < oldestRevision ? compacted(oldestRevision) : undefined;
 }
 
-function badWatch(reason: string): Problem {
-  return new Problem(400, "badRequest", `Cannot watch: ${reason}`);
-}
-
-/** Returns the revision after which a client continues a watch. */
-function lastEventOf({ env, request }: Call): number | undefined {
-  const id = headerOf(request, env, "last-event-id") ?? "";
-  if (id === "") return undefined;
-  if (/^\d{1,15}$/.test(id)) return Number(id);
-  throw new Problem(
-    400,
-    "badRequest",
-    `Cannot watch: Last-Event-ID is "${id}", expected a revision`,
-  );
-}
-
-/**
- * Returns a revision of this member. With `linearizable`, it includes all
- * acknowledged writes.
- *
- * @throws {RaftError} If this member cannot answer reads, for example because it
- * is a witness.
- */
-async function currentRevision(
-  store: KvStore,
-  call: Call,
-  consistency: "linearizable" | "stale",
-): Promise<number> {
-  const query = new Map([["consistency", consistency]]);
-  // This read only checks that the member can answer reads, so ignore the
-  // answer.
-  await store.read(call, query, { type: "lock", name: "any" });
-  return store.machine.revision;
+function badWatch(reason: string, code = "badRequest"): Problem {
+  return new Problem(400, code, `Cannot watch: ${reason}`);
 }

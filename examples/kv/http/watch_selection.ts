@@ -4,7 +4,9 @@
  * @module
  */
 import { createHash } from "node:crypto";
+import { toSortKey } from "@balsa/raft/internal";
 import type { KvWatchFilter } from "@balsa/raft/machines/kv";
+import { lockOf } from "./schemas.ts";
 
 /** One watch of a stream. Without `key` and `prefix`, it selects all keys. */
 export interface SelectedKeys extends Pick<KvWatchFilter, "key" | "prefix"> {
@@ -35,7 +37,8 @@ export class Selection {
     const prefixes = new Map<string, number>();
     for (const { from, key, prefix = "" } of watches) {
       const lowest = key === undefined ? prefixes : this.#keys;
-      const text = key ?? prefix;
+      // A prefix may end within a character, so compare bytes.
+      const text = key ?? toSortKey(prefix);
       lowest.set(text, Math.min(from, lowest.get(text) ?? from));
     }
     for (
@@ -53,15 +56,17 @@ export class Selection {
   /** Returns true if a watch needs a change. O(log n). */
   readonly selects = (key: string, revision: number): boolean => {
     if (revision > (this.#keys.get(key) ?? Infinity)) return true;
+    if (lockOf(key) !== undefined) return false;
+    const bytes = toSortKey(key);
     // The last prefix that sorts before the key begins with all prefixes of the
     // key.
     let low = 0;
     for (let high = this.#prefixes.length; low < high;) {
       const middle = (low + high) >>> 1;
-      if ((this.#prefixes[middle]?.text ?? "") <= key) low = middle + 1;
+      if ((this.#prefixes[middle]?.text ?? "") <= bytes) low = middle + 1;
       else high = middle;
     }
-    const prefix = longestPrefix(key, this.#prefixes[low - 1]);
+    const prefix = longestPrefix(bytes, this.#prefixes[low - 1]);
     return revision > (prefix?.from ?? Infinity);
   };
 

@@ -9,7 +9,7 @@ import {
   type StorageIdentity,
 } from "@balsa/raft";
 import { WalStorage, type WalStorageOptions } from "@balsa/raft/storage/wal";
-import { FIRST_GROUP } from "../http/group_list.ts";
+import { FIRST_GROUP } from "../http/group_stores.ts";
 
 /** The write-ahead log of a server. */
 export class MemberStorage extends WalStorage {

@@ -46,7 +46,7 @@ import {
   ExitError,
   usage,
 } from "@balsa/raft/internal/cli";
-import { FIRST_GROUP } from "../http/group_list.ts";
+import { FIRST_GROUP } from "../http/group_stores.ts";
 import { httpHostsOf } from "../http/certificate.ts";
 import { MemberStorage } from "./member_storage.ts";
 import { listen } from "../http/listen.ts";
@@ -274,19 +274,17 @@ export async function serve(
     await sleep(LAST_REPORT_MS);
   }
   const graceMs = config.timeout + HTTP_GRACE_MS;
-  const code = await shutDownOnSignal(catalog, {
+  return await shutDownOnSignal(catalog, {
     signal: ending.signal,
     drainMs: typeof reason === "string" ? config.drain : 0,
     graceMs,
     exit: false,
     async close() {
-      app.endWatches();
+      app.close();
       await etcd?.close();
       await server.close(graceMs);
     },
   });
-  app.close();
-  return code;
 }
 
 /** Returns `NaN` if the directory does not exist yet. */

@@ -8,6 +8,7 @@ import {
   contains,
   fromSortKey,
   isReserved,
+  lockKey,
   prefixRange,
   toSortRange,
 } from "./key_order.ts";
@@ -23,6 +24,8 @@ import type {
   KvWatchFilter,
   KvWatchOptions,
 } from "./types.ts";
+
+const LOCKS = prefixRange(lockKey(""));
 
 /**
  * Returns an item with a copy of the value, which the caller may change. With
@@ -59,7 +62,9 @@ export function* toRevisions(
   let found: { revision: number; changes: KvChange[] } | undefined;
   for (const change of changes) {
     const { revision, sortKey } = change;
-    if (!ranges.every((range) => contains(range, sortKey))) continue;
+    const isWatched = ranges.every((range) => contains(range, sortKey)) ||
+      filter.locks === true && contains(LOCKS, sortKey);
+    if (!isWatched) continue;
     const key = fromSortKey(sortKey);
     if (selects?.(key, revision) === false) continue;
     if (found?.revision !== revision) {

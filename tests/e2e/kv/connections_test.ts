@@ -216,20 +216,24 @@ describe("the HTTP server", () => {
   it("limits the number of requests that wait for all clients together", async () => {
     let finish = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);
-    await withServer({ maxPipelined: 250 }, async ({ address, connections }) => {
-      const clients = Array.from(
-        { length: 3 },
-        () => new Client(address.port).send(GET.repeat(100)),
-      );
-      await Promise.race(clients.map(({ closed }) => closed));
-      assert(connections.running <= 250 + clients.length);
-      for (const client of clients) client.end();
-      finish();
-      while (connections.running > 0) await nextTurn();
-    }, async () => {
-      await finished;
-      return new Response("ok");
-    });
+    await withServer(
+      { maxPipelined: 250 },
+      async ({ address, connections }) => {
+        const clients = Array.from(
+          { length: 3 },
+          () => new Client(address.port).send(GET.repeat(100)),
+        );
+        await Promise.race(clients.map(({ closed }) => closed));
+        assert(connections.running <= 250 + clients.length);
+        for (const client of clients) client.end();
+        finish();
+        while (connections.running > 0) await nextTurn();
+      },
+      async () => {
+        await finished;
+        return new Response("ok");
+      },
+    );
   });
 
   // The response is too large for the operating system's buffers, so the server

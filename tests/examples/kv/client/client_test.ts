@@ -1,4 +1,6 @@
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { reservedKey } from "@balsa/raft/internal";
+import { lockKey } from "@balsa/raft/machines/kv";
 import { after, before, describe, it } from "node:test";
 import { decodeRequest } from "../../../../examples/kv/client/format.ts";
 import {
@@ -69,6 +71,42 @@ async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 describe("KvClient", () => {
+  it("yields the current holder of a lock and each new one, and hides them from other watches", async () => {
+    const kv = connect();
+    const all = kv.watch({ from: await kv.put("before", "") });
+    const firstChange = all.next();
+    const holders = kv.watchLock("élue");
+    const next = async (from = holders) => (await from.next()).value;
+    const options = { name: "élue", owner: "zoë", ttlMs: 60_000 };
+    // Its name begins with that of the watched lock.
+    await kv.withLock({ ...options, name: "élues" }, async () => {
+      assertEquals(await next(), null);
+    });
+    await kv.withLock(options, async (_, token) => {
+      assertEquals(await next(), { owner: "zoë", token });
+      const late = kv.watchLock("élue");
+      assertEquals(await next(late), { owner: "zoë", token });
+      await late.return();
+    });
+    assertEquals(await next(), null);
+    await kv.put("after", "");
+    assertEquals((await firstChange).value?.changes[0]?.key, "after");
+    await Promise.all([holders.return(), all.return()]);
+  });
+
+  it("cannot read or watch the reserved keys of the catalog", async () => {
+    const kv = connect();
+    const [key, prefix] = [reservedKey("revisions/7"), reservedKey("")];
+    const errors = await Promise.all([
+      kv.get(key),
+      kv.list({ prefix }).next(),
+      kv.watch({ key }).next(),
+      kv.watch({ prefix }).next(),
+    ].map(failureOf));
+    const codes = errors.map(({ code }) => code);
+    assertEquals(codes, ["badKey", "badKey", "badKey", "badRequest"]);
+  });
+
   it("writes text and bytes, reads them and removes them", async () => {
     const kv = connect();
     const revision = await kv.put("basic/é", "größe");
@@ -134,9 +172,10 @@ describe("KvClient", () => {
         () => kv.put("taken", "2", { expect: { type: "absent" } }),
       ],
       ["noSuchLease", () => kv.put("a", "1", { lease: 2 ** 40 })],
-      ["lockKey", () => kv.put("/locks/a", "1")],
+      ["badKey", () => kv.delete(reservedKey("revisions/7"))],
+      ["badKey", () => kv.put("a".repeat(1_025), "1")],
       ["badKey", () => kv.put("", "1")],
-      ["badKey", () => kv.delete("a".repeat(1_025))],
+      ["badKey", () => kv.delete("a".repeat(32_769))],
       ["badKey", () => kv.put("\ufeffa", "1")],
       ["badKey", () => kv.put("\ud83d", "1")],
       ["duplicateKey", () => kv.txn({ then: [remove, remove] })],
@@ -545,7 +584,7 @@ describe("KvClient.withLock()", () => {
       connect().withLock(
         { name: "lost", owner: "a", ttlMs: 1_000 },
         async (signal) => {
-          const item = await connect().get("/locks/lost");
+          const item = await connect().get(lockKey("lost"));
           const lease = item?.lease ?? 0;
           await trio.members[0]?.group.propose({ type: "revoke", lease });
           if (signal.aborted) return;

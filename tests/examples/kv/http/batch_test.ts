@@ -1,4 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
+import { reservedKey } from "@balsa/raft/internal";
 import { after, before, describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
@@ -75,12 +76,16 @@ const value = new Uint8Array([1]);
 describe("POST /batch", () => {
   it("carries out the valid commands although others are malformed or not allowed", async () => {
     const put = { type: "put", value } as const;
-    const lock = { type: "delete", key: "/locks/a" } as const;
+    const key = reservedKey("revisions/7");
     const commands: KvSingleCommand[] = [
       { ...put, key: "a" },
-      { ...put, key: "b", lease: -1 },
-      { ...put, key: "/groups/a" },
-      { type: "txn", else: [lock] },
+      { ...put, key: "b", lease: 0 },
+      { ...put, key },
+      { type: "delete", key },
+      { type: "txn", else: [{ type: "delete", key }] },
+      { type: "txn", else: [{ type: "get", key }] },
+      { type: "txn", if: [{ key, exists: true }] },
+      { type: "txn", maxResultBytes: 1 << 28 },
       { type: "compact", revision: 1 },
       {
         type: "txn",
@@ -91,8 +96,9 @@ describe("POST /batch", () => {
     assertEquals(await run("tester", commands), [
       "put",
       "badRequest",
-      "groupKey",
-      "lockKey",
+      "badKey",
+      "badKey",
+      ...Array(4).fill("badRequest"),
       "badRequest",
       "badRequest",
       "delete",

@@ -19,11 +19,9 @@ import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
-import {
-  failureResponse,
-  Problem,
-  responseOf,
-} from "../../../../examples/kv/http/replies.ts";
+import { Problem } from "@balsa/raft/internal";
+import { respondToError } from "@balsa/raft/internal/admin";
+import { Hono } from "hono";
 import { RawClient } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
 
@@ -44,14 +42,9 @@ function put(server: HttpServer, length?: number, start = ""): RawClient {
 
 /** Responds with the body of the request. */
 function echo(bodies: BodyReader): FetchHandler {
-  return async (request, env) => {
-    try {
-      const body = await bodies.read(request, env);
-      return new Response(new TextDecoder().decode(body));
-    } catch (error) {
-      return responseOf(failureResponse(error, request.method));
-    }
-  };
+  return new Hono()
+    .put("*", async (c) => c.body(await bodies.read(c.req.raw)))
+    .onError(respondToError).fetch;
 }
 
 describe("a PUT request with an incomplete body", () => {
@@ -122,7 +115,6 @@ describe("BodyReader behind a server", () => {
     server = await listen({ host: "127.0.0.1", port: 0 }, echo(bodies));
   });
   after(() => {
-    bodies.close();
     return server.close(0);
   });
 
@@ -183,7 +175,6 @@ describe("BodyReader behind a server", () => {
     const client = put(full).send("3\r\nabc\r\n");
     assertStringIncludes(await client.answer, `"code":"overloaded"`);
     await client.end();
-    none.close();
     await full.close(0);
   });
 });
@@ -207,7 +198,6 @@ describe("BodyReader", () => {
     assertEquals(new Uint8Array(received), sent);
     assertEquals(received.buffer.byteLength, sent.length);
     assertEquals(bodies.heldBytes, 0);
-    bodies.close();
   });
 
   it("reserves an eighth of the memory for small bodies", async () => {
@@ -224,7 +214,6 @@ describe("BodyReader", () => {
     for (const request of incoming) request.push(null);
     assertEquals((await first)?.length, 10_000);
     assertEquals((await small)?.length, 60_000);
-    bodies.close();
   });
 
   it("fails stalled bodies if there is no memory for a new one", async () => {
@@ -258,7 +247,6 @@ describe("BodyReader", () => {
       assertEquals((await next.body).length, 100_000);
     } finally {
       performance.now = now;
-      bodies.close();
     }
   });
 });

@@ -47,16 +47,11 @@ describe("the HTTP API for keys", () => {
       assertEquals(b.headers.get("etag"), `"${first + 1}"`);
     });
 
-    it("refuse keys that the server manages, also as PUT /cluster/{id}", async () => {
-      const keys = { "/groups/7": "groupKey", "/locks/job": "lockKey" };
-      for (const [key, code] of Object.entries(keys)) {
-        const text = encodeURIComponent(key);
-        const paths = [`/kv/${key}`, `/kv/${text}`, `/cluster/1?key=${text}`];
-        for (const path of paths) {
-          const response = await trio.call(path, { method: "PUT", body: "" });
-          assertError(response, 403, code);
-        }
-      }
+    it("treat the keys below /locks/ and /groups/ like any others", async () => {
+      await trio.put("/kv//groups/7", "x");
+      await trio.put("/kv//locks/job", "x");
+      assertError(await trio.call("/locks/job"), 404, "noSuchLock");
+      assertError(await trio.call("/groups/7/kv/a"), 404, "noSuchGroup");
     });
 
     it("check the condition of PUT /cluster/{id}, and apply a retried request once", async () => {
@@ -341,6 +336,9 @@ describe("the HTTP API for keys", () => {
       "/kv/%4",
       "/kv/%zz",
       "/kv/a%",
+      `/kv/${"k".repeat(32_769)}`,
+    ];
+    const unwritable: readonly string[] = [
       "/kv/%FF",
       "/kv/%C0%80",
       "/kv/%ED%A0%80",
@@ -349,6 +347,14 @@ describe("the HTTP API for keys", () => {
       `/kv/${"k".repeat(1025)}`,
       `/kv/${"%C3%A9".repeat(513)}`,
     ];
+    for (const path of unwritable) {
+      it(`can be read and deleted, but not written: ${path.slice(0, 40)}`, async () => {
+        const written = await trio.call(path, { method: "PUT", body: "x" });
+        assertError(written, 400, "badKey");
+        assertError(await trio.call(path), 404, "noSuchKey");
+        assertEquals((await trio.call(path, { method: "DELETE" })).status, 200);
+      });
+    }
     for (const path of bad) {
       const shown = path.length > 40 ? `${path.slice(0, 40)}…` : path;
       it(`are refused if invalid: ${shown}`, async () => {

@@ -12,16 +12,11 @@ import {
   listen,
   type RequestEnv,
 } from "../../../../examples/kv/http/listen.ts";
-import {
-  failureResponse,
-  responseOf,
-} from "../../../../examples/kv/http/replies.ts";
+import { Problem } from "@balsa/raft/internal";
+import { respondToError } from "@balsa/raft/internal/admin";
+import { Hono } from "hono";
 import { BodyReader } from "../../../../examples/kv/http/body.ts";
-import {
-  keyOf,
-  pathOf,
-  targetOf,
-} from "../../../../examples/kv/http/request.ts";
+import { decode, getPath } from "../../../../examples/kv/http/target.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
 import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
@@ -30,20 +25,16 @@ const LIMIT = 1 << 20;
 const bodies = new BodyReader();
 
 /** Responds with the key and the length of the body. */
-async function echo(request: Request, env?: RequestEnv): Promise<Response> {
-  if (request.method === "HEAD") {
-    return new Response(null, { headers: { "content-length": "5" } });
-  }
-  try {
-    const key = keyOf(pathOf(targetOf(request, env)));
-    const body = request.method === "PUT"
-      ? await bodies.read(request, env)
-      : "";
+const { fetch: echo } = new Hono<{ Bindings: RequestEnv }>({ getPath })
+  .all("/kv/:key{.*}", async ({ req }) => {
+    if (req.method === "HEAD") {
+      return new Response(null, { headers: { "content-length": "5" } });
+    }
+    const key = decode(req.param("key"));
+    if (key === undefined) throw new Problem(400, "badKey", "Bad key");
+    const body = req.method === "PUT" ? await bodies.read(req.raw) : "";
     return Response.json({ key, bytes: body.length });
-  } catch (error) {
-    return responseOf(failureResponse(error, request.method));
-  }
-}
+  }).onError(respondToError);
 
 for (const isTls of [false, true]) {
   describe(`the HTTP server on this runtime, ${isTls ? "with" : "without"} TLS`, () => {
@@ -56,7 +47,6 @@ for (const isTls of [false, true]) {
       };
     });
     after(() => {
-      bodies.close();
       return server.close(0);
     });
 
@@ -84,7 +74,7 @@ for (const isTls of [false, true]) {
     }
 
     it("responds to pipelined requests of all kinds in order", async () => {
-      const starts = ["GET /kv/1", "PUT /kv/2", "GET /abc/3", "GET /kv/4"];
+      const starts = ["GET /kv/1", "PUT /kv/2", "GET /kv//3", "GET /kv/4"];
       const client = new RawClient(server).send(
         starts.map((start) => `${start} HTTP/1.1\r\nHost: x\r\n\r\n`).join(""),
       );

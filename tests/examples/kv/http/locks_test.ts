@@ -5,6 +5,7 @@ import {
   assertLess,
   assertMatch,
 } from "@std/assert";
+import { lockKey } from "@balsa/raft/machines/kv";
 import { after, before, describe, it, mock } from "node:test";
 import {
   assertError,
@@ -223,11 +224,9 @@ describe("The lock routes", () => {
       });
       assertEquals(Object(renewed.json).name, name, renewed.text);
       assertEquals(await locks.ownerOf(path), name);
-      const key = encodeURIComponent(`/locks/${name}`);
-      assertEquals((await trio.call(`/kv/${key}`)).text, name);
       assertEquals((await locks.release(path, token)).status, 200);
     }
-    const long = "x".repeat(1_024 - "/locks/".length);
+    const long = "x".repeat(1_024);
     await locks.release(long, await locks.take(long, { owner: "a" }));
     for (const name of ["", `${long}x`, "%ff"]) {
       assertError(await locks.lock(name, { owner: "a" }), 400, "badRequest");
@@ -276,27 +275,10 @@ describe("The lock routes", () => {
     }
   });
 
-  it("are the only way to write the keys of locks", async () => {
+  it("are the only way to change a lock", async () => {
     const token = await locks.take("mine", { owner: "a" });
-    for (const key of ["/locks/mine", "%2Flocks%2Fmine", "/locks/other"]) {
-      for (const method of ["PUT", "DELETE"]) {
-        const response = await trio.call(`/kv/${key}`, {
-          method,
-          body: method === "PUT" ? "b" : undefined,
-        });
-        assertEquals(response.status, 403, response.text);
-      }
-    }
-    for (
-      const write of [{ delete: "/locks/mine" }, {
-        put: "/locks/mine",
-        value: "",
-      }]
-    ) {
-      const body = JSON.stringify({ then: [write] });
-      const response = await trio.call("/txn", { method: "POST", body });
-      assertEquals(response.status, 403, response.text);
-    }
+    await trio.put("/kv//locks/mine", "b");
+    await trio.call("/kv//locks/mine", { method: "DELETE" });
     assertEquals(await locks.ownerOf("mine"), "a");
     await locks.release("mine", token);
   });
@@ -323,7 +305,7 @@ describe("The lock routes", () => {
       assertEquals(await locks.ownerOf("queue"), `${position}`);
     }
     await locks.release("queue", token);
-    const changes = machine.changesAfter(revision, { key: "/locks/queue" });
+    const changes = machine.changesAfter(revision, { key: lockKey("queue") });
     assertEquals(
       [...changes ?? []].flatMap(({ changes }) => changes).map((change) =>
         change.type === "put"

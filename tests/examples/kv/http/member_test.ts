@@ -80,10 +80,9 @@ describe("the HTTP API of a member", () => {
       "limit=",
       "limit=99999999999999999999",
       "limit=1&limit=2",
-      "prefix=%FF",
       "prefix=%",
-      `prefix=${"p".repeat(1025)}`,
-      `after=${"p".repeat(1025)}`,
+      `prefix=${"p".repeat(32_769)}`,
+      `after=${"p".repeat(32_769)}`,
       "consistency=strong",
       "consistency=",
       "forward=maybe",
@@ -99,7 +98,7 @@ describe("the HTTP API of a member", () => {
     it("reports the name of a badly encoded parameter", async () => {
       for (const name of ["prefix", "consistency", "forward"]) {
         assertStringIncludes(
-          (await trio.call(`/kv?${name}=%FF`)).text,
+          (await trio.call(`/kv?${name}=%F`)).text,
           `Cannot read the query parameter ${name}: its percent-encoding`,
         );
       }
@@ -488,7 +487,7 @@ describe("the outcome in an error response", () => {
   it("is notAppended for a write that was never proposed (H104)", async () => {
     const member = trio.follower;
     const refused: readonly [string, string, Call][] = [
-      ["/kv/%FF", "badKey", {}],
+      ["/kv/%F", "badKey", {}],
       ["/kv/a?x=1", "badRequest", {}],
       ["/kv/a", "badRequest", { headers: { "If-Match": "1" } }],
       ["/kv/a?forward=no", "notLeader", {}],
@@ -510,7 +509,7 @@ describe("the outcome in an error response", () => {
       await errorOf("/kv/a", { method: "PUT", body: "x", headers }),
       { code: "preconditionFailed", message: "" },
     );
-    assertEquals(await errorOf("/kv/%FF", {}), { code: "badKey", message: "" });
+    assertEquals(await errorOf("/kv/%F", {}), { code: "badKey", message: "" });
   });
 
   it("is notAppended while the member is starting", async () => {

@@ -1,4 +1,6 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { reservedKey } from "@balsa/raft/internal";
+import { lockKey } from "@balsa/raft/machines/kv";
 import { after, before, describe, it } from "node:test";
 import {
   assertError,
@@ -223,15 +225,15 @@ describe("a malformed transaction", () => {
     ['{"then":[{"get":"a"},{"get":"a","delete":"a"}]}', "then.1"],
     ['{"then":[{"get":"a","value":"MQ=="}]}', "then.0"],
     ['{"else":[{"delete":"a","lease":7}]}', "else.0"],
-    ['{"then":[{"put":"a","value":"MQ==","lease":"7"}]}', "then.0.lease"],
+    ['{"then":[{"put":"a","value":"MQ==","lease":"seven"}]}', "then.0.lease"],
     ['{"then":[{"put":"a","value":null}]}', "then.0.value"],
     ['{"then":[{"put":"a","value":"MQ"}]}', "base64"],
     ['{"then":[{"put":"a","value":"M Q=="}]}', "base64"],
     ['{"then":[{"put":"a","value":"_-8="}]}', "base64"],
     ['{"then":[{"put":"","value":"MQ=="}]}', "then.0.put"],
     ['{"then":[{"get":"\\ud800"}]}', "then.0.get"],
-    [`{"then":[{"delete":"${"é".repeat(513)}"}]}`, "then.0.delete"],
-    ['{"if":[{"exists":true}]}', "if.0.key"],
+    [`{"then":[{"put":"${"é".repeat(513)}","value":""}]}`, "then.0.put"],
+    ['{"if":[{"exists":true}]}', "if.0"],
     ['{"if":[{"key":"a"}]}', "if.0"],
     ['{"if":[{"key":"a","revision":"3"}]}', "if.0.revision"],
     ['{"if":[{"key":"a","revision":-1}]}', "if.0.revision"],
@@ -310,18 +312,25 @@ describe("a malformed transaction", () => {
     assertEquals((await txn(full)).status, 200);
   });
 
-  it("is refused if it writes a key below /locks/", async () => {
-    const name = "/locks/job";
-    const steps = [{ put: name, value: "MQ==" }, { delete: name }];
-    for (const step of steps) {
-      assertError(await txn({ then: [step] }), 403, "lockKey");
-      assertError(await txn({ else: [step] }), 403, "lockKey");
+  it("can depend on the holder of a lock, but reaches no reserved key", async () => {
+    const body = JSON.stringify({ owner: "me", ttlMs: 600_000 });
+    const { text } = await trio.call("/locks/job", { method: "POST", body });
+    const { token } = JSON.parse(text);
+    for (const revision of [token, token + 1]) {
+      const fenced = await txn({ if: [{ lock: "job", revision }] });
+      assertStringIncludes(fenced.text, `"succeeded":${revision === token}`);
     }
-    const read = await txn({
-      if: [{ key: name, exists: false }],
-      then: [{ get: name }],
-    });
-    assertStringIncludes(read.text, `{"succeeded":true,`);
+    for (const key of [lockKey("job"), reservedKey("revisions/7")]) {
+      for (
+        const wrong of [
+          { then: [{ put: key, value: "MQ==" }] },
+          { then: [{ delete: key }] },
+          { then: [{ get: key }] },
+          { if: [{ key, exists: true }] },
+          { if: [{ key: "a", lock: "job", exists: true }] },
+        ]
+      ) assertError(await txn(wrong), 400, "badRequest");
+    }
   });
 });
 

@@ -201,7 +201,7 @@ describe("GET /watch", () => {
   });
 
   it("reports when a lock changes hands", async () => {
-    const reader = await open("?key=/locks/job");
+    const reader = await open("?lock=job");
     assertEquals((await reader.next())?.type, "ready");
     const { json } = await trio.call("/locks/job", {
       method: "POST",
@@ -209,18 +209,27 @@ describe("GET /watch", () => {
     });
     assert(typeof json === "object" && json !== null && "token" in json);
     const token = Number(json.token);
-    assertEquals(await reader.next(), changeAt(token, put("/locks/job", "me")));
+    const taken = { type: "acquire", name: "job", owner: "me", token };
+    assertEquals(await reader.next(), changeAt(token, taken));
     await trio.call(`/locks/job?token=${token}`, { method: "DELETE" });
-    const deleted = { type: "delete", key: "/locks/job" };
-    assertEquals(await reader.next(), changeAt(token + 1, deleted));
+    const released = changeAt(token + 1, { type: "release", name: "job" });
+    assertEquals(await reader.next(), released);
     await reader.cancel();
+    const resumed = await open(`?lock=job&from=${token}`);
+    assertEquals(await resumed.next(), readyAt(token));
+    assertEquals(await resumed.next(), released);
+    await resumed.cancel();
   });
 
   const refused: readonly [string, string, string][] = [
     ["two filters", "?key=a&prefix=b", "badRequest"],
     ["an empty key", "?key=", "badKey"],
-    ["a key that is too long", `?key=${"k".repeat(1025)}`, "badKey"],
-    ["a prefix that is too long", `?prefix=${"k".repeat(1025)}`, "badRequest"],
+    ["a key that is too long", `?key=${"k".repeat(32_769)}`, "badKey"],
+    [
+      "a prefix that is too long",
+      `?prefix=${"k".repeat(32_769)}`,
+      "badRequest",
+    ],
     ["a negative revision", "?from=-1", "badRequest"],
     ["an empty revision", "?from=", "badRequest"],
     ["an unknown parameter", "?since=1", "badRequest"],

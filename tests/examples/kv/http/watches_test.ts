@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { describe, it, mock } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { Problem } from "../../../../examples/kv/http/replies.ts";
+import { Problem } from "@balsa/raft/internal";
 import { Watches } from "../../../../examples/kv/http/watch.ts";
 import {
   changeAt,

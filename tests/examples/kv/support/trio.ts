@@ -4,6 +4,7 @@
  * @module
  */
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import { MAX_ENTRY_BYTES } from "@balsa/kv/etcd";
 import { RaftHost } from "@balsa/raft";
 import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
@@ -103,6 +104,7 @@ export class Trio {
         id,
         members,
         machine,
+        limits: { maxEntryBytes: MAX_ENTRY_BYTES },
         snapshots: { entries: snapshotEntries, trailing: snapshotTrailing },
       });
       app.attach(catalog, machine);

@@ -1,0 +1,254 @@
+/**
+ * Takes a lock for a client, and keeps its place in the queue while it waits.
+ *
+ * @module
+ */
+import { isRaftError } from "@balsa/raft";
+import { Problem, sleep, unavailable } from "@balsa/raft/internal";
+import {
+  KV_LIMITS,
+  type KvCommand,
+  type KvMachine,
+  type KvResult,
+  lockKey,
+} from "@balsa/raft/machines/kv";
+import { withLimit } from "../util/pause.ts";
+import { expect, withOutcome } from "./problems.ts";
+import type { IdempotencyKey } from "./schemas.ts";
+import type { KvStore } from "./store.ts";
+
+/** Time between two renewals of the lease of a waiting client. */
+const RENEW_MS = KV_LIMITS.waitingTtlMs / 3;
+/** Time until the next attempt if the group has refused a command. */
+const RETRY_MS = 100;
+
+/** A request to take a lock. */
+interface LockRequest {
+  readonly name: string;
+  readonly key: IdempotencyKey | undefined;
+  /** Aborts when the server begins to close. */
+  readonly closing: AbortSignal;
+  /** When the client stops waiting, on the clock of `performance.now()`. */
+  readonly deadline: number;
+  /** Aborts when the client hangs up or the server begins to close. */
+  readonly leaving: AbortSignal;
+}
+
+/** A lock that a client holds or has held. */
+interface TakenLock {
+  readonly token: number;
+  readonly lease: number;
+}
+
+/**
+ * Takes a lock, or waits for it.
+ *
+ * If the client retries its request with the same `Idempotency-Key`, the store
+ * returns the first lease again. If the client still holds the lock, it gets the
+ * full time again. If it has left the queue, it enters the queue again.
+ *
+ * @param propose Proposes the command of the request, once for each key.
+ * @throws {Problem} 409, if the client does not get the lock in time, or has
+ *   lost it since its first request.
+ */
+export async function takeLock(
+  store: KvStore,
+  request: LockRequest,
+  propose: (key: IdempotencyKey | undefined) => Promise<KvResult>,
+): Promise<TakenLock> {
+  const { machine } = store;
+  const { name } = request;
+  let { key } = request;
+  for (;;) {
+    const result = await propose(key);
+    if (result.type === "locked") throw locked(name, result.owner);
+    const { lease, token: granted } = expect(result, "lock");
+    let token = granted ?? undefined;
+    if (token === undefined) token = await waitForLock(store, request, lease);
+    // The request may be a retry. Its lease then started earlier and may
+    // end soon, so renew it.
+    else if (key !== undefined && !await renew(store, request, lease)) {
+      token = undefined;
+    }
+    if (token !== undefined) return { token, lease };
+    // The lease has ended.
+    if (key === undefined) continue;
+    // An earlier response may have told the client that it holds the lock.
+    if (formerHolders(machine, name).some((one) => one.lease === lease)) {
+      const owner = ownerOf(machine, name);
+      const problem = owner === undefined
+        ? lockLost(name)
+        : locked(name, owner);
+      throw withOutcome(problem, "unknown");
+    }
+    key = keyAfter(key, lease);
+  }
+}
+
+/**
+ * Returns the key for another attempt after a lease has ended. It is the same
+ * for all requests with the same `Idempotency-Key`. A client cannot choose it,
+ * because it contains a slash. It keeps the sequence, which the client has
+ * chosen high enough for a name that the store does not know.
+ */
+function keyAfter(
+  { client, sequence }: IdempotencyKey,
+  lease: number,
+): IdempotencyKey {
+  const [name = ""] = client.split("/");
+  return { client: `${name.slice(0, 100)}/${lease}`, sequence };
+}
+
+/**
+ * Waits until a lease holds the lock, and renews it meanwhile.
+ *
+ * @returns The token, or `undefined` if the lease has ended.
+ * @throws {Problem} 409, if the time is over or the client has hung up. 503, if
+ *   the member is stopping.
+ */
+async function waitForLock(
+  store: KvStore,
+  request: LockRequest,
+  lease: number,
+): Promise<number | undefined> {
+  const { machine } = store;
+  const { closing, deadline, key, leaving, name } = request;
+  /** How often this request has renewed the lease. */
+  let renewals = 0;
+  for (;;) {
+    const token = machine.tokenOf(lease);
+    const owner = ownerOf(machine, name) ?? "";
+    if (leaving.aborted) {
+      // A client with an `Idempotency-Key` can retry its request on another
+      // member and keep its place in the queue. So only the lease of a client
+      // without a key is revoked here.
+      const command = { type: "revoke", lease } as const;
+      if (key === undefined) await settle(store, request, command);
+      const problem = closing.aborted ? stopping(name) : locked(name, owner);
+      throw key === undefined ? problem : withOutcome(problem, "unknown");
+    }
+    const leftMs = Math.max(0, deadline - performance.now());
+    if (token === undefined && leftMs === 0) {
+      // This has no effect if the client has got the lock meanwhile. It also has
+      // no effect if another request with the same `Idempotency-Key` has renewed
+      // the lease. The client then keeps its place for about two seconds.
+      const command = {
+        type: "revoke",
+        lease,
+        waiting: true,
+        ...key === undefined ? {} : { renewals },
+      } as const;
+      const result = await settle(store, request, command);
+      if (result.type === "revoke") throw locked(name, owner);
+      if (key !== undefined && !await holds(store, name, lease)) {
+        throw withOutcome(locked(name, owner), "unknown");
+      }
+    }
+    if (!await renew(store, request, lease)) return undefined;
+    renewals += 1;
+    // The lease was just renewed. So a client that holds the lock now has it
+    // for the full duration of the lease.
+    if (token !== undefined && !leaving.aborted) return token;
+    const pauseMs = Math.ceil(Math.min(leftMs, RENEW_MS));
+    await withLimit(pauseMs, leaving, async (end) => {
+      if (machine.tokenOf(lease) === undefined) {
+        await machine.changed(end, [lease]);
+      }
+    });
+  }
+}
+
+/**
+ * Returns true if a lease holds a lock. Afterwards, this member's machine has
+ * applied all writes that were acknowledged before the call.
+ */
+async function holds(
+  { group, timeoutMs }: KvStore,
+  name: string,
+  lease: number,
+): Promise<boolean> {
+  const answer = await group.read({ type: "lock", name }, { timeoutMs })
+    .catch((error) => {
+      throw withOutcome(error, "unknown");
+    });
+  return answer.type === "lock" && answer.holder?.lease === lease;
+}
+
+/** Renews a lease. Returns false if it has ended. */
+async function renew(
+  store: KvStore,
+  request: LockRequest,
+  lease: number,
+): Promise<boolean> {
+  const result = await settle(store, request, { type: "renew", lease });
+  return result.type !== "noSuchLease";
+}
+
+/**
+ * Proposes a command for a client that has asked for a lock. If the group cannot
+ * write, tries again as long as the client waits.
+ */
+async function settle(
+  store: KvStore,
+  { deadline, leaving }: LockRequest,
+  command: KvCommand,
+): Promise<KvResult> {
+  for (;;) {
+    try {
+      return await store.propose(command);
+    } catch (error) {
+      if (!isRaftError(error)) throw error;
+      const isOver = leaving.aborted || performance.now() >= deadline ||
+        store.group.status().stopped !== null;
+      // Even if this command was not applied, the client may still be in the
+      // queue and get the lock.
+      if (isOver || !error.retryable) throw withOutcome(error, "unknown");
+      await sleep(RETRY_MS);
+    }
+  }
+}
+
+/** Returns the name of a lock's owner, as far as this member knows. */
+function ownerOf(machine: KvMachine, name: string): string | undefined {
+  const answer = machine.query({ type: "lock", name });
+  return answer.type === "lock" ? answer.holder?.owner : undefined;
+}
+
+/** Returns all holders of a lock that the history still contains. */
+export function formerHolders(machine: KvMachine, name: string): TakenLock[] {
+  const key = lockKey(name);
+  const revisions = machine.changesAfter(machine.oldestRevision, { key });
+  return [...revisions ?? []].flatMap(({ changes, revision }) =>
+    changes.flatMap((change) =>
+      change.type === "put"
+        ? [{ token: revision, lease: Number(change.item.lease) }]
+        : []
+    )
+  );
+}
+
+function locked(name: string, owner: string): Problem {
+  return new Problem(
+    409,
+    "locked",
+    `Cannot take the lock ${JSON.stringify(name)}: ${
+      JSON.stringify(owner)
+    } holds it`,
+    { details: { owner } },
+  );
+}
+
+export function lockLost(name: string): Problem {
+  return new Problem(
+    409,
+    "lockLost",
+    `Cannot use the lock ${JSON.stringify(name)}: the client has lost it`,
+  );
+}
+
+function stopping(name: string): Problem {
+  return unavailable(
+    "stopping",
+    `Cannot wait for the lock ${JSON.stringify(name)}: the member is stopping`,
+  );
+}

@@ -1,0 +1,138 @@
+/**
+ * The middleware that decides whether and where a request is served.
+ *
+ * @module
+ */
+import {
+  checkAccess,
+  NOT_CACHED,
+  Problem,
+  refuseForeignPage,
+  SAFE_METHODS,
+} from "@balsa/raft/internal";
+import { GROUP_PARAMETER } from "@balsa/raft/internal/admin";
+import type { MiddlewareHandler } from "hono";
+import { createMiddleware } from "hono/factory";
+import { FIRST_GROUP, GROUP_NUMBER } from "./group_stores.ts";
+import {
+  findMismatch,
+  MISDIRECTED,
+  nameOf,
+  RECEIVER,
+  receiverOf,
+  SENDER,
+} from "./receiver.ts";
+import type { KvContext, KvEnv } from "./routes.ts";
+import { targetOf } from "./target.ts";
+
+type Middleware = MiddlewareHandler<KvEnv>;
+
+const OPEN_PATH =
+  /^\/(?:|healthz|livez|openapi\.json|(?:groups\/\d+\/)?readyz)$/;
+/** Operators need these routes most when a group has no quorum. */
+const DIAGNOSTICS = /^\/groups\/\d+\/(?:members|record|explain)$/;
+
+/**
+ * Returns true for the routes that never need a token, because load balancers and
+ * the address bars of browsers do not send one. The page at `/` contains no data.
+ */
+export function isOpen(path: string): boolean {
+  return OPEN_PATH.test(path);
+}
+
+/** Forbids caching unless a handler allows it, and gives HEAD a length. */
+export const defaultHeaders: Middleware = createMiddleware(async (c, next) => {
+  c.header("cache-control", NOT_CACHED);
+  await next();
+  if (c.req.method !== "HEAD") return;
+  if (!/json|text\/plain/.test(c.res.headers.get("content-type") ?? "")) return;
+  const { byteLength } = await c.res.clone().arrayBuffer();
+  c.res.headers.set("content-length", `${byteLength}`);
+});
+
+/** Refuses a request that names another member as its receiver. */
+export const checkReceiver: Middleware = createMiddleware(async (c, next) => {
+  const receiver = receiverOf(targetOf(c.req.raw, c.env));
+  if (receiver === undefined) return await next();
+  const { group: { id } } = await c.env.groups.first();
+  const name = nameOf({ id, cluster: c.env.groups.cluster });
+  const who = findMismatch(receiver, name);
+  c.header(SENDER, name);
+  if (who !== undefined) {
+    const wanted = Number.parseInt(receiver, 10);
+    throw new Problem(
+      MISDIRECTED,
+      "wrongMember",
+      `Cannot serve a request for member ${wanted}: it has reached ${who}; give each member its own address with --advertise`,
+    );
+  }
+  await next();
+  // A handler that creates its own `Response` has dropped the header.
+  c.res.headers.set(SENDER, name);
+});
+
+/** Refuses the writes of web pages from other origins. */
+export const refuseForeignWrites: Middleware = createMiddleware((c, next) => {
+  if (!SAFE_METHODS.has(c.req.method)) {
+    refuseForeignPage((name) => c.req.header(name), c.env.hostNames);
+  }
+  return next();
+});
+
+/** Requires the token of a client or of an administrator, if one is set. */
+export const requireClient: Middleware = createMiddleware((c, next) => {
+  // Load balancers send OPTIONS to check that a server is running.
+  if (c.req.method !== "OPTIONS" && !isOpen(c.req.path)) {
+    checkAccess(c.env.tokens, c.req.header("authorization"), "client");
+  }
+  return next();
+});
+
+/** Requires the token of an administrator, if one is set. */
+export const requireAdmin: Middleware = createMiddleware((c, next) => {
+  checkAccess(c.env.tokens, c.req.header("authorization"), "admin");
+  return next();
+});
+
+/** Returns a function that tells whether the token of a request is still valid. */
+export function tokenCheck(c: KvContext): () => boolean {
+  const [{ tokens }, sent] = [c.env, c.req.header("authorization")];
+  return () => {
+    try {
+      checkAccess(tokens, sent, "client");
+      return true;
+    } catch {
+      return false;
+    }
+  };
+}
+
+/** Sets `store` to the group in the path, and waits for the group if needed. */
+export const withStore: Middleware = createMiddleware(async (c, next) => {
+  const text = c.req.param(GROUP_PARAMETER);
+  if (text !== undefined && !GROUP_NUMBER.test(text)) return c.notFound();
+  const group = text === undefined ? FIRST_GROUP : Number(text);
+  const { groups } = c.env;
+  c.set("store", groups.usable(group) ?? await groups.open(group, isStale(c)));
+  await next();
+});
+
+function isStale({ req }: KvContext): boolean {
+  return SAFE_METHODS.has(req.method) &&
+    (DIAGNOSTICS.test(req.path) || req.query("consistency") === "stale");
+}
+
+/**
+ * Prepares a request for the admin app, which refuses the parameter `receiver`,
+ * and whose bodies must count towards the limits of this server.
+ */
+export const forAdmin: Middleware = createMiddleware(async (c, next) => {
+  const { headers, method, url: sent } = c.req.raw;
+  const url = new URL(sent);
+  if (method === "POST" || url.searchParams.has(RECEIVER)) {
+    url.searchParams.delete(RECEIVER);
+    const body = method === "POST" ? await c.env.bodies.read(c.req.raw) : null;
+    c.req.raw = new Request(url, { method, headers, body });
+  }
+  await next();
+});

@@ -1,0 +1,186 @@
+/**
+ * The schemas that several routes share, and the JSON form of keys and values.
+ *
+ * @module
+ */
+import type { ReadConsistency } from "@balsa/raft";
+import {
+  isKvKey,
+  keyToBytes,
+  KV_LIMITS,
+  type KvItem,
+  type KvLeaseId,
+  lockKey,
+} from "@balsa/raft/machines/kv";
+import { Buffer } from "node:buffer";
+import * as z from "zod";
+import { decode } from "./target.ts";
+
+/** A query parameter or a header that may be missing. */
+export type Optional<T> = z.ZodOptional<z.ZodType<T, string>>;
+
+/** Identifies a write, so that the store can detect a retry. */
+export interface IdempotencyKey {
+  readonly client: string;
+  readonly sequence: number;
+  /** See the option of `Session.propose`. Only `POST /batch` carries it. */
+  readonly afterIndex?: number | undefined;
+}
+
+/** An item as JSON responses contain it. */
+export interface ItemBody {
+  key: string;
+  keyBase64?: string | undefined;
+  value: string;
+  revision: number;
+}
+
+/**
+ * The limits of writes. Clients of etcd have higher ones, and whatever they wrote
+ * can be read and deleted.
+ */
+export const MAX_VALUE_BYTES: number = 1 << 20;
+const MAX_KEY_BYTES = 1_024;
+const LOCKS = lockKey("");
+
+/** Returns true for the keys that clients may write. */
+export function isWritable(key: string): boolean {
+  return isText(key, MAX_KEY_BYTES) && !key.startsWith("\ufeff");
+}
+
+function isText(text: string, maxBytes: number): boolean {
+  return text !== "" && text.isWellFormed() &&
+    Buffer.byteLength(text) <= maxBytes;
+}
+
+/** A key to read, watch or delete. */
+export function anyKey(code = "badRequest"): z.ZodString {
+  const error = `expected 1 to ${KV_LIMITS.maxKeyBytes} bytes`;
+  return z.string().refine(isKvKey, { error, params: { code } });
+}
+
+/** A key to write. */
+export function writableKey(code = "badRequest"): z.ZodString {
+  const error =
+    `expected UTF-8 text of 1 to ${MAX_KEY_BYTES} bytes without a byte order mark at the start`;
+  return z.string().refine(isWritable, { error, params: { code } });
+}
+
+/** The beginning of a key. */
+export const prefix: z.ZodString = z.string().refine(
+  (text) => text === "" || isKvKey(text),
+  `expected at most ${KV_LIMITS.maxKeyBytes} bytes`,
+);
+
+/** The name of a lock, or that of its owner. */
+export const name: z.ZodString = z.string().refine(
+  (text) => isText(text, KV_LIMITS.maxNameBytes),
+  `expected UTF-8 text of 1 to ${KV_LIMITS.maxNameBytes} bytes`,
+);
+
+/** A key or a name in a path. Malformed text counts as empty. */
+export function segment(schema: z.ZodString): z.ZodType<string, string> {
+  return z.string().transform((text) => decode(text) ?? "").pipe(schema)
+    .describe("Percent-encoded. It may contain slashes");
+}
+
+/** The id of a lease as text: any 64-bit integer but 0. */
+export function leaseId(
+  params?: { readonly status: number; readonly code: string },
+): z.ZodType<KvLeaseId, string> {
+  const isId = (text: string) =>
+    /^-?[1-9]\d{0,18}$/.test(text) &&
+    BigInt(text) === BigInt.asIntN(64, BigInt(text));
+  const error = "expected an integer of 64 bits other than 0";
+  return z.string().refine(isId, { error, params }).transform((text) =>
+    Number.isSafeInteger(Number(text)) ? Number(text) : BigInt(text)
+  );
+}
+
+/** The duration of a lease: at most one day. */
+export const ttlMs: z.ZodInt = z.int().min(KV_LIMITS.minTtlMs).max(86_400_000);
+
+/** An integer in a query. Larger ones count as the largest safe integer. */
+export function integer(
+  least = 0,
+  most: number = Number.MAX_SAFE_INTEGER,
+): z.ZodType<number, string> {
+  return z.string().regex(/^\d+$/, "expected an integer")
+    .transform((text) => Math.min(Number(text), Number.MAX_SAFE_INTEGER))
+    .pipe(z.int().min(least).max(most));
+}
+
+/** The parameters of every write. */
+export const writeQuery: z.ZodObject<
+  { forward: Optional<"yes" | "no"> },
+  z.core.$strict
+> = z.strictObject({
+  forward: z.enum(["yes", "no"]).optional()
+    .describe("With `no`, a follower redirects to the leader"),
+});
+
+/** The parameters of every read. */
+export const readQuery: z.ZodObject<
+  { forward: Optional<"yes" | "no">; consistency: Optional<ReadConsistency> },
+  z.core.$strict
+> = writeQuery.extend({
+  consistency: z.enum(["linearizable", "lease", "stale"]).optional()
+    .describe("How recent the answer must be. Default: linearizable"),
+});
+
+const ONCE =
+  "expected <client>/<sequence>, for example till-4/17. The client name can have up to 128 visible ASCII characters, but no slash. The sequence is a whole number up to 2^53 - 1";
+
+/** The header `Idempotency-Key`. */
+export const idempotencyKey: z.ZodType<IdempotencyKey, string> = z.string()
+  .regex(/^[\x21-\x2e\x30-\x7e]{1,128}\/\d{1,16}$/, ONCE)
+  .transform((text) => {
+    const [client = "", sequence] = text.split("/");
+    return { client, sequence: Number(sequence) };
+  })
+  .refine(({ sequence }) => Number.isSafeInteger(sequence), ONCE)
+  .describe("Makes the write safe to retry: <client>/<sequence>");
+
+/** The headers of every write that is safe to retry. */
+export const writeHeaders: z.ZodObject<
+  { "idempotency-key": Optional<IdempotencyKey> }
+> = z.object({ "idempotency-key": idempotencyKey.optional() });
+
+export const itemSchema: z.ZodType<ItemBody> = z.object({
+  key: z.string(),
+  keyBase64: z.base64().optional().describe("Only if the key is not UTF-8"),
+  value: z.base64(),
+  revision: z.int(),
+});
+
+/** Returns an item as JSON responses contain it. */
+export function itemBody({ key, revision, value }: KvItem): ItemBody {
+  return { key, keyBase64: binary(key), value: base64(value), revision };
+}
+
+/**
+ * Returns a key in base64 if it is not UTF-8. Its text then has lone surrogates,
+ * which many JSON parsers lose.
+ */
+export function binary(key: string): string | undefined {
+  return key.isWellFormed() ? undefined : base64(keyToBytes(key));
+}
+
+/** Returns the name of the lock with this key, or `undefined` for other keys. */
+export function lockOf(key: string): string | undefined {
+  return key.startsWith(LOCKS) ? key.slice(LOCKS.length) : undefined;
+}
+
+/** Returns the holder that the item of a lock describes. */
+export function holderBody(
+  { key, revision, value }: KvItem,
+): { name: string; owner: string; token: number } {
+  const owner = Buffer.from(value).toString();
+  return { name: key.slice(LOCKS.length), owner, token: revision };
+}
+
+/** Encodes bytes for JSON. */
+export function base64(value: Uint8Array): string {
+  return Buffer.from(value.buffer, value.byteOffset, value.length)
+    .toString("base64");
+}
