@@ -37,6 +37,11 @@ const messageArgument: ReadonlyMap<string, number> = new Map([
   ["TypeError", 0],
 ]);
 
+const INTERNAL_NAME = /^(_handle|httpAllowHalfOpen)$/;
+/** A call that emits the event "listening" or sets the property. */
+const FAKED_LISTENING =
+  /^([\w.#]+\.emit\(\s*|(Object|Reflect)\.(assign|defineProperty|set)\([^,]+,[\s{]*)"?listening\b/;
+
 type FunctionNode =
   | Deno.lint.ArrowFunctionExpression
   | Deno.lint.FunctionDeclaration
@@ -51,6 +56,7 @@ const plugin: Deno.lint.Plugin = {
     "max-function-lines": { create: functionLines },
     "no-boolean-argument": { create: noBooleanArgument },
     "no-console-in-library": { create: noConsoleInLibrary },
+    "no-server-internals": { create: noServerInternals },
     "no-top-level-await-in-library": { create: noTopLevelAwaitInLibrary },
     "no-ts-private": { create: noTsPrivate },
   },
@@ -167,6 +173,40 @@ function noConsoleInLibrary(
       if (node.name !== "console" || isPropertyName(node)) return;
       const message = "The library must not use the console: report an event";
       context.report({ node, message });
+    },
+  };
+}
+
+/**
+ * Refuses the undocumented parts of the runtimes' servers and sockets, and code
+ * that pretends that a server listens.
+ */
+function noServerInternals(
+  context: Deno.lint.RuleContext,
+): Deno.lint.LintVisitor {
+  if (isUnder(context, ["transports/node/deno_bugs.ts"])) return {};
+  const refuse = (node: Deno.lint.Node) => {
+    const message = "Only deno_bugs.ts may use the internals of a server";
+    context.report({ node, message });
+  };
+  return {
+    Identifier(node) {
+      if (INTERNAL_NAME.test(node.name)) refuse(node);
+    },
+    Literal(node) {
+      if (INTERNAL_NAME.test(`${node.value}`)) refuse(node);
+    },
+    CallExpression(node) {
+      const call = context.sourceCode.getText(node);
+      if (FAKED_LISTENING.test(call)) refuse(node);
+    },
+    AssignmentExpression(node) {
+      const { left } = node;
+      if (left.type !== "MemberExpression") return;
+      if (
+        isNamed(left.property, "listening") &&
+        left.object.type !== "ThisExpression"
+      ) refuse(node);
     },
   };
 }

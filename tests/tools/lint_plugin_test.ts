@@ -186,3 +186,28 @@ describe("no-ts-private", () => {
     assertEquals(broken("examples/x.ts", source), []);
   });
 });
+
+describe("no-server-internals", () => {
+  const rule = "balsa/no-server-internals";
+  for (
+    const source of [
+      "socket._handle.close();",
+      'Reflect.get(socket, "_handle");',
+      "Object.assign(server, { httpAllowHalfOpen: true });",
+      'server.emit("listening");',
+      'Object.defineProperty(server, "listening", { value: true });',
+      "Object.assign(server, { listening: true });",
+      "server.listening = true;",
+    ]
+  ) {
+    it(`allows ${source} only in the module for the bugs of Deno`, () => {
+      assertEquals(broken("examples/x.ts", source).includes(rule), true);
+      assertEquals(broken("transports/node/deno_bugs.ts", source), []);
+    });
+  }
+
+  it("allows code that waits until a server listens", () => {
+    const source = 'if (!server.listening) server.once("listening", start);';
+    assertEquals(broken("examples/x.ts", source), []);
+  });
+});

@@ -141,7 +141,7 @@ export async function listen(
   const connections = new Connections(limits);
   const handshakes = tls && new TlsHandshakes(tls, clientCa);
   const distrusts = new WeakMap<Socket, string>();
-  const http = createHttpServer(fetch, { ...limits, connections, distrusts });
+  const http = createHttpServer(fetch, { ...options, connections, distrusts });
   const serve = (socket: Socket) => {
     if (serveHttp2 === undefined) return void http.emit("connection", socket);
     detectHttpVersion(socket, (version) => {
@@ -208,14 +208,11 @@ export async function listen(
 
 function createHttpServer(
   fetch: FetchHandler,
-  { connections, distrusts, idleMs, overrideGlobalObjects = true }:
-    & HttpOptions
-    & Pick<ConnectionLimits, "idleMs">
-    & {
-      readonly connections: Connections;
-      /** Why the certificate of a connection is refused. */
-      readonly distrusts: WeakMap<Socket, string>;
-    },
+  { connections, distrusts, overrideGlobalObjects = true }: HttpOptions & {
+    readonly connections: Connections;
+    /** Why the certificate of a connection is refused. */
+    readonly distrusts: WeakMap<Socket, string>;
+  },
 ): Server {
   /** The original request targets that `normalize` has changed. */
   const targets = new WeakMap<IncomingMessage, string | undefined>();
@@ -257,8 +254,8 @@ function createHttpServer(
       outgoing.once("socket", () => respond(incoming, outgoing));
     } else respond(incoming, outgoing);
   };
-  // `Connections` limits the time for headers, and the handler that for bodies.
-  const times = { keepAliveTimeout: idleMs, requestTimeout: 0 };
+  // `Connections` has the time limits for headers, and the handler for bodies.
+  const times = { keepAliveTimeout: 0, requestTimeout: 0 };
   const server = createServer({ ...SOCKET_OPTIONS, ...times }, serve);
   // Send "100 Continue" only when a handler reads the body. If the request is
   // refused before that, the client does not send its body.
