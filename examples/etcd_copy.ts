@@ -78,8 +78,6 @@ async function copyKeys(from: string, to: string): Promise<number> {
     let part: Kv[] = [];
     let characters = 0;
     for (const one of kvs) {
-      // The key-value server writes these keys itself.
-      if (/^\/(locks|groups)\//.test(atob(one.key))) continue;
       const length = one.key.length + one.value.length;
       if (part.length === MAX_KEYS || characters + length > MAX_CHARACTERS) {
         count += await write(part);

@@ -59,6 +59,11 @@ export interface ApiOptions extends StoreOptions, AuthOptions {
    * @default {30_000}
    */
   readonly snapshotStallMs?: number | undefined;
+  /**
+   * Returns the text of `/metrics` in the format of Prometheus. Default: the
+   * result of `EtcdServer.renderMetrics()`.
+   */
+  readonly metrics?: (() => Promise<string>) | undefined;
 }
 
 const DAY_MS = 86_400_000;
@@ -85,6 +90,8 @@ export class Api {
   /** See {@linkcode ApiOptions.maxRequestBytes}. */
   readonly maxRequestBytes: number;
   readonly metrics: CallMetrics;
+  /** Returns the text of `/metrics`. */
+  readonly renderMetrics: () => Promise<string>;
   /** The routes `/health`, `/livez` and `/readyz`. */
   readonly health: Hono;
   readonly #noLeaderMs: number;
@@ -140,6 +147,7 @@ export class Api {
       ),
     );
     this.metrics = new CallMetrics(this.#methods, () => watches.count);
+    this.renderMetrics = options.metrics ?? (() => this.metrics.render());
     this.health = healthRoutes(this.#store);
     this.#timer = setInterval(() => this.#checkStreams(), CHECK_MS);
   }
@@ -157,7 +165,10 @@ export class Api {
    * @throws {EtcdError} Code 3 if the token is missing, 16 if the token is wrong,
    * and 7 if the method needs the administrator's token.
    */
-  authorize(method: Method, token: string | undefined): void {
+  authorize(
+    method: Pick<Method, "isOpen" | "needsAdmin">,
+    token: string | undefined,
+  ): void {
     if (method.isOpen === true) return;
     const isAdmin = method.needsAdmin === true
       ? this.#authenticateAdmin
@@ -175,19 +186,12 @@ export class Api {
   }
 
   /**
-   * Returns true if the member has been ready at least once since its start.
+   * Returns true if the member has been ready at least once since its start. A
+   * witness is never ready, because it has no data.
    */
   hasJoined(): boolean {
-    this.#hasJoined ||= this.isHealthy();
-    return this.#hasJoined;
-  }
-
-  /**
-   * Returns true if this member is ready to serve requests. A witness is never
-   * ready, because it has no data.
-   */
-  isHealthy(): boolean {
-    return this.#store.group.status().ready && this.#store.role() !== "witness";
+    return this.#hasJoined ||= this.#store.group.status().ready &&
+      this.#store.role() !== "witness";
   }
 
   /** @throws {EtcdError} Code 14, if this member is cut off from the leader. */

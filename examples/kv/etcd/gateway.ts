@@ -22,8 +22,9 @@ import {
 } from "./errors.ts";
 import { JSON_FORMAT } from "./json.ts";
 import type { CountCall } from "./metrics.ts";
-import { malformed } from "./protobuf.ts";
-import type { StreamMethod, UnaryMethod } from "./service.ts";
+import { checkRequestBytes, sizeError } from "./limits.ts";
+import { encodedBytes, malformed } from "./protobuf.ts";
+import type { Format, StreamMethod, UnaryMethod } from "./service.ts";
 
 /** The method for each path. The prefix `/v3` is left out. */
 const ROUTES: Readonly<Record<string, string>> = {
@@ -43,10 +44,19 @@ const ROUTES: Readonly<Record<string, string>> = {
   "/kv/lease/timetolive": "etcdserverpb.Lease/LeaseTimeToLive",
   "/kv/lease/leases": "etcdserverpb.Lease/LeaseLeases",
   "/cluster/member/list": "etcdserverpb.Cluster/MemberList",
+  "/cluster/member/add": "etcdserverpb.Cluster/MemberAdd",
+  "/cluster/member/remove": "etcdserverpb.Cluster/MemberRemove",
+  "/cluster/member/update": "etcdserverpb.Cluster/MemberUpdate",
+  "/cluster/member/promote": "etcdserverpb.Cluster/MemberPromote",
+  "/maintenance/defragment": "etcdserverpb.Maintenance/Defragment",
+  "/maintenance/hash": "etcdserverpb.Maintenance/Hash",
+  "/maintenance/hashkv": "etcdserverpb.Maintenance/HashKV",
+  "/maintenance/transfer-leadership": "etcdserverpb.Maintenance/MoveLeader",
   "/maintenance/status": "etcdserverpb.Maintenance/Status",
   "/maintenance/alarm": "etcdserverpb.Maintenance/Alarm",
   "/maintenance/snapshot": "etcdserverpb.Maintenance/Snapshot",
   "/auth/authenticate": "etcdserverpb.Auth/Authenticate",
+  "/auth/status": "etcdserverpb.Auth/AuthStatus",
   "/lock/lock": "v3lockpb.Lock/Lock",
   "/lock/unlock": "v3lockpb.Lock/Unlock",
   "/election/campaign": "v3electionpb.Election/Campaign",
@@ -64,7 +74,7 @@ const STATUS: Readonly<Record<StatusCode, ContentfulStatusCode>> = {
   5: 404,
   7: 403,
   8: 429,
-  9: 412,
+  9: 400,
   11: 400,
   12: 501,
   14: 503,
@@ -79,6 +89,7 @@ const MAX_VALUES = 50_000;
 /** Maximum length of one request in a stream. */
 const MAX_STREAM_REQUEST = 16 * 1024;
 const JSON_TYPE = { "content-type": "application/json" };
+const PROMETHEUS_TYPE = { "content-type": "text/plain; version=0.0.4" };
 
 type Env = { Bindings: RequestEnv };
 
@@ -97,6 +108,7 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
       try {
         const method = api.methodOf(`/${name}`);
         api.authorize(method, c.req.header("authorization"));
+        if (needsLeader(c)) api.requireLeader();
         const call = { api, budgets, count };
         return await (method.type === "unary"
           ? respondOnce(c, method, call)
@@ -119,6 +131,12 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
   });
   app.get("/version", (c) => c.json(api.version()));
   app.route("/", api.health);
+  app.get("/metrics", async (c) => {
+    // Prometheus sends the token as it does to the port for HTTP.
+    const token = c.req.header("authorization")?.replace(/^Bearer +/i, "");
+    api.authorize({}, token ?? "");
+    return c.text(await api.renderMetrics(), 200, PROMETHEUS_TYPE);
+  });
   for (const prefix of ["/v3", "/v3alpha", "/v3beta"]) {
     app.route(prefix, methods);
   }
@@ -131,6 +149,22 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
     return c.json(errorBody(known), STATUS[known.code]);
   });
   return app.fetch;
+}
+
+function needsLeader(c: Context<Env>): boolean {
+  return c.req.header("grpc-metadata-hasleader") === "true";
+}
+
+/** Returns the JSON format with a limit for the size of requests as protobuf. */
+function limitedTo(maxBytes: number): Format<unknown> {
+  return {
+    ...JSON_FORMAT,
+    decode(name, data) {
+      const message = JSON_FORMAT.decode(name, data);
+      checkRequestBytes(encodedBytes(name, message), maxBytes);
+      return message;
+    },
+  };
 }
 
 function errorBody({ code, message }: Pick<EtcdError, "code" | "message">) {
@@ -152,7 +186,8 @@ async function respondOnce(
   budget.add(body, REQUEST_BYTES, stop);
   try {
     for await (const chunk of chunksOf(c)) {
-      if (body.length + chunk.length > maxBytes) throw etcdError("tooLarge");
+      const length = body.length + chunk.length;
+      if (length > maxBytes) throw sizeError(length, api.maxRequestBytes);
       budget.add(body, chunk.length, stop);
       body.add(chunk);
     }
@@ -161,7 +196,11 @@ async function respondOnce(
   }
   const request = parse(new TextDecoder().decode(body.take()));
   const text = JSON.stringify(
-    await method.respond(JSON_FORMAT, request, c.req.raw.signal),
+    await method.respond(
+      limitedTo(api.maxRequestBytes),
+      request,
+      c.req.raw.signal,
+    ),
   );
   if (c.env.reserve?.(text.length) === false) {
     // A write has been applied, so the code must not claim that it was refused.
@@ -249,7 +288,11 @@ function openStream(
       end,
     });
     const token = c.req.header("authorization");
-    const forget = api.opened(end, { needsLeader: false, token }, receiver);
+    const forget = api.opened(
+      end,
+      { needsLeader: needsLeader(c), token },
+      receiver,
+    );
     const { signal } = c.req.raw;
     if (signal.aborted) end(CANCELED);
     signal.addEventListener("abort", () => end(CANCELED));

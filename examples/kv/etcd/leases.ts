@@ -13,7 +13,7 @@ import {
   stream,
   unary,
 } from "./service.ts";
-import { type EtcdStore, unexpected } from "./store.ts";
+import { type EtcdStore, randomId, unexpected } from "./store.ts";
 
 /** Shortest duration of a lease in seconds, as in etcd with its defaults. */
 const MIN_TTL = 2;
@@ -102,12 +102,6 @@ async function grantAs(
   if (result.type === "leaseExists") return undefined;
   if (result.type !== "lease") throw unexpected(result);
   return lease;
-}
-
-/** Returns a number from 1 to 2^48, which JavaScript clients can hold exactly. */
-function randomId(): number {
-  const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2));
-  return (high >>> 16) * 2 ** 32 + low + 1;
 }
 
 async function timeToLive(

@@ -28,14 +28,16 @@ const GRPC_MARGIN_BYTES = MIB / 2;
 /**
  * Checks the length of a request as protobuf.
  *
- * @throws {EtcdError} Code 3 if the request is too long, or code 8 if it is
- * much too long.
+ * @throws {EtcdError} See {@linkcode sizeError}.
  */
 export function checkRequestBytes(length: number, limit: number): void {
+  if (length + ENTRY_HEADER_BYTES > limit) throw sizeError(length, limit);
+}
+
+/** Returns code 3 for a request that is too long, or 8 if it is much too long. */
+export function sizeError(length: number, limit: number): EtcdError {
   const most = limit + GRPC_MARGIN_BYTES;
-  if (length > most) {
-    const message = `received message larger than max (${length} vs. ${most})`;
-    throw new EtcdError(8, message, "grpc");
-  }
-  if (length + ENTRY_HEADER_BYTES > limit) throw etcdError("tooLarge");
+  if (length <= most) return etcdError("tooLarge");
+  const message = `received message larger than max (${length} vs. ${most})`;
+  return new EtcdError(8, message, "grpc");
 }

@@ -72,6 +72,13 @@ export function encodeFrame<N extends MessageName>(
   return writer.frame();
 }
 
+/** Returns the length of a received message as protobuf. */
+export function encodedBytes(name: MessageName, message: object): number {
+  const writer = new Writer();
+  writer.message(fieldsOf(name), message);
+  return writer.frame().length - PREFIX_BYTES;
+}
+
 class Reader {
   readonly #bytes: Uint8Array;
   #at = 0;

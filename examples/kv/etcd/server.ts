@@ -64,6 +64,11 @@ export class EtcdServer {
     }
   }
 
+  /** Returns the metrics of the calls and watches, in the format of Prometheus. */
+  renderMetrics(): Promise<string> {
+    return this.#api.metrics.render();
+  }
+
   /** Ends all streams, waits briefly for running calls, and closes the port. */
   close(): Promise<void> {
     this.#api.close();

@@ -10,7 +10,7 @@
  * @module
  */
 import { createHash } from "node:crypto";
-import type { KvItem } from "@balsa/raft/machines/kv";
+import type { KvItem, KvLeaseItem } from "@balsa/raft/machines/kv";
 import { encodeFrame } from "./protobuf.ts";
 import { pause } from "./service.ts";
 import { type EtcdStore, keyValue } from "./store.ts";
@@ -86,7 +86,7 @@ export async function* snapshotChunks(
   const buckets = {
     key: itemTable(items),
     lease: tableOf(
-      leases.type !== "leases" ? [] : leases.leases.map(
+      leases.type !== "leases" ? [] : leases.leases.toSorted(byId).map(
         ({ lease: id, ttlMs }) => {
           const ttl = Math.ceil(ttlMs / 1_000);
           return [integer(id), encodeFrame("Lease", { id, ttl }).subarray(5)];
@@ -140,6 +140,13 @@ export async function* snapshotChunks(
     yield { bytes, remainingBytes: total - sent };
   }
   yield { bytes: new Uint8Array(hash.digest()), remainingBytes: 0 };
+}
+
+/** The keys of a bucket are ordered by their bytes, so negative ids come last. */
+function byId(left: KvLeaseItem, right: KvLeaseItem): number {
+  const unsigned = ({ lease }: KvLeaseItem) =>
+    BigInt.asUintN(64, BigInt(lease));
+  return Number(unsigned(left) - unsigned(right));
 }
 
 /** Sorts items by revision. */

@@ -36,9 +36,6 @@ export interface StoreOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-/** The key that a new store writes. */
-const FIRST_KEY = reservedKey("etcd");
-
 /** Reads and writes the group. */
 export class EtcdStore {
   readonly group: KvGroup;
@@ -46,6 +43,7 @@ export class EtcdStore {
   readonly timeoutMs: number;
   readonly #batcher: KvBatcher;
   #beginning: Promise<unknown> | undefined;
+  #clusterId = 0;
 
   constructor({ group, machine, ...options }: StoreOptions) {
     this.group = group;
@@ -56,14 +54,14 @@ export class EtcdStore {
 
   /** Returns the header of a response. Default: the revision of this member. */
   header(revision: number = this.machine.revision): Reply<"ResponseHeader"> {
-    const { group, id } = this.group;
+    const { id: memberId } = this.group;
     const { term } = this.group.status();
-    return { clusterId: group, memberId: id, revision, raftTerm: term };
+    return { clusterId: this.#findId(), memberId, revision, raftTerm: term };
   }
 
   /** @throws {EtcdError} Code 8, if the store is full. */
   async propose(command: KvSingleCommand): Promise<KvResult> {
-    if (this.machine.revision === 0) await this.#begin();
+    if (this.#needsId()) await this.#begin();
     const result = await this.#batcher.propose(command);
     if (result.type === "full") throw etcdError("noSpace");
     return result;
@@ -73,7 +71,7 @@ export class EtcdStore {
     query: KvQuery,
     consistency: "linearizable" | "stale" = "linearizable",
   ): Promise<KvAnswer> {
-    if (this.machine.revision === 0) await this.#begin();
+    if (this.#needsId()) await this.prepare();
     const { timeoutMs } = this;
     return await this.group.read(query, { consistency, timeoutMs });
   }
@@ -84,11 +82,17 @@ export class EtcdStore {
     return members.find((member) => member.id === id)?.role;
   }
 
-  /** Prepares a new store for a call that must also work without a quorum. */
+  /**
+   * Prepares the store for a read. Fails without a quorum only if the store is
+   * new, because Kubernetes refuses revision 0.
+   */
+  async prepare(): Promise<void> {
+    await (this.machine.revision === 0 ? this.#begin() : this.tryToBegin());
+  }
+
+  /** Gives the cluster its id, if possible, for a call that must also work without a quorum. */
   async tryToBegin(): Promise<void> {
-    if (this.machine.revision > 0 || this.group.status().leader === null) {
-      return;
-    }
+    if (!this.#needsId() || this.group.status().leader === null) return;
     await this.#begin().catch(() => {});
   }
 
@@ -98,25 +102,47 @@ export class EtcdStore {
   }
 
   /**
-   * The store of etcd begins with revision 1, and Kubernetes refuses revision
-   * 0. So if the store is new, this method writes a reserved key. It does
-   * this only once, even if many requests arrive at the same time.
+   * Returns the key of the cluster's id. The `clusterId` of the library cannot be
+   * this id, because a new cluster with the same members has the same one. But it
+   * changes with a restore from a backup, so a restored cluster finds no key.
    */
-  async #begin(): Promise<void> {
-    const { timeoutMs } = this;
-    this.#beginning ??= this.group.propose({
-      type: "put",
-      key: FIRST_KEY,
-      value: new Uint8Array(),
-      expect: { type: "absent" },
-    }, { timeoutMs });
-    try {
-      await this.#beginning;
-    } catch (error) {
-      this.#beginning = undefined;
-      throw error;
-    }
+  #idKey(): string {
+    return reservedKey(`etcd/${this.group.status().conf.clusterId}`);
   }
+
+  /** Returns the id of the cluster, or 0 if this member knows none yet. */
+  #findId(): number {
+    if (this.#clusterId !== 0) return this.#clusterId;
+    const answer = this.machine.query({ type: "range", key: this.#idKey() });
+    const [item] = answer.type === "range" ? answer.items : [];
+    return this.#clusterId = Number(new TextDecoder().decode(item?.value));
+  }
+
+  /** A full store would refuse the id, but clients must be able to delete keys. */
+  #needsId(): boolean {
+    return this.#findId() === 0 && !this.machine.isFull;
+  }
+
+  /**
+   * Gives the cluster a random id, unless another member has been faster. In a
+   * new store, this write also takes revision 1, with which etcd begins.
+   */
+  #begin(): Promise<unknown> {
+    return this.#beginning ??= this.group.propose({
+      type: "put",
+      key: this.#idKey(),
+      value: new TextEncoder().encode(`${randomId()}`),
+      expect: { type: "absent" },
+    }, { timeoutMs: this.timeoutMs }).finally(() =>
+      this.#beginning = undefined
+    );
+  }
+}
+
+/** Returns a number from 1 to 2^48, which JavaScript clients can hold exactly. */
+export function randomId(): number {
+  const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2));
+  return (high >>> 16) * 2 ** 32 + low + 1;
 }
 
 /** Converts an item. */

@@ -219,9 +219,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   receive(request: Message<"WatchRequest">): Promise<void> {
     const { cancelRequest, createRequest, progressRequest } = request;
     return this.#next(async () => {
-      // In a new store, `catchUp` writes and removes a key. Call it before the
-      // watch begins, so that the watch does not report these changes.
-      if (this.#store.machine.revision === 0) await this.#store.catchUp();
+      await this.#store.prepare();
       // The responses below contain the revision up to which all events were
       // sent.
       await this.#sendChanges();

@@ -95,6 +95,8 @@ export class KvApp {
   readonly metrics: Metrics = new Metrics();
   /** The URL of this member for clients of etcd, or `null`. */
   etcdUrl: string | null = null;
+  /** Returns the metrics of the clients of etcd, if the member serves them. */
+  etcdMetrics: (() => Promise<string>) | undefined;
   readonly #timeoutMs: number;
   readonly #services: Services;
   readonly #traffic = new Traffic();
@@ -190,7 +192,8 @@ export class KvApp {
     const [token = ""] = this.#services.tokens.client?.() ?? [];
     const headers = { authorization: `Bearer ${token}` };
     const ofHost = await this.#admin?.request("/metrics", { headers });
-    return await this.metrics.render() + (await ofHost?.text() ?? "");
+    const parts = [this.metrics.render(), this.etcdMetrics?.(), ofHost?.text()];
+    return (await Promise.all(parts)).join("");
   }
 
   /**

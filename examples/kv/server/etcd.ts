@@ -31,8 +31,12 @@ const responseSchema = z.object({ url: z.string().nullable() });
 export interface EtcdParts {
   readonly group: KvGroup;
   readonly machine: KvMachine;
-  /** Gets the URL at which clients of etcd reach this member. */
-  readonly app: { etcdUrl: string | null };
+  /** Gets the URL and the metrics of the server for clients of etcd. */
+  readonly app: {
+    etcdUrl: string | null;
+    etcdMetrics?: (() => Promise<string>) | undefined;
+    renderMetrics(): Promise<string>;
+  };
   /** The address of this member for HTTP, with `https://` if it uses TLS. */
   readonly clientAddress: string;
   readonly credentials: Credentials;
@@ -73,7 +77,9 @@ export async function startEtcd(
       authenticate: tokens.client && allows("client"),
       authenticateAdmin: tokens.admin && allows("admin"),
       clientUrls: (member) => urls.get(member),
+      metrics: () => app.renderMetrics(),
     });
+    app.etcdMetrics = () => server.renderMetrics();
     const { hostname, protocol } = new URL(urlOf(clientAddress));
     // Clients of etcd need the port, even if it is the default of the protocol.
     const address = config["etcd-advertise"] ?? `${hostname}:${server.port}`;

@@ -65,6 +65,7 @@ describe("docs/monitoring.md", () => {
       "serve",
       ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
       ...["--http", `127.0.0.1:${http}`, "--data", `${directory}/data`],
+      ...["--etcd", "127.0.0.1:0"],
     ]);
     await server.line(/^ready/);
     text = await (await fetch(`http://127.0.0.1:${http}/metrics`)).text();

@@ -164,7 +164,7 @@ describe("examples/etcd_copy.ts", () => {
           [{ index: 1, term: 1, command: { type: "revoke", lease } }] as const;
         to.machine.apply = (entries) => {
           const results = apply(entries);
-          if (to.machine.size === 0) return results;
+          if ([...to.machine.entries()].length === 0) return results;
           // The target has the first keys. Now the copy of lease 1 ends on the
           // target, and lease 2 ends on the source.
           to.machine.apply = apply;

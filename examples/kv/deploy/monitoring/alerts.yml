@@ -162,10 +162,20 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests fail"
           action: Ask each member for the reason with `kv explain`.
 
+      - alert: BalsaEtcdCallsFail
+        # Streams are left out, because they all end as Unavailable when a member stops.
+        expr: |
+          sum by (cluster, job) (rate(balsa_kv_etcd_calls_total{code=~"Unavailable|ResourceExhausted", method!~"Watch|LeaseKeepAlive|Observe"}[5m]))
+            / sum by (cluster, job) (rate(balsa_kv_etcd_calls_total[5m])) > 0.01
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the calls of etcd clients fail"
+          action: Ask each member for the reason with `kv explain`, and look for a full store with `etcdctl alarm list`.
+
       - alert: BalsaCallsFail
-        # Includes the calls of etcd clients, which BalsaRequestsFail does not count. No
-        # metric counts all calls, so the limit is not a percentage. Errors that
-        # clients cause are not counted.
+        # Also works for your own program. No metric of the library counts all calls,
+        # so the limit is not a percentage. Errors that clients cause are not counted.
         expr: |
           sum by (cluster, job) (rate(balsa_raft_failed_calls_total{code=~"noLeader|leadershipLost|overloaded|timeout"}[5m]))
             > 0.1

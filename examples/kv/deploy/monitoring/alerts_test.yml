@@ -192,3 +192,23 @@ tests:
             }
           - { labels: '{alertname="BalsaRestarted", instance="a"}', value: 1 }
           - { labels: '{alertname="BalsaRestarted", instance="b"}', value: 1 }
+
+  - name: calls of etcd clients fail, and streams end
+    interval: 1m
+    input_series:
+      - series: balsa_kv_etcd_calls_total{job="balsa",cluster="a",method="Txn",code="OK"}
+        values: "0+90x20"
+      - series: balsa_kv_etcd_calls_total{job="balsa",cluster="a",method="Txn",code="Unavailable"}
+        values: "0+10x20"
+      - series: balsa_kv_etcd_calls_total{job="balsa",cluster="b",method="Watch",code="Unavailable"}
+        values: "0+10x20"
+      - series: balsa_kv_etcd_calls_total{job="balsa",cluster="b",method="Range",code="OutOfRange"}
+        values: "0+10x20"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: BalsaEtcdCallsFail
+        exp_alerts:
+          - exp_labels: { severity: critical, job: balsa, cluster: a }
+            exp_annotations:
+              summary: 10% of the calls of etcd clients fail
+              action: Ask each member for the reason with `kv explain`, and look for a full store with `etcdctl alarm list`.

@@ -131,7 +131,10 @@ export class TestClient {
   readonly #session: ClientHttp2Session;
 
   constructor(port: number) {
-    this.#session = connect(`http://127.0.0.1:${port}`);
+    this.#session = connect(`http://127.0.0.1:${port}`, {
+      // The default of 10 MB is too small for the largest request.
+      maxSessionMemory: 100,
+    });
     this.#session.on("error", () => {});
   }
 

@@ -9,6 +9,7 @@ import { RaftHost } from "@balsa/raft";
 import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import type { KvGroup } from "../../../../examples/kv/etcd/store.ts";
+import { until } from "../../../support/waiting.ts";
 import { TestClient } from "./client.ts";
 
 /** A member with a client that is connected to it. */
@@ -90,4 +91,15 @@ export function onOneMember(
       assert(member !== undefined);
       await work(member);
     }, options);
+}
+
+/** Cuts all members off from each other, and returns one that has noticed. */
+export async function cutOff(
+  members: readonly EtcdMember[],
+): Promise<EtcdMember> {
+  const [member] = members;
+  assert(member !== undefined);
+  member.network.partition(...members.map(({ host }) => [host.address]));
+  await until(() => member.group.status().leader === null);
+  return member;
 }

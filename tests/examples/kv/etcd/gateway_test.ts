@@ -22,8 +22,9 @@ describe("the JSON gateway", () => {
   it(
     "reads and writes with the names and forms of etcd",
     onOneMember(async (member) => {
+      const [, first] = await post(member, "/v3/maintenance/status", {});
       const header = (revision: string) => ({
-        cluster_id: "1",
+        cluster_id: first.header.cluster_id,
         member_id: "1",
         revision,
         raft_term: `${member.group.status().term}`,
@@ -68,6 +69,19 @@ describe("the JSON gateway", () => {
       const page = { origin: "http://evil.example" };
       assertEquals((await post(member, "/v3/kv/put", { key }, page))[0], 403);
     }),
+  );
+
+  it(
+    "refuses large requests at the same sizes as gRPC",
+    onOneMember(async (member) => {
+      const outcomes = [];
+      for (const size of [1_000_000 - 24, 1_000_000 - 23, 1_600_000]) {
+        const request = { key: btoa("a"), value: btoa("x".repeat(size)) };
+        const [status, { code }] = await post(member, "/v3/kv/put", request);
+        outcomes.push([status, code]);
+      }
+      assertEquals(outcomes, [[200, undefined], [400, 3], [429, 8]]);
+    }, { maxRequestBytes: 1_000_000 }),
   );
 
   it(

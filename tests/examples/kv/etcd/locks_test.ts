@@ -42,7 +42,7 @@ async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
   const second = acquire(2);
   // The caller handles the error.
   second.catch(() => {});
-  while (machine.size < 2) await machine.changed();
+  while ([...machine.entries()].length < 2) await machine.changed();
   await group.propose({ type: "revoke", lease: 1 });
   return () => second;
 }
@@ -168,7 +168,7 @@ describe("locks of EtcdServer", () => {
       }
       const second = await nextHolder(new SeparatedStore({ group, machine }));
       await assertRejects(second, Error, "no leader");
-      while (machine.size > 0) await machine.changed();
+      while ([...machine.entries()].length > 0) await machine.changed();
     }),
   );
 });

@@ -30,6 +30,7 @@ describe("a long range of EtcdServer", () => {
         await group.propose({ type: "batch", commands });
       }
       const store = new EtcdStore({ group, machine });
+      await store.catchUp();
       const found = [...machine.entries({ key: "1", end: "5" })];
       const response = {
         header: store.header(),

@@ -1,20 +1,11 @@
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { until } from "../../../support/waiting.ts";
 import { CallError, put, status, watch } from "./client.ts";
-import { type EtcdMember, withMembers } from "./cluster.ts";
+import { cutOff, withMembers } from "./cluster.ts";
 
 const HAS_LEADER = { hasleader: "true" };
 const key = Uint8Array.of(97);
-
-/** Cuts all members off from each other, and returns one that has noticed. */
-async function cutOff(members: readonly EtcdMember[]): Promise<EtcdMember> {
-  const [member] = members;
-  assert(member !== undefined);
-  member.network.partition(...members.map(({ host }) => [host.address]));
-  await until(() => member.group.status().leader === null);
-  return member;
-}
 
 describe("calls that require a leader", () => {
   it("wait for the end of an election", () =>
@@ -37,13 +28,21 @@ describe("calls that require a leader", () => {
       const [strict, lenient] = [HAS_LEADER, {}].map((headers) =>
         members[0]?.client.stream(watch, headers)
       );
-      const { client, group, network } = await cutOff(members);
+      const { client, group, network, server } = await cutOff(members);
       assertEquals((await strict?.ended)?.message, "etcdserver: no leader");
       await assertRejects(
         () => client.call(status, {}, HAS_LEADER),
         CallError,
         "etcdserver: no leader",
       );
+      const response = await fetch(
+        `http://127.0.0.1:${server.port}/v3/maintenance/status`,
+        {
+          method: "POST",
+          headers: { "grpc-metadata-hasleader": "true" },
+        },
+      );
+      assertEquals([response.status, (await response.json()).code], [503, 14]);
       lenient?.send({ createRequest: { key, startRevision: 2 } });
       await lenient?.until((responses) => responses.length === 2);
       network.heal();

@@ -116,8 +116,8 @@ describe("EtcdServer", () => {
       ]);
       assertEquals(await find(Uint8Array.of(0xff), Uint8Array.of(0)), []);
       const key = Uint8Array.of(0xff);
-      const error = await assertRejects(() => client.call(put, { key }));
-      assertEquals(error instanceof CallError && error.code, 3);
+      await client.call(put, { key });
+      assertEquals((await client.call(range, { key })).kvs[0]?.key, key);
     }),
   );
 
@@ -151,11 +151,6 @@ describe("EtcdServer", () => {
         12,
         "/etcdserverpb.Auth/UserAdd is not supported",
       );
-      await assertFails(
-        call(put, { key: bytes("/locks/a") }),
-        7,
-        "permission denied",
-      );
     }),
   );
 
@@ -168,11 +163,12 @@ describe("EtcdServer", () => {
         owner: "me",
         ttlMs: 60_000,
       });
-      await client.call(put, { key: bytes("a") });
+      await client.call(put, { key: bytes("/locks/job") });
       const { deleted } = await client.call(deleteRange, ALL);
       assertEquals(deleted, 1);
-      const { kvs } = await client.call(range, ALL);
-      assertEquals(kvs.map(({ key }) => decoder.decode(key)), ["/locks/job"]);
+      assertEquals((await client.call(range, ALL)).count, 0);
+      const lock = await group.read({ type: "lock", name: "job" });
+      assertEquals(lock.type === "lock" && lock.holder?.owner, "me");
     }),
   );
 
@@ -265,7 +261,7 @@ describe("EtcdServer", () => {
       stream.pause();
       // The history has 100 changes. The client loses the others.
       const value = new Uint8Array(20_000);
-      for (let at = 0; at < 300; at++) {
+      for (let at = 0; at < 400; at++) {
         await client.call(put, { key: bytes("k"), value });
       }
       stream.resume();
@@ -505,17 +501,17 @@ describe("HTTP/2 connections of EtcdServer", () => {
       // one.
       const other = new TestClient(server.port);
       await other.call(range, ALL);
-      let closed = 0;
+      const closed = new Set<Http2Connection>();
       const { close } = Http2Connection.prototype;
       Http2Connection.prototype.close = function () {
-        closed += 1;
+        closed.add(this);
         close.call(this);
       };
       await server.close();
       Http2Connection.prototype.close = close;
       other.close();
       // The connections of the two clients.
-      assertEquals(closed, 2);
+      assertEquals(closed.size, 2);
     }),
   );
 

@@ -97,6 +97,7 @@ describe("A snapshot for etcdctl", () => {
         await group.propose({ type: "batch", commands });
       }
       await group.propose({ type: "grant", ttlMs: 90_500 });
+      await group.propose({ type: "grant", ttlMs: 5_000_000, lease: -1 });
       const large = new Uint8Array(100_000).fill(7);
       await group.propose({
         type: "txn",
@@ -150,7 +151,7 @@ describe("A snapshot for etcdctl", () => {
       assertEquals(leases.map(([, value]) => decode("Lease", value)), [{
         id: 1,
         ttl: 91,
-      }]);
+      }, { id: -1, ttl: 5_000 }]);
       const compacted = database.bucket("meta").at(-1)?.[0];
       assertEquals(decoder.decode(compacted), "finishedCompactRev");
     }));

@@ -4,7 +4,7 @@ import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
 import { Watches } from "../../../../examples/kv/etcd/watch.ts";
-import { watch } from "./client.ts";
+import { range, watch } from "./client.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
 
 const ALL = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
@@ -84,8 +84,8 @@ describe("watches of EtcdServer", () => {
   it(
     "end as compacted if they begin at the newest revision and the history lacks its changes",
     onOneMember(async ({ client, group }) => {
+      await client.call(range, ALL);
       await group.propose(put("a"));
-      await group.propose({ type: "delete", key: "a" });
       await group.propose({ type: "compact", revision: 2 });
       const stream = client.stream(watch);
       for (const startRevision of [2, 3]) {
@@ -107,6 +107,7 @@ describe("watches of EtcdServer", () => {
   it(
     "report changes that the member applies together with a deletion of more keys than the history contains",
     onOneMember(async ({ client, group }) => {
+      await client.call(range, ALL);
       const then = Array.from({ length: 30 }, (_, at) => put(`k${at}`));
       await group.propose({ type: "txn", then });
       const stream = client.stream(watch);
@@ -116,12 +117,12 @@ describe("watches of EtcdServer", () => {
       await group.propose({ type: "batch", commands });
       await stream.until((responses) =>
         responses.at(-1)?.canceled === true ||
-        responses.at(-1)?.header?.revision === 5
+        responses.at(-1)?.header?.revision === 6
       );
       const events = stream.responses.flatMap(({ events }) => events);
       assertEquals(
         events.map(({ kv }) => kv?.modRevision),
-        [2, ...Array(30).fill(3), 4, 5],
+        [3, ...Array(30).fill(4), 5, 6],
       );
       stream.close();
     }, { history: 10 }),
@@ -219,7 +220,6 @@ describe("watches of EtcdServer", () => {
     withMembers(1, async (member) => {
       assert(member !== undefined);
       const { group, machine } = member;
-      await group.propose(put("a"));
       const { method } = new Watches(new EtcdStore({ group, machine }), 5_000);
       /** The names of the fields of each response. */
       const responses: string[][] = [];
@@ -288,20 +288,21 @@ describe("watches of EtcdServer", () => {
         const { group } = member;
         // The watches read at most 50,000 changes before they let timers run.
         const count = 50_001;
-        const machine = new KvMachine({ history: count });
+        const machine = new KvMachine();
         const apply = (...commands: readonly KvCommand[]) =>
           machine.apply(
             commands.map((command) => ({ index: 1, term: 1, command })),
           );
         apply(
+          { type: "setHistory", changes: count, bytes: 1_000_000 },
           put("a"),
           { type: "delete", key: "a" },
           ...Array.from({ length: count - 2 }, () => put("a")),
         );
-        const { method } = new Watches(
-          new EtcdStore({ group, machine }),
-          5_000,
-        );
+        const store = new EtcdStore({ group, machine });
+        // This machine is not that of the group, so it never gets a cluster id.
+        store.prepare = () => Promise.resolve();
+        const { method } = new Watches(store, 5_000);
         const responses: string[] = [];
         const receiver = method.open(JSON_FORMAT, {
           send(response) {

@@ -3,14 +3,8 @@ import { describe, it } from "node:test";
 import { startEtcd } from "../../../../examples/kv/server/etcd.ts";
 import { readServeConfig } from "../../../../examples/kv/config/config.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
-import { type Rpc, status, TestClient } from "../etcd/client.ts";
+import { memberList, status, TestClient } from "../etcd/client.ts";
 import { onOneMember } from "../etcd/cluster.ts";
-
-const memberList: Rpc<"MemberListRequest", "MemberListResponse"> = {
-  path: "/etcdserverpb.Cluster/MemberList",
-  request: "MemberListRequest",
-  response: "MemberListResponse",
-};
 
 describe("The list of members for etcd clients", () => {
   it(
@@ -48,7 +42,7 @@ describe("The list of members for etcd clients", () => {
         }),
         etcd: at,
       }, {
-        app: { etcdUrl: null },
+        app: { etcdUrl: null, renderMetrics: () => Promise.resolve("") },
         clientAddress: "127.0.0.1:1",
         credentials: {
           tokens: {},
