@@ -166,6 +166,20 @@ describe("encodeCborBriefly()", () => {
 });
 
 describe("decodeStrictCbor()", () => {
+  it("accepts all numbers and texts on request, but no other tags", () => {
+    const limits = { ...LIMITS, allScalars: true };
+    for (const value of [-1, -(2 ** 40), 2n ** 63n, -(2n ** 63n), "e\udcff"]) {
+      const bytes = encodeCbor([value]);
+      assertThrows(() => decodeStrictCbor(bytes, LIMITS));
+      assertEquals(decodeStrictCbor(bytes, limits), [value]);
+      assertThrows(() => decodeStrictCbor(bytes.subarray(0, -1), limits));
+    }
+    for (const value of [2n ** 64n, new Date(0), new Set([1])]) {
+      const decode = () => decodeStrictCbor(encodeCbor(value), limits);
+      assertThrows(decode, Error, "tag");
+    }
+  });
+
   it("accepts data up to the limits for items and nesting, and rejects larger data", () => {
     const plain = [1, [true, null]];
     assertEquals(decodeStrictCbor(encodeCbor(plain), LIMITS), plain);

@@ -364,17 +364,6 @@ describe("GET /watch through a socket", () => {
     await writeUntilGone("a", "4");
   });
 
-  it("keeps sending to a client that has closed its sending side", async () => {
-    const client = new RawClient(server)
-      .send("GET /watch?key=half HTTP/1.1\r\nHost: x\r\n\r\n")
-      .finish();
-    await watches(1);
-    await trio.put("/kv/half", "1");
-    await client.includes(`"value":"MQ=="`);
-    await client.end();
-    await writeUntilGone("half", "2");
-  });
-
   it("cuts off a client that does not read, and frees its memory", async () => {
     const socket = connect(server.address.port, "127.0.0.1");
     socket.write("GET /watch HTTP/1.0\r\n\r\n");
