@@ -88,6 +88,8 @@ const STATUS: Readonly<Record<StatusCode, ContentfulStatusCode>> = {
 const MAX_VALUES = 50_000;
 /** Maximum length of one request in a stream. */
 const MAX_STREAM_REQUEST = 16 * 1024;
+/** Python sends ids as numbers, whose last digits `JSON.parse` would round. */
+const LONG_LEASE_ID = /("(?:ID|lease)"\s*:\s*)(-?\d{16,20})(?=\s*[,}])/g;
 const JSON_TYPE = { "content-type": "application/json" };
 const PROMETHEUS_TYPE = { "content-type": "text/plain; version=0.0.4" };
 
@@ -221,7 +223,7 @@ function parse(text: string): unknown {
     throw etcdError("tooManyOperations");
   }
   try {
-    return JSON.parse(text);
+    return JSON.parse(text.replace(LONG_LEASE_ID, '$1"$2"'));
   } catch {
     throw malformed("expected JSON");
   }

@@ -85,6 +85,19 @@ describe("the JSON gateway", () => {
   );
 
   it(
+    "keeps all digits of a lease id, whether it is a number or a string",
+    onOneMember(async (member) => {
+      const id = "9223372036854775806";
+      await post(member, "/v3/lease/grant", `{"TTL": 60, "ID": ${id}}`);
+      await post(member, "/v3/kv/put", { key: btoa("a"), lease: id });
+      const [, { kvs }] = await post(member, "/v3/kv/range", {
+        key: btoa("a"),
+      });
+      assertEquals(kvs[0].lease, id);
+    }),
+  );
+
+  it(
     "keeps the connection open after responses and errors",
     onOneMember(async ({ server: { port } }) => {
       const client = new RawClient({ address: { host: "127.0.0.1", port } });
