@@ -1,4 +1,5 @@
 /** Tests the creation and deletion of named groups. */
+import { reservedKey } from "../../src/machines/kv/key_order.ts";
 import {
   assert,
   assertEquals,
@@ -209,8 +210,11 @@ describe("a host that restarts", () => {
       const old = await hosts.start(1);
       const { group } = await old.catalog.create("a");
       // Like a repair of the log, this leaves no trace of the group.
-      const all = { type: "deleteRange", key: "/", end: null } as const;
-      await old.catalog.member.propose({ type: "txn", then: [all] });
+      const { member } = old.catalog;
+      const all = await member.read({ type: "list", prefix: reservedKey("") });
+      for (const { key } of all.type === "list" ? all.items : []) {
+        await member.propose({ type: "delete", key });
+      }
       await hosts.stop();
       const { catalog, host, problems } = await hosts.start(1);
       await catalog.ready;
