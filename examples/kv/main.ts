@@ -16,12 +16,11 @@ import { prepareSignals } from "./util/signals.ts";
  */
 const LAST_LINES_MS = 1_000;
 
-// The HTTP server of Hono logs through the console. On Deno, the console blocks
-// until the lines are read, so replace its methods.
+// If the stream of a response fails, `@hono/node-server` calls `console.error`,
+// and has no option for another logger. On Deno, the console would block the member
+// until the line is read.
 console.error = (...parts: readonly unknown[]) =>
   processIo.log.error(format(...parts));
-console.info = (...parts: readonly unknown[]) =>
-  processIo.log.info(format(...parts));
 
 prepareSignals();
 prepareProcess(process);

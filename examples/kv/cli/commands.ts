@@ -24,21 +24,18 @@ import { flagsOf } from "../config/sources.ts";
 import manifest from "../deno.json" with { type: "json" };
 import { runCluster } from "../server/launcher.ts";
 import { processIo } from "../util/process_io.ts";
+import { withClient } from "./connection.ts";
+import { deleteKey, getKey, listKeys, putKey, runTxn } from "./key_commands.ts";
 import {
-  deleteKey,
-  getKey,
   grantLease,
-  listKeys,
   listLeases,
   listLocks,
-  lock,
-  putKey,
   renewLease,
   revokeLease,
-  runTxn,
   unlock,
-  watchKeys,
-} from "./key_commands.ts";
+} from "./lease_commands.ts";
+import { runLocked } from "./lock_command.ts";
+import { reportingClientOf, watchKeys } from "./watch_command.ts";
 
 const DEFAULT_ENDPOINT = "127.0.0.1:8001";
 
@@ -89,7 +86,7 @@ const TTL: FlagSpec = {
 
 const ESCAPES =
   `In a pipe, tabs separate the columns. Backslashes and control characters are
-escaped as in JSON. In values that are not UTF-8, \\xff stands for a byte.`;
+escaped as in JSON. In keys and values that are not UTF-8, \\xff stands for a byte.`;
 
 const SOURCES =
   `Each flag can also come from the environment (--http-port is BALSA_HTTP_PORT) or
@@ -137,7 +134,7 @@ const SECTIONS: Program["sections"] = {
       help: "write the value of a key to standard output",
       flags: [CONSISTENCY, REVISION, ...USUAL],
       examples: ["greeting", "greeting --revision 17", "photo > photo.jpg"],
-      run: getKey,
+      run: withClient(getKey),
     },
     put: {
       takes: "KEY VALUE",
@@ -145,7 +142,7 @@ const SECTIONS: Program["sections"] = {
       flags: [
         {
           name: "lease",
-          value: "ID",
+          value: "LEASE",
           help: "delete the key when this lease ends",
         },
         IF_REVISION,
@@ -157,7 +154,7 @@ const SECTIONS: Program["sections"] = {
         "photo - < photo.jpg",
         "owner me --if-revision 0",
       ],
-      run: putKey,
+      run: withClient(putKey),
     },
     delete: {
       takes: "[KEY]",
@@ -175,7 +172,7 @@ const SECTIONS: Program["sections"] = {
       examples: ["greeting", "greeting --if-revision 17", "--prefix cache/"],
       notes:
         "With --prefix, keys that are written meanwhile may remain. If the command fails,\nit may have deleted some of the keys. Then run it again.",
-      run: deleteKey,
+      run: withClient(deleteKey),
     },
     list: {
       takes: "[PREFIX]",
@@ -198,20 +195,21 @@ the servers no longer keep this revision (--history), the command fails. Then
 continue with --after and the last key.
 
 ${ESCAPES}`,
-      run: listKeys,
+      run: withClient(listKeys),
     },
     txn: {
       takes: "FILE",
       help: "run the transaction in a JSON file",
       flags: [IDEMPOTENCY_KEY, ...USUAL],
       examples: ["transfer.json", `- <<< '{"then":[{"get":"greeting"}]}'`],
-      run: runTxn,
+      run: withClient(runTxn),
     },
     watch: {
       takes: "[PREFIX]",
       help: "print each change of a key when it happens",
       flags: [
         { name: "key", value: "KEY", help: "watch only this key" },
+        { name: "lock", value: "NAME", help: "watch who holds this lock" },
         {
           name: "from",
           value: "REVISION",
@@ -219,10 +217,10 @@ ${ESCAPES}`,
         },
         ...USUAL,
       ],
-      examples: ["config/", "--key /locks/report", "--from 17"],
+      examples: ["config/", "--lock report", "--from 17"],
       notes:
         `Each line has the revision, put or delete, the key and the value.\n${ESCAPES}`,
-      run: watchKeys,
+      run: withClient(watchKeys, reportingClientOf),
     },
   },
   "Leases and locks": {
@@ -231,28 +229,28 @@ ${ESCAPES}`,
       help: "create a lease: its keys disappear when it ends",
       flags: [TTL, ...USUAL],
       examples: ["30s"],
-      run: grantLease,
+      run: withClient(grantLease),
     },
     "lease keepalive": {
-      takes: "ID",
+      takes: "LEASE",
       help: "renew a lease for its full duration",
       flags: USUAL,
       examples: ["7"],
-      run: renewLease,
+      run: withClient(renewLease),
     },
     "lease revoke": {
-      takes: "ID",
+      takes: "LEASE",
       help: "end a lease and delete its keys",
       flags: USUAL,
       examples: ["7"],
-      run: revokeLease,
+      run: withClient(revokeLease),
     },
     "lease list": {
-      takes: "[ID]",
+      takes: "[LEASE]",
       help: "print all leases, or the details of one lease",
       flags: [CONSISTENCY, ...USUAL],
       examples: ["", "7"],
-      run: listLeases,
+      run: withClient(listLeases),
     },
     lock: {
       takes: "NAME -- COMMAND…",
@@ -264,7 +262,7 @@ ${ESCAPES}`,
       ],
       notes:
         "The command gets the token of the lock in BALSA_LOCK_TOKEN. The exit code is\nthat of the command, or 1 if it did not get the lock.",
-      run: lock,
+      run: withClient(runLocked),
     },
     locks: {
       takes: "[NAME]",
@@ -273,7 +271,7 @@ ${ESCAPES}`,
       examples: ["", "report"],
       notes:
         "To elect a leader, let your processes take the same lock. The holder leads.",
-      run: listLocks,
+      run: withClient(listLocks),
     },
     unlock: {
       takes: "NAME TOKEN",
@@ -281,7 +279,7 @@ ${ESCAPES}`,
       flags: USUAL,
       examples: ["report 21"],
       notes: "kv locks prints the token.",
-      run: unlock,
+      run: withClient(unlock),
     },
   },
 };

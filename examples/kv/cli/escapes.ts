@@ -3,24 +3,26 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
+import { Buffer, isUtf8 } from "node:buffer";
 import { escapeControls } from "@balsa/raft/internal";
-
-/** Escapes backslashes and control characters, so that the text is one line. */
-export function escapeText(text: string): string {
-  return escapeControls(text.replaceAll("\\", "\\\\"));
-}
+import { keyToBytes } from "@balsa/raft/machines/kv";
 
 /**
- * Returns a value, which is given in base64, as one line of text. If it is not
- * UTF-8, all bytes except printable ASCII are escaped, for example as `\xff`.
+ * Returns bytes as one line of text, with escaped backslashes and control
+ * characters. If they are not UTF-8, all bytes except printable ASCII are escaped,
+ * for example as `\xff`.
  */
-export function escapeValue(base64: string): string {
-  const bytes = Buffer.from(base64, "base64");
-  const text = bytes.toString();
-  if (Buffer.from(text).equals(bytes)) return escapeText(text);
-  return bytes.toString("latin1").replaceAll("\\", "\\\\").replace(
+export function escapeValue(value: Uint8Array): string {
+  const isText = isUtf8(value);
+  const text = Buffer.from(value).toString(isText ? "utf8" : "latin1")
+    .replaceAll("\\", "\\\\");
+  return isText ? escapeControls(text) : text.replace(
     /[^ -~]/g,
     (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`,
   );
+}
+
+/** Like {@linkcode escapeValue}, for the bytes that a key stands for. */
+export function escapeKey(key: string): string {
+  return escapeValue(keyToBytes(key));
 }

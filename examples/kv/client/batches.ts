@@ -80,6 +80,8 @@ interface Call {
   readonly bytes: Uint8Array;
   /** True if the call is a transaction that writes nothing. */
   readonly isRead: boolean;
+  /** The name and the number of the request, if the caller has chosen them. */
+  readonly once: BatchRequest["once"];
   /** True if the call needs a request of its own. */
   isLarge: boolean;
   /** On the clock of `performance.now()`. */
@@ -198,6 +200,7 @@ export class Batches {
   call(
     operation: Parameters<typeof encodeOperation>[0],
     signal?: AbortSignal,
+    once: BatchRequest["once"] = null,
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
@@ -210,7 +213,8 @@ export class Batches {
         isRead: operation.type === "txn" &&
           [...operation.then ?? [], ...operation.else ?? []]
             .every(({ type }) => type === "get"),
-        isLarge: false,
+        once,
+        isLarge: once !== null,
         deadline: performance.now() + this.#timeoutMs,
         resolve,
         reject,
@@ -340,6 +344,7 @@ export class Batches {
       timeouts: 0,
       isNeeded: () => calls.some(isWaiting),
     };
+    const own = calls[0]?.once ?? null;
     let session: Session | null = null;
     /** The `index` of the session before the first attempt. */
     let afterIndex = 0;
@@ -348,12 +353,13 @@ export class Batches {
       const url = this.#members.current;
       try {
         if (body === undefined) {
-          session = this.#isWrite
+          session = this.#isWrite && own === null
             ? await this.#currentSession(url, attempt)
             : null;
           afterIndex = session?.index ?? 0;
-          const once = session &&
-            { client: session.name, sequence, afterIndex };
+          const once = session === null
+            ? own
+            : { client: session.name, sequence, afterIndex };
           // Leave out calls that have ended. The server has not executed them,
           // so they have no effect.
           calls = calls.filter(isWaiting);
@@ -373,7 +379,7 @@ export class Batches {
       } catch (error) {
         const failure = toKvError(error);
         this.#failure = failure.message;
-        if (failure.code === "sessionExpired") {
+        if (failure.code === "sessionExpired" && own === null) {
           this.#session = undefined;
           const isFirst = calls.every(({ sentCount }) => sentCount === 1);
           if (

@@ -15,8 +15,9 @@ import {
 } from "@balsa/raft/internal";
 import {
   KV_LIMITS,
+  type KvDelete,
   type KvExpectation,
-  type KvGetAnswer,
+  type KvGrant,
   type KvItem,
   type KvKeyCondition,
   type KvKeyOperation,
@@ -24,6 +25,7 @@ import {
   type KvListAnswer,
   type KvPut,
   type KvQuery,
+  type KvRenew,
   type KvSingleCommand,
   type KvSingleResult,
   lockKey,
@@ -31,6 +33,7 @@ import {
   type WithLockOptions,
 } from "@balsa/raft/machines/kv";
 import { Batches, type BatchesOptions } from "./batches.ts";
+import type { BatchRequest, KvLeaseStatus, KvOutcome } from "./format.ts";
 import {
   type KvClientOptions,
   KvError,
@@ -71,10 +74,51 @@ export interface KvReadOptions extends KvCallOptions {
 export interface KvListOptions extends KvReadOptions {
   /** The common prefix of the keys. @default {all keys} */
   readonly prefix?: string | undefined;
+  /** Begins after this key. @default {with the first key} */
+  readonly after?: string | undefined;
+  /** Maximum number of keys. @default {no limit} */
+  readonly limit?: number | undefined;
 }
 
+/** Options of writes. */
+export interface KvWriteOptions extends KvCallOptions {
+  /**
+   * `<client>/<sequence>`, for example `till-4/17`. All calls with this key take
+   * effect once and get the same result, even in another process or after a crash.
+   * Such a call does not share its request with others.
+   *
+   * @default {none, so only the retries of this call are recognized}
+   */
+  readonly idempotencyKey?: string | undefined;
+}
+
+/** Options of {@linkcode KvClient.withLock}. */
+export interface KvLockOptions extends WithLockOptions {
+  /**
+   * How long to wait while another client holds the lock, in milliseconds. The
+   * call then rejects with `locked`, up to a second later.
+   *
+   * @default {no limit}
+   */
+  readonly waitMs?: number | undefined;
+}
+
+/** A command for {@linkcode KvClient.run}. */
+export type KvClientCommand =
+  | KvPut
+  | KvDelete
+  | Omit<KvGrant, "lease">
+  | KvRenew
+  | { readonly type: "revoke"; readonly lease: KvLeaseId };
+
+/** The result of a command that has succeeded. */
+export type KvClientResult<C extends KvClientCommand> = Extract<
+  KvSingleResult,
+  { readonly type: C["type"] extends "grant" | "renew" ? "lease" : C["type"] }
+>;
+
 /** Options of {@linkcode KvClient.delete}. */
-export interface KvDeleteOptions extends KvCallOptions {
+export interface KvDeleteOptions extends KvWriteOptions {
   /**
    * The condition for the write. If it does not hold, the call rejects with
    * `preconditionFailed`.
@@ -143,9 +187,19 @@ const READ_OPTIONS: OptionTable<KvReadOptions> = {
 const LIST_OPTIONS: OptionTable<KvListOptions> = {
   ...READ_OPTIONS,
   prefix: null,
+  after: null,
+  limit: null,
+};
+const LEASE_OPTIONS: OptionTable<Omit<KvReadOptions, "revision">> = {
+  ...CALL_OPTIONS,
+  consistency: READ_OPTIONS.consistency,
+};
+const WRITE_OPTIONS: OptionTable<KvWriteOptions> = {
+  ...CALL_OPTIONS,
+  idempotencyKey: null,
 };
 const DELETE_OPTIONS: OptionTable<KvDeleteOptions> = {
-  ...CALL_OPTIONS,
+  ...WRITE_OPTIONS,
   expect: null,
 };
 const PUT_OPTIONS: OptionTable<KvPutOptions> = {
@@ -190,9 +244,12 @@ export class KvClient {
   readonly #lockWrites: Batches;
   readonly #lockReads: Batches;
   readonly #group: LockGroup = {
-    propose: async (command, { signal } = {}) => ({
-      result: await this.#write(command, signal, this.#lockWrites),
-    }),
+    propose: async (command, { signal } = {}) => {
+      const result = await this.#lockWrites.call(command, signal);
+      return {
+        result: outcomeOf(result, "lease", "lock", "revoke", "noSuchLease"),
+      };
+    },
     lossError: (message) =>
       new KvError({
         code: "leaseLost",
@@ -254,7 +311,6 @@ export class KvClient {
     checkOptions("Cannot get", options, READ_OPTIONS);
     const { revision } = options;
     const answer = await this.#read({ type: "get", key, revision }, options);
-    if (answer.type !== "get") throw unexpected(answer.type);
     return answer.item;
   }
 
@@ -267,30 +323,32 @@ export class KvClient {
     options: KvListOptions = {},
   ): AsyncGenerator<KvItem, void, undefined> {
     checkOptions("Cannot list", options, LIST_OPTIONS);
-    const { consistency, prefix, revision, signal } = options;
+    const { after, consistency, prefix, revision, signal } = options;
+    let { limit: rest = Infinity } = options;
     const ending = new AbortController();
     const end = joinSignals(signal, ending.signal);
     const read = async (
-      part: { readonly after?: string; readonly revision?: number | undefined },
+      part: Pick<KvListOptions, "after" | "revision">,
       consistency: KvReadOptions["consistency"],
     ): Promise<KvListAnswer> => {
+      const limit = Math.min(rest, KV_LIMITS.maxListLimit);
       const page = await this.#read(
-        { type: "list", prefix, limit: KV_LIMITS.maxListLimit, ...part },
+        { type: "list", prefix, limit, ...part },
         { consistency, signal: end.signal },
       );
-      if (page.type !== "list") throw unexpected(page.type);
+      rest -= page.items.length;
       return page;
     };
     try {
       let coming: Promise<KvListAnswer> | undefined = read(
-        { revision },
+        { after, revision },
         consistency,
       );
       while (coming !== undefined) {
         const page: KvListAnswer = await coming;
         // The state at a past revision is the same on all members. So the member
         // can answer without asking the others.
-        coming = page.next === null
+        coming = page.next === null || rest <= 0
           ? undefined
           : read({ after: page.next, revision: page.revision }, "stale");
         // If the next request fails, the caller gets the error after the items
@@ -314,13 +372,10 @@ export class KvClient {
     options: KvPutOptions = {},
   ): Promise<number> {
     checkOptions("Cannot put", options, PUT_OPTIONS);
-    const { signal, ...rest } = options;
-    const result = await this.#write(
-      { type: "put", key, value: bytesOf(value), ...rest },
-      signal,
-    );
-    if (result.type !== "put") throw refusalOf(result);
-    return result.revision;
+    const { idempotencyKey, signal, ...rest } = options;
+    const put = { type: "put", key, value: bytesOf(value), ...rest } as const;
+    const result = await this.#write(put, { idempotencyKey, signal });
+    return outcomeOf(result, "put").revision;
   }
 
   /** Removes a key. Resolves with `false` if the key did not exist. */
@@ -329,19 +384,41 @@ export class KvClient {
     options: KvDeleteOptions = {},
   ): Promise<boolean> {
     checkOptions("Cannot delete", options, DELETE_OPTIONS);
-    const { signal, ...rest } = options;
-    const result = await this.#write({ type: "delete", key, ...rest }, signal);
-    if (result.type !== "delete") throw refusalOf(result);
-    return result.deleted;
+    const { expect, ...rest } = options;
+    return (await this.run({ type: "delete", key, expect }, rest)).deleted;
+  }
+
+  /**
+   * Runs a command of the store, and resolves with its whole result. Use it for a
+   * lease that outlives this program, because the client does not renew such a
+   * lease, or to learn the revision of a deletion.
+   *
+   * @example
+   * ```ts ignore
+   * const { lease } = await kv.run({ type: "grant", ttlMs: 60_000 });
+   * await kv.put("offer", "valid for a minute", { lease });
+   * ```
+   */
+  run<C extends KvClientCommand>(
+    command: C,
+    options?: KvWriteOptions,
+  ): Promise<KvClientResult<C>>;
+  async run(
+    command: KvClientCommand,
+    options: KvWriteOptions = {},
+  ): Promise<KvSingleResult> {
+    checkOptions("Cannot run a command", options, WRITE_OPTIONS);
+    const result = await this.#write(command, options);
+    return outcomeOf(result, "put", "delete", "lease", "revoke");
   }
 
   /** Reads and writes several keys in one step. */
   async txn(
     transaction: KvTransaction,
-    options: KvCallOptions = {},
+    options: KvWriteOptions = {},
   ): Promise<Omit<KvSingleResult & { readonly type: "txn" }, "type">> {
     checkOptions("Cannot run a transaction", transaction, TXN_PARTS);
-    checkOptions("Cannot run a transaction", options, CALL_OPTIONS);
+    checkOptions("Cannot run a transaction", options, WRITE_OPTIONS);
     const { else: otherwise, if: conditions, then } = transaction;
     const result = await this.#write({
       type: "txn",
@@ -351,9 +428,8 @@ export class KvClient {
       })),
       then: then?.map(operationOf),
       else: otherwise?.map(operationOf),
-    }, options.signal);
-    if (result.type !== "txn") throw refusalOf(result);
-    const { results, revision, succeeded } = result;
+    }, options);
+    const { results, revision, succeeded } = outcomeOf(result, "txn");
     return { results, revision, succeeded };
   }
 
@@ -446,16 +522,46 @@ export class KvClient {
     }
   }
 
+  /** Resolves with the ids of all leases, including those of locks. */
+  async leases(
+    options: Omit<KvReadOptions, "revision"> = {},
+  ): Promise<readonly KvLeaseId[]> {
+    checkOptions("Cannot list the leases", options, LEASE_OPTIONS);
+    return (await this.#read({ type: "leaseIds" }, options)).leases;
+  }
+
+  /** Reads a lease. Resolves with `null` if it does not exist or has ended. */
+  async leaseStatus(
+    lease: KvLeaseId,
+    options: Omit<KvReadOptions, "revision"> = {},
+  ): Promise<KvLeaseStatus | null> {
+    checkOptions("Cannot read a lease", options, LEASE_OPTIONS);
+    const { leases } = await this.#read({ type: "leases", lease }, options);
+    return leases[0] ?? null;
+  }
+
   /**
    * Waits for a lock and then runs `work`. Only one client at a time runs `work`
    * for a lock. `work` must stop when its signal aborts, because another client
    * can then get the lock. Pass the token to the system that `work` changes, and
    * let that system refuse a token that is lower than one it has seen.
+   * `remainingMs()` says how long the lock is certain to last without another
+   * renewal.
    */
   async withLock<T>(
-    options: WithLockOptions,
-    work: (signal: AbortSignal, token: number) => T | Promise<T>,
+    { waitMs = Infinity, ...options }: KvLockOptions,
+    work: (
+      signal: AbortSignal,
+      token: number,
+      remainingMs: () => number,
+    ) => T | Promise<T>,
   ): Promise<T> {
+    if (!(typeof waitMs === "number" && waitMs >= 0)) {
+      throw new RangeError(
+        `Cannot take a lock: waitMs is ${waitMs}, expected a number of at least 0`,
+      );
+    }
+    const deadline = performance.now() + waitMs;
     const key = lockKey(options.name);
     return await withLock(
       this.#group,
@@ -463,9 +569,12 @@ export class KvClient {
         tokenOf: async (lease) => {
           const query = { type: "get", key } as const;
           const answer = await this.#lockReads.call(query, options.signal);
-          if (answer.type !== "get") throw unexpected(answer.type);
-          const { item } = answer;
-          return item?.lease === lease ? item.revision : undefined;
+          const { item } = outcomeOf(answer, "get");
+          if (item?.lease === lease) return item.revision;
+          if (item === null || performance.now() < deadline) return undefined;
+          // Leave the queue first, because the program may exit after the error.
+          await this.#group.propose({ type: "revoke", lease });
+          throw locked(options.name, item.value);
         },
         // This client is not notified when the lock changes. So wait until the
         // signal aborts. Then `withLock` reads the lock again.
@@ -480,10 +589,10 @@ export class KvClient {
     );
   }
 
-  async #read(
-    query: KvQuery,
+  async #read<T extends KvQuery["type"] & KvOutcome["type"]>(
+    query: KvQuery & { readonly type: T },
     { consistency = "linearizable", signal }: KvReadOptions,
-  ): Promise<KvGetAnswer | KvListAnswer> {
+  ): Promise<Outcome<T>> {
     let reads = this.#reads.get(consistency);
     if (reads === undefined) {
       const { pace } = this.#requests;
@@ -497,22 +606,49 @@ export class KvClient {
       });
       this.#reads.set(consistency, reads);
     }
-    const answer = await reads.call(query, signal);
-    if (answer.type === "get" || answer.type === "list") return answer;
-    throw unexpected(answer.type);
+    return outcomeOf<T>(await reads.call(query, signal), query.type);
   }
 
-  async #write(
+  #write(
     command: KvSingleCommand,
-    signal?: AbortSignal,
-    writes = this.#writes,
-  ): Promise<KvSingleResult> {
-    const result = await writes.call(command, signal);
-    if (result.type === "get" || result.type === "list") {
-      throw unexpected(result.type);
-    }
-    return result;
+    { idempotencyKey, signal }: KvWriteOptions,
+  ): Promise<KvOutcome> {
+    return this.#writes.call(command, signal, onceOf(idempotencyKey));
   }
+}
+
+type Outcome<T> = Extract<KvOutcome, { readonly type: T }>;
+
+/** @throws {KvError} If the outcome has another type, because it is a refusal. */
+function outcomeOf<T extends KvOutcome["type"]>(
+  outcome: KvOutcome,
+  ...types: readonly T[]
+): Outcome<T> {
+  const isExpected = (it: KvOutcome): it is Outcome<T> =>
+    types.some((type) => type === it.type);
+  if (isExpected(outcome)) return outcome;
+  throw refusalOf(outcome);
+}
+
+/** @throws {RangeError} If the key is malformed. */
+function onceOf(key: string | undefined): BatchRequest["once"] {
+  if (key === undefined) return null;
+  const [, client, digits] = /^([!-.0-~]{1,128})\/(\d+)$/.exec(key) ?? [];
+  const sequence = Number(digits);
+  if (client && Number.isSafeInteger(sequence)) return { client, sequence };
+  throw new RangeError(
+    `Cannot use the idempotency key: it is "${key}", expected <client>/<sequence>, for example till-4/17`,
+  );
+}
+
+function locked(name: string, holder: Uint8Array): KvError {
+  const owner = JSON.stringify(new TextDecoder().decode(holder));
+  return new KvError({
+    code: "locked",
+    message: `Cannot take the lock ${JSON.stringify(name)}: ${owner} holds it`,
+    outcome: "notAppended",
+    retryable: true,
+  });
 }
 
 function bytesOf(value: KvValue): Uint8Array {
@@ -528,7 +664,7 @@ function operationOf(step: KvStep): KvKeyOperation {
 }
 
 /** Returns the error for a command that had no effect. */
-function refusalOf(result: KvSingleResult): Error {
+function refusalOf(result: KvOutcome): Error {
   switch (result.type) {
     case "conflict":
       return refused(

@@ -27,6 +27,8 @@ import {
   type KvCommand,
   type KvGetAnswer,
   type KvItem,
+  type KvLeaseId,
+  type KvLeaseIdsAnswer,
   type KvListAnswer,
   type KvQuery,
   type KvSingleCommand,
@@ -75,12 +77,27 @@ export interface KvRefusal {
   readonly message: string;
 }
 
-/** The outcome of one operation. */
-export type KvOutcome =
-  | KvSingleResult
+/** The state of a lease. */
+export interface KvLeaseStatus {
+  /** The id of the lease. */
+  readonly lease: KvLeaseId;
+  /** How long the lease lasts after a renewal, in milliseconds. */
+  readonly ttlMs: number;
+  /** Time until the lease ends without a renewal, in milliseconds. */
+  readonly remainingMs: number;
+  /** The keys that end with the lease. */
+  readonly keys: readonly string[];
+}
+
+/** The answer to one query. */
+export type BatchAnswer =
   | KvGetAnswer
   | KvListAnswer
-  | KvRefusal;
+  | KvLeaseIdsAnswer
+  | { readonly type: "leases"; readonly leases: readonly KvLeaseStatus[] };
+
+/** The outcome of one operation. */
+export type KvOutcome = KvSingleResult | BatchAnswer | KvRefusal;
 
 /** The response to a request with many operations. */
 export interface BatchResponse {
@@ -150,6 +167,18 @@ const outcome = z.discriminatedUnion("type", [
     items: z.array(item),
     next: z.string().nullable(),
     revision: integer,
+  }),
+  z.object({ type: z.literal("leaseIds"), leases: z.array(lease) }),
+  z.object({
+    type: z.literal("leases"),
+    leases: z.array(
+      z.object({
+        lease,
+        ttlMs: integer,
+        remainingMs: z.number(),
+        keys: z.array(z.string()),
+      }),
+    ),
   }),
   z.object({ type: z.literal("conflict"), revision: integer }),
   z.object({

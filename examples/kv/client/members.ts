@@ -52,6 +52,14 @@ export interface KvClientOptions {
    */
   readonly timeoutMs?: number | undefined;
   /**
+   * If true, and no member has ever responded to this client, calls reject with
+   * `unreachable` as soon as a connection to each endpoint has failed. A short-lived
+   * program then reports a wrong address at once, instead of after `timeoutMs`.
+   *
+   * @default {false}
+   */
+  readonly failFast?: boolean | undefined;
+  /**
    * Sends a request. Use it to trust a private certificate authority, with
    * `fetchWithCa` of `@balsa/raft/tools`.
    *
@@ -80,6 +88,7 @@ const OPTIONS = z.strictObject(
     ).optional(),
     group: wholeNumber().default(1),
     timeoutMs: z.number().positive().max(MAX_TIMEOUT_MS).default(10_000),
+    failFast: z.boolean().optional(),
     fetch: callback<NonNullable<KvClientOptions["fetch"]>>().optional(),
   } satisfies OptionShape<KvClientOptions>,
 );
@@ -102,6 +111,7 @@ export class KvError extends Error {
    * `noSuchLease` or `unauthorized`, or one of these:
    *
    * - `timeout`: no member has responded in time.
+   * - `unreachable`: see {@linkcode KvClientOptions.failFast}.
    * - `badResponse`: the response does not come from a member, but for example
    *   from a proxy.
    * - `leaseLost`: the client could not renew a lease or a lock in time, or
@@ -157,12 +167,15 @@ export class Members {
   /** Position of the member that gets the next request. */
   #at = 0;
   #leaving = new AbortController();
+  /** With `failFast`, the members that may still respond, until one has. */
+  #untried: Set<string> | undefined;
 
   /** @throws {TypeError} If an endpoint is not the URL of a member. */
-  constructor({ endpoints, fetch, group, token }: ClientSettings) {
+  constructor({ endpoints, failFast, fetch, group, token }: ClientSettings) {
     const prefix = group === 1 ? "" : `/groups/${group}`;
     this.#urls = endpoints.map((endpoint) => baseOf(endpoint) + prefix);
     this.#token = token;
+    if (failFast === true) this.#untried = new Set(this.#urls);
     this.#fetch = fetch ?? sendRequest;
   }
 
@@ -229,6 +242,7 @@ export class Members {
       // as a method of another object.
       const send = this.#fetch;
       const response = await send(url + path, { ...request, headers });
+      this.#untried = undefined;
       if (response.ok) return await read(response);
       const { status } = response;
       const error = errorOf(status, await response.text(), outcome);
@@ -236,11 +250,13 @@ export class Members {
       throw isMissing && canSwitch ? temporary(error) : error;
     } catch (error) {
       if (error instanceof KvError) throw error;
+      // After a timeout, the member may only be slow.
+      if (!request.signal.aborted) this.#untried?.delete(url);
       throw new KvError({
         code: "unreachable",
         message: `Cannot use the member at ${url}: ${messageOf(error)}`,
         outcome,
-        retryable: true,
+        retryable: this.#untried?.size !== 0,
       }, error);
     }
   }

@@ -17,16 +17,21 @@
 export {
   type KvCallOptions,
   KvClient,
+  type KvClientCommand,
+  type KvClientResult,
   type KvDeleteOptions,
   type KvHolder,
   type KvLease,
   type KvListOptions,
+  type KvLockOptions,
   type KvPutOptions,
   type KvReadOptions,
   type KvStep,
   type KvTransaction,
   type KvValue,
+  type KvWriteOptions,
 } from "./client.ts";
+export type { KvLeaseStatus } from "./format.ts";
 export {
   type KvClientOptions,
   KvError,
@@ -39,12 +44,15 @@ export type {
   KvWatchEvent,
 } from "./watch.ts";
 export type {
+  KvDelete,
   KvExpectation,
+  KvGrant,
   KvItem,
   KvKeyCondition,
   KvKeyOperation,
   KvLeaseId,
   KvPut,
+  KvRenew,
   KvSingleResult,
   WithLockOptions,
 } from "@balsa/raft/machines/kv";

@@ -190,3 +190,9 @@ export const groupIndexes = form(
       "GROUP=INDEX,GROUP=INDEX,… with each group once, or an INDEX of group 1",
   },
 );
+
+/** A number of changes, or `manual`. */
+export const history = form(z.union([count(1), z.literal("manual")]), {
+  value: "N|manual",
+  expected: "a whole number of at least 1, or manual",
+});

@@ -74,11 +74,11 @@ export const SHARED = z.object({
     "entries to keep below a snapshot for slow followers",
   ),
   ...CREDENTIAL_FILES.shape,
-  "history": form.count(1).default(10_000).describe(
-    "changes to keep for watches and reads of the past; must be equal on all members",
+  "history": form.history.default(10_000).describe(
+    "changes to keep for watches and reads of the past; manual keeps all until a client of etcd compacts; the value of the leader counts",
   ),
   "history-bytes": form.bytes(1).default(256 * MIB).describe(
-    "limit for the size of the old values in --history; above it, a group keeps fewer changes; must be equal on all members",
+    "limit for the size of the old values in --history; above it, a group keeps fewer changes; the value of the leader counts",
   ),
   "max-store-bytes": form.bytes(1).default(2 * GIB).describe(
     "memory for keys and values at which a group refuses new data; must be equal on all members",

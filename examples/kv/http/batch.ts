@@ -8,6 +8,7 @@ import { messageOf, Problem, sleep } from "@balsa/raft/internal";
 import { refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
 import {
   BATCH_TYPE,
+  type BatchAnswer,
   type BatchRequest,
   decodeCommand,
   decodeQuery,
@@ -20,8 +21,7 @@ import {
 import { KvError } from "../client/mod.ts";
 import type {
   KvCommand,
-  KvGetAnswer,
-  KvListAnswer,
+  KvQuery,
   KvSingleCommand,
 } from "@balsa/raft/machines/kv";
 import { nextTask } from "../util/pause.ts";
@@ -138,21 +138,15 @@ async function readAll(
     }
     try {
       const question = parse(() => decodeQuery(operation));
-      if (question.type !== "get" && question.type !== "list") {
-        throw notAllowed(question.type);
-      }
-      // The key of a list is its prefix.
-      const key = question.type === "get" ? question.key : question.prefix;
-      if (key) checkStep({ type: "get", key }, "badKey");
-      const answer = await ask(c, question, serving);
+      const answer = await answerOf(c, question, serving);
       serving = { consistency: "stale" };
       outcomes.push(answer);
       bytes += sizeOf(answer);
-      const { revision = Infinity } = question;
+      const { revision = Infinity } = "revision" in question ? question : {};
       const isPast = revision < c.get("store").machine.revision;
       if (isPast) bytes += PAST_BYTES;
       // A list can take milliseconds.
-      if (isPast || answer.type === "list") await sleep(0);
+      if (isPast || answer.type !== "get") await sleep(0);
     } catch (error) {
       outcomes.push(refusalOf(error));
     }
@@ -160,8 +154,39 @@ async function readAll(
   return outcomes;
 }
 
+/** @throws {Problem} 400, if clients may not send the query. */
+async function answerOf(
+  c: KvContext,
+  query: KvQuery,
+  serving: Serving,
+): Promise<BatchAnswer> {
+  if (query.type === "get" || query.type === "list") {
+    // The key of a list is its prefix.
+    const key = query.type === "get" ? query.key : query.prefix;
+    if (key) checkStep({ type: "get", key }, "badKey");
+    return await ask(c, query, serving);
+  }
+  if (query.type === "leaseIds") return await ask(c, query, serving);
+  if (query.type !== "leases" || query.lease === undefined) {
+    throw notAllowed(query.type);
+  }
+  const { machine } = c.get("store");
+  const leases = (await ask(c, query, serving)).leases.map((it) => (
+    {
+      ...it,
+      remainingMs: machine.remainingMs(it.lease, performance.now()) ?? 0,
+    }
+  ));
+  return { type: "leases", leases };
+}
+
 /** Returns the approximate size of an answer in bytes. */
-function sizeOf(answer: KvGetAnswer | KvListAnswer): number {
+function sizeOf(answer: BatchAnswer): number {
+  if (answer.type === "leaseIds") return LIST_BYTES + 9 * answer.leases.length;
+  if (answer.type === "leases") {
+    return answer.leases.flatMap(({ keys }) => keys)
+      .reduce((sum, { length }) => sum + length, LIST_BYTES);
+  }
   const [items, bytes] = answer.type === "list"
     ? [answer.items, LIST_BYTES]
     : [answer.item === null ? [] : [answer.item], ITEM_BYTES];

@@ -4,14 +4,14 @@
  * @module
  */
 import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
-import { keyToBytes, type KvLeaseId } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
 import { expect, noSuchLease, withOutcome } from "./problems.ts";
 import { Routes } from "./routes.ts";
 import {
-  base64,
+  binaries,
+  idBody,
   leaseId,
   readQuery,
   ttlMs,
@@ -131,13 +131,3 @@ leases.define({
 });
 
 refuseOtherMethods(leases);
-
-/** Most JSON parsers would round a larger number. */
-function idBody(lease: KvLeaseId): number | string {
-  return typeof lease === "bigint" ? `${lease}` : lease;
-}
-
-function binaries(keys: readonly string[]): string[] | undefined {
-  if (keys.every((key) => key.isWellFormed())) return undefined;
-  return keys.map((key) => base64(keyToBytes(key)));
-}

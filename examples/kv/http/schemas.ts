@@ -166,6 +166,17 @@ export function binary(key: string): string | undefined {
   return key.isWellFormed() ? undefined : base64(keyToBytes(key));
 }
 
+/** Returns the id of a lease for JSON. Most parsers would round a `bigint`. */
+export function idBody(lease: KvLeaseId): number | string {
+  return typeof lease === "bigint" ? `${lease}` : lease;
+}
+
+/** Like {@linkcode binary}, for all keys of a list if one needs it. */
+export function binaries(keys: readonly string[]): string[] | undefined {
+  if (keys.every((key) => key.isWellFormed())) return undefined;
+  return keys.map((key) => base64(keyToBytes(key)));
+}
+
 /** Returns the name of the lock with this key, or `undefined` for other keys. */
 export function lockOf(key: string): string | undefined {
   return key.startsWith(LOCKS) ? key.slice(LOCKS.length) : undefined;
@@ -173,7 +184,7 @@ export function lockOf(key: string): string | undefined {
 
 /** Returns the holder that the item of a lock describes. */
 export function holderBody(
-  { key, revision, value }: KvItem,
+  { key, revision, value }: Pick<KvItem, "key" | "revision" | "value">,
 ): { name: string; owner: string; token: number } {
   const owner = Buffer.from(value).toString();
   return { name: key.slice(LOCKS.length), owner, token: revision };

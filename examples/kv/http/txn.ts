@@ -7,94 +7,22 @@ import { Problem } from "@balsa/raft/internal";
 import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
 import {
   isKvKey,
-  KV_LIMITS,
   type KvKeyOperation,
-  type KvOperationResult,
   type KvTxn,
-  lockKey,
 } from "@balsa/raft/machines/kv";
-import { Buffer } from "node:buffer";
-import * as z from "zod";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
 import { expect } from "./problems.ts";
 import { Routes } from "./routes.ts";
 import {
-  anyKey,
-  binary,
   isWritable,
-  itemBody,
-  itemSchema,
-  leaseId,
   lockOf,
   MAX_VALUE_BYTES,
-  name,
-  writableKey,
   writeHeaders,
   writeQuery,
 } from "./schemas.ts";
 import { write } from "./store.ts";
-
-const value = z.base64("expected base64 with padding")
-  .transform((text) => new Uint8Array(Buffer.from(text, "base64")));
-
-const condition = z.strictObject({
-  key: anyKey().optional(),
-  lock: name.optional()
-    .describe("Replaces `key`. The revision is the token, the value the owner"),
-  revision: z.int().min(0).optional().describe("0 if the key is missing"),
-  exists: z.boolean().optional(),
-  value: value.optional(),
-}).refine(
-  ({ exists, revision, value }) => (exists ?? revision ?? value) !== undefined,
-  "expected revision, exists or value",
-).refine(
-  ({ key, lock }) => (key === undefined) !== (lock === undefined),
-  "expected either key or lock",
-).transform(({ key, lock = "", ...rest }) => ({
-  key: key ?? lockKey(lock),
-  ...rest,
-}));
-
-// A union would not tell which field is wrong.
-const operation = z.strictObject({
-  put: writableKey().optional(),
-  value: value.optional(),
-  lease: z.union([z.int(), z.string()]).transform(String).pipe(leaseId())
-    .optional(),
-  delete: anyKey().optional(),
-  get: anyKey().optional(),
-}).transform((fields, context): KvKeyOperation => {
-  const { delete: removed, get, lease, put, value } = fields;
-  const count = Object.keys(fields).length;
-  if (put && value && count === (lease === undefined ? 2 : 3)) {
-    return { type: "put", key: put, value, lease };
-  }
-  if (removed && count === 1) return { type: "delete", key: removed };
-  if (get && count === 1) return { type: "get", key: get };
-  context.addIssue('expected {"put","value"}, {"delete"} or {"get"}');
-  return z.NEVER;
-});
-
-/** Refuses a list that is too long before its items are checked. */
-function steps<Item extends z.ZodType>(item: Item) {
-  const { maxTxnSteps } = KV_LIMITS;
-  return z.preprocess(
-    (list) => Array.isArray(list) ? list.slice(0, maxTxnSteps + 1) : list,
-    z.array(item).max(maxTxnSteps),
-  ).optional();
-}
-
-const resultSchema = z.union([
-  itemSchema,
-  z.object({
-    key: z.string(),
-    keyBase64: z.base64().optional(),
-    value: z.null(),
-  }),
-  z.object({ revision: z.int() }),
-  z.object({ deleted: z.boolean() }),
-]);
+import { txnBody, txnBodySchema, txnSchema } from "./txn_format.ts";
 
 export const transactions: Routes = new Routes(withStore, withoutTags);
 
@@ -109,41 +37,20 @@ transactions.define({
     query: writeQuery,
     headers: writeHeaders,
     body: json(
-      z.strictObject({
-        if: steps(condition),
-        then: steps(operation),
-        else: steps(operation),
-      }),
+      txnSchema,
       "If all conditions hold, `then` runs, and otherwise `else`",
     ),
   },
-  responses: returns(z.object({
-    succeeded: z.boolean(),
-    revision: z.int(),
-    results: z.array(resultSchema),
-  })),
+  responses: returns(txnBodySchema),
 }, async (c) => {
   const txn = { type: "txn", ...c.req.valid("json") } as const;
   checkTxn(txn);
   const once = c.req.valid("header")["idempotency-key"];
   const result = await write(c, txn, c.req.valid("query"), once);
-  const { results, revision, succeeded } = expect(result, "txn");
-  const branch = succeeded ? txn.then : txn.else;
-  const bodies = results.map((it, at) => resultBody(it, branch?.[at]?.key));
-  return c.json({ succeeded, revision, results: bodies }, 200);
+  return c.json(txnBody(txn, expect(result, "txn")), 200);
 });
 
 refuseOtherMethods(transactions);
-
-function resultBody(
-  result: KvOperationResult,
-  key = "",
-): z.infer<typeof resultSchema> {
-  if (result.type === "put") return { revision: result.revision };
-  if (result.type === "delete") return { deleted: result.deleted };
-  const { item } = expect(result, "get");
-  return item ? itemBody(item) : { key, keyBase64: binary(key), value: null };
-}
 
 /**
  * Checks what the store would accept, but clients may not send over HTTP.

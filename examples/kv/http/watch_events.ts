@@ -4,7 +4,7 @@
  * @module
  */
 import type {
-  KvChange,
+  KvItem,
   KvMachine,
   KvRevision,
   KvWatchFilter,
@@ -103,7 +103,15 @@ function encodeRevisions(
   return { bytes, through: newest, last };
 }
 
-function changeBody(change: KvChange): unknown {
+/** Returns a change as the data of an event contains it. */
+export function changeBody(
+  change:
+    | {
+      readonly type: "put";
+      readonly item: Pick<KvItem, "key" | "revision" | "value">;
+    }
+    | { readonly type: "delete"; readonly key: string },
+): unknown {
   const { key } = change.type === "put" ? change.item : change;
   const name = lockOf(key);
   if (name !== undefined) {

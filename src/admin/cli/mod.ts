@@ -7,9 +7,7 @@
  */
 export {
   type Call,
-  type Describe,
   type FlagSpec,
-  inWords,
   type Program,
   variableOf,
 } from "./command.ts";
@@ -29,4 +27,4 @@ export { formatMs, parseOrNull, tableOf, writeOutput } from "./output.ts";
 export { type CommandIo, openProcessIo } from "./process_io.ts";
 export { runProgram } from "./program.ts";
 export { ReloadedFiles, type ReloadedFilesOptions } from "./reloaded_files.ts";
-export { type CallInit, JSON_TYPE, jsonPost, Servers } from "./servers.ts";
+export { unreachable } from "./servers.ts";

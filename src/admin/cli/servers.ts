@@ -68,14 +68,16 @@ const UNKNOWN_AUTHORITY =
 const NO_HTTP =
   /closed|reset|hang up|invalid HTTP|expected HTTP|Malformed_HTTP/i;
 
-/** Headers of a request with a JSON body. */
-export const JSON_TYPE: Readonly<Record<string, string>> = {
-  "content-type": "application/json",
-};
+/**
+ * If a reused connection breaks, Deno and Bun silently send the request again. A
+ * change could then be applied twice, or be reported as refused.
+ */
+const NO_REUSE = { connection: "close" };
 
 /** Returns a POST request with a JSON body. */
 export function jsonPost(body: unknown): CallInit {
-  return { method: "POST", headers: JSON_TYPE, body: JSON.stringify(body) };
+  const headers = { "content-type": "application/json" };
+  return { method: "POST", headers, body: JSON.stringify(body) };
 }
 
 /** The error of a command to which a server has responded. Its exit code is 1. */
@@ -122,6 +124,25 @@ export class Servers {
     return token === undefined ? {} : { authorization: `Bearer ${token}` };
   }
 
+  /** The URLs of the members, without the group. */
+  get endpoints(): readonly string[] {
+    return this.#bases;
+  }
+
+  /**
+   * Sends one request with the token, and trusts the authorities.
+   *
+   * @param timeoutMs Timeout if `init` has no signal.
+   */
+  readonly fetch = (
+    url: string,
+    init: CallInit,
+    timeoutMs: number = RESPONSE_MS,
+  ): Promise<Response> => {
+    const headers = { ...this.headers, ...init.headers };
+    return sendRequest(url, timeoutMs, { ...init, headers, ca: this.ca });
+  };
+
   /**
    * Sends a request to the first member that is ready.
    *
@@ -136,11 +157,8 @@ export class Servers {
   ): Promise<Response> {
     const url = await this.urlOf(path);
     try {
-      return await sendRequest(url, timeoutMs, {
-        ...init,
-        headers: { ...this.headers, ...init.headers },
-        ca: this.ca,
-      });
+      const headers = { ...init.headers, ...NO_REUSE };
+      return await this.fetch(url, { ...init, headers }, timeoutMs);
     } catch (error) {
       throw unreachable(this.#bases.slice(0, 1), error);
     }
@@ -199,8 +217,8 @@ export class Servers {
    * respond.
    */
   async isReady(base: string = this.#bases[0] ?? ""): Promise<boolean> {
-    const { ca } = this;
-    const response = await sendRequest(`${base}/readyz`, PROBE_MS, { ca });
+    const options = { ca: this.ca, headers: NO_REUSE };
+    const response = await sendRequest(`${base}/readyz`, PROBE_MS, options);
     await response.arrayBuffer();
     return response.ok;
   }
@@ -243,10 +261,7 @@ async function sendRequest(
   timeoutMs: number,
   options: FetchWithCaOptions,
 ): Promise<Response> {
-  const { body = null, ca, method = "GET" } = options;
-  // If a reused connection breaks, Deno and Bun silently send the request again.
-  // A change could then be applied twice, or be reported as refused.
-  const headers = { ...options.headers, connection: "close" };
+  const { body = null, ca, headers = {}, method = "GET" } = options;
   const tools = ca === undefined
     ? undefined
     : await import("../../../storage/tools/fetch_with_ca.ts");
@@ -254,7 +269,7 @@ async function sendRequest(
   const signal = options.signal ?? AbortSignal.timeout(timeoutMs);
   return tools === undefined
     ? await fetch(url, { body, headers, method, signal })
-    : await tools.fetchWithCa(url, { ...options, headers, signal });
+    : await tools.fetchWithCa(url, { ...options, signal });
 }
 
 /**
@@ -273,7 +288,11 @@ function baseOf(endpoint: string): string {
   );
 }
 
-function unreachable(bases: readonly string[], error: unknown): ExitError {
+/** Creates the error for members that do not respond, with advice. */
+export function unreachable(
+  bases: readonly string[],
+  error: unknown,
+): ExitError {
   const hosts = bases.map((base) => base.replace(SCHEME, "")).join(", ");
   const reason = reasonOf(error);
   const isPlain = bases.some((base) => base.startsWith("http://"));

@@ -97,7 +97,8 @@ export interface LockMachine {
  * once. If a process was suspended, it may continue for a moment although
  * another process has the lock. So pass `token` to the system that `work`
  * changes. This system must refuse a token that is lower than the highest one
- * that it has received.
+ * that it has received. If `work` needs time to stop, it can ask `remainingMs()`
+ * how long the lock is certain to last without another renewal.
  *
  * @example
  * ```ts ignore
@@ -116,7 +117,11 @@ export async function withLock<T>(
   group: LockGroup,
   machine: LockMachine,
   options: WithLockOptions,
-  work: (signal: AbortSignal, token: number) => T | Promise<T>,
+  work: (
+    signal: AbortSignal,
+    token: number,
+    remainingMs: () => number,
+  ) => T | Promise<T>,
 ): Promise<T> {
   const settings = parseOptions("Cannot take a lock", OPTIONS, options);
   const lock = new HeldLock(group, machine, settings);
@@ -127,7 +132,7 @@ export async function withLock<T>(
   });
   const end = joinSignals(settings.signal, lost);
   try {
-    const result = await work(end.signal, token);
+    const result = await work(end.signal, token, () => lock.remainingMs());
     lock.check();
     lost.throwIfAborted();
     return result;
@@ -233,6 +238,11 @@ class HeldLock {
   /** See {@linkcode KeptLease.check}. */
   check(): void {
     this.#lease?.check();
+  }
+
+  /** See {@linkcode KeptLease.remainingMs}. */
+  remainingMs(): number {
+    return this.#lease?.remainingMs() ?? 0;
   }
 
   async release(): Promise<void> {
@@ -341,6 +351,11 @@ export class KeptLease {
    */
   check(): void {
     if (this.#safeMs() <= 0) this.#watch();
+  }
+
+  /** Returns how long the lease is certain to last, in milliseconds. */
+  remainingMs(): number {
+    return this.#lost.signal.aborted ? 0 : Math.max(0, this.#safeMs());
   }
 
   /** Stops the renewals and ends the lease. */

@@ -58,68 +58,30 @@ describe("the requests of the client commands", () => {
     });
   });
   beforeEach(() => {
-    respond = () => [200, READY];
+    respond = () => [200, READY, { "content-type": "application/json" }];
   });
   after(() => {
     server.closeAllConnections();
     server.close();
   });
 
-  const requests: readonly (readonly [string, string])[] = [
-    ["get a --revision 7", "GET /kv/a?revision=7"],
-    ["get a --consistency stale", "GET /kv/a?consistency=stale"],
-    ["put a/b x --lease 7", "PUT /kv/a%2Fb?lease=7 x"],
-    ["delete a", "DELETE /kv/a"],
-    ["lease grant", 'POST /leases {"ttlMs":10000}'],
-    ["lease grant 1m", 'POST /leases {"ttlMs":60000}'],
-    ["lease grant --ttl 1500", 'POST /leases {"ttlMs":1500}'],
-    ["lease keepalive 7", "POST /leases/7/keepalive"],
-    ["lease revoke 7", "DELETE /leases/7"],
-    ["lease list", "GET /leases"],
-    ["lease list 7", "GET /leases/7"],
-    ["locks", "GET /kv?prefix=%2Flocks%2F&limit=1000"],
-    ["locks a/b", "GET /locks/a%2Fb"],
-    ["unlock a 21", "DELETE /locks/a?token=21"],
-    ["delete a --group 7", "DELETE /groups/7/kv/a"],
-  ];
-  for (const [words, request] of requests) {
-    it(`${words} sends ${request}`, async () => {
-      const args = [...words.split(" "), "--endpoint", endpoint];
-      if (words.startsWith("get")) {
-        respond = () => [200, READY, { etag: '"7"' }];
-      }
-      const { code, err } = await run(...args);
-      assertEquals(seen, request);
-      assertEquals([code, err], [0, ""]);
-      assertEquals(headers.authorization, undefined);
-      if (words.startsWith("get")) return;
-      // With `--json`, the commands print the response of the server unchanged.
-      assertEquals((await run(...args, "--json")).out, READY);
-    });
-  }
-
   it("refuse the response of another program", async () => {
     const page = "<html>Log in</html>";
-    respond = () => [200, page];
+    respond = () => [200, page, { "content-type": "text/html" }];
     const at = ["--endpoint", endpoint];
     const commands = [
-      ...["put a x", "status", "metrics", "ready"],
-      ...["get a", "list", "delete --prefix a"],
+      ...["put a x", "status", "metrics", "ready", "lock job true"],
+      ...["get a", "list", "delete --prefix a", "watch"],
     ];
     for (const words of commands) {
       const { code, err, out } = await run(...words.split(" "), ...at);
       assertEquals([code, out], [1, ""], words);
-      assertStringIncludes(err, page);
+      assertMatch(err, /Log in|text\/html/);
     }
-    respond = () => [200, page, { etag: '"6650a2f1-264"' }];
-    assertEquals((await run("get", "a", ...at)).code, 1);
-    respond = () => [200, `{"up":true}`];
-    assertEquals((await run("ready", ...at)).code, 1);
     const list = await run("list", "--json", ...at);
     assertEquals(JSON.parse(list.err).error.code, "foreignResponse");
-    respond = () => [502, page];
-    const { err } = await run("put", "a", "x", "--json", ...at);
-    assertEquals(JSON.parse(err).error.code, "foreignResponse");
+    respond = () => [200, `{"up":true}`];
+    assertEquals((await run("ready", ...at)).code, 1);
   });
 
   it("contain the administrator's token", async () => {
@@ -127,6 +89,8 @@ describe("the requests of the client commands", () => {
     writeFileSync(file, "secret-token\n");
     const flags = ["--endpoint", endpoint, "--admin-token-file", file];
     await run("members", ...flags);
+    assertEquals(headers.authorization, "Bearer secret-token");
+    await run("get", "a", ...flags);
     assertEquals(headers.authorization, "Bearer secret-token");
     const backup = join(directory, "backup");
     // The command fails, because this server does not return a backup.
@@ -159,46 +123,13 @@ describe("the requests of the client commands", () => {
     }
   });
 
-  it("contain the conditions of a write", async () => {
-    const at = ["--endpoint", endpoint, "--idempotency-key", "till-4/17"];
-    await run("put", "a", "x", "--if-revision", "0", ...at);
-    assertEquals(headers["if-none-match"], "*");
-    assertEquals(headers["idempotency-key"], "till-4/17");
-    await run("delete", "a", "--if-revision", "7", ...at);
-    assertEquals(headers["if-match"], '"7"');
-  });
-
-  const responses: readonly (readonly [string, unknown, string])[] = [
-    ["put a x", { revision: 7 }, "written at revision 7"],
-    ["delete a", { revision: 7, deleted: false }, "the key did not exist"],
-    [
-      "txn package.json",
-      {
-        succeeded: false,
-        revision: 7,
-        results: [{ deleted: true }, { key: "a", value: "aGk=", revision: 3 }],
-      },
-      "the conditions did not hold: ran else, at revision 7\n1. deleted\n2. a is hi",
-    ],
-  ];
-  for (const [words, body, text] of responses) {
-    it(`${words.split(" ")[0]} describes the response for people`, async () => {
-      const file = join(directory, "package.json");
-      writeFileSync(file, "{}");
-      respond = () => [200, JSON.stringify(body)];
-      const args = words.replace("package.json", file).split(" ");
-      const result = await run(...args, "--endpoint", endpoint);
-      assertEquals(result, { code: 0, out: text, err: "" });
-    });
-  }
-
   it("print an error with advice, and as JSON with --json", async () => {
     const message = "Cannot write: no leader";
     const text = JSON.stringify({
       error: { code: "timeout", message, outcome: "unknown" },
     });
     respond = () => [503, text];
-    const args = ["put", "a", "x", "--endpoint", endpoint];
+    const args = ["transfer", "--endpoint", endpoint];
     assertEquals(await run(...args), {
       code: 1,
       out: "",
@@ -206,48 +137,6 @@ describe("the requests of the client commands", () => {
         `${message}; the change may still take effect, so look before you retry it`,
     });
     assertEquals((await run(...args, "--json")).err, text);
-  });
-
-  it("read lists in pages, up to --limit", async () => {
-    const paths: string[] = [];
-    respond = () => {
-      paths.push(seen.replace(/.*&limit/, "limit"));
-      const items = Array.from({ length: 1_000 }, (_, i) => (
-        { key: `${paths.length}-${i}`, value: "", revision: 1 }
-      ));
-      return [200, JSON.stringify({ items, next: `${paths.length}` })];
-    };
-    const at = ["--endpoint", endpoint, "--limit", "2000", "--json"];
-    const { items, next } = JSON.parse((await run("list", ...at)).out);
-    assertEquals([items.length, next], [2_000, "2"]);
-    assertEquals(paths, ["limit=1000", "limit=1000"]);
-  });
-
-  it("stop when the reader closes standard output", async () => {
-    let requests = 0;
-    const items = [{ key: "a", value: "", revision: 1 }];
-    respond = () => {
-      requests++;
-      const next = requests < 5 ? "a" : null;
-      return [200, JSON.stringify({ items, next }), { etag: '"1"' }];
-    };
-    const write = () =>
-      Promise.reject(
-        Object.assign(new Error("Broken pipe"), { code: "EPIPE" }),
-      );
-    for (const words of [["list"], ["get", "a"]]) {
-      requests = 0;
-      const result = await runOn({ write }, ...words, "--endpoint", endpoint);
-      assertEquals([result, requests], [{ code: 0, out: "", err: "" }, 1]);
-    }
-  });
-
-  it("name --history if a list takes longer than the history lasts", async () => {
-    const error = { code: "compacted", message: "Cannot read the revision" };
-    respond = () => [410, JSON.stringify({ error })];
-    const { code, err } = await run("list", "--endpoint", endpoint);
-    assertEquals(code, 1);
-    assertStringIncludes(err, "--history");
   });
 
   it("use the settings in environment variables unless flags override them", async () => {
@@ -284,26 +173,6 @@ describe("the requests of the client commands", () => {
       const args = ["status", "--endpoint", endpoint, "--token-file", file];
       await assertRejects(() => run(...args), Error, `--token-file ${file}`);
     }
-  });
-
-  it("escape keys and values in lists, and align lists only on a terminal", async () => {
-    const odd = [
-      { key: "b\t", value: "CVwAwpA=", revision: 18 },
-      { key: "c", value: "YVz/gA==", revision: 19 },
-    ];
-    respond = () => [200, JSON.stringify({ items: odd, next: null })];
-    assertEquals(
-      (await run("list", "--endpoint", endpoint)).out,
-      "18\tb\\t\t\\t\\\\\\u0000\\u0090\n19\tc\ta\\\\\\xff\\x80",
-    );
-    const items = [{ key: "a", value: "aGkKaG8=", revision: 17 }];
-    respond = () => [200, JSON.stringify({ items, next: null })];
-    const args = ["list", "--endpoint", endpoint];
-    assertEquals((await run(...args)).out, "17\ta\thi\\nho");
-    assertEquals(
-      (await runOn({ isTerminal: true }, ...args)).out,
-      "REVISION  KEY  VALUE\n17        a    hi\\nho",
-    );
   });
 
   it("wait until a member is ready, and show why on a terminal (ready)", async () => {

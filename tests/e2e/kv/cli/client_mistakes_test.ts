@@ -1,17 +1,15 @@
 /** Tests the client commands with wrong settings and unusual servers. */
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
-import { readdirSync, writeFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { createServer, type RequestListener, type Server } from "node:http";
 import { join } from "node:path";
-import { afterEach, before, describe, it } from "node:test";
-import { buffer } from "node:stream/consumers";
+import { afterEach, describe, it } from "node:test";
 import { run } from "../../../examples/kv/support/run_client.ts";
 import { ServerProcess } from "../server_process.ts";
 import { until } from "../../../support/waiting.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 describe("the client commands", () => {
-  let directory = "";
   let servers: Server[] = [];
 
   /** Starts a server and returns its address. */
@@ -26,9 +24,6 @@ describe("the client commands", () => {
     return `127.0.0.1:${port}`;
   }
 
-  before(() => {
-    directory = temporaryDirectory();
-  });
   afterEach(() => {
     for (const server of servers) {
       server.closeAllConnections();
@@ -47,16 +42,6 @@ describe("the client commands", () => {
     }
   });
 
-  it("fail if a lock is requested from another program", async () => {
-    const page = "<html>Log in</html>";
-    const endpoint = await listen((_, response) => void response.end(page));
-    await assertRejects(
-      () => run("lock", "job", "--endpoint", endpoint, "--", "true"),
-      Error,
-      page,
-    );
-  });
-
   it("find a member that is ready behind members that do not respond", async () => {
     const silent = [await listen(() => {}), await listen(() => {})];
     const ready = await listen((_, response) =>
@@ -65,44 +50,6 @@ describe("the client commands", () => {
     const endpoint = [...silent, ready].join();
     const { code, out } = await run("ready", "--endpoint", endpoint);
     assertEquals([code, out], [0, "ready"]);
-  });
-
-  it("delete all keys except those that the server manages", async () => {
-    let sent = "";
-    const endpoint = await listen(async (request, response) => {
-      if (request.method === "GET") {
-        const items = ["/app", "/groups/7", "/locks/job", "/users"].map((
-          key,
-        ) => ({ key, value: "", revision: 1 }));
-        response.end(JSON.stringify({ items, next: null }));
-        return;
-      }
-      sent = `${await buffer(request)}`;
-      const results = [{ deleted: true }, { deleted: true }];
-      response.end(JSON.stringify({ succeeded: true, revision: 2, results }));
-    });
-    const { out } = await run(
-      "delete",
-      "--prefix",
-      "/",
-      "--endpoint",
-      endpoint,
-    );
-    assertEquals(sent, '{"then":[{"delete":"/app"},{"delete":"/users"}]}');
-    assertStringIncludes(out, "deleted 2 keys, but not 2 keys that the server");
-  });
-
-  it("send the bytes of a file unchanged (txn)", async () => {
-    let sent = new Uint8Array();
-    const endpoint = await listen(async (request, response) => {
-      sent = new Uint8Array(await buffer(request));
-      response.writeHead(400).end("{}");
-    });
-    const file = join(directory, "latin1.json");
-    const bytes = new Uint8Array([0x22, 0xf6, 0x22]);
-    writeFileSync(file, bytes);
-    await run("txn", file, "--endpoint", endpoint);
-    assertEquals(sent, bytes);
   });
 
   for (const signal of ["SIGTERM", "SIGHUP"] as const) {

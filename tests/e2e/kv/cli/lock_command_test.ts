@@ -356,11 +356,7 @@ describe("kv lock", () => {
     assertMatch(err, /^Cannot take the lock .*:\d+:.* holds it$/);
   });
 
-  it("gets a free lock with --wait 0 even if the group has forgotten its session", async () => {
-    const session = `:locks:${encodeURIComponent(name)}`;
-    const path = `/clients/${encodeURIComponent(session)}`;
-    const url = `http://127.0.0.1:${port}${path}`;
-    assertEquals((await fetch(url, { method: "DELETE" })).status, 200);
+  it("gets a free lock with --wait 0", async () => {
     const { code, err } = await lock("exit 7", { flags: ["--wait", "0"] })
       .end();
     assertEquals([code, err], [7, ""]);

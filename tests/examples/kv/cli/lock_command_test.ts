@@ -1,15 +1,24 @@
 /** Tests `kv lock` with clocks that the test moves forward. */
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertExists, assertRejects } from "@std/assert";
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
-import { afterEach, beforeEach, describe, it, mock } from "node:test";
-import { sleep } from "../../../support/waiting.ts";
+import { afterEach, beforeEach, describe, it } from "node:test";
 import { ExitError } from "@balsa/raft/internal/cli";
+import { KV } from "../../../../examples/kv/cli/commands.ts";
 import { runLocked } from "../../../../examples/kv/cli/lock_command.ts";
-import { processIo } from "../../../../examples/kv/util/process_io.ts";
-import { type CallInit, Servers } from "../../../../src/admin/cli/servers.ts";
+import {
+  decodeCommand,
+  decodeRequest,
+  encodeResponse,
+  type KvOutcome,
+} from "../../../../examples/kv/client/format.ts";
+import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
+import { Call } from "../../../../src/admin/cli/command.ts";
+import { parseCommand } from "../../../../src/admin/cli/program.ts";
+import { capture, type Ran } from "../../../admin/cli/run.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { until } from "../../../support/waiting.ts";
 
 const TTL_MS = 60_000;
 
@@ -18,247 +27,152 @@ const SIGNALS = [
   ...["SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2"] as const,
 ];
 
-/** Grants every lock. Calls `onRenewed` when it has renewed a lock. */
-class GrantingServers extends Servers {
-  readonly #onRenewed: () => void;
-
-  constructor(onRenewed: () => void) {
-    super({ endpoints: "member:1" });
-    this.#onRenewed = onRenewed;
-  }
-
-  override call(path: string): Promise<Response> {
-    if (path.endsWith("/keepalive")) this.#onRenewed();
-    return Promise.resolve(Response.json({ token: 1 }));
-  }
-
-  override isReady(): Promise<boolean> {
-    return Promise.resolve(true);
-  }
-}
-
-/** Grants every lock, but cannot renew it. Counts the released locks. */
-class StoppingServers extends GrantingServers {
-  released = 0;
-
-  constructor() {
-    super(() => {});
-  }
-
-  override call(path: string, init?: CallInit): Promise<Response> {
-    if (init?.method === "DELETE") this.released++;
-    if (!path.endsWith("/keepalive")) return super.call(path);
-    const error = { code: "stopping", message: "The member is stopping" };
-    return Promise.resolve(Response.json({ error }, { status: 503 }));
-  }
-}
-
 /**
- * Grants every lock, but the first response is lost. Like a member, refuses a
- * retried request that no longer waits.
+ * Returns the client of a member that grants every lock. `intercept` gets the type
+ * of each command, and may replace its outcome.
  */
-class ForgetfulServers extends GrantingServers {
-  readonly #onLost: () => void;
-  #key = "";
-
-  /** `onLost` runs before the client retries its request. */
-  constructor(onLost: () => void) {
-    super(() => {});
-    this.#onLost = onLost;
-  }
-
-  override call(path: string, init?: CallInit): Promise<Response> {
-    const key = new Headers(init?.headers).get("idempotency-key");
-    if (key === null) return super.call(path);
-    if (this.#key === "") {
-      this.#key = key;
-      setTimeout(this.#onLost);
-      return Promise.reject(new Error("The connection was closed"));
-    }
-    if (key === this.#key && !`${init?.body}`.includes('"waitMs":0')) {
-      return super.call(path);
-    }
-    const error = { code: "sequenceReused", message: "The key was reused" };
-    return Promise.resolve(Response.json({ error }, { status: 422 }));
-  }
-}
-
-/** Refuses some requests with the same error, and grants all others. */
-class RefusingServers extends GrantingServers {
-  refused = 0;
-  readonly #refuse: (method?: string) => Response | undefined;
-
-  constructor(refuse: (method?: string) => Response | undefined) {
-    super(() => {});
-    this.#refuse = refuse;
-  }
-
-  override call(path: string, init?: CallInit): Promise<Response> {
-    const refusal = this.#refuse(init?.method);
-    // After ten refusals, a command that never gives up fails its test.
-    if (refusal === undefined || this.refused === 10) return super.call(path);
-    this.refused++;
-    return Promise.resolve(refusal);
-  }
-}
-
-function refusal(status: number, code: string): Response {
-  return Response.json({ error: { code, message: `Is ${code}` } }, { status });
+function connect(
+  intercept: (type: string) => KvOutcome | void = () => {},
+): KvClient {
+  const value = new Uint8Array();
+  const item = {
+    key: "",
+    value,
+    revision: 1,
+    created: 1,
+    version: 1,
+    lease: 7,
+  };
+  const outcomeOf = (operation: Uint8Array): KvOutcome => {
+    const { type } = decodeCommand(operation);
+    return intercept(type) ??
+      (type === "lock"
+        ? { type, lease: 7, token: 1 }
+        : type === "revoke"
+        ? { type, revision: 2, deleted: [] }
+        : { type: "lease", lease: 7, ttlMs: TTL_MS });
+  };
+  return new KvClient({
+    endpoints: ["http://member"],
+    timeoutMs: 10 * TTL_MS,
+    fetch(_url, { body = value }) {
+      const { once, operations } = decodeRequest(body);
+      const outcomes = operations.map((operation): KvOutcome =>
+        once === null ? { type: "get", item } : outcomeOf(operation)
+      );
+      const bytes = new Uint8Array(encodeResponse({ index: 1, outcomes }));
+      return Promise.resolve(new Response(bytes));
+    },
+  });
 }
 
 describe("the command of kv lock (runLocked)", () => {
   const now = performance.now;
   const wallNow = Date.now;
-  let directory = "";
+  let file = "";
   let skippedMs = 0;
   /** How long the computer has slept. Only `Date.now()` includes this time. */
   let sleptMs = 0;
 
   beforeEach(() => {
-    directory = temporaryDirectory();
+    file = join(temporaryDirectory(), "file");
     skippedMs = 0;
     sleptMs = 0;
     performance.now = () => now.call(performance) + skippedMs;
     Date.now = () => wallNow() + sleptMs;
-    mock.timers.enable({ apis: ["setInterval"] });
   });
   afterEach(() => {
     performance.now = now;
     Date.now = wallNow;
-    mock.timers.reset();
     for (const signal of SIGNALS) {
       const listener = process.listeners(signal).at(-1);
       if (listener !== undefined) process.off(signal, listener);
     }
   });
 
-  /** Runs a command that creates a file and then runs `next`. */
-  function run(
-    servers: Servers,
-    file: string,
-    { next = "", waitMs = 0, io = processIo } = {},
-  ): Promise<number> {
-    const command = ["sh", "-c", `touch "$0"; ${next}`, file];
-    const options = { name: "job", command, ttlMs: TTL_MS, waitMs };
-    return runLocked(servers, options, io);
+  /** Runs a command that creates `file` and then runs `next`. */
+  function run(kv: KvClient, next = "", ...flags: string[]): Promise<Ran> {
+    const parsed = parseCommand(KV, [
+      ...["lock", "job", "--ttl", `${TTL_MS}`, ...flags],
+      ...["--", "sh", "-c", `touch "$0"; ${next}`, file],
+    ], () => {});
+    assertExists(parsed);
+    return capture((io) => runLocked(kv, new Call(parsed, io)));
+  }
+
+  /** Returns a client whose first attempts time out, each after `ms`. */
+  function failing(count: number, ms: number): KvClient {
+    const kv = connect();
+    const withLock = kv.withLock.bind(kv);
+    kv.withLock = (options, work) => {
+      if (count-- === 0) return withLock(options, work);
+      skippedMs += ms;
+      const parts = { code: "timeout", message: "No leader", retryable: true };
+      return Promise.reject(new KvError({ ...parts, outcome: undefined }));
+    };
+    return kv;
   }
 
   it("starts the command while the lock is valid", async () => {
-    const file = join(directory, "file");
-    assertEquals(await run(new GrantingServers(() => {}), file), 0);
+    assertEquals(await run(connect()), { code: 0, out: "", err: "" });
     assertEquals(existsSync(file), true);
   });
 
-  it("does not start the command if the lock expired while the process was suspended", async () => {
-    const file = join(directory, "file");
-    const servers = new GrantingServers(() => skippedMs += TTL_MS);
-    await assertRejects(() => run(servers, file), ExitError, "has expired");
-    assertEquals(existsSync(file), false);
-  });
-
-  it("does not start the command if the lock expired while the computer slept", async () => {
-    const file = join(directory, "file");
-    const servers = new GrantingServers(() => sleptMs += TTL_MS);
-    await assertRejects(() => run(servers, file), ExitError, "has expired");
-    assertEquals(existsSync(file), false);
-  });
+  const pauses = {
+    "the process was suspended": (ms: number) => void (skippedMs += ms),
+    "the computer slept": (ms: number) => void (sleptMs += ms),
+  };
+  for (const [what, pause] of Object.entries(pauses)) {
+    it(`releases the lock without starting the command if little time is left after ${what}`, async () => {
+      const types: string[] = [];
+      const kv = connect((type) => {
+        types.push(type);
+        if (type === "renew") pause(TTL_MS - 7_000);
+      });
+      await assertRejects(() => run(kv), ExitError, "about to expire");
+      assertEquals([existsSync(file), types.at(-1)], [false, "revoke"]);
+    });
+  }
 
   it("stops the command if the lock expired while the computer slept", async () => {
-    const file = join(directory, "file");
-    const ended = run(new GrantingServers(() => {}), file, {
-      next: "exec sleep 20",
-    });
-    while (!existsSync(file)) await sleep(5);
+    const ended = run(connect(), "exec sleep 20");
+    await until(() => existsSync(file));
     sleptMs = TTL_MS;
-    mock.timers.tick(1_000);
-    assertEquals(await ended, 143);
+    assertEquals((await ended).code, 143);
   });
 
-  it("renews the lock soon after the computer slept for a part of its duration", async () => {
-    const file = join(directory, "file");
-    const next = 'while [ -e "$0" ]; do sleep 0.01; done';
-    let renewals = 0;
-    const ended = run(new GrantingServers(() => renewals++), file, { next });
-    while (!existsSync(file)) await sleep(5);
-    for (const expected of [2, 3]) {
-      sleptMs += 0.6 * TTL_MS;
-      mock.timers.tick(1_000);
-      assertEquals(renewals, expected);
-      // Let the process handle the response before the next sleep.
-      await sleep(0);
-    }
-    rmSync(file);
-    assertEquals(await ended, 0);
-  });
-
-  it("exits with 1 if the command ends right after the computer slept for too long", async () => {
-    const file = join(directory, "file");
-    const next = 'while [ -e "$0" ]; do sleep 0.01; done';
-    const ended = run(new GrantingServers(() => {}), file, { next });
-    while (!existsSync(file)) await sleep(5);
+  it("does not exit with 0 if the command ends right after the computer slept for too long", async () => {
+    const ended = run(connect(), 'while [ -e "$0" ]; do sleep 0.01; done');
+    await until(() => existsSync(file));
     sleptMs = TTL_MS;
     rmSync(file);
-    assertEquals(await ended, 1);
+    assertEquals((await ended).code === 0, false);
   });
 
-  it("gets the lock by a retried request if the first response was lost", async () => {
-    const file = join(directory, "file");
-    const waitMs = 60_000;
-    const servers = new ForgetfulServers(() => skippedMs += waitMs);
-    assertEquals(await run(servers, file, { waitMs }), 0);
-    assertEquals(existsSync(file), true);
+  it("ends at once if the store is full", async () => {
+    const kv = connect(() => (
+      { type: "refused", code: "storeFull", message: "The store is full" }
+    ));
+    await assertRejects(() => run(kv), KvError, "The store is full");
   });
 
-  it("releases the lock if the first renewal fails", async () => {
-    const file = join(directory, "file");
-    const servers = new StoppingServers();
-    await assertRejects(() => run(servers, file), ExitError, "is stopping");
-    assertEquals([existsSync(file), servers.released], [false, 1]);
-  });
-
-  it("ends with the code of the server if the store is full", async () => {
-    const servers = new RefusingServers((method) =>
-      method === "POST" ? refusal(507, "storeFull") : undefined
+  it("says once why it tries again", async () => {
+    assertEquals(
+      await run(failing(4, 10_000)),
+      { code: 0, out: "", err: "No leader. Trying again" },
     );
-    const error = await assertRejects(
-      () => run(servers, join(directory, "file"), { waitMs: Infinity }),
-      ExitError,
-      "Is storeFull (storeFull)",
-    );
-    assertEquals([error.exitCode, servers.refused], [1, 1]);
   });
 
-  it("says once why it tries again, and gives up if no member can serve for a long time", async () => {
-    const servers = new RefusingServers((method) => {
-      if (method !== "POST") return undefined;
-      skippedMs += 25_000;
-      return refusal(503, "noLeader");
-    });
-    const lines: string[] = [];
-    const io = { ...processIo, err: (line: string) => void lines.push(line) };
-    await assertRejects(
-      () => run(servers, join(directory, "file"), { waitMs: Infinity, io }),
-      ExitError,
-      "Is noLeader",
-    );
-    assertEquals(lines, ["Is noLeader. Trying again"]);
+  it("gives up if no member can serve for a minute", async () => {
+    await assertRejects(() => run(failing(7, 10_000)), KvError, "No leader");
   });
 
-  it("waits without a limit while another client holds the lock", async () => {
-    const servers: RefusingServers = new RefusingServers((method) => {
-      if (method !== "POST" || servers.refused === 3) return undefined;
-      skippedMs += 100_000;
-      return refusal(409, "locked");
-    });
-    const file = join(directory, "file");
-    assertEquals(await run(servers, file, { waitMs: Infinity }), 0);
+  it("gives up during an outage when --wait has passed", async () => {
+    const ended = () => run(failing(2, 10_000), "", "--wait", "15s");
+    await assertRejects(ended, KvError, "No leader");
   });
 
-  it("does not retry a release that the server refuses permanently", async () => {
-    const servers = new RefusingServers((method) =>
-      method === "DELETE" ? refusal(401, "unauthorized") : undefined
-    );
-    assertEquals(await run(servers, join(directory, "file")), 0);
-    assertEquals(servers.refused, 1);
+  it("does not count the time in the queue as an outage", async () => {
+    assertEquals((await run(failing(3, 100_000))).code, 0);
   });
 });

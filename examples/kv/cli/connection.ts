@@ -1,0 +1,83 @@
+/**
+ * Connects the commands for keys, leases and locks to the members.
+ *
+ * @module
+ */
+import {
+  type Call,
+  EXIT,
+  type ExitError,
+  unreachable,
+} from "@balsa/raft/internal/cli";
+import {
+  KvClient,
+  type KvClientOptions,
+  KvError,
+  type KvReadOptions,
+} from "../client/mod.ts";
+
+/** A command that needs a client. Without a result, the exit code is 0. */
+export type ClientCommand = (
+  kv: KvClient,
+  call: Call,
+) => Promise<number | void>;
+
+/** Returns a client with the addresses, the group and the credentials in the flags. */
+export function clientOf(
+  { flags, servers }: Call,
+  send: KvClientOptions["fetch"] = servers.fetch,
+): KvClient {
+  const group = flags.get("group") ?? "1";
+  if (!/^[1-9]\d{0,14}$/.test(group)) {
+    const reason = `it is "${group}", expected a number`;
+    throw refusal("noSuchGroup", `Cannot find the group: ${reason}`);
+  }
+  return new KvClient({
+    endpoints: servers.endpoints,
+    group: Number(group),
+    fetch: send,
+    failFast: true,
+  });
+}
+
+/** Runs a command, and prints the errors of its client with advice. */
+export function withClient(
+  command: ClientCommand,
+  connect: (call: Call) => KvClient = clientOf,
+): (call: Call) => Promise<number> {
+  return async (call) => {
+    try {
+      return await command(connect(call), call) ?? EXIT.ok;
+    } catch (error) {
+      if (!(error instanceof KvError)) throw error;
+      const { exitCode, json, message } = explain(error, call);
+      call.io.err(call.form === "json" ? json : message);
+      return exitCode;
+    }
+  };
+}
+
+/** Returns the option for `--consistency`. */
+export function consistencyOf(
+  { flags }: Call,
+): Pick<KvReadOptions, "consistency"> {
+  const flag = flags.get("consistency");
+  return flag === "lease" || flag === "stale" ? { consistency: flag } : {};
+}
+
+/** Creates an error that a command finds itself, with a code of the server. */
+export function refusal(code: string, message: string): KvError {
+  return new KvError({ code, message, outcome: undefined, retryable: false });
+}
+
+function explain(
+  { cause, code, message, outcome }: KvError,
+  { servers }: Call,
+): ExitError {
+  if (code === "unreachable") return unreachable(servers.endpoints, cause);
+  // The operator's commands have another name for this error.
+  if (code === "badResponse") code = "foreignResponse";
+  const details = cause instanceof Error ? undefined : Object(cause);
+  const error = { ...details, code, message, outcome };
+  return servers.errorOf(0, JSON.stringify({ error }));
+}
