@@ -148,8 +148,8 @@ async function txn(
 ): Promise<Reply<"TxnResponse">> {
   checkSize(request);
   const operation = txnOperation(request);
-  checkWrites(operation.then);
-  checkWrites(operation.else);
+  checkWrites(request.success);
+  checkWrites(request.failure);
   const result = await store.propose({ ...operation, ...UNLIMITED });
   if (result.type !== "txn") throw unexpected(result);
   return withHeader(store, txnResponse(request, result));

@@ -9,8 +9,9 @@ import {
   toSortKey,
   toSortRange,
 } from "@balsa/raft/internal";
-import { KV_LIMITS, type KvOperation } from "@balsa/raft/machines/kv";
+import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import { etcdError } from "./errors.ts";
+import { keyOf, rangeOf } from "./keys.ts";
 import type { Message } from "./messages.ts";
 
 /** Maximum number of operations, including those of inner transactions. */
@@ -55,26 +56,29 @@ function countOf(
  * @throws {EtcdError} Code 3, if one operation writes a key that another one
  * writes or removes.
  */
-export function checkWrites(operations: readonly KvOperation[] = []): Writes {
+export function checkWrites(requests: readonly Message<"RequestOp">[]): Writes {
   const puts = new Set<string>();
-  const deletes = operations.flatMap((one) =>
-    one.type === "deleteRange" && one.end !== null ? [toSortRange(one)] : []
-  );
+  const deletes = requests.flatMap(({ requestDeleteRange: removal }) => {
+    const range = removal && rangeOf(removal.key, removal.rangeEnd);
+    return range === undefined || range.end === null
+      ? []
+      : [toSortRange(range)];
+  });
   const add = (key: string) => {
     if (puts.has(key) || deletes.some((range) => contains(range, key))) {
       throw etcdError("duplicateKey");
     }
     puts.add(key);
   };
-  for (const inner of operations) {
-    if (inner.type !== "txn") continue;
-    const branches = [inner.then, inner.else].map(checkWrites);
+  for (const { requestTxn: inner } of requests) {
+    if (inner === undefined) continue;
+    const branches = [inner.success, inner.failure].map(checkWrites);
     // Only one of the branches runs, so both can write the same key.
     new Set(branches.flatMap(({ puts }) => puts)).forEach(add);
     deletes.push(...branches.flatMap(({ deletes }) => deletes));
   }
-  for (const one of operations) {
-    if (one.type === "put" || one.type === "update") add(toSortKey(one.key));
+  for (const { requestPut: put } of requests) {
+    if (put !== undefined) add(toSortKey(keyOf(put.key)));
   }
   return { puts: [...puts], deletes };
 }
