@@ -10,8 +10,8 @@ import { SAFE_METHODS } from "@balsa/raft/internal";
 import { GROUP_PARAMETER } from "@balsa/raft/internal/admin";
 import { Hono, type MiddlewareHandler } from "hono";
 import { withoutTags } from "./conditions.ts";
+import type { KvEnv, Services } from "./context.ts";
 import { forAdmin, withStore } from "./middleware.ts";
-import type { KvEnv, Services } from "./routes.ts";
 
 /** The routes that wait for their group. The others describe a starting member. */
 const GROUP_PATHS = [

@@ -28,14 +28,15 @@ import { nextTask } from "../util/pause.ts";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
 import { expect, storeFull } from "./problems.ts";
-import { type KvContext, Routes } from "./routes.ts";
+import type { KvContext } from "./context.ts";
+import { Routes } from "./routes.ts";
 import {
   type IdempotencyKey,
   idempotencyKey,
   readQuery,
   ttlMs,
 } from "./schemas.ts";
-import { ask, reserve, type Serving, write } from "./store.ts";
+import { ask, reserve, type Serving, write } from "./operations.ts";
 import { checkStep, checkTxn } from "./txn.ts";
 
 /**

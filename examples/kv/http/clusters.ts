@@ -13,10 +13,10 @@ import { conditionHeaders, conditionOf, withoutTags } from "./conditions.ts";
 import { GROUP_NUMBER } from "./group_stores.ts";
 import { createGroup, groupNumber } from "./groups.ts";
 import { requireAdmin, withStore } from "./middleware.ts";
+import { read, write } from "./operations.ts";
 import { expect } from "./problems.ts";
 import { Routes } from "./routes.ts";
 import { anyKey, writableKey, writeHeaders } from "./schemas.ts";
-import { read, write } from "./store.ts";
 
 const id = z.int().min(1);
 const count = z.int().min(0);

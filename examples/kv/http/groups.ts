@@ -9,11 +9,12 @@ import { noSuchGroup, Problem, requireQuorum } from "@balsa/raft/internal";
 import { json, returns } from "@balsa/raft/internal/admin";
 import * as z from "zod";
 import { withoutTags } from "./conditions.ts";
+import type { KvContext } from "./context.ts";
 import { retireRevisions, startRevisions } from "./group_revisions.ts";
 import { FIRST_GROUP, GROUP_NUMBER } from "./group_stores.ts";
 import { requireAdmin, withStore } from "./middleware.ts";
 import { storeFull } from "./problems.ts";
-import { type KvContext, Routes } from "./routes.ts";
+import { Routes } from "./routes.ts";
 import { type IdempotencyKey, writeHeaders } from "./schemas.ts";
 import type { KvGroup } from "./store.ts";
 

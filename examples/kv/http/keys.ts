@@ -10,6 +10,7 @@ import * as z from "zod";
 import { nextTask } from "../util/pause.ts";
 import { conditionHeaders, conditionOf, matches } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
+import { read, write } from "./operations.ts";
 import { conflict, expect } from "./problems.ts";
 import { Routes } from "./routes.ts";
 import {
@@ -26,7 +27,6 @@ import {
   writeHeaders,
   writeQuery,
 } from "./schemas.ts";
-import { read, write } from "./store.ts";
 
 const params = z.object({ key: segment(anyKey("badKey")) });
 const headers = writeHeaders.extend(conditionHeaders.shape);

@@ -7,6 +7,7 @@ import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
 import * as z from "zod";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
+import { read, write } from "./operations.ts";
 import { expect, noSuchLease, withOutcome } from "./problems.ts";
 import { Routes } from "./routes.ts";
 import {
@@ -18,7 +19,6 @@ import {
   writeHeaders,
   writeQuery,
 } from "./schemas.ts";
-import { read, write } from "./store.ts";
 
 const params = z.object({ id: leaseId({ status: 404, code: "noSuchLease" }) });
 const id = z.union([z.int(), z.string()])

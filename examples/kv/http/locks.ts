@@ -8,10 +8,12 @@ import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
 import { KV_LIMITS, type KvLockHolder, lockKey } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import { withoutTags } from "./conditions.ts";
+import type { KvContext } from "./context.ts";
 import { formerHolders, lockLost, takeLock } from "./lock_queue.ts";
 import { withStore } from "./middleware.ts";
+import { ask, read, write } from "./operations.ts";
 import { withOutcome } from "./problems.ts";
-import { type KvContext, Routes } from "./routes.ts";
+import { Routes } from "./routes.ts";
 import {
   holderBody,
   type IdempotencyKey,
@@ -23,7 +25,6 @@ import {
   writeHeaders,
   writeQuery,
 } from "./schemas.ts";
-import { ask, read, write } from "./store.ts";
 
 /** A name may contain slashes, but the last segment may name another route. */
 const NAME = "(?!.*/keepalive$).*";

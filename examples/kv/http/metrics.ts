@@ -6,8 +6,8 @@
 import { codeOf } from "@balsa/raft/internal";
 import type { MiddlewareHandler } from "hono";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
+import type { KvEnv } from "./context.ts";
 import { isOpen } from "./middleware.ts";
-import type { KvEnv } from "./routes.ts";
 
 /** Upper bounds of the duration buckets, in seconds. */
 const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];

@@ -13,6 +13,7 @@ import {
 import { GROUP_PARAMETER } from "@balsa/raft/internal/admin";
 import type { MiddlewareHandler } from "hono";
 import { createMiddleware } from "hono/factory";
+import type { KvContext, KvEnv } from "./context.ts";
 import { FIRST_GROUP, GROUP_NUMBER } from "./group_stores.ts";
 import {
   findMismatch,
@@ -22,7 +23,6 @@ import {
   receiverOf,
   SENDER,
 } from "./receiver.ts";
-import type { KvContext, KvEnv } from "./routes.ts";
 import { targetOf } from "./target.ts";
 
 type Middleware = MiddlewareHandler<KvEnv>;

@@ -1,53 +1,22 @@
 /**
- * What all routes are made of: their context, and a Hono app that validates and
- * documents them.
+ * A Hono app that validates its routes and documents them in OpenAPI.
  *
  * @module
  */
-import { type AccessTokens, messageOf, Problem } from "@balsa/raft/internal";
+import { messageOf, Problem } from "@balsa/raft/internal";
 import { refuseInvalid } from "@balsa/raft/internal/admin";
 import {
   OpenAPIHono,
   type RouteConfig,
   type RouteHandler,
 } from "@hono/zod-openapi";
-import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
+import type { MiddlewareHandler, ValidationTargets } from "hono";
 import type { H } from "hono/types";
 import * as z from "zod";
 import { parseJson } from "../util/json.ts";
-import type { BodyReader } from "./body.ts";
-import type { GroupStores } from "./group_stores.ts";
-import type { RequestEnv } from "./listen.ts";
-import { type KvStore, redirectToLeader } from "./store.ts";
+import type { KvContext, KvEnv } from "./context.ts";
+import { redirectToLeader } from "./operations.ts";
 import { queryOf, targetOf } from "./target.ts";
-import type { Watches } from "./watch.ts";
-
-/** What all requests to a member share. */
-export interface Services {
-  readonly groups: GroupStores;
-  readonly bodies: BodyReader;
-  readonly watches: Watches;
-  readonly tokens: AccessTokens;
-  /** The names of this server, in lower case. */
-  readonly hostNames: ReadonlySet<string>;
-  /** Aborts when the server begins to close. */
-  readonly closing: AbortSignal;
-}
-
-/** The bindings and variables of a request. */
-export interface KvEnv {
-  Bindings: RequestEnv & Services;
-  Variables: {
-    /** The group in the path, or the first group. */
-    store: KvStore;
-    /** The body of a route that declares one. */
-    body: Uint8Array<ArrayBuffer>;
-    /** True if the request waits for other clients. */
-    isWaiting?: boolean;
-  };
-}
-
-export type KvContext = Context<KvEnv>;
 
 interface BodyLimit {
   /** Default: the length of the longest value that clients may write. */

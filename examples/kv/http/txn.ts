@@ -12,6 +12,7 @@ import {
 } from "@balsa/raft/machines/kv";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
+import { write } from "./operations.ts";
 import { expect } from "./problems.ts";
 import { Routes } from "./routes.ts";
 import {
@@ -21,7 +22,6 @@ import {
   writeHeaders,
   writeQuery,
 } from "./schemas.ts";
-import { write } from "./store.ts";
 import { txnBody, txnBodySchema, txnSchema } from "./txn_format.ts";
 
 export const transactions: Routes = new Routes(withStore, withoutTags);

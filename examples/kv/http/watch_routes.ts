@@ -8,11 +8,12 @@ import { json, refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
 import { type KvMachine, lockKey } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "../client/format.ts";
+import type { KvContext } from "./context.ts";
 import { tokenCheck, withStore } from "./middleware.ts";
+import { ask } from "./operations.ts";
 import { compacted, future, withOutcome } from "./problems.ts";
-import { type KvContext, Routes } from "./routes.ts";
+import { Routes } from "./routes.ts";
 import { anyKey, integer, name, prefix } from "./schemas.ts";
-import { ask } from "./store.ts";
 import { WATCH_HEADERS } from "./watch.ts";
 import { type SelectedKeys, Selection } from "./watch_selection.ts";
 

@@ -24,6 +24,7 @@ import { beforeAdmin, countTraffic, createAdmin } from "../http/admin.ts";
 import { batches } from "../http/batch.ts";
 import { type BodyLimits, BodyReader } from "../http/body.ts";
 import { clusterKeys, clusters } from "../http/clusters.ts";
+import type { KvEnv, Services } from "../http/context.ts";
 import { GroupStores, starting } from "../http/group_stores.ts";
 import { groups } from "../http/groups.ts";
 import { keys } from "../http/keys.ts";
@@ -37,7 +38,7 @@ import {
   refuseForeignWrites,
   requireClient,
 } from "../http/middleware.ts";
-import { type KvEnv, Routes, type Services } from "../http/routes.ts";
+import { Routes } from "../http/routes.ts";
 import type { KvGroup } from "../http/store.ts";
 import { getPath } from "../http/target.ts";
 import { transactions } from "../http/txn.ts";

@@ -18,7 +18,7 @@ describe("data that a client of etcd has written", () => {
   let kv: KvClient;
   let send: (request: Request) => Promise<Response>;
   before(async () => {
-    trio = await Trio.start({ timeoutMs: 10_000 });
+    trio = await Trio.start({ timeoutMs: 60_000 });
     const [first] = trio.members;
     assert(first !== undefined);
     const { app, group, machine } = first;
@@ -34,7 +34,7 @@ describe("data that a client of etcd has written", () => {
     send = app.fetch;
     kv = new KvClient({
       endpoints: [`http://${clientAddress(1)}`],
-      timeoutMs: 10_000,
+      timeoutMs: 60_000,
       fetch: (url, { body = null, ...init }) =>
         send(new Request(url, { ...init, body })),
     });

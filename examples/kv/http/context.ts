@@ -1,0 +1,39 @@
+/**
+ * What handlers find in Hono's context.
+ *
+ * @module
+ */
+import type { AccessTokens } from "@balsa/raft/internal";
+import type { Context } from "hono";
+import type { BodyReader } from "./body.ts";
+import type { GroupStores } from "./group_stores.ts";
+import type { RequestEnv } from "./listen.ts";
+import type { KvStore } from "./store.ts";
+import type { Watches } from "./watch.ts";
+
+/** What all requests to a member share. */
+export interface Services {
+  readonly groups: GroupStores;
+  readonly bodies: BodyReader;
+  readonly watches: Watches;
+  readonly tokens: AccessTokens;
+  /** The names of this server, in lower case. */
+  readonly hostNames: ReadonlySet<string>;
+  /** Aborts when the server begins to close. */
+  readonly closing: AbortSignal;
+}
+
+/** The bindings and variables of a request. */
+export interface KvEnv {
+  Bindings: RequestEnv & Services;
+  Variables: {
+    /** The group in the path, or the first group. */
+    store: KvStore;
+    /** The body of a route that declares one. */
+    body: Uint8Array<ArrayBuffer>;
+    /** True if the request waits for other clients. */
+    isWaiting?: boolean;
+  };
+}
+
+export type KvContext = Context<KvEnv>;
