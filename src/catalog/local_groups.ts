@@ -43,7 +43,7 @@ const RETRY_MS = 1_000;
 const CHECK_MS = 30_000;
 /** Time between two looks at a group that bootstraps. */
 const POLL_MS = 50;
-/** Shortest time between two checks, because writes to any key cause one. */
+/** Shortest time between two checks, so that one covers many changes. */
 const PAUSE_MS = 20;
 /** Time until the same problem is reported again. */
 const REPORT_AGAIN_MS = 10 * 60_000;
@@ -195,15 +195,17 @@ export class LocalGroups<C, R, Q, A, E, M> {
         const waitMs = await this.#reconcile([...all.values()], isCurrent);
         nextAt = clock.now() + waitMs;
       }
-      if (isCurrent && !this.#isDeleting && !ended.aborted) {
+      const follow = (revision: number) => {
+        if (!isCurrent || this.#isDeleting || ended.aborted) return;
         this.followed = revision;
         onFollowed();
-      }
+      };
+      follow(revision);
       if (machine.revision === revision) {
         const limit = new AbortController();
         await Promise.race([
           sleep(nextAt - clock.now(), { clock, signal: limit.signal }),
-          machine.changed(limit.signal),
+          this.#listChanged(limit.signal, follow),
           new Promise((resolve) => {
             if (waking.signal.aborted) resolve(undefined);
             waking.signal.addEventListener("abort", resolve);
@@ -216,6 +218,23 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const running = [...this.#running.values()];
     if (this.#options.catalog.status().stopped?.code !== "stopped") return;
     await Promise.allSettled(running.map(({ member }) => member.stop()));
+  }
+
+  /**
+   * Resolves when the list changes. Until then, calls `skip` for the writes of a
+   * program to its own keys, which are too frequent for a new timer each.
+   */
+  async #listChanged(
+    signal: AbortSignal,
+    skip: (revision: number) => void,
+  ): Promise<void> {
+    const { machine } = this.#options;
+    const { all } = this.entries;
+    for (;;) {
+      await machine.changed(signal);
+      if (signal.aborted || this.entries.all !== all) return;
+      skip(machine.revision);
+    }
   }
 
   #end(): void {
