@@ -104,14 +104,15 @@ const comparison = {
   ...range,
   is: z.enum(["equal", "notEqual", "greater", "less"]),
 };
+// Each option that does not match costs time, so the most common one is first.
 const condition = z.union([
-  keyCondition,
-  z.strictObject({ ...comparison, field: z.literal("value"), than: value }),
   z.strictObject({
     ...comparison,
     field: z.enum(["version", "created", "revision", "lease"]),
     than: leaseOrNone,
   }),
+  keyCondition,
+  z.strictObject({ ...comparison, field: z.literal("value"), than: value }),
 ]);
 
 const rangeQuery = z.strictObject({
