@@ -83,8 +83,7 @@ export function executableOf(source: string): string {
   if (existsSync(executable)) return executable;
   // Other processes must not start a file that is only partly written.
   const temporary = `${executable}-${randomUUID()}`;
-  // With bytecode, a start needs little more than half of the processor time.
-  compile(file, temporary, "--bytecode", "--format=esm");
+  compile(file, temporary);
   renameSync(temporary, executable);
   return executable;
 }
@@ -103,13 +102,10 @@ function lastChangeMs(paths: readonly string[]): number {
 }
 
 /** Compiles a bundle into an executable, like `deno task build:bun`. */
-export function compile(
-  bundle: string,
-  executable: string,
-  ...flags: readonly string[]
-): void {
-  const files = [...flags, bundle, "--outfile", executable];
-  run(findBun(), ["build", "--compile", "--minify", ...files]);
+export function compile(bundle: string, executable: string): void {
+  // With bytecode, a start needs little more than half of the processor time.
+  const flags = ["--compile", "--minify", "--bytecode", "--format=esm"];
+  run(findBun(), ["build", ...flags, bundle, "--outfile", executable]);
 }
 
 /**
