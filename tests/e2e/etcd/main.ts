@@ -60,7 +60,9 @@ const missing = ["etcd", "etcdctl"].filter((name) =>
   spawnSync(name, [name === "etcd" ? "--version" : "version"]).error
 );
 if (missing.length > 0) {
-  console.log(`Skipped, because these programs are missing: ${missing}`);
+  console.log(
+    `skipped: ${missing.join(", ")} not on PATH; see https://etcd.io`,
+  );
 } else {
   const isEqual = await compare(Number(values.seed), Number(values.operations));
   const isRight = await runCommands();

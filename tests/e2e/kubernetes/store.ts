@@ -22,6 +22,8 @@ import { Daemon } from "./daemon.ts";
  * so it shortens both.
  */
 const PROGRESS_MS = 1_000;
+/** The value that kubeadm gives etcd. */
+const SNAPSHOT_ENTRIES = 10_000;
 
 const statusSchema = z.object({
   header: z.object({ member_id: z.string() }),
@@ -219,6 +221,7 @@ export class Store {
       `--client-ca=${ca}`,
       `--etcd-progress-ms=${PROGRESS_MS}`,
       "--history=manual",
+      `--snapshot-entries=${SNAPSHOT_ENTRIES}`,
     ];
   }
 
@@ -241,8 +244,7 @@ export class Store {
         `--${side}client-cert-auth`,
       ]),
       `--experimental-watch-progress-notify-interval=${PROGRESS_MS}ms`,
-      // This is the value of kubeadm.
-      "--snapshot-count=10000",
+      `--snapshot-count=${SNAPSHOT_ENTRIES}`,
     ];
   }
 }
