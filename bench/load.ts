@@ -4,9 +4,8 @@
  *
  * @module
  */
-import * as fs from "node:fs";
-import process from "node:process";
 import { sleep } from "../src/util/timers.ts";
+import { processorMs } from "../tests/support/processes.ts";
 import {
   type Api,
   type Connection,
@@ -176,26 +175,4 @@ function summarize(
     p99Ms: percentile(sorted, 99),
     serverCpuUs: serverMs === null ? null : serverMs * 1_000 / took.length,
   };
-}
-
-/**
- * Length of a clock tick in `/proc`. The kernel always counts 100 ticks per
- * second there.
- */
-const CLOCK_TICK_MS = 10;
-
-/**
- * Returns the processor time of all given processes. Only Linux provides it.
- */
-export function processorMs(pids: readonly number[]): number | null {
-  if (process.platform !== "linux") return null;
-  let ticks = 0;
-  for (const pid of pids) {
-    const stat = fs.readFileSync(`/proc/${pid}/stat`, "utf8");
-    // The command name is in brackets and may contain spaces. So start after
-    // the closing bracket.
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    ticks += Number(fields[11]) + Number(fields[12]);
-  }
-  return ticks * CLOCK_TICK_MS;
 }

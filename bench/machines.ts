@@ -5,7 +5,7 @@
  * @module
  */
 import * as z from "zod";
-import { processorMs } from "./load.ts";
+import { processorMs } from "../tests/support/processes.ts";
 import { MemberCluster } from "./member_cluster.ts";
 import { FORMS, SAMPLES, type SampleSetup } from "./sample_machines.ts";
 import type { Context } from "./servers.ts";

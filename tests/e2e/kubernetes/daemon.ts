@@ -6,8 +6,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
 import process from "node:process";
-import { processorMs } from "../../../bench/load.ts";
-import { sendSignal } from "../../support/processes.ts";
+import { processorMs, sendSignal } from "../../support/processes.ts";
 import { until } from "../../support/waiting.ts";
 
 const running = new Set<ChildProcess>();

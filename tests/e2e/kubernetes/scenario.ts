@@ -18,6 +18,7 @@ const CONFIG_MAPS = 2_000;
 /** The largest ConfigMap that Kubernetes accepts. */
 const LARGEST_BYTES = 1_048_576;
 const WIDGETS = 100;
+const EVENTS = 300;
 /** More than the 10,000 changes that a member keeps by default. */
 const UNRELATED_WRITES = 12_000;
 /** Number of updates around a kill. The leader dies after a quarter of them. */
@@ -211,15 +212,25 @@ export class Scenario {
     assert(stored?.data?.text === data.text, "The largest one is different");
   }
 
+  /** The API server caches no events, so all their pages come from the store. */
   async #pages(): Promise<void> {
-    const expected = new Map(this.#configMaps.latest);
-    let writes = 0;
-    const items = await this.#plane.list(this.#configMaps.path, () => {
-      // The name is on the last page.
-      return this.#configMaps.write("map-999", { data: { n: `${++writes}` } });
-    });
-    assert(writes > 1, `The list has ${writes + 1} pages, expected more`);
-    assertEquals(versionsOf(items), expected);
+    const events = new Collection(this.#plane, "Event");
+    const event = { involvedObject: { namespace: NAMESPACE } };
+    await inParallel(EVENTS, (at) => events.write(`event-${at}`, event));
+    for (const kind of [this.#configMaps, events]) {
+      const expected = new Map(kind.latest);
+      const name = [...expected.keys()].sort().at(-1) ?? "";
+      let pages = 1;
+      // Between the pages, change an object on the last one.
+      const items = await this.#plane.list(kind.path, () => {
+        const metadata = { name, labels: { pages: `${++pages}` } };
+        return kind.write(name, { ...kind === events && event, metadata });
+      });
+      assert(pages > 1, `${kind.path} has only one page`);
+      // The controllers write events, too.
+      const own = items.filter(({ metadata }) => expected.has(metadata.name));
+      assertEquals([own.length, versionsOf(own)], [expected.size, expected]);
+    }
   }
 
   async #churn(): Promise<void> {
