@@ -6,7 +6,6 @@
  */
 import { type Context, Hono } from "hono";
 import { etcdError, toEtcdError } from "./errors.ts";
-import { isLearner } from "./members.ts";
 import { type Method, unary } from "./service.ts";
 import type { EtcdStore } from "./store.ts";
 
@@ -50,7 +49,7 @@ export function healthRoutes(store: EtcdStore): Hono {
       serializable_read: readOwn,
       linearizable_read: readNewest,
       non_learner: () =>
-        isLearner(store.role()) ? "not supported for learner" : undefined,
+        store.role() === "learner" ? "not supported for learner" : undefined,
     },
   };
   const app = new Hono();

@@ -8,7 +8,6 @@ import { sleep } from "@balsa/raft/internal";
 import { EtcdError, etcdError } from "./errors.ts";
 import { hashAt } from "./hash.ts";
 import { compactedAt } from "./kv.ts";
-import { isLearner } from "./members.ts";
 import type { Reply } from "./messages.ts";
 import {
   forAdmins,
@@ -108,7 +107,7 @@ function statusOf(store: EtcdStore): Reply<"StatusResponse"> {
     raftTerm: status.term,
     raftAppliedIndex: status.appliedIndex,
     errors,
-    isLearner: isLearner(store.role()),
+    isLearner: store.role() === "learner",
   };
 }
 

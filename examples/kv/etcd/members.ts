@@ -38,7 +38,7 @@ export function memberMethods(
         peerUrls: [`http://${address}`],
         // A witness refuses all clients.
         clientUrls: role === "witness" ? [] : await clientUrls(id),
-        isLearner: isLearner(role),
+        isLearner: role === "learner",
       }),
     );
     return { header: store.header(0), members: await Promise.all(members) };
@@ -113,15 +113,10 @@ export function memberMethods(
       update: [{ id, address: newAddress(peerUrls, others) }],
     })),
     MemberPromote: changeOf(({ id, role }) => {
-      if (isLearner(role)) return { promote: [id] };
+      if (role === "learner") return { promote: [id] };
       throw new EtcdError(9, "can only promote a learner member");
     }),
   };
-}
-
-/** Returns true if etcd calls a member with this role a learner. */
-export function isLearner(role: string | undefined): boolean {
-  return role === "learner" || role === "staging";
 }
 
 /** Returns the address in the URL of a member. A member has only one address. */

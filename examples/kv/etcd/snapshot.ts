@@ -1,6 +1,6 @@
 /**
  * Writes the content of a store as a database of etcd 3, for `etcdctl
- * snapshot`. `etcdctl snapshot restore` creates a data directory of etcd from
+ * snapshot`. `etcdutl snapshot restore` creates a data directory of etcd from
  * this file.
  *
  * The database is a file of bbolt. It consists of pages of 4 KiB. A larger page

@@ -1,7 +1,9 @@
 /** Runs programs that use the API of etcd. */
 import type { KvLeaseId } from "../../../src/machines/kv/mod.ts";
 import { assert, assertEquals } from "@std/assert";
+import { execFile, spawnSync } from "node:child_process";
 import { describe, it } from "node:test";
+import { promisify } from "node:util";
 import {
   deleteRange,
   leaseGrant,
@@ -10,6 +12,7 @@ import {
 } from "../../examples/kv/etcd/client.ts";
 import {
   type EtcdMember,
+  onOneMember,
   withMembers,
 } from "../../examples/kv/etcd/cluster.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -94,6 +97,36 @@ describe("the client etcd3 from npm", () => {
   });
 });
 
+/** Takes a lock twice with each of two clients for Python. */
+const PYTHON = `
+import sys, etcd3, etcd3gw
+port = int(sys.argv[1])
+for client in (etcd3.client(port=port), etcd3gw.client(port=port)):
+    first, second = client.lock("job", ttl=600), client.lock("job", ttl=600)
+    print(first.acquire(), first.is_acquired(), second.is_acquired())
+    first.release()
+    print(second.acquire(), first.is_acquired(), second.is_acquired())
+    second.release()
+`;
+
+describe("the clients etcd3 and etcd3gw for Python", () => {
+  const run = promisify(execFile);
+  // The packages of Debian are only for the Python of the system.
+  const python =
+    ["python3", "/usr/bin/python3"].find((name) =>
+      spawnSync(name, ["-c", "import etcd3, etcd3gw"]).status === 0
+    ) ?? "";
+  const skip = python === "" && "needs python3-etcd3 and python3-etcd3gw";
+  it(
+    "take and release locks",
+    { skip },
+    onOneMember(async ({ server }) => {
+      const { stdout } = await run(python, ["-c", PYTHON, `${server.port}`]);
+      assertEquals(stdout, "True True False\nTrue False True\n".repeat(2));
+    }),
+  );
+});
+
 describe("examples/etcd_copy.ts", () => {
   /** Runs the script. Returns its output. */
   const run = async (...members: readonly EtcdMember[]) => {
@@ -113,8 +146,8 @@ describe("examples/etcd_copy.ts", () => {
     withMembers(1, async (from) => {
       assert(from !== undefined);
       const key = (text: string) => new TextEncoder().encode(text);
-      await from.client.call(leaseGrant, { ttl: 600, id: 77 });
-      const large = new Uint8Array(1_000_000).fill(7);
+      await from.client.call(leaseGrant, { ttl: 600, id: -(2n ** 62n) - 1n });
+      const large = new Uint8Array(1_500_000).fill(7);
       // The servers once lost a part of some large requests.
       for (let at = 0; at < 20; at++) {
         await from.client.call(put, { key: key(`large ${at}`), value: large });
@@ -126,20 +159,24 @@ describe("examples/etcd_copy.ts", () => {
             from.client.call(put, { key: key(`é${at}`), value: key(`${at}`) }),
         ),
       );
-      await from.client.call(put, { key: key("leased"), lease: 77 });
+      await from.client.call(put, {
+        key: Uint8Array.of(0xff),
+        lease: -(2n ** 62n) - 1n,
+      });
+      await from.client.call(put, { key: key("/locks/a") });
       await withMembers(1, async (to) => {
         assert(to !== undefined);
-        assertEquals(await run(from, to), "1221 keys copied\n");
+        assertEquals(await run(from, to), "1222 keys copied\n");
         const all = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
         const [source, copy] = await Promise.all([from, to].map(async (one) => {
           const { kvs } = await one.client.call(range, all);
           return kvs.map((
             { key, lease, value },
-          ) => [key, value.length, lease > 0]);
+          ) => [key, value.length, lease !== 0]);
         }));
         assertEquals(copy, source);
         const removed = await to.client.call(deleteRange, all);
-        assertEquals(removed.deleted, 1_221);
+        assertEquals(removed.deleted, 1_222);
       });
     }));
 

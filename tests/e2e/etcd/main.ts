@@ -4,21 +4,27 @@
  * `etcdctl` against three members, and moves their data to etcd with a
  * snapshot.
  *
- * The programs `etcd` and `etcdctl` must be installed. On Debian, they are in
- * `etcd-server` and `etcd-client`.
+ * The programs `etcd`, `etcdctl` and `etcdutl` must be installed, in the version
+ * that the server reports.
  *
  * @module
  */
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { join } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
-import { TestClient } from "../../examples/kv/etcd/client.ts";
+import { VERSION } from "../../../examples/kv/etcd/maintenance.ts";
+import { leaseGrant, put } from "../../examples/kv/etcd/client.ts";
 import { withMembers } from "../../examples/kv/etcd/cluster.ts";
 import { operations, watchAll } from "./operations.ts";
+import {
+  connect,
+  newMembers,
+  type Running,
+  withProcesses,
+} from "./processes.ts";
 import { freePorts } from "../../support/ports.ts";
-import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /**
@@ -42,11 +48,52 @@ const COMMANDS: readonly (readonly [args: string, output: RegExp])[] = [
   ["compaction 4", /compacted revision 4/],
   ["get a --rev=3", /required revision has been compacted/],
   ["member list", /^1, started, member-1/],
-  ["endpoint status", /true, false/],
+  [
+    "member add new --learner --peer-urls=http://127.0.0.1:1",
+    /Member +4 added/,
+  ],
+  ["member update 4 --peer-urls=http://127.0.0.1:2", /Member +4 updated/],
+  ["member remove 4", /Member +4 removed/],
+  ["move-leader 2", /transferred from \w+ to 2$/],
+  ["move-leader 3", /transferred from 2 to 3$/],
+  ["endpoint status", /, 3, 3\.5\.30, .*true, false/],
+  ["endpoint hashkv --rev=5", /^[\d.:]+, (\d+)(\n[\d.:]+, \1){2}$/],
+  ["defrag", /^(Finished defragmenting .*\n?){3}$/],
+  ["auth status", /^Authentication Status: false\nAuthRevision: 1$/],
   ["endpoint health", /is healthy/],
   ["alarm list", /^$/],
+  ["alarm disarm", /^$/],
+  [
+    "check datascale --auto-defrag",
+    /PASS: Approximate system memory/,
+  ],
+  // The verdict depends on the speed of the machine, but no request may fail.
+  ["check perf", /^(?![^]*too many errors)[^]*Throughput/],
   ["put c 4", /^OK$/],
   ["user list", /Unimplemented/],
+];
+
+/** Paths of the gateway that both servers get, with the body of a `POST`. */
+const PATHS: readonly (readonly [path: string, body?: string])[] = [
+  ["/version"],
+  ["/health"],
+  ["/health?serializable=true&exclude=NOSPACE"],
+  ["/livez?verbose"],
+  ["/livez/serializable_read"],
+  ["/readyz?verbose"],
+  ["/readyz?verbose&exclude=data_corruption&exclude=unknown"],
+  ["/readyz/linearizable_read?verbose"],
+  ["/v3/auth/status", "{}"],
+  ["/v3/auth/authenticate", "{}"],
+  ["/v3/cluster/member/remove", '{"ID":"5"}'],
+  ["/v3/kv/range", "{}"],
+  ["/v3/kv/put", `{"key":"YQ==","value":"${"A".repeat(2_097_152)}"}`],
+  ["/v3/kv/put", `{"key":"YQ==","value":"${"A".repeat(3_000_000)}"}`],
+  ["/v3/lease/revoke", '{"ID":"123456"}'],
+  ["/v3/maintenance/alarm", "{}"],
+  ["/v3/maintenance/defragment", "{}"],
+  ["/v3/maintenance/hashkv", '{"revision":"999999"}'],
+  ["/v3/maintenance/transfer-leadership", "{}"],
 ];
 
 const { values } = parseArgs({
@@ -56,12 +103,17 @@ const { values } = parseArgs({
   },
 });
 
-const missing = ["etcd", "etcdctl"].filter((name) =>
-  spawnSync(name, [name === "etcd" ? "--version" : "version"]).error
-);
+const missing = ["etcd", "etcdctl", "etcdutl"].filter((name) => {
+  const { stdout } = spawnSync(name, [
+    name === "etcd" ? "--version" : "version",
+  ]);
+  return !`${stdout}`.includes(VERSION);
+});
 if (missing.length > 0) {
   console.log(
-    `skipped: ${missing.join(", ")} not on PATH; see https://etcd.io`,
+    `skipped: ${
+      missing.join(", ")
+    } ${VERSION} not on PATH; see https://etcd.io`,
   );
 } else {
   const isEqual = await compare(Number(values.seed), Number(values.operations));
@@ -102,6 +154,7 @@ async function compare(seed: number, count: number): Promise<boolean> {
         }
       }
       console.log(`${ours?.flat().length} events of watches are equal`);
+      isEqual = await comparePaths(member.server.port, client);
     });
   } finally {
     other.close();
@@ -126,37 +179,70 @@ function startEtcd(data: string, client: number, peer: number): ChildProcess {
   ], { stdio: "ignore" });
 }
 
-/** Waits until a server responds. */
-async function connect(port: number): Promise<TestClient> {
-  for (;;) {
-    const response = await fetch(`http://127.0.0.1:${port}/health`)
-      .catch(() => undefined);
-    const text = await response?.text();
-    if (text?.includes("true")) return new TestClient(port);
-    await sleep(50);
+/** Returns true if both servers respond in the same way to the same paths. */
+async function comparePaths(...ports: readonly number[]): Promise<boolean> {
+  let isEqual = true;
+  for (const [path, body] of PATHS) {
+    const [ours, theirs] = await Promise.all(
+      ports.map(async (port) => {
+        const init = body === undefined ? {} : { method: "POST", body };
+        const response = await fetch(`http://127.0.0.1:${port}${path}`, init);
+        const text = await response.text();
+        // etcd runs its checks in any order.
+        if (body === undefined) {
+          return [response.status, text.split("\n").sort()];
+        }
+        // Only some builds of etcd repeat the message in the field `error`.
+        const { error: _, header: __, ...fields } = JSON.parse(text);
+        return [response.status, Object.entries(fields).sort()];
+      }).map((answer) => answer.then(JSON.stringify)),
+    );
+    const output = `Balsa: ${ours}\netcd:  ${theirs}`;
+    isEqual = report(path, ours === theirs, output) && isEqual;
   }
+  return isEqual;
+}
+
+/** Prints the result of a check, and returns it. */
+function report(name: string, isRight: boolean, output = ""): boolean {
+  console.log(`${isRight ? "ok    " : "FAILED"} ${name}`);
+  if (!isRight) console.error(output);
+  return isRight;
 }
 
 /** Returns true if all commands of etcdctl work with three members. */
 async function runCommands(): Promise<boolean> {
-  let isRight = true;
-  await withMembers(3, async (...members) => {
-    const endpoints = members.map(({ server }) => `127.0.0.1:${server.port}`);
+  const data = temporaryDirectory();
+  return await withProcesses(await newMembers(), { data }, async (members) => {
+    const endpoints = members.map(({ etcd }) => `127.0.0.1:${etcd}`);
+    let isRight = true;
     let lease = "";
     for (const [command, expected] of COMMANDS) {
       const args = command.replace("LEASE", lease).split(" ");
       const output = await run(endpoints.join(), args);
       lease = /^lease (\w+) granted/.exec(output)?.[1] ?? lease;
       const isExpected = expected.test(output);
-      isRight &&= isExpected;
-      console.log(`${isExpected ? "ok    " : "FAILED"} etcdctl ${command}`);
-      if (!isExpected) console.error(output);
+      isRight = report(`etcdctl ${command}`, isExpected, output) && isRight;
     }
-    const isEqual = await moveToEtcd(endpoints[0] ?? "");
-    isRight &&= isEqual;
-    console.log(`${isEqual ? "ok    " : "FAILED"} etcdctl snapshot`);
+    const [first] = members;
+    assert(first !== undefined);
+    await addUnusualKeys(first);
+    const isEqual = await moveToEtcd(`127.0.0.1:${first.etcd}`);
+    return report("etcdctl snapshot", isEqual) && isRight;
   });
-  return isRight;
+}
+
+/** Adds binary and long keys and values, 64-bit leases and reserved keys. */
+async function addUnusualKeys({ client, http }: Running): Promise<void> {
+  for (const [at, id] of [-1, 2n ** 63n - 1n, -(2n ** 63n), 5].entries()) {
+    await client.call(leaseGrant, { id, ttl: 600 });
+    const key = new Uint8Array(1 + at * 10_000).fill(0xff);
+    const value = new Uint8Array(at * 500_000).fill(at);
+    await client.call(put, { key, value, lease: id });
+  }
+  const url = `http://127.0.0.1:${http}/groups`;
+  const response = await fetch(url, { method: "POST", body: '{"group":7}' });
+  assert(response.ok, await response.text());
 }
 
 /** Returns true if etcd has the same keys after it has restored a snapshot. */
@@ -170,20 +256,20 @@ async function moveToEtcd(endpoint: string): Promise<boolean> {
     ...["snapshot", "restore", file, `--data-dir=${data}`],
     `--initial-advertise-peer-urls=${url}`,
     `--initial-cluster=default=${url}`,
-  ]);
+  ], "etcdutl");
   const etcd = startEtcd(data, client, peer);
   try {
     (await connect(client)).close();
-    const list = ["get", "", "--from-key", "--write-out=json"];
-    const answers = await Promise.all(
-      [endpoint, `127.0.0.1:${client}`].map((server) => run(server, list)),
-    );
-    const [ours, theirs] = answers.map((answer) => {
-      const { header: { revision }, kvs } = JSON.parse(answer);
-      return { revision, kvs };
-    });
-    assertEquals(theirs, ours);
-    return ours?.kvs.length > 0;
+    const read = async (server: string) => {
+      const list = await run(server, ["get", "", "--from-key", "-w=json"]);
+      // The text keeps all digits of the leases. The ids in the header differ.
+      const keys = list.replace(/"(cluster_id|member_id|raft_term)":\d+/g, "");
+      const leases = await run(server, ["lease", "list"]);
+      return { keys, leases: leases.split("\n").sort() };
+    };
+    const ours = await read(endpoint);
+    assertEquals(await read(`127.0.0.1:${client}`), ours);
+    return ours.keys.includes('"lease":9223372036854775807');
   } catch (error) {
     console.error(error);
     return false;
@@ -193,13 +279,16 @@ async function moveToEtcd(endpoint: string): Promise<boolean> {
   }
 }
 
-function run(endpoints: string, args: readonly string[]): Promise<string> {
+function run(
+  endpoints: string,
+  args: readonly string[],
+  program = "etcdctl",
+): Promise<string> {
   const env = {
     ...process.env,
-    ETCDCTL_API: "3",
     ETCDCTL_ENDPOINTS: endpoints,
   };
-  const child = spawn("etcdctl", args, { env });
+  const child = spawn(program, args, { env });
   let output = "";
   const add = (text: string) => output += text;
   child.stdout.setEncoding("utf8").on("data", add);

@@ -2,87 +2,38 @@
 import { assertEquals } from "@std/assert";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterEach, beforeEach, describe, it } from "node:test";
+import { describe, it } from "node:test";
 import { restore } from "@balsa/raft/tools";
-import {
-  put,
-  range,
-  status,
-  TestClient,
-  watch,
-} from "../../examples/kv/etcd/client.ts";
-import { freePorts } from "../../support/ports.ts";
+import { put, range, status, watch } from "../../examples/kv/etcd/client.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
-import { ServerProcess } from "../kv/server_process.ts";
+import { newMembers, withProcesses } from "./processes.ts";
 
 const HAS_LEADER = { hasleader: "true" };
 const key = Uint8Array.of(97);
 
-interface Member {
-  readonly id: number;
-  readonly address: string;
-  readonly http: number;
-  readonly etcd: number;
-}
-
-interface Running extends Member {
-  readonly server: ServerProcess;
-  readonly client: TestClient;
-}
-
 describe("the processes of a cluster for etcd clients", () => {
-  let members: Member[] = [];
-  let servers: ServerProcess[] = [];
-  let clients: TestClient[] = [];
-  beforeEach(async () => {
-    members = await Promise.all([1, 2, 3].map(async (id) => {
-      const [raft = 0, http = 0, etcd = 0] = await freePorts(3);
-      return { id, address: `127.0.0.1:${raft}`, http, etcd };
-    }));
-  });
-  const stop = async () => {
-    for (const client of clients) client.close();
-    await Promise.all(servers.map((server) => server.signal("SIGKILL")));
-    [clients, servers] = [[], []];
-  };
-  afterEach(stop);
-
-  const start = (data: string, ...flags: string[]): Promise<Running[]> =>
-    Promise.all(members.map(async (member) => {
-      const { etcd, http, id } = member;
-      const server = new ServerProcess([
-        ...["serve", `--id=${id}`, `--data=${data}/${id}`, "--timeout=60s"],
-        `--members=${members.map((it) => `${it.id}=${it.address}`)}`,
-        ...[`--http=127.0.0.1:${http}`, `--etcd=127.0.0.1:${etcd}`, ...flags],
-      ]);
-      servers.push(server);
-      await server.line(/^ready/);
-      await until(() =>
-        fetch(`http://127.0.0.1:${etcd}/health`)
-          .then(async (it) => (await it.text()).includes("true"), () => false)
-      );
-      const client = new TestClient(etcd);
-      clients.push(client);
-      return { ...member, server, client };
-    }));
-
   it("keep their cluster id, until the cluster is replaced or restored", async () => {
+    const members = await newMembers();
     const data = temporaryDirectory();
     const file = join(data, "backup");
-    const idOf = async (name: string, ...flags: string[]) => {
-      const running = await start(join(data, name), ...flags);
-      const ids = await Promise.all(
-        running.map(async ({ client }) =>
-          (await client.call(range, { key })).header?.clusterId
-        ),
+    const idOf = (name: string, ...flags: string[]) =>
+      withProcesses(
+        members,
+        { data: join(data, name), flags },
+        async (running) => {
+          const ids = await Promise.all(
+            running.map(async ({ client }) =>
+              (await client.call(range, { key })).header?.clusterId
+            ),
+          );
+          assertEquals(new Set(ids).size, 1);
+          const backup = await fetch(
+            `http://127.0.0.1:${members[0]?.http}/backup`,
+          );
+          writeFileSync(`${file}-${name}`, await backup.bytes());
+          return ids[0];
+        },
       );
-      assertEquals(new Set(ids).size, 1);
-      const backup = await fetch(`http://127.0.0.1:${members[0]?.http}/backup`);
-      writeFileSync(`${file}-${name}`, await backup.bytes());
-      await stop();
-      return ids[0];
-    };
     const first = await idOf("first");
     assertEquals(await idOf("first"), first);
     const ids = [0, first, await idOf("empty")];
@@ -100,32 +51,38 @@ describe("the processes of a cluster for etcd clients", () => {
 
   it("replicate the largest request, and keep watches when the leader is killed", async () => {
     const limit = 10 * 1024 * 1024;
-    const running = await start(
-      temporaryDirectory(),
+    const flags = [
       `--etcd-max-request-bytes=${limit}`,
       // On a busy machine, an election may then take 15 seconds.
       "--election-timeout=5s",
+    ];
+    const data = temporaryDirectory();
+    await withProcesses(
+      await newMembers(),
+      { data, flags },
+      async (running) => {
+        const leader = (await running[0]?.client.call(status, {}))?.leader;
+        const others = running.filter(({ id }) => id !== leader);
+        const streams = others.map(({ client }) => {
+          const stream = client.stream(watch, HAS_LEADER);
+          stream.send({ createRequest: { key, startRevision: 1 } });
+          return stream;
+        });
+        const value = new Uint8Array(limit - 25);
+        await others[0]?.client.call(put, { key, value });
+        await running.find(({ id }) => id === leader)?.server.signal("SIGKILL");
+        for (const { client } of others) {
+          await client.call(range, { key, keysOnly: true }, HAS_LEADER);
+          await client.call(put, { key }, HAS_LEADER);
+        }
+        for (const stream of streams) {
+          const lengths = () =>
+            stream.responses.flatMap(({ events }) => events)
+              .map(({ kv }) => kv?.value.length);
+          await stream.until(() => lengths().length === 3);
+          assertEquals(lengths(), [value.length, 0, 0]);
+        }
+      },
     );
-    const leader = (await running[0]?.client.call(status, {}))?.leader;
-    const others = running.filter(({ id }) => id !== leader);
-    const streams = others.map(({ client }) => {
-      const stream = client.stream(watch, HAS_LEADER);
-      stream.send({ createRequest: { key, startRevision: 1 } });
-      return stream;
-    });
-    const value = new Uint8Array(limit - 25);
-    await others[0]?.client.call(put, { key, value });
-    await running.find(({ id }) => id === leader)?.server.signal("SIGKILL");
-    for (const { client } of others) {
-      await client.call(range, { key, keysOnly: true }, HAS_LEADER);
-      await client.call(put, { key }, HAS_LEADER);
-    }
-    for (const stream of streams) {
-      const lengths = () =>
-        stream.responses.flatMap(({ events }) => events)
-          .map(({ kv }) => kv?.value.length);
-      await stream.until(() => lengths().length === 3);
-      assertEquals(lengths(), [value.length, 0, 0]);
-    }
   });
 });

@@ -160,34 +160,38 @@ describe("watches of EtcdServer", () => {
     }),
   );
 
-  it("can continue on another member after 12,000 writes to other keys", () =>
-    withMembers(2, async (first, second) => {
-      assert(first !== undefined && second !== undefined);
-      const key = new TextEncoder().encode("quiet");
-      const stream = first.client.stream(watch);
-      stream.send({ createRequest: { key, progressNotify: true } });
-      // The member responds to this request after all earlier changes.
-      const createAnother = async (watchId: number) => {
-        stream.send({ createRequest: { key, watchId } });
-        await stream.until((all) => all.some((it) => it.watchId === watchId));
-      };
-      await createAnother(7);
-      const commands = Array.from({ length: 1_000 }, () => put("busy"));
-      for (let count = 0; count < 12; count++) {
-        await first.group.propose({ type: "batch", commands });
-      }
-      await createAnother(8);
-      const of = (id: number) =>
-        stream.responses.filter((it) => it.watchId === id);
-      assertEquals(of(7).length, 1, "it has not asked for notifications");
-      // The first member is lost now, without a last notification.
-      const startRevision = (of(0).at(-1)?.header?.revision ?? 0) + 1;
-      await second.group.propose(put("quiet"));
-      const next = second.client.stream(watch);
-      next.send({ createRequest: { key, startRevision } });
-      await next.until((responses) => responses.length === 2);
-      assertEquals(next.responses[1]?.events[0]?.kv?.key, key);
-    }, { progressMs: 600_000 }));
+  for (const history of [10_000, "manual"] as const) {
+    it(`can continue on another member after 12,000 writes to other keys, with the history ${history}`, () =>
+      withMembers(2, async (first, second) => {
+        assert(first !== undefined && second !== undefined);
+        const key = new TextEncoder().encode("quiet");
+        const stream = first.client.stream(watch);
+        stream.send({ createRequest: { key, progressNotify: true } });
+        // The member responds to this request after all earlier changes.
+        const createAnother = async (watchId: number) => {
+          stream.send({ createRequest: { key, watchId } });
+          await stream.until((all) => all.some((it) => it.watchId === watchId));
+        };
+        await createAnother(7);
+        const commands = Array.from({ length: 1_000 }, () => put("busy"));
+        for (let count = 0; count < 12; count++) {
+          await first.group.propose({ type: "batch", commands });
+        }
+        await createAnother(8);
+        const of = (id: number) =>
+          stream.responses.filter((it) => it.watchId === id);
+        assertEquals(of(7).length, 1, "it has not asked for notifications");
+        // The first member is lost now, without a last notification.
+        // If only clients compact, even a watch without notifications survives.
+        const id = history === "manual" ? 7 : 0;
+        const startRevision = (of(id).at(-1)?.header?.revision ?? 0) + 1;
+        await second.group.propose(put("quiet"));
+        const next = second.client.stream(watch);
+        next.send({ createRequest: { key, startRevision } });
+        await next.until((responses) => responses.length === 2);
+        assertEquals(next.responses[1]?.events[0]?.kv?.key, key);
+      }, { history, progressMs: 600_000 }));
+  }
 
   it(
     "are refused while all watches together need too much memory",
