@@ -73,6 +73,13 @@ describe("changes of the members by etcd clients", () => {
       await host.stop();
     }, { timeoutMs: 60_000 }));
 
+  it("remove the member that serves the call", () =>
+    withMembers(3, async ({ client, group }, { group: other }) => {
+      const { members } = await client.call(change("Remove"), { id: group.id });
+      assertEquals(members.map(({ id }) => id), [2, 3]);
+      await until(() => other.status().members.length === 2);
+    }, { timeoutMs: 60_000 }));
+
   it(
     "add a member that votes as soon as it has caught up",
     onOneMember(async ({ client, group, network }) => {
