@@ -155,6 +155,13 @@ describe("readServeConfig()", () => {
     });
   });
 
+  it("reads a number or manual in --history", () => {
+    const read = (history: string) =>
+      readServeConfig(sources({ id: "1", members: MEMBERS, history })).history;
+    assertEquals([read("50"), read("manual")], [50, "manual"]);
+    assertUsage(() => read("all"), "at least 1, or manual");
+  });
+
   it("treats an empty variable as unset", () => {
     const config = readServeConfig(
       sources({ id: "1", members: MEMBERS }, { BALSA_TIMEOUT: "" }),
