@@ -5,6 +5,8 @@
  * @module
  */
 import { Problem, unavailable } from "@balsa/raft/internal";
+import { nextTask } from "../util/pause.ts";
+import type { RequestEnv } from "./listen.ts";
 import { MAX_VALUE_BYTES } from "./schemas.ts";
 
 /** Settings of {@linkcode BodyReader}. */
@@ -89,9 +91,10 @@ export class BodyReader {
    *   the connection breaks or the request has the header Content-Range, and
    *   415, 417 or 501 if a header asks for an unsupported feature.
    */
-  read(
+  async read(
     request: Request,
     limit: number = MAX_VALUE_BYTES,
+    { bufferedBytes }: RequestEnv = {},
   ): Promise<Uint8Array<ArrayBuffer>> {
     checkBodyHeaders(request.headers);
     const header = request.headers.get("content-length");
@@ -100,7 +103,15 @@ export class BodyReader {
       throw unreadable(`Content-Length is "${header}", expected one number`);
     }
     if (mostBytes > limit) throw tooLarge(limit);
-    return new Promise((resolve, abort) => {
+    // A small body usually arrives with the headers, and the server parses it
+    // next. It needs no limits, and a stream would cost more than the request.
+    if (header !== null && mostBytes <= SMALL_BYTES && bufferedBytes) {
+      if (bufferedBytes() < mostBytes) await nextTask();
+      if (bufferedBytes() === mostBytes) {
+        return new Uint8Array(await request.arrayBuffer());
+      }
+    }
+    return await new Promise((resolve, abort) => {
       const timeOut = () => this.#giveUp(reading, bodyTimeout(this.#timeoutMs));
       const reading: Reading = {
         abort,

@@ -42,6 +42,8 @@ export interface RequestEnv {
    * too many responses unread. The response must not be sent then.
    */
   readonly reserve?: ((bytes: number) => boolean) | undefined;
+  /** Returns how many bytes of the body have arrived and are not read yet. */
+  readonly bufferedBytes?: (() => number) | undefined;
   /** Closes the connection immediately. */
   readonly disconnect?: (() => void) | undefined;
 }
@@ -226,6 +228,7 @@ function createHttpServer(
         : await fetch(request, {
           target: targets.get(incoming) ?? incoming.url,
           reserve: (bytes) => connections.reserve(outgoing, bytes),
+          bufferedBytes: () => incoming.readableLength,
           disconnect: () => incoming.socket.destroy(),
         });
       // On Bun, the adapter sends `Content-Length` only if `Headers` exist.

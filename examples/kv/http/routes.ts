@@ -95,7 +95,7 @@ function validateBody(
   return async (c, next) => {
     // A client that is redirected need not send its body twice.
     if (c.req.query("forward") === "no") redirectToLeader(c);
-    const body = await c.env.bodies.read(c.req.raw, maxBytes);
+    const body = await c.env.bodies.read(c.req.raw, maxBytes, c.env);
     c.set("body", body);
     if (schema instanceof z.ZodType) {
       const isOmitted = body.length === 0 && declared.required === false;
