@@ -15,9 +15,9 @@ import {
 import {
   ANY_GROUP,
   BALSA,
-  CA,
   ENDPOINT,
   JSON_FORM,
+  TLS_FILES,
   TOKEN_FILE,
 } from "../src/admin/cli/commands.ts";
 import { sectionsOf, termOf } from "../src/admin/cli/program.ts";
@@ -27,7 +27,7 @@ const PAGE = "docs/cli.md";
 const MARK =
   "<!-- `deno task doc:cli` writes the rest of this page from src/admin/cli/commands.ts. -->";
 /** The page explains these flags once. */
-const COMMON = [ENDPOINT, TOKEN_FILE, CA, ANY_GROUP, JSON_FORM];
+const COMMON = [ENDPOINT, TOKEN_FILE, ...TLS_FILES, ANY_GROUP, JSON_FORM];
 
 function listOf(flags: readonly FlagSpec[]): string {
   return flags.map((flag) => `- \`${termOf(flag)}\`: ${flag.help}`).join("\n");

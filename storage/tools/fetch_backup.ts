@@ -34,6 +34,10 @@ export interface FetchBackupOptions {
    * @default {those of the system}
    */
   readonly ca?: string | undefined;
+  /** The certificate that the client presents, in PEM. @default {none} */
+  readonly cert?: string | undefined;
+  /** The private key of `cert`, in PEM. @default {none} */
+  readonly key?: string | undefined;
   /** Path of the file to create. It must not exist. */
   readonly file: string;
   /** Receives the number of downloaded bytes. */
@@ -50,6 +54,8 @@ const OPTIONS = z.strictObject(
     url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
     headers: z.record(z.string(), z.string()).optional(),
     ca: z.string().optional(),
+    cert: z.string().optional(),
+    key: z.string().optional(),
     file: text(),
     progress: callback<ProgressListener>().optional(),
     signal: abortSignal().optional(),
@@ -100,11 +106,13 @@ function isThere(file: string): ToolError {
 }
 
 async function bodyOf(
-  { ca, headers, signal, url }: FetchBackupOptions,
+  { ca, cert, headers, key, signal, url }: FetchBackupOptions,
 ): Promise<ReadableStream<Uint8Array>> {
   let response: Response;
   try {
-    response = await beforeSilence(fetchWithCa(url, { ca, headers, signal }));
+    response = await beforeSilence(
+      fetchWithCa(url, { ca, cert, headers, key, signal }),
+    );
   } catch (cause) {
     throw unreachable(`Cannot reach ${url}`, cause);
   }

@@ -21,6 +21,13 @@ export interface FetchWithCaOptions {
    * @default {those of the system}
    */
   readonly ca?: string | undefined;
+  /**
+   * The certificate that the client presents, followed by its intermediate
+   * certificates, in PEM. Needs `key`. @default {none}
+   */
+  readonly cert?: string | undefined;
+  /** The private key of `cert`, in PEM. @default {none} */
+  readonly key?: string | undefined;
   /** Method of the request. @default {"GET"} */
   readonly method?: string | undefined;
   /** Headers of the request. @default {none} */
@@ -34,28 +41,35 @@ export interface FetchWithCaOptions {
 /** Statuses of responses without a body. */
 const NO_BODY: ReadonlySet<number> = new Set([204, 304]);
 /**
- * Keeps connections for further requests with the same `ca`. Closes a connection
- * after four seconds without a request, because many servers close it after five.
+ * Keeps connections for further requests with the same credentials. Closes a
+ * connection after four idle seconds, because many servers close it after five.
  */
 const agent = new Agent({ keepAlive: true, timeout: 4_000 });
 
 /**
- * Sends a request like `fetch`, but can trust a private certificate authority.
- * The `fetch` function of Node has no option for this, and Deno and Bun use
- * different options.
+ * Sends a request like `fetch`, but can trust a private certificate authority and
+ * present a client certificate. The `fetch` function of Node has no options for
+ * this, and Deno and Bun use different ones.
  *
- * With `ca`, an `https:` request follows no redirects.
+ * With `ca` or `cert`, an `https:` request follows no redirects.
  *
  * @throws {Error} If the server does not respond, or if its certificate is not
  *   valid for the host in `url`.
+ * @throws {RangeError} If only one of `cert` and `key` is set.
  */
 export async function fetchWithCa(
   url: string | URL,
   options: FetchWithCaOptions = {},
 ): Promise<Response> {
-  const { body, ca, headers = {}, method = "GET", signal } = options;
+  const { body, ca, cert, headers = {}, key, method = "GET", signal } = options;
+  if ((cert === undefined) !== (key === undefined)) {
+    const missing = key === undefined ? "key" : "cert";
+    throw new RangeError(
+      `Cannot present a certificate: \`${missing}\` is missing, expected both \`cert\` and \`key\``,
+    );
+  }
   const target = new URL(url);
-  if (ca === undefined || target.protocol !== "https:") {
+  if ((ca ?? cert) === undefined || target.protocol !== "https:") {
     return await fetch(target, {
       method,
       headers,
@@ -71,8 +85,9 @@ export async function fetchWithCa(
     const sent = request(target, {
       method,
       headers: { ...length, ...headers },
-      ...trustOptions(ca),
-      ...serverCheck(ca),
+      ...ca !== undefined && { ...trustOptions(ca), ...serverCheck(ca) },
+      cert,
+      key,
       agent,
       signal,
     }, (message) => {

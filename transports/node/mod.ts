@@ -3,6 +3,7 @@
  * They are not in `@balsa/raft/internal`, because they load `node:crypto`. They
  * may change in any release.
  *
+ * @ignore
  * @module
  */
 export { includesAll, trustOptions } from "./certificates.ts";

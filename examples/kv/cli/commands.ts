@@ -9,12 +9,12 @@
 import process from "node:process";
 import {
   adminSections,
-  CA,
   ENDPOINT,
   type FlagSpec,
   GROUP,
   JSON_FORM,
   type Program,
+  TLS_FILES,
   TOKEN_FILE,
   WAIT,
 } from "@balsa/raft/internal/cli";
@@ -53,7 +53,7 @@ const CONNECTION: readonly FlagSpec[] = [
     help:
       "file with the administrator's token, if the servers have one; replaces --token-file (BALSA_ADMIN_TOKEN_FILE)",
   },
-  CA,
+  ...TLS_FILES,
 ];
 /** Flags of commands that use one group and print JSON on request. */
 const USUAL: readonly FlagSpec[] = [GROUP, JSON_FORM, ...CONNECTION];

@@ -3,7 +3,7 @@
  *
  * @module
  */
-export type { ServerCertificate, TlsOptions } from "../http/tls.ts";
+export type { PortTlsOptions, ServerCertificate } from "../http/tls.ts";
 export type { ApiOptions } from "./api.ts";
 export type { AuthOptions } from "./auth.ts";
 export { MAX_ENTRY_BYTES, REQUEST_LIMIT } from "./limits.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 import { type HttpServer, listen } from "../http/listen.ts";
-import type { TlsOptions } from "../http/tls.ts";
+import type { PortTlsOptions } from "../http/tls.ts";
 import { Api, type ApiOptions } from "./api.ts";
 import { type ClientBudgets, createBudgets } from "./clients.ts";
 import { createGateway } from "./gateway.ts";
@@ -14,7 +14,7 @@ import { serveGrpc } from "./grpc.ts";
  * Settings of an {@linkcode EtcdServer}. With both `clientCa` and
  * `authenticate`, a client needs a certificate and a password.
  */
-export interface EtcdServerOptions extends ApiOptions, TlsOptions {
+export interface EtcdServerOptions extends ApiOptions, PortTlsOptions {
   /** The host name or IP address to listen on. */
   readonly host: string;
   /** The port. 0 selects a free one. */

@@ -28,7 +28,7 @@ import {
   Connections,
   isHealthCheck,
 } from "./connections.ts";
-import { TlsHandshakes, type TlsOptions } from "./tls.ts";
+import { type PortTlsOptions, TlsHandshakes } from "./tls.ts";
 
 /** What the server passes to the handler besides the `Request`. */
 export interface RequestEnv {
@@ -58,7 +58,7 @@ export type FetchHandler = (
 ) => Response | Promise<Response>;
 
 /** Options of {@linkcode listen}. */
-export interface HttpOptions extends TlsOptions, Partial<ConnectionLimits> {
+export interface HttpOptions extends PortTlsOptions, Partial<ConnectionLimits> {
   /**
    * Maximum number of connections that wait in the operating system until the
    * server accepts them. Further clients retry after a second. @default {511}

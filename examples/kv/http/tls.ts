@@ -20,7 +20,7 @@ export interface ServerCertificate {
 }
 
 /** The TLS settings of a port. The functions may return new texts at any time. */
-export interface TlsOptions {
+export interface PortTlsOptions {
   /**
    * Returns the certificate for a new connection. Default: none, so the port
    * uses no TLS.

@@ -3,11 +3,11 @@
  *
  * @module
  */
-import { createPrivateKey, X509Certificate } from "node:crypto";
 import type { Transport } from "@balsa/raft";
 import {
   linesOf,
   parseCertificates,
+  parsePair,
   parseTokens,
   ReloadedFiles,
   type ReloadedFilesOptions,
@@ -157,15 +157,4 @@ function parseSecrets(text = ""): readonly string[] {
     );
   }
   return secrets;
-}
-
-/**
- * Checks that a certificate belongs to a key. On Deno, `createSecureContext`
- * accepts any texts, and then every handshake fails.
- */
-function parsePair(certificates = "", key = ""): ServerCertificate {
-  const cert = parseCertificates(certificates);
-  const own = new X509Certificate(cert);
-  if (own.checkPrivateKey(createPrivateKey(key))) return { cert, key };
-  throw new Error("The certificate and the key do not belong together");
 }

@@ -41,6 +41,7 @@ export interface EtcdParts {
   readonly clientAddress: string;
   readonly credentials: Credentials;
   readonly maxConnections: number;
+  readonly warn: (line: string) => void;
 }
 
 /**
@@ -107,6 +108,7 @@ class MemberUrls {
   readonly #group: KvGroup;
   readonly #credentials: Credentials;
   readonly #deployment: string;
+  readonly #warn: EtcdParts["warn"];
   readonly #known = new Map<number, {
     /** The last known URLs. */
     urls: string[];
@@ -116,12 +118,13 @@ class MemberUrls {
   }>();
 
   constructor(
-    { group }: Pick<EtcdParts, "group">,
+    { group, warn }: Pick<EtcdParts, "group" | "warn">,
     credentials: Credentials,
     deployment: string,
   ) {
     this.#deployment = deployment;
     this.#group = group;
+    this.#warn = warn;
     this.#credentials = credentials;
   }
 
@@ -145,21 +148,31 @@ class MemberUrls {
     const { conf, members } = this.#group.status();
     const address = members.find(({ id }) => id === member)?.clientAddress;
     if (address === undefined || address === null) return [];
-    const { ca, tokens } = this.#credentials;
+    const { ca, http, tokens } = this.#credentials;
+    const { cert, key } = http?.() ?? {};
     const [token] = tokens.client?.() ?? [];
     const cluster = clusterOf(conf.clusterId, this.#deployment);
     const url = `${urlOf(address)}${ETCD_PATH}`;
     const response = await askMember(
       { id: member, cluster },
       url,
-      (url) =>
-        fetchWithCa(url, {
+      async (url) => {
+        const response = await fetchWithCa(url, {
           ca: ca?.(),
+          cert,
+          key,
           headers: token === undefined
             ? {}
             : { authorization: `Bearer ${token}` },
           signal: AbortSignal.timeout(RESPONSE_MS),
-        }),
+        });
+        if (response.status === 401) {
+          this.#warn(
+            `cannot tell etcd clients the URL of member ${member}, because that member refuses its credentials; --client-ca must trust --http-tls-cert, and --token-file must be the same`,
+          );
+        }
+        return response;
+      },
     );
     const { data } = responseSchema.safeParse(
       parseOrNull((await response.text()).slice(0, MAX_RESPONSE_BYTES)),

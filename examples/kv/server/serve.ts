@@ -222,6 +222,7 @@ export async function serve(
     group,
     machine,
     maxConnections: shares.etcd,
+    warn,
   }).catch(undo);
   if (config.autopilot !== undefined) {
     // The other groups follow the members of the first one.

@@ -30,12 +30,13 @@ export async function runBackup(call: Call): Promise<ExitCode> {
   if (!check.ok) return await call.fail(check);
   await check.arrayBuffer();
   const url = await servers.urlOf(call.path("/backup", ["consistency"]));
-  const { ca, headers } = servers;
+  const { headers, tls } = servers;
   const checked = await untilInterrupted((signal) =>
     withBar(
       io,
       { what: "backup" },
-      (progress) => fetchBackup({ url, headers, ca, file, progress, signal }),
+      (progress) =>
+        fetchBackup({ url, headers, ...tls, file, progress, signal }),
     )
   );
   const { bytes, groups, manifest } = checked;

@@ -8,13 +8,22 @@ import process from "node:process";
 import type * as z from "zod";
 import { messageOf } from "../../contracts/errors.ts";
 import { escapeControls } from "../../util/log.ts";
-import { parseCertificates, parseTokens } from "./credential_files.ts";
+import {
+  parseCertificates,
+  parsePair,
+  parseTokens,
+} from "./credential_files.ts";
 import { EXIT, type ExitCode, usage } from "./exit.ts";
 import { parseTime } from "./forms.ts";
 import { parseOrNull } from "./output.ts";
 import type { CommandIo } from "./process_io.ts";
 import { ReloadedFiles } from "./reloaded_files.ts";
-import { type Advice, type CallInit, Servers } from "./servers.ts";
+import {
+  type Advice,
+  type CallInit,
+  type ClientTls,
+  Servers,
+} from "./servers.ts";
 
 /** A flag of a command. */
 export interface FlagSpec {
@@ -133,6 +142,12 @@ export interface ParsedCommand {
   readonly given: readonly (readonly [name: string, value: string])[];
 }
 
+/** A flag or an environment variable that is set. */
+interface Setting {
+  readonly name: string;
+  readonly value: string;
+}
+
 /** One run of a command. */
 export class Call {
   readonly program: Program;
@@ -170,10 +185,9 @@ export class Call {
       group: this.flags.get("group"),
       token: this.#read(
         (text) => parseTokens(text)[0],
-        "admin-token-file",
-        "token-file",
+        this.#find("admin-token-file", "token-file"),
       ) ?? tokenOfEnvironment(),
-      ca: this.#read(parseCertificates, "ca"),
+      tls: this.#readTls(),
       advice: this.program.advice,
     });
   }
@@ -265,7 +279,7 @@ export class Call {
    */
   #find(
     ...names: readonly string[]
-  ): { readonly name: string; readonly value: string } | undefined {
+  ): Setting | undefined {
     const flags = names.filter((name) =>
       this.#parsed.command.flags.some((flag) => flag.name === name)
     );
@@ -280,23 +294,36 @@ export class Call {
     return undefined;
   }
 
+  #readTls(): () => ClientTls {
+    const [cert, key] = [this.#find("cert"), this.#find("cert-key")];
+    const given = cert ?? key;
+    if (given !== undefined && (cert === undefined || key === undefined)) {
+      const missing = cert === undefined ? "--cert" : "--cert-key";
+      throw usage(`Cannot use ${given.name} without ${missing}`);
+    }
+    const ca = this.#read(parseCertificates, this.#find("ca"));
+    const pair = this.#read(parsePair, cert, key);
+    return () => ({ ca: ca?.(), ...pair?.() });
+  }
+
   /**
-   * Parses the file that one of these flags names. The returned function reads
-   * the file again when it changes, because a command that waits can run for a
-   * long time.
+   * Parses the files that are set. The returned function reads them again when
+   * they change, because a command that waits can run for a long time.
    */
   #read<T>(
-    parse: (text?: string) => T,
-    ...flags: readonly string[]
+    parse: (...texts: string[]) => T,
+    ...found: readonly (Setting | undefined)[]
   ): (() => T) | undefined {
-    const file = this.#find(...flags);
-    if (file === undefined) return undefined;
+    const files = found.flatMap((file) => file ?? []);
+    if (files.length === 0) return undefined;
     const log = (line: string) => this.io.err(`This command ${line}`);
     try {
-      const found = new ReloadedFiles({ paths: [file.value], parse, log });
-      return () => found.value;
+      const paths = files.map(({ value }) => value);
+      const reloaded = new ReloadedFiles({ paths, parse, log });
+      return () => reloaded.value;
     } catch (error) {
-      throw usage(`Cannot use ${file.name} ${file.value}: ${messageOf(error)}`);
+      const names = files.map(({ name, value }) => `${name} ${value}`);
+      throw usage(`Cannot use ${names.join(" ")}: ${messageOf(error)}`);
     }
   }
 }

@@ -40,12 +40,20 @@ export const TOKEN_FILE: FlagSpec = {
   value: "FILE",
   help: "file with the token (BALSA_TOKEN_FILE, or the token in BALSA_TOKEN)",
 };
-export const CA: FlagSpec = {
+export const TLS_FILES: readonly FlagSpec[] = [{
   name: "ca",
   value: "FILE",
   help:
     "certificates of the authorities to trust for https://, in PEM (BALSA_CA, or those of the system)",
-};
+}, {
+  name: "cert",
+  value: "FILE",
+  help: "certificate to present for https://, in PEM (BALSA_CERT, or none)",
+}, {
+  name: "cert-key",
+  value: "FILE",
+  help: "private key of --cert, in PEM (BALSA_CERT_KEY)",
+}];
 export const JSON_FORM: FlagSpec = {
   name: "json",
   help: "print JSON, for programs",
@@ -456,5 +464,5 @@ export const BALSA: Program = {
   name: "balsa",
   version: manifest.version,
   about: "Operates a cluster through its admin app, and works on its data.",
-  sections: adminSections([ENDPOINT, TOKEN_FILE, CA]),
+  sections: adminSections([ENDPOINT, TOKEN_FILE, ...TLS_FILES]),
 };

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { X509Certificate } from "node:crypto";
+import { createPrivateKey, X509Certificate } from "node:crypto";
 
 /** First line of a certificate in PEM. */
 const BEGIN = "-----BEGIN CERTIFICATE-----";
@@ -47,4 +47,18 @@ export function linesOf(text: string): readonly string[] {
       text.trim() === "" ? 0 : lines.length
     } lines, expected 1 or 2`,
   );
+}
+
+/**
+ * Checks that a certificate belongs to a key. On Deno, `createSecureContext`
+ * accepts any texts, and then every handshake fails.
+ */
+export function parsePair(
+  certificates: string = "",
+  key: string = "",
+): { readonly cert: string; readonly key: string } {
+  const cert = parseCertificates(certificates);
+  const own = new X509Certificate(cert);
+  if (own.checkPrivateKey(createPrivateKey(key))) return { cert, key };
+  throw new Error("The certificate and the key do not belong together");
 }

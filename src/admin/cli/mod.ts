@@ -13,14 +13,19 @@ export {
 } from "./command.ts";
 export {
   adminSections,
-  CA,
   ENDPOINT,
   GROUP,
   JSON_FORM,
+  TLS_FILES,
   TOKEN_FILE,
   WAIT,
 } from "./commands.ts";
-export { linesOf, parseCertificates, parseTokens } from "./credential_files.ts";
+export {
+  linesOf,
+  parseCertificates,
+  parsePair,
+  parseTokens,
+} from "./credential_files.ts";
 export { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
 export { parseTime } from "./forms.ts";
 export { formatMs, parseOrNull, tableOf, writeOutput } from "./output.ts";

@@ -12,8 +12,11 @@ import { EXIT, ExitError, usage } from "./exit.ts";
 import { isAddress } from "./forms.ts";
 import { parseOrNull } from "./output.ts";
 
+/** What a client needs for HTTPS, in PEM. */
+export type ClientTls = Pick<FetchWithCaOptions, "ca" | "cert" | "key">;
+
 /** A request to a member. Without a signal, it has a timeout of 90 s. */
-export type CallInit = Omit<FetchWithCaOptions, "ca">;
+export type CallInit = Omit<FetchWithCaOptions, keyof ClientTls>;
 
 /** Options of {@linkcode Servers}. */
 export interface ServersOptions {
@@ -30,10 +33,10 @@ export interface ServersOptions {
    */
   readonly token?: (() => string | undefined) | undefined;
   /**
-   * Returns the authorities that the client trusts now, in PEM. Called for
-   * every request. @default {those of the system}
+   * Returns the current authorities and certificate of the client. Called for
+   * every request. @default {the authorities of the system, and no certificate}
    */
-  readonly ca?: (() => string) | undefined;
+  readonly tls?: (() => ClientTls) | undefined;
   /** Added to the advice for the errors of the admin app. @default {none} */
   readonly advice?: Advice | undefined;
 }
@@ -53,7 +56,7 @@ const PROBE_MS = 1_000;
 const MAX_FOREIGN_LENGTH = 200;
 
 const ADVICE: Advice = {
-  unauthorized: "use --token-file or BALSA_TOKEN",
+  unauthorized: "use --token-file or BALSA_TOKEN, or --cert",
   noSuchGroup: "the command groups lists the groups",
 };
 
@@ -96,26 +99,26 @@ export class ResponseError extends ExitError {
 export class Servers {
   /** URLs without a slash at their end, in the order of preference. */
   #bases: readonly string[];
-  readonly #ca: ServersOptions["ca"];
+  readonly #tls: ServersOptions["tls"];
   readonly #token: ServersOptions["token"];
   readonly #advice: Advice;
   /** Prefix of the path of every request except `/readyz`. */
   readonly #prefix: string;
 
   /** @throws {ExitError} Code 2, if an endpoint is malformed. */
-  constructor({ advice, ca, endpoints, group, token }: ServersOptions) {
+  constructor({ advice, endpoints, group, tls, token }: ServersOptions) {
     this.#prefix = group === undefined
       ? ""
       : `/groups/${encodeURIComponent(group)}`;
     this.#bases = endpoints.split(",").map(baseOf);
-    this.#ca = ca;
+    this.#tls = tls;
     this.#token = token;
     this.#advice = { ...ADVICE, ...advice };
   }
 
-  /** Authorities that the client trusts. `undefined` for those of the system. */
-  get ca(): string | undefined {
-    return this.#ca?.();
+  /** Authorities and certificate for the next request. */
+  get tls(): ClientTls {
+    return this.#tls?.() ?? {};
   }
 
   /** Headers of the next request. */
@@ -130,7 +133,7 @@ export class Servers {
   }
 
   /**
-   * Sends one request with the token, and trusts the authorities.
+   * Sends one request with the credentials of the client.
    *
    * @param timeoutMs Timeout if `init` has no signal.
    */
@@ -140,7 +143,7 @@ export class Servers {
     timeoutMs: number = RESPONSE_MS,
   ): Promise<Response> => {
     const headers = { ...this.headers, ...init.headers };
-    return sendRequest(url, timeoutMs, { ...init, headers, ca: this.ca });
+    return sendRequest(url, timeoutMs, { ...init, headers, ...this.tls });
   };
 
   /**
@@ -217,7 +220,7 @@ export class Servers {
    * respond.
    */
   async isReady(base: string = this.#bases[0] ?? ""): Promise<boolean> {
-    const options = { ca: this.ca, headers: NO_REUSE };
+    const options = { ...this.tls, headers: NO_REUSE };
     const response = await sendRequest(`${base}/readyz`, PROBE_MS, options);
     await response.arrayBuffer();
     return response.ok;
@@ -251,8 +254,8 @@ export class Servers {
 }
 
 /**
- * Does the same as `fetchWithCa`, but loads its large module only if `ca` is
- * set.
+ * Does the same as `fetchWithCa`, but loads its large module only if `ca` or
+ * `cert` is set.
  *
  * @param timeoutMs Timeout if `options` has no signal.
  */
@@ -261,8 +264,8 @@ async function sendRequest(
   timeoutMs: number,
   options: FetchWithCaOptions,
 ): Promise<Response> {
-  const { body = null, ca, headers = {}, method = "GET" } = options;
-  const tools = ca === undefined
+  const { body = null, ca, cert, headers = {}, method = "GET" } = options;
+  const tools = (ca ?? cert) === undefined
     ? undefined
     : await import("../../../storage/tools/fetch_with_ca.ts");
   // The time to load the module does not count.

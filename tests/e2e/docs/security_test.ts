@@ -32,7 +32,7 @@ it("docs/security.md creates the files for a member and its clients", async () =
     for (const block of blocks) {
       if (!block.includes(" serve ")) {
         const { stderr, stdout, success } = await shell(block).output();
-        output = decoder.decode(stdout);
+        output += decoder.decode(stdout);
         assert(success, `${block}\n${output}${decoder.decode(stderr)}`);
         continue;
       }

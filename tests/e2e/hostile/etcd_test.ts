@@ -28,7 +28,7 @@ async function growthOf(what: Attack, ...flags: string[]): Promise<number> {
   const closed = once(child, "close");
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   const nextNumber = async () => {
-    const { done, value } = await lines.next();
+    const { done, value = "" } = await lines.next();
     assertEquals(done, false, "the server has ended");
     return Number(value.split(" ").at(-1));
   };

@@ -1,5 +1,6 @@
 /** Tests both ports with clients that must present a certificate. */
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { fetchWithCa } from "@balsa/raft/tools";
 import type { Buffer } from "node:buffer";
 import { describe, it, mock } from "node:test";
 import { connect, type ConnectionOptions } from "node:tls";
@@ -120,6 +121,39 @@ describe("the HTTP port with a client CA", () => {
       assertEquals((await statusOf(port, resuming)).status, "401");
     });
   });
+
+  it("serves a trusted client that offers the session of another port, or of older authorities", async () => {
+    let ca = CA + OTHER_CA;
+    await withPort(() => ca, async (port) => {
+      const { session } = await statusOf(port, HOSTS.host);
+      const resuming = { ...HOSTS.host, session };
+      await withPort(() => ca, async (other) => {
+        assertEquals((await statusOf(other, resuming)).status, "200");
+      });
+      const newest = await statusOf(port, HOSTS.host);
+      ca = CA;
+      const again = { ...HOSTS.host, session: newest.session };
+      assertEquals((await statusOf(port, again)).status, "200");
+    });
+  });
+
+  it("accepts the certificate that fetchWithCa() presents", () =>
+    withPort(() => CA, async (port) => {
+      const url = `https://127.0.0.1:${port}/kv/a`;
+      const statuses = [];
+      for (const options of [HOSTS.host, {}, HOSTS.chained, HOSTS.untrusted]) {
+        const response = await fetchWithCa(url, { ...options, ca: CA });
+        await response.text();
+        statuses.push(response.status);
+      }
+      assertEquals(statuses, [200, 401, 200, 401]);
+      const { cert } = HOSTS.host;
+      await assertRejects(
+        () => fetchWithCa(url, { cert }),
+        RangeError,
+        "`key`",
+      );
+    }));
 
   it("keeps its authorities if the new text has none", async () => {
     let ca = CA;

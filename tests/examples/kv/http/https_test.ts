@@ -146,7 +146,7 @@ describe("fetchWithCa()", () => {
 
 describe("Servers", () => {
   const get = (endpoints: string, ca?: string) =>
-    new Servers({ endpoints, ca: ca === undefined ? ca : () => ca }).call("/");
+    new Servers({ endpoints, tls: () => ({ ca }) }).call("/");
 
   it("advises to use --ca if the authority of the server is unknown", async () => {
     for (const trusted of [undefined, OTHER_CA]) {

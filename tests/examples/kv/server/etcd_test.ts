@@ -57,6 +57,7 @@ describe("The list of members for etcd clients", () => {
         group: two,
         machine,
         maxConnections: 10,
+        warn: () => {},
       });
       assert(server !== undefined);
       const client = new TestClient(server.port);
