@@ -15,7 +15,6 @@ import {
   type KvResult,
   type KvSingleCommand,
 } from "@balsa/raft/machines/kv";
-import { reservedKey } from "@balsa/raft/internal";
 import { etcdError } from "./errors.ts";
 import type { Reply } from "./messages.ts";
 
@@ -43,7 +42,6 @@ export class EtcdStore {
   readonly timeoutMs: number;
   readonly #batcher: KvBatcher;
   #beginning: Promise<unknown> | undefined;
-  #clusterId = 0;
 
   constructor({ group, machine, ...options }: StoreOptions) {
     this.group = group;
@@ -56,12 +54,12 @@ export class EtcdStore {
   header(revision: number = this.machine.revision): Reply<"ResponseHeader"> {
     const { id: memberId } = this.group;
     const { term } = this.group.status();
-    return { clusterId: this.#findId(), memberId, revision, raftTerm: term };
+    return { clusterId: this.machine.id, memberId, revision, raftTerm: term };
   }
 
   /** @throws {EtcdError} Code 8, if the store is full. */
   async propose(command: KvSingleCommand): Promise<KvResult> {
-    if (this.#needsId()) await this.#begin();
+    if (this.machine.id === 0) await this.#begin();
     const result = await this.#batcher.propose(command);
     if (result.type === "full") throw etcdError("noSpace");
     return result;
@@ -71,7 +69,7 @@ export class EtcdStore {
     query: KvQuery,
     consistency: "linearizable" | "stale" = "linearizable",
   ): Promise<KvAnswer> {
-    if (this.#needsId()) await this.prepare();
+    if (this.machine.id === 0) await this.prepare();
     const { timeoutMs } = this;
     return await this.group.read(query, { consistency, timeoutMs });
   }
@@ -92,7 +90,7 @@ export class EtcdStore {
 
   /** Gives the cluster its id, if possible, for a call that must also work without a quorum. */
   async tryToBegin(): Promise<void> {
-    if (!this.#needsId() || this.group.status().leader === null) return;
+    if (this.machine.id !== 0 || this.group.status().leader === null) return;
     await this.#begin().catch(() => {});
   }
 
@@ -102,40 +100,15 @@ export class EtcdStore {
   }
 
   /**
-   * Returns the key of the cluster's id. The `clusterId` of the library cannot be
-   * this id, because a new cluster with the same members has the same one. But it
-   * changes with a restore from a backup, so a restored cluster finds no key.
-   */
-  #idKey(): string {
-    return reservedKey(`etcd/${this.group.status().conf.clusterId}`);
-  }
-
-  /** Returns the id of the cluster, or 0 if this member knows none yet. */
-  #findId(): number {
-    if (this.#clusterId !== 0) return this.#clusterId;
-    const answer = this.machine.query({ type: "range", key: this.#idKey() });
-    const [item] = answer.type === "range" ? answer.items : [];
-    return this.#clusterId = Number(new TextDecoder().decode(item?.value));
-  }
-
-  /** A full store would refuse the id, but clients must be able to delete keys. */
-  #needsId(): boolean {
-    return this.#findId() === 0 && !this.machine.isFull;
-  }
-
-  /**
-   * Gives the cluster a random id, unless another member has been faster. In a
-   * new store, this write also takes revision 1, with which etcd begins.
+   * Gives the cluster a random id, unless another member has been faster. The
+   * `clusterId` of the library cannot be this id, because a new cluster with the
+   * same members has the same one.
    */
   #begin(): Promise<unknown> {
-    return this.#beginning ??= this.group.propose({
-      type: "put",
-      key: this.#idKey(),
-      value: new TextEncoder().encode(`${randomId()}`),
-      expect: { type: "absent" },
-    }, { timeoutMs: this.timeoutMs }).finally(() =>
-      this.#beginning = undefined
-    );
+    return this.#beginning ??= this.group.propose(
+      { type: "identify", id: randomId() },
+      { timeoutMs: this.timeoutMs },
+    ).finally(() => this.#beginning = undefined);
   }
 }
 

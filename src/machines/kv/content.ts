@@ -37,6 +37,8 @@ export class Content {
   readonly waiters: Waiters = new Waiters();
   /** If true, the store accepts only commands that add no data. */
   isFull = false;
+  /** See `KvIdentify`. 0 means none. */
+  id = 0;
 
   /** Uses a restored state. Default: an empty one. */
   constructor(store: Store = new Store(), leases: Leases = new Leases()) {

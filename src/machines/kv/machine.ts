@@ -15,6 +15,7 @@ import {
   type KvRange,
   lockKey,
   prefixRange,
+  reservedKey,
   toSortKey,
   toSortRange,
 } from "./key_order.ts";
@@ -109,6 +110,9 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<KvOptions>,
 );
 
+/** Its write takes revision 1. A skipped revision would count as compacted. */
+const FIRST_KEY = toSortKey(reservedKey("first"));
+
 const encoder = new TextEncoder();
 
 /**
@@ -164,6 +168,11 @@ export class KvMachine
   /** The last assigned revision; 0 for a new store. */
   get revision(): number {
     return this.#store.revision;
+  }
+
+  /** The id that the command `identify` has given the store, or 0. */
+  get id(): number {
+    return this.#content.id;
   }
 
   /** The last lease id that the store has chosen itself. */
@@ -361,8 +370,8 @@ export class KvMachine
   snapshot(): SnapshotSource {
     const capture = this.#store.capture();
     const leases = this.#leases.capture();
-    const { isFull } = this;
-    return { chunks: () => snapshotChunks(capture, leases, isFull) };
+    const { id, isFull } = this;
+    return { chunks: () => snapshotChunks(capture, leases, { id, isFull }) };
   }
 
   /**
@@ -378,8 +387,9 @@ export class KvMachine
     waiters.wakeAll();
   }
 
-  /** Skips the next `count` revisions and lease ids. */
+  /** Skips the next `count` revisions and lease ids, and removes the store's id. */
   skipRevisions(count: number): void {
+    this.#content.id = 0;
     this.#store.skip(count);
     this.#leases.skip(count);
     this.#content.waiters.wake();
@@ -484,6 +494,11 @@ export class KvMachine
       case "startAt":
         if (this.revision === 0) this.skipRevisions(command.revision);
         return { type: "startAt", revision: this.revision };
+      case "identify":
+        if (this.revision === 0) {
+          this.#content.write(FIRST_KEY, new Uint8Array(), 0);
+        }
+        return { type: "identify", id: this.#content.id ||= command.id };
       case "setFull":
         this.#content.isFull = command.isFull;
         return { type: "setFull" };

@@ -38,6 +38,7 @@ export type {
   KvDeleteRange,
   KvExpectation,
   KvGrant,
+  KvIdentify,
   KvKeyCondition,
   KvKeyOperation,
   KvLock,

@@ -227,6 +227,7 @@ const single = z.discriminatedUnion("type", [
     type: z.literal("startAt"),
     revision: z.int().min(1).max(2 ** 52),
   }),
+  z.strictObject({ type: z.literal("identify"), id: z.int().min(1) }),
   z.strictObject({ type: z.literal("setFull"), isFull: z.boolean() }),
   z.strictObject({
     type: z.literal("setHistory"),

@@ -3,7 +3,7 @@
  *
  * ```text
  * ["balsa.kv", 1, oldest revision, last lease id, true if it is full,
- *  changes and bytes that the history keeps]
+ *  changes and bytes that the history keeps, id]
  * [1, [key, value, revision, created, version, lease, key…]]   keys ascending
  * [2, [revision, key, value or null, lease, revision…]]        the history
  * [3, [lease, ttlMs, renewals, lease…]]                        ascending
@@ -62,6 +62,7 @@ const header = z.tuple([
   z.boolean(),
   historyLimit,
   historyLimit,
+  count,
 ]);
 const bodyFrame = z.union([
   z.tuple([z.literal(KIND.items), rows]),
@@ -83,15 +84,15 @@ const lockClient = z.tuple([id, name]);
 export async function* snapshotChunks(
   store: StoreCapture,
   leases: LeasesCapture,
-  isFull: boolean,
+  flags: Pick<Content, "id" | "isFull">,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  yield* frameChunks(snapshotFrames(store, leases, isFull));
+  yield* frameChunks(snapshotFrames(store, leases, flags));
 }
 
 function* snapshotFrames(
   store: StoreCapture,
   leases: LeasesCapture,
-  isFull: boolean,
+  flags: Pick<Content, "id" | "isFull">,
 ): Generator<Uint8Array, void, undefined> {
   const writer = new SnapshotFrameWriter();
   const { limits: { bytes, changes }, oldest } = store;
@@ -100,9 +101,10 @@ function* snapshotFrames(
     VERSION,
     oldest,
     leases.lastId,
-    isFull,
+    flags.isFull,
     changes,
     bytes,
+    flags.id,
   ]);
   yield* rowFrames(writer, ITEM_ROWS, store.entries());
   yield* rowFrames(writer, CHANGE_ROWS, store.changes);
@@ -210,7 +212,7 @@ export async function readSnapshot(
 ): Promise<Content> {
   const reader = new SnapshotFrameReader(chunks);
   try {
-    const [, , oldest, lastId, isFull, changes, bytes] = parseHeader(
+    const [, , oldest, lastId, isFull, changes, bytes, id] = parseHeader(
       await reader.next(),
     );
     const store = new Store(oldest);
@@ -218,6 +220,7 @@ export async function readSnapshot(
     const leases = new Leases(lastId);
     const content = new Content(store, leases);
     content.isFull = isFull;
+    content.id = id;
     let last = "";
     for (;;) {
       const frame = parseBody(await reader.next());

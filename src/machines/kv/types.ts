@@ -263,6 +263,19 @@ export interface KvStartAt {
 }
 
 /**
+ * Gives the store an id, unless it has one. Clients can then tell the store from
+ * one that replaces it, if the id is random. A restore from a backup removes the
+ * id. The command takes no revision, except that it moves a new store to
+ * revision 1, with which clients of etcd expect it to begin.
+ */
+export interface KvIdentify {
+  /** The type of the command. */
+  readonly type: "identify";
+  /** A safe integer of at least 1. */
+  readonly id: number;
+}
+
+/**
  * Marks the store as full or no longer full. The leader writes this command
  * when the size of the store crosses the limit, see `maxBytes` of `KvOptions`.
  * Do not propose it yourself.
@@ -318,6 +331,7 @@ export type KvSingleCommand =
   | KvLock
   | KvCompact
   | KvStartAt
+  | KvIdentify
   | KvSetFull
   | KvSetHistory;
 
@@ -401,6 +415,8 @@ export type KvSingleResult =
   | { readonly type: "full" }
   /** The result of a {@linkcode KvStartAt}, with the revision of the store. */
   | { readonly type: "startAt"; readonly revision: number }
+  /** The result of a {@linkcode KvIdentify}, with the id of the store. */
+  | { readonly type: "identify"; readonly id: number }
   /** The result of a {@linkcode KvSetFull} or a {@linkcode KvSetHistory}. */
   | { readonly type: "setFull" | "setHistory" };
 

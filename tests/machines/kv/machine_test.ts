@@ -97,6 +97,29 @@ describe("KvMachine with the option history", () => {
   });
 });
 
+describe("the command identify", () => {
+  const identify = (id: number) => ({ type: "identify", id } as const);
+
+  it("keeps the first id until a restore, and takes no revision", () => {
+    const machine = new KvMachine();
+    run(machine, put("a", "1"));
+    assertEquals(run(machine, identify(7), identify(8)), [
+      identify(7),
+      identify(7),
+    ]);
+    assertEquals(machine.revision, 1);
+    machine.skipRevisions(10);
+    assertEquals(run(machine, identify(9)), [identify(9)]);
+  });
+
+  it("moves a new store to revision 1 without a visible change", () => {
+    const machine = new KvMachine();
+    run(machine, identify(7));
+    assertEquals([machine.revision, machine.oldestRevision], [1, 0]);
+    assertEquals([keys(machine), [...machine.changesAfter(0) ?? []]], [[], []]);
+  });
+});
+
 describe("KvMachine.items()", () => {
   it("returns the keys in order, as they were at the call", () => {
     const machine = new KvMachine();

@@ -131,6 +131,7 @@ describe("KvMachine.snapshot()", () => {
       { type: "lock", name: "l", owner: "me", ttlMs: 2_000 },
       { type: "lock", name: "l", owner: "you", ttlMs: 3_000, wait: true },
       { type: "renew", lease: 1 },
+      { type: "identify", id: 7 },
       put("b", utf8("2")),
       { type: "delete", key: "a" },
     );
@@ -138,7 +139,7 @@ describe("KvMachine.snapshot()", () => {
     assertEquals(
       toHex(bytes),
       toHex(framed([
-        ["balsa.kv", 1, 3, 3, false, 2, 1 << 28],
+        ["balsa.kv", 1, 3, 3, false, 2, 1 << 28, 7],
         [1, [
           ...["a", utf8("one"), 2, 2, 1, 1],
           ...["b", utf8("two"), 1, 1, 1, 0],
@@ -223,7 +224,7 @@ describe("KvMachine.restore()", () => {
   });
 
   it("rejects frames with valid checksums and wrong content", async () => {
-    const header = ["balsa.kv", 1, 5, 0, false, 10, 1_000];
+    const header = ["balsa.kv", 1, 5, 0, false, 10, 1_000, 0];
     const value = utf8("v");
     const shape = "a frame has an unexpected structure";
     const numbers = "its end frame has the numbers";
@@ -236,7 +237,7 @@ describe("KvMachine.restore()", () => {
     const long = new Uint8Array(KV_LIMITS.maxValueBytes + 1);
     const wrong: [contents: (readonly unknown[])[], message: string][] = [
       [[["balsa.sessions", 2, 5, 0], end], "the header is missing"],
-      [[["balsa.kv", 1, -1, 0, false, 10, 1_000], end], shape],
+      [[["balsa.kv", 1, -1, 0, false, 10, 1_000, 0], end], shape],
       [[["balsa.kv", 1, 5, 0], end], shape],
       [[header, [0, []], end], shape],
       [[header, [1, ["a", value]], end], shape],
@@ -284,7 +285,7 @@ describe("KvMachine.restore()", () => {
 
   it("rejects the new frames of a later release with unsupportedFormat", async () => {
     const error = await assertRefused(
-      framed([["balsa.kv", 1, 5, 0, false, 10, 1_000], [7, "and more"]]),
+      framed([["balsa.kv", 1, 5, 0, false, 10, 1_000, 0], [7, "and more"]]),
       "unsupportedFormat",
     );
     assertStringIncludes(error.message, "a later version of Balsa wrote it");
