@@ -9,6 +9,7 @@ import {
   put,
   readyAt,
 } from "../../../support/event_reader.ts";
+import { machineWith } from "../../../machines/kv/support.ts";
 import { until } from "../../../support/waiting.ts";
 
 const MIB = 1 << 20;
@@ -103,7 +104,7 @@ describe("Watches", () => {
 
   it("send all changes of a batch that is longer than the history", async () => {
     const watches = new Watches();
-    const machine = new KvMachine({ history: 2 });
+    const machine = machineWith({ history: 2 });
     const reader = new EventReader(watches.open(machine, {}, 0));
     assertEquals(await reader.next(), readyAt(0));
     write(machine, Array(8).fill("a"));
@@ -256,7 +257,7 @@ describe("Watches", () => {
     write(machine, ["a"]);
     const reader = new EventReader(watches.open(machine, {}, 1));
     assertEquals(await reader.next(), readyAt(1));
-    const leader = new KvMachine({ history: 1 });
+    const leader = machineWith({ history: 1 });
     write(leader, ["a", "b", "c", "d"]);
     assert(leader.oldestRevision > 1);
     await machine.restore(leader.snapshot().chunks());
@@ -283,7 +284,7 @@ describe("Watches", () => {
 
   it("tell a quiet client how far its stream has come when they close", async () => {
     const watches = new Watches();
-    const machine = new KvMachine({ history: 2 });
+    const machine = machineWith({ history: 2 });
     const reader = new EventReader(watches.open(machine, { key: "a" }, 0));
     write(machine, ["a", ...Array(8).fill("b")]);
     watches.close();
@@ -297,7 +298,7 @@ describe("Watches", () => {
     const machine = new KvMachine();
     write(machine, ["b", "b"]);
     const reader = new EventReader(watches.open(machine, { key: "a" }, 0));
-    const leader = new KvMachine({ history: 1 });
+    const leader = machineWith({ history: 1 });
     write(leader, Array(8).fill("b"));
     await machine.restore(leader.snapshot().chunks());
     assertEquals(await reader.next(), readyAt(0));
@@ -308,7 +309,7 @@ describe("Watches", () => {
 
   it("give a quiet client a newer id before the history loses its last one", async () => {
     const watches = new Watches({ watchCommentMs: 2 ** 30 });
-    const machine = new KvMachine({ history: 100 });
+    const machine = machineWith({ history: 100 });
     write(machine, Array(1_000).fill("b"));
     const reader = new EventReader(watches.open(machine, { key: "a" }, 1_000));
     assertEquals(await reader.next(), readyAt(1_000));
