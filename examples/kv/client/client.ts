@@ -563,30 +563,42 @@ export class KvClient {
     }
     const deadline = performance.now() + waitMs;
     const key = lockKey(options.name);
-    return await withLock(
-      this.#group,
-      {
-        tokenOf: async (lease) => {
-          const query = { type: "get", key } as const;
-          const answer = await this.#lockReads.call(query, options.signal);
-          const { item } = outcomeOf(answer, "get");
-          if (item?.lease === lease) return item.revision;
-          if (item === null || performance.now() < deadline) return undefined;
-          // Leave the queue first, because the program may exit after the error.
-          await this.#group.propose({ type: "revoke", lease });
-          throw locked(options.name, item.value);
-        },
-        // This client is not notified when the lock changes. So wait until the
-        // signal aborts. Then `withLock` reads the lock again.
-        changed: (signal) =>
-          new Promise((resolve) => {
-            signal.addEventListener("abort", () => resolve(), { once: true });
-            if (signal.aborted) resolve();
-          }),
+    const waiting = new AbortController();
+    let wake = noop;
+    let watching: Promise<void> | undefined;
+    const watch = async () => {
+      for await (const holder of this.#holders(key, waiting.signal)) {
+        if (holder?.owner === options.owner) wake();
+      }
+    };
+    const machine = {
+      tokenOf: async (lease: number) => {
+        const query = { type: "get", key } as const;
+        const answer = await this.#lockReads.call(query, options.signal);
+        const { item } = outcomeOf(answer, "get");
+        if (item?.lease === lease) return item.revision;
+        if (item === null || performance.now() < deadline) return undefined;
+        // Leave the queue first, because the program may exit after the error.
+        await this.#group.propose({ type: "revoke", lease });
+        throw locked(options.name, item.value);
       },
-      options,
-      work,
-    );
+      changed: (signal: AbortSignal) =>
+        new Promise<void>((resolve) => {
+          wake = resolve;
+          // If the watch fails, `withLock` still reads the lock at each renewal.
+          watching ??= watch().catch(noop);
+          signal.addEventListener("abort", () => resolve(), { once: true });
+          if (signal.aborted) resolve();
+        }),
+    };
+    try {
+      return await withLock(this.#group, machine, options, (...held) => {
+        waiting.abort();
+        return work(...held);
+      });
+    } finally {
+      waiting.abort();
+    }
   }
 
   async #read<T extends KvQuery["type"] & KvOutcome["type"]>(

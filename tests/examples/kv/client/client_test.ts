@@ -10,6 +10,7 @@ import {
   type KvItem,
   type KvRequest,
 } from "../../../../examples/kv/client/mod.ts";
+import { until } from "../../../support/waiting.ts";
 import { clientAddress, Trio } from "../support/trio.ts";
 
 type Send = (url: string, request: KvRequest) => Promise<Response>;
@@ -595,6 +596,23 @@ describe("KvClient.withLock()", () => {
       ),
     );
     assertEquals(error.code, "leaseLost");
+  });
+
+  it("watches the lock only while it waits for it", async () => {
+    const options = { name: "watched", owner: "b" };
+    let watch: AbortSignal | undefined;
+    const next = connect((url, request) => {
+      if (url.includes("/watches")) watch = request.signal;
+      return deliver(url, request);
+    });
+    let waiting: Promise<void> | undefined;
+    await connect().withLock({ ...options, owner: "a" }, async () => {
+      waiting = next.withLock(options, async () => {
+        await until(() => watch?.aborted === true);
+      });
+      await until(() => watch !== undefined);
+    });
+    await waiting;
   });
 
   it("lets one client work at a time, with increasing tokens", async () => {
