@@ -29,7 +29,9 @@ export async function runBackup(call: Call): Promise<ExitCode> {
   const check = await servers.call("/explain");
   if (!check.ok) return await call.fail(check);
   await check.arrayBuffer();
-  const url = await servers.urlOf(call.path("/backup", ["consistency"]));
+  const consistency = call.flags.get("consistency");
+  const query = consistency === undefined ? "" : `?consistency=${consistency}`;
+  const url = await servers.urlOf(`/backup${query}`);
   const { headers, tls } = servers;
   const checked = await untilInterrupted((signal) =>
     withBar(

@@ -217,23 +217,6 @@ export class Call {
     return value === undefined ? undefined : parseTime(value);
   }
 
-  /**
-   * Returns a path with query parameters: those in `query`, and the `flags` that
-   * the user has set.
-   */
-  path(
-    path: string,
-    flags: readonly string[],
-    query: Readonly<Record<string, string>> = {},
-  ): string {
-    const parameters = new URLSearchParams(query);
-    for (const flag of flags) {
-      const value = this.flags.get(flag);
-      if (value !== undefined) parameters.set(flag, value);
-    }
-    return parameters.size === 0 ? path : `${path}?${parameters}`;
-  }
-
   /** Prints the lines, or with `--json` the result that they describe. */
   print(result: unknown, lines: Iterable<string>): void {
     if (this.form === "json") this.io.out(JSON.stringify(result));

@@ -200,26 +200,23 @@ export class Servers {
     let cause: unknown;
     for (const base of bases) {
       try {
-        const isReady = await this.isReady(base);
+        const isReady = await this.#isReady(base);
         if (isReady || chosen === undefined) chosen = base;
         if (isReady) break;
       } catch (error) {
         cause = error;
       }
     }
-    if (chosen === undefined) {
-      throw unreachable(bases, cause);
-    }
+    if (chosen === undefined) throw unreachable(bases, cause);
     this.#bases = [chosen, ...bases.filter((one) => one !== chosen)];
     return `${chosen}${target}`;
   }
 
   /**
-   * Returns true if a member has caught up and knows a leader. By default, asks
-   * the member that got the last request. Rejects if the member does not
-   * respond.
+   * Returns true if a member has caught up and knows a leader. Rejects if the
+   * member does not respond.
    */
-  async isReady(base: string = this.#bases[0] ?? ""): Promise<boolean> {
+  async #isReady(base: string): Promise<boolean> {
     const options = { ...this.tls, headers: NO_REUSE };
     const response = await sendRequest(`${base}/readyz`, PROBE_MS, options);
     await response.arrayBuffer();

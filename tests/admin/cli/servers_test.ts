@@ -12,10 +12,10 @@ describe("The requests of the commands", () => {
         const isLost = request.method === method && ++changes === 1;
         if (isLost) request.socket.destroy();
         else response.end("{}");
-      }, async (endpoints) => {
-        const servers = new Servers({ endpoints });
+      }, async (endpoint) => {
         // The runtimes repeat a request only if its connection was used before.
-        await servers.isReady();
+        // With several endpoints, a request for `/readyz` comes first.
+        const servers = new Servers({ endpoints: `${endpoint},${endpoint}` });
         const send = () => servers.call("/groups", { method });
         await assertRejects(send, ExitError, "Cannot reach");
       });
