@@ -6,7 +6,11 @@
  * @ignore
  * @module
  */
-export { includesAll, trustOptions } from "./certificates.ts";
+export {
+  includesAll,
+  parseCertificates,
+  trustOptions,
+} from "./certificates.ts";
 export { allowKeepAlive } from "./deno_bugs.ts";
 export { PeerTrust } from "./peer_trust.ts";
 export { listenOn } from "./sockets.ts";

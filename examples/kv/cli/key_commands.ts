@@ -100,9 +100,9 @@ async function deletePrefix(kv: KvClient, prefix: string): Promise<number> {
     }
     if (then.length === 0) return deleted;
     const { results } = await kv.txn({ then });
-    deleted += results.filter((it) =>
-      it.type === "delete" && it.deleted
-    ).length;
+    for (const result of results) {
+      if (result.type === "delete" && result.deleted) deleted += 1;
+    }
   }
 }
 

@@ -374,8 +374,7 @@ export class KvClient {
     checkOptions("Cannot put", options, PUT_OPTIONS);
     const { idempotencyKey, signal, ...rest } = options;
     const put = { type: "put", key, value: bytesOf(value), ...rest } as const;
-    const result = await this.#write(put, { idempotencyKey, signal });
-    return outcomeOf(result, "put").revision;
+    return (await this.run(put, { idempotencyKey, signal })).revision;
   }
 
   /** Removes a key. Resolves with `false` if the key did not exist. */
@@ -480,7 +479,6 @@ export class KvClient {
     // key sorts before all others that begin with it.
     const query = { type: "list", prefix: key, limit: 1 } as const;
     const page = await this.#read(query, { signal });
-    if (page.type !== "list") throw unexpected(page.type);
     const [item] = page.items;
     yield item?.key === key ? holderOf(item.value, item.revision) : null;
     const events = this.#watches.watch({ key, from: page.revision, signal });

@@ -62,6 +62,7 @@ const changeSchema = z.object({
       .transform(({ name, owner }) => ({
         type: "put" as const,
         key: lockKey(name),
+        // `btoa` needs one character for each byte, as in a sort key.
         value: btoa(toSortKey(owner)),
       })),
     z.object({ type: z.literal("release"), name: z.string() })

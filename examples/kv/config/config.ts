@@ -21,12 +21,7 @@ import {
 } from "./settings.ts";
 import { type ConfigSources, readSettings } from "./sources.ts";
 
-export {
-  formatHostPort,
-  type HostPort,
-  parseHostPort,
-  SCHEME,
-} from "../util/address.ts";
+export { SCHEME } from "../util/address.ts";
 
 /** The values of a schema, of which the settings `K` are never missing. */
 type With<S, K extends keyof z.output<S>> = Readonly<

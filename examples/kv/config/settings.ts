@@ -84,9 +84,7 @@ export const SHARED = z.object({
     "memory for keys and values at which a group refuses new data; must be equal on all members",
   ),
   "etcd-max-request-bytes": form.bytes(KIB, 10 * MIB).default(1.5 * MIB)
-    .describe(
-      "largest request from a client of etcd",
-    ),
+    .describe("largest request from a client of etcd"),
   "etcd-progress-ms": form.time("100ms", "1440m").prefault("5s").describe(
     "time between progress notifications for idle watches of etcd clients",
   ),

@@ -114,11 +114,7 @@ export class Api {
 
   constructor(options: ApiOptions) {
     const { maxRequestBytes, noLeaderMs, progressMs, snapshotStallMs } =
-      parseOptions(
-        "Cannot serve etcd clients",
-        SETTINGS,
-        options,
-      );
+      parseOptions("Cannot serve etcd clients", SETTINGS, options);
     this.maxRequestBytes = maxRequestBytes;
     this.#noLeaderMs = noLeaderMs;
     this.#store = new EtcdStore(options);

@@ -1,3 +1,8 @@
+/**
+ * Limits the memory that clients can occupy.
+ *
+ * @module
+ */
 import { HeldData } from "@balsa/raft/internal";
 
 const MIB = 1024 * 1024;

@@ -229,12 +229,11 @@ function parse(text: string): unknown {
   }
 }
 
-/** Returns `[value]`, or `[]` if the text is incomplete. */
-function parseOrNothing(text: string): unknown[] {
+function parseIfComplete(text: string): unknown {
   try {
-    return [parse(text)];
+    return parse(text);
   } catch {
-    return [];
+    return undefined;
   }
 }
 
@@ -247,9 +246,11 @@ async function* requestsOf(c: Context<Env>): AsyncGenerator<unknown, void> {
     for (const line of lines) {
       text += line;
       if (text.length > MAX_STREAM_REQUEST) throw etcdError("tooLarge");
-      const found = line.trimEnd().endsWith("}") ? parseOrNothing(text) : [];
-      if (found.length > 0) text = "";
-      yield* found;
+      if (!line.trimEnd().endsWith("}")) continue;
+      const request = parseIfComplete(text);
+      if (request === undefined) continue;
+      text = "";
+      yield request;
     }
   }
   if (text.trim() !== "") yield parse(text);

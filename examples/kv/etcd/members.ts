@@ -10,7 +10,7 @@ import {
 } from "@balsa/raft";
 import { sleep } from "@balsa/raft/internal";
 import { EtcdError, etcdError } from "./errors.ts";
-import type { Reply } from "./messages.ts";
+import type { Message, Reply } from "./messages.ts";
 import { forAdmins, type Method, unary } from "./service.ts";
 import type { EtcdStore } from "./store.ts";
 
@@ -67,25 +67,22 @@ export function memberMethods(
       await sleep(RETRY_MS);
     }
   };
+  /** Returns a method that changes the member in its request. */
   const changeOf = (
     plan: (
       member: Member,
       others: readonly Member[],
       peerUrls: readonly string[],
     ) => MembershipChange,
-  ) =>
-    forAdmins(
-      unary("MemberRequest", "MemberListResponse", ({ id, peerUrls }) =>
-        change(({ members }) => {
-          const member = members.find((it) =>
-            it.id === id
-          );
-          if (member === undefined) {
-            throw etcdError("memberNotFound");
-          }
-          return plan(member, members.filter((it) => it !== member), peerUrls);
-        })),
-    );
+  ) => {
+    const handle = ({ id, peerUrls }: Message<"MemberRequest">) =>
+      change(({ members }) => {
+        const member = members.find((it) => it.id === id);
+        if (member === undefined) throw etcdError("memberNotFound");
+        return plan(member, members.filter((it) => it !== member), peerUrls);
+      });
+    return forAdmins(unary("MemberRequest", "MemberListResponse", handle));
+  };
   return {
     MemberList: unary(
       "MemberListRequest",

@@ -53,7 +53,7 @@ export interface Receiver<Q> {
   receive(request: Q): Promise<void>;
   /**
    * Called when the client sends no more requests. It may still wait for
-   * responds.
+   * responses.
    */
   requestsEnded(): void;
   /**
@@ -79,9 +79,7 @@ export function pause(): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, 0));
 }
 
-/**
- * Limits the work of all clients between two turns of the event loop.
- */
+/** Limits the work of all clients between two turns of the event loop. */
 export class Turns {
   readonly #most: number;
   #done = 0;

@@ -43,11 +43,11 @@ export class EtcdStore {
   readonly #batcher: KvBatcher;
   #beginning: Promise<unknown> | undefined;
 
-  constructor({ group, machine, ...options }: StoreOptions) {
+  constructor({ group, machine, timeoutMs = 5_000 }: StoreOptions) {
     this.group = group;
     this.machine = machine;
-    this.timeoutMs = options.timeoutMs ?? 5_000;
-    this.#batcher = new KvBatcher(group, { timeoutMs: this.timeoutMs });
+    this.timeoutMs = timeoutMs;
+    this.#batcher = new KvBatcher(group, { timeoutMs });
   }
 
   /** Returns the header of a response. Default: the revision of this member. */
@@ -88,7 +88,7 @@ export class EtcdStore {
     await (this.machine.revision === 0 ? this.#begin() : this.tryToBegin());
   }
 
-  /** Gives the cluster its id, if possible, for a call that must also work without a quorum. */
+  /** Gives the cluster its id, unless that fails for lack of a quorum. */
   async tryToBegin(): Promise<void> {
     if (this.machine.id !== 0 || this.group.status().leader === null) return;
     await this.#begin().catch(() => {});

@@ -141,7 +141,7 @@ export class Watches {
     for (const { changes } of revisions) {
       const count = keys.length + changes.length;
       if (count * Math.max(this.count, 1) > CHECKS_PER_TURN) return null;
-      for (const change of changes) keys.push(keyOf(change));
+      for (const change of changes) keys.push(changedKey(change));
     }
     return keys;
   }
@@ -435,7 +435,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     await this.#turns.take(changes.length);
     for (const change of changes) {
       const { previous, type } = change;
-      const key = keyOf(change);
+      const key = changedKey(change);
       if (!contains(key)) continue;
       if (excluded.has(type)) continue;
       const kv = type === "put"
@@ -540,7 +540,7 @@ function takeBatch(revisions: Iterable<KvRevision>, now: number): Batch {
   return { revisions: taken, through: now };
 }
 
-function keyOf(change: KvChange): string {
+function changedKey(change: KvChange): string {
   return change.type === "put" ? change.item.key : change.key;
 }
 

@@ -58,7 +58,7 @@ const PAST_BYTES = 64 << 10;
  */
 const STEP_BYTES = 256 << 10;
 
-export const batches: Routes = new Routes(withStore, withoutTags);
+export const batches = new Routes(withStore, withoutTags);
 
 batches.define({
   method: "post",

@@ -29,9 +29,7 @@ interface Reading {
   readonly abort: (problem: Problem) => void;
   /** Maximum length of the body. */
   readonly mostBytes: number;
-  /** Bytes of the budget that the body uses, at most `mostBytes`. */
-  heldBytes: number;
-  /** The received bytes, followed by free space. */
+  /** The received bytes, followed by free space. All of it uses the budget. */
   buffer: Uint8Array<ArrayBuffer>;
   /** Number of received bytes, at most `buffer.length`. */
   length: number;
@@ -48,8 +46,6 @@ const DEFAULT_TIMEOUT_MS = 30_000;
  * other bodies.
  */
 const STALLED_MS = 1_000;
-/** Even a tiny chunk may keep a buffer of this size in memory. */
-const SLACK_BYTES = 1024;
 /** Share of the budget that is reserved for small bodies. */
 const SMALL_SHARE = 1 / 8;
 /** Maximum length of a small body. */
@@ -67,7 +63,7 @@ const ENVELOPE = /^\s*multipart\/(form-data|byteranges)\b/i;
 export class BodyReader {
   readonly #budgetBytes: number;
   readonly #timeoutMs: number;
-  /** Sum of `heldBytes` over `#waiting`; at most `#budgetBytes`. */
+  /** Size of the buffers in `#waiting`; at most `#budgetBytes`. */
   #heldBytes = 0;
   /** Unfinished bodies in the order in which they started. */
   readonly #waiting = new Set<Reading>();
@@ -116,7 +112,6 @@ export class BodyReader {
       const reading: Reading = {
         abort,
         mostBytes,
-        heldBytes: 0,
         buffer: NO_BYTES,
         length: 0,
         receivedAt: performance.now(),
@@ -151,30 +146,22 @@ export class BodyReader {
   }
 
   /**
-   * Adds a chunk. The first chunk is usually kept without a copy. Later chunks
-   * are copied into one buffer, which doubles when it is full. Many separate
+   * Copies a chunk into one buffer, which doubles when it is full. Many separate
    * tiny chunks would use more memory than the budget counts.
    */
-  #add(reading: Reading, chunk: Uint8Array<ArrayBuffer>): void {
+  #add(reading: Reading, chunk: Uint8Array): void {
     reading.receivedAt = performance.now();
     const { buffer, length, mostBytes } = reading;
     const wanted = length + chunk.length;
-    if (wanted > mostBytes) {
-      this.#giveUp(reading, tooLarge(mostBytes));
-    } else if (length === 0 && isTight(chunk)) {
-      if (!this.#hold(reading, wanted)) return;
-      reading.buffer = chunk;
-      reading.length = wanted;
-    } else {
-      if (wanted > buffer.length) {
-        const room = Math.min(mostBytes, Math.max(wanted, 2 * buffer.length));
-        if (!this.#hold(reading, room)) return;
-        reading.buffer = new Uint8Array(room);
-        reading.buffer.set(buffer.subarray(0, length));
-      }
-      reading.buffer.set(chunk, length);
-      reading.length = wanted;
+    if (wanted > mostBytes) return this.#giveUp(reading, tooLarge(mostBytes));
+    if (wanted > buffer.length) {
+      const room = Math.min(mostBytes, Math.max(wanted, 2 * buffer.length));
+      if (!this.#hold(reading, room)) return;
+      reading.buffer = new Uint8Array(room);
+      reading.buffer.set(buffer);
     }
+    reading.buffer.set(chunk, length);
+    reading.length = wanted;
   }
 
   /**
@@ -182,14 +169,14 @@ export class BodyReader {
    * If there is still not enough room, fails the body and returns false.
    */
   #hold(reading: Reading, bytes: number): boolean {
-    const addedBytes = bytes - reading.heldBytes;
+    const addedBytes = bytes - reading.buffer.length;
     const mostBytes = bytes <= SMALL_BYTES
       ? this.#budgetBytes
       : this.#budgetBytes * (1 - SMALL_SHARE);
     const latest = reading.receivedAt - STALLED_MS;
     for (const other of this.#waiting) {
       if (this.#heldBytes + addedBytes <= mostBytes) break;
-      if (other.heldBytes > 0 && other.receivedAt < latest) {
+      if (other.length > 0 && other.receivedAt < latest) {
         this.#giveUp(other, overloaded(mostBytes));
       }
     }
@@ -198,7 +185,6 @@ export class BodyReader {
       return false;
     }
     this.#heldBytes += addedBytes;
-    reading.heldBytes = bytes;
     return true;
   }
 
@@ -213,7 +199,7 @@ export class BodyReader {
    */
   #end(reading: Reading): void {
     if (!this.#waiting.delete(reading)) return;
-    this.#heldBytes -= reading.heldBytes;
+    this.#heldBytes -= reading.buffer.length;
     clearTimeout(reading.timer);
     // `reading` stays in memory until the client has sent the rest.
     reading.buffer = NO_BYTES;
@@ -258,14 +244,6 @@ function checkBodyHeaders(headers: Headers): void {
   if (expect !== null && expect.toLowerCase() !== "100-continue") {
     throw unsupported(417, `Expect is "${expect}", expected 100-continue`);
   }
-}
-
-/**
- * Returns true if the chunk uses a large part of its underlying buffer. The
- * whole buffer stays in memory as long as the chunk does.
- */
-function isTight({ buffer, length }: Uint8Array): boolean {
-  return buffer.byteLength <= 2 * length + SLACK_BYTES;
 }
 
 function unreadable(reason: string): Problem {

@@ -32,7 +32,7 @@ const settings = z.strictObject({
 const params = z.object({ id: z.string().describe("The group's number") });
 const responses = streams("text/plain");
 
-export const clusters: Routes = new Routes(
+export const clusters = new Routes(
   requireAdmin,
   withStore,
   withoutTags,
@@ -63,7 +63,7 @@ clusters.define({
 
 refuseOtherMethods(clusters);
 
-export const clusterKeys: Routes = new Routes(async (c, next) => {
+export const clusterKeys = new Routes(async (c, next) => {
   const id = c.req.param("id") ?? "";
   if (!GROUP_NUMBER.test(id)) throw noSuchGroup(id);
   c.set("store", await c.env.groups.open(Number(id)));

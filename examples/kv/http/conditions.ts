@@ -10,7 +10,6 @@ import type { KvExpectation } from "@balsa/raft/machines/kv";
 import type { MiddlewareHandler } from "hono";
 import { createMiddleware } from "hono/factory";
 import * as z from "zod";
-import type { Optional } from "./schemas.ts";
 
 /** The revisions that a header lists, or `*` for any revision. */
 type Tags = readonly number[] | "*";
@@ -21,7 +20,7 @@ const TAG_LIST = new RegExp(
 );
 
 /** Tags that do not match `revision` come from other servers, and are skipped. */
-function tags(revision: RegExp): Optional<Tags> {
+function tags(revision: RegExp) {
   return z.string().regex(TAG_LIST, "expected * or revisions in double quotes")
     .transform((header): Tags =>
       header === "*" ? header : (header.match(TAG) ?? [])
@@ -29,9 +28,7 @@ function tags(revision: RegExp): Optional<Tags> {
     ).optional();
 }
 
-export const conditionHeaders: z.ZodObject<
-  { "if-match": Optional<Tags>; "if-none-match": Optional<Tags> }
-> = z.object({
+export const conditionHeaders = z.object({
   // A weak tag shows that a proxy may have changed the value.
   "if-match": tags(/^"([1-9]\d{0,14})"$/),
   "if-none-match": tags(/^(?:W\/)?"([1-9]\d{0,14})"$/),

@@ -5,7 +5,12 @@
  * @module
  */
 import type { Catalog } from "@balsa/raft/catalog";
-import { noSuchGroup, type Problem, unavailable } from "@balsa/raft/internal";
+import {
+  noSuchGroup,
+  type Problem,
+  sleep,
+  unavailable,
+} from "@balsa/raft/internal";
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import { hasStarted, startRevisions } from "./group_revisions.ts";
 import { clusterOf } from "./receiver.ts";
@@ -14,16 +19,16 @@ import { type KvGroup, KvStore } from "./store.ts";
 /** The first group of a server, which lists the others. */
 export const FIRST_GROUP = 1;
 /** The number of a group in a path. */
-export const GROUP_NUMBER: RegExp = /^[1-9]\d{0,14}$/;
+export const GROUP_NUMBER = /^[1-9]\d{0,14}$/;
 
 /** The groups of this member. */
 export class GroupStores {
   /** The running groups by their numbers. */
-  readonly running: Map<number, KvStore> = new Map();
+  readonly running = new Map<number, KvStore>();
   readonly #timeoutMs: number;
   readonly #deployment: string | undefined;
-  /** Callbacks that resume the requests that wait for the first group. */
-  readonly #early = new Set<() => void>();
+  /** Aborts when the first group runs. */
+  readonly #started = new AbortController();
   #catalog: Catalog<KvGroup> | undefined;
 
   constructor(timeoutMs: number, deployment?: string) {
@@ -47,7 +52,7 @@ export class GroupStores {
   addFirst(catalog: Catalog<KvGroup>, machine: KvMachine): void {
     this.#catalog = catalog;
     this.add(FIRST_GROUP, catalog.member, machine);
-    for (const resume of this.#early) resume();
+    this.#started.abort();
   }
 
   add(number: number, group: KvGroup, machine: KvMachine): void {
@@ -61,15 +66,7 @@ export class GroupStores {
    */
   async first(): Promise<KvStore> {
     if (this.#catalog === undefined) {
-      await new Promise<void>((resolve) => {
-        const resume = () => {
-          clearTimeout(timer);
-          this.#early.delete(resume);
-          resolve();
-        };
-        const timer = setTimeout(resume, this.#timeoutMs);
-        this.#early.add(resume);
-      });
+      await sleep(this.#timeoutMs, { signal: this.#started.signal });
     }
     return this.#get(FIRST_GROUP);
   }

@@ -19,7 +19,7 @@ import { type IdempotencyKey, writeHeaders } from "./schemas.ts";
 import type { KvGroup } from "./store.ts";
 
 /** The number of a group. Paths contain at most 15 digits. */
-export const groupNumber: z.ZodInt = z.int().min(1).max(999_999_999_999_999);
+export const groupNumber = z.int().min(1).max(999_999_999_999_999);
 
 const { 200: created, ...errors } = returns(z.object({
   group: z.int(),
@@ -27,7 +27,7 @@ const { 200: created, ...errors } = returns(z.object({
   members: z.array(z.int()),
 }));
 
-export const groups: Routes = new Routes(requireAdmin, withStore, withoutTags);
+export const groups = new Routes(requireAdmin, withStore, withoutTags);
 
 groups.define({
   method: "post",

@@ -29,7 +29,7 @@ const binaryKeys = z.array(z.base64()).optional()
   .describe("The same list, only if one of its keys is not UTF-8");
 const { 200: created, ...errors } = returns(granted);
 
-export const leases: Routes = new Routes(withStore, withoutTags);
+export const leases = new Routes(withStore, withoutTags);
 
 leases.define({
   method: "get",

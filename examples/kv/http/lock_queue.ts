@@ -24,6 +24,7 @@ const RETRY_MS = 100;
 
 /** A request to take a lock. */
 interface LockRequest {
+  readonly store: KvStore;
   readonly name: string;
   readonly key: IdempotencyKey | undefined;
   /** Aborts when the server begins to close. */
@@ -52,25 +53,22 @@ interface TakenLock {
  *   lost it since its first request.
  */
 export async function takeLock(
-  store: KvStore,
   request: LockRequest,
   propose: (key: IdempotencyKey | undefined) => Promise<KvResult>,
 ): Promise<TakenLock> {
-  const { machine } = store;
-  const { name } = request;
+  const { name, store: { machine } } = request;
   let { key } = request;
   for (;;) {
     const result = await propose(key);
     if (result.type === "locked") throw locked(name, result.owner);
     const { lease, token: granted } = expect(result, "lock");
-    let token = granted ?? undefined;
-    if (token === undefined) token = await waitForLock(store, request, lease);
-    // The request may be a retry. Its lease then started earlier and may
-    // end soon, so renew it.
-    else if (key !== undefined && !await renew(store, request, lease)) {
-      token = undefined;
+    if (granted === null) {
+      const token = await waitForLock(request, lease);
+      if (token !== undefined) return { token, lease };
+    } else if (key === undefined || await renew(request, lease)) {
+      // A request with a key may be a retry, whose lease needs its full time again.
+      return { token: granted, lease };
     }
-    if (token !== undefined) return { token, lease };
     // The lease has ended.
     if (key === undefined) continue;
     // An earlier response may have told the client that it holds the lock.
@@ -107,12 +105,10 @@ function keyAfter(
  *   the member is stopping.
  */
 async function waitForLock(
-  store: KvStore,
   request: LockRequest,
   lease: number,
 ): Promise<number | undefined> {
-  const { machine } = store;
-  const { closing, deadline, key, leaving, name } = request;
+  const { closing, deadline, key, leaving, name, store: { machine } } = request;
   /** How often this request has renewed the lease. */
   let renewals = 0;
   for (;;) {
@@ -123,7 +119,7 @@ async function waitForLock(
       // member and keep its place in the queue. So only the lease of a client
       // without a key is revoked here.
       const command = { type: "revoke", lease } as const;
-      if (key === undefined) await settle(store, request, command);
+      if (key === undefined) await settle(request, command);
       const problem = closing.aborted ? stopping(name) : locked(name, owner);
       throw key === undefined ? problem : withOutcome(problem, "unknown");
     }
@@ -138,13 +134,13 @@ async function waitForLock(
         waiting: true,
         ...key === undefined ? {} : { renewals },
       } as const;
-      const result = await settle(store, request, command);
+      const result = await settle(request, command);
       if (result.type === "revoke") throw locked(name, owner);
-      if (key !== undefined && !await holds(store, name, lease)) {
+      if (key !== undefined && !await holds(request, lease)) {
         throw withOutcome(locked(name, owner), "unknown");
       }
     }
-    if (!await renew(store, request, lease)) return undefined;
+    if (!await renew(request, lease)) return undefined;
     renewals += 1;
     // The lease was just renewed. So a client that holds the lock now has it
     // for the full duration of the lease.
@@ -163,8 +159,7 @@ async function waitForLock(
  * applied all writes that were acknowledged before the call.
  */
 async function holds(
-  { group, timeoutMs }: KvStore,
-  name: string,
+  { name, store: { group, timeoutMs } }: LockRequest,
   lease: number,
 ): Promise<boolean> {
   const answer = await group.read({ type: "lock", name }, { timeoutMs })
@@ -175,12 +170,8 @@ async function holds(
 }
 
 /** Renews a lease. Returns false if it has ended. */
-async function renew(
-  store: KvStore,
-  request: LockRequest,
-  lease: number,
-): Promise<boolean> {
-  const result = await settle(store, request, { type: "renew", lease });
+async function renew(request: LockRequest, lease: number): Promise<boolean> {
+  const result = await settle(request, { type: "renew", lease });
   return result.type !== "noSuchLease";
 }
 
@@ -189,8 +180,7 @@ async function renew(
  * write, tries again as long as the client waits.
  */
 async function settle(
-  store: KvStore,
-  { deadline, leaving }: LockRequest,
+  { deadline, leaving, store }: LockRequest,
   command: KvCommand,
 ): Promise<KvResult> {
   for (;;) {

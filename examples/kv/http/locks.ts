@@ -37,7 +37,7 @@ const holder = z.object({
 });
 const taken = holder.extend({ lease: z.int(), ttlMs: z.int() });
 
-export const locks: Routes = new Routes(withStore, withoutTags);
+export const locks = new Routes(withStore, withoutTags);
 
 locks.define({
   method: "get",
@@ -114,8 +114,7 @@ locks.define({
     const deadline = performance.now() + waitMs;
     const leaving = client?.signal ?? closing;
     const { lease, token } = await takeLock(
-      c.get("store"),
-      { name, key, deadline, closing, leaving },
+      { store: c.get("store"), name, key, deadline, closing, leaving },
       (once) => write(c, command, c.req.valid("query"), once),
     );
     return c.json({ name, owner, token, lease, ttlMs }, 200);
@@ -165,10 +164,10 @@ locks.define({
   const once = c.req.valid("header")["idempotency-key"];
   const holder = await holderOf(c, name);
   // The client may retry a request that has already released the lock.
-  const { lease } = holder?.token === token
-    ? holder
-    : formerHolders(c.get("store").machine, name)
-      .find((one) => one.token === token) ?? {};
+  const holders = holder?.token === token
+    ? [holder]
+    : formerHolders(c.get("store").machine, name);
+  const lease = holders.find((one) => one.token === token)?.lease;
   if (lease === undefined) {
     // The history may have dropped the lock after an earlier request with this
     // key had released it.

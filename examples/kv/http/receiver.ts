@@ -44,15 +44,10 @@ export function nameOf({ cluster, id }: MemberName): string {
 
 /** Returns a path and query that only this member accepts. */
 export function addressTo(target: string, member: MemberName): string {
-  return withoutReceiver(target, `${RECEIVER}=${nameOf(member)}`);
-}
-
-/** Removes the receiver from a path and query, and adds other parameters. */
-export function withoutReceiver(target: string, ...added: string[]): string {
   const start = target.includes("?") ? target.indexOf("?") : target.length;
   const others = target.slice(start + 1).split("&")
     .filter((pair) => pair !== "" && !pair.startsWith(`${RECEIVER}=`));
-  const query = [...others, ...added].join("&");
+  const query = [...others, `${RECEIVER}=${nameOf(member)}`].join("&");
   return `${target.slice(0, start)}?${query}`;
 }
 

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import type { ReadConsistency } from "@balsa/raft";
 import {
   isKvKey,
   keyToBytes,
@@ -16,9 +15,6 @@ import { Buffer } from "node:buffer";
 import * as z from "zod";
 import { decode } from "./target.ts";
 
-/** A query parameter or a header that may be missing. */
-export type Optional<T> = z.ZodOptional<z.ZodType<T, string>>;
-
 /** Identifies a write, so that the store can detect a retry. */
 export interface IdempotencyKey {
   readonly client: string;
@@ -27,19 +23,11 @@ export interface IdempotencyKey {
   readonly afterIndex?: number | undefined;
 }
 
-/** An item as JSON responses contain it. */
-export interface ItemBody {
-  key: string;
-  keyBase64?: string | undefined;
-  value: string;
-  revision: number;
-}
-
 /**
  * The limits of writes. Clients of etcd have higher ones, and whatever they wrote
  * can be read and deleted.
  */
-export const MAX_VALUE_BYTES: number = 1 << 20;
+export const MAX_VALUE_BYTES = 1 << 20;
 const MAX_KEY_BYTES = 1_024;
 const LOCKS = lockKey("");
 
@@ -67,13 +55,13 @@ export function writableKey(code = "badRequest"): z.ZodString {
 }
 
 /** The beginning of a key. */
-export const prefix: z.ZodString = z.string().refine(
+export const prefix = z.string().refine(
   (text) => text === "" || isKvKey(text),
   `expected at most ${KV_LIMITS.maxKeyBytes} bytes`,
 );
 
 /** The name of a lock, or that of its owner. */
-export const name: z.ZodString = z.string().refine(
+export const name = z.string().refine(
   (text) => isText(text, KV_LIMITS.maxNameBytes),
   `expected UTF-8 text of 1 to ${KV_LIMITS.maxNameBytes} bytes`,
 );
@@ -98,7 +86,7 @@ export function leaseId(
 }
 
 /** The duration of a lease: at most one day. */
-export const ttlMs: z.ZodInt = z.int().min(KV_LIMITS.minTtlMs).max(86_400_000);
+export const ttlMs = z.int().min(KV_LIMITS.minTtlMs).max(86_400_000);
 
 /** An integer in a query. Larger ones count as the largest safe integer. */
 export function integer(
@@ -111,19 +99,13 @@ export function integer(
 }
 
 /** The parameters of every write. */
-export const writeQuery: z.ZodObject<
-  { forward: Optional<"yes" | "no"> },
-  z.core.$strict
-> = z.strictObject({
+export const writeQuery = z.strictObject({
   forward: z.enum(["yes", "no"]).optional()
     .describe("With `no`, a follower redirects to the leader"),
 });
 
 /** The parameters of every read. */
-export const readQuery: z.ZodObject<
-  { forward: Optional<"yes" | "no">; consistency: Optional<ReadConsistency> },
-  z.core.$strict
-> = writeQuery.extend({
+export const readQuery = writeQuery.extend({
   consistency: z.enum(["linearizable", "lease", "stale"]).optional()
     .describe("How recent the answer must be. Default: linearizable"),
 });
@@ -142,11 +124,11 @@ export const idempotencyKey: z.ZodType<IdempotencyKey, string> = z.string()
   .describe("Makes the write safe to retry: <client>/<sequence>");
 
 /** The headers of every write that is safe to retry. */
-export const writeHeaders: z.ZodObject<
-  { "idempotency-key": Optional<IdempotencyKey> }
-> = z.object({ "idempotency-key": idempotencyKey.optional() });
+export const writeHeaders = z.object({
+  "idempotency-key": idempotencyKey.optional(),
+});
 
-export const itemSchema: z.ZodType<ItemBody> = z.object({
+export const itemSchema = z.object({
   key: z.string(),
   keyBase64: z.base64().optional().describe("Only if the key is not UTF-8"),
   value: z.base64(),
@@ -154,7 +136,9 @@ export const itemSchema: z.ZodType<ItemBody> = z.object({
 });
 
 /** Returns an item as JSON responses contain it. */
-export function itemBody({ key, revision, value }: KvItem): ItemBody {
+export function itemBody(
+  { key, revision, value }: KvItem,
+): z.infer<typeof itemSchema> {
   return { key, keyBase64: binary(key), value: base64(value), revision };
 }
 
@@ -166,15 +150,15 @@ export function binary(key: string): string | undefined {
   return key.isWellFormed() ? undefined : base64(keyToBytes(key));
 }
 
-/** Returns the id of a lease for JSON. Most parsers would round a `bigint`. */
-export function idBody(lease: KvLeaseId): number | string {
-  return typeof lease === "bigint" ? `${lease}` : lease;
-}
-
 /** Like {@linkcode binary}, for all keys of a list if one needs it. */
 export function binaries(keys: readonly string[]): string[] | undefined {
   if (keys.every((key) => key.isWellFormed())) return undefined;
   return keys.map((key) => base64(keyToBytes(key)));
+}
+
+/** Returns the id of a lease for JSON. Most parsers would round a `bigint`. */
+export function idBody(lease: KvLeaseId): number | string {
+  return typeof lease === "bigint" ? `${lease}` : lease;
 }
 
 /** Returns the name of the lock with this key, or `undefined` for other keys. */

@@ -24,7 +24,7 @@ import {
 } from "./schemas.ts";
 import { txnBody, txnBodySchema, txnSchema } from "./txn_format.ts";
 
-export const transactions: Routes = new Routes(withStore, withoutTags);
+export const transactions = new Routes(withStore, withoutTags);
 
 transactions.define({
   method: "post",
@@ -61,8 +61,8 @@ export function checkTxn(txn: KvTxn): void {
   if (txn.maxResultBytes !== undefined) throw refused("maxResultBytes is set");
   for (const condition of txn.if ?? []) {
     if ("field" in condition) throw refused("a condition is on a range");
-    checkStep({ ...condition, type: "get" });
-    checkValue(condition.value);
+    checkStep({ type: "get", key: condition.key });
+    if (condition.value !== undefined) checkValue(condition.value);
   }
   for (const branch of [txn.then ?? [], txn.else ?? []]) {
     const written = new Set<string>();
@@ -101,7 +101,7 @@ export function checkStep(step: KvKeyOperation, code = "badRequest"): void {
   throw refused(`the key ${JSON.stringify(key.slice(0, 100))} ${why}`, code);
 }
 
-function checkValue({ length } = { length: 0 }): void {
+function checkValue({ length }: Uint8Array): void {
   if (length <= MAX_VALUE_BYTES) return;
   const why =
     `a value has ${length} bytes, expected at most ${MAX_VALUE_BYTES}`;

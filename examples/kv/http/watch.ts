@@ -3,12 +3,7 @@
  *
  * @module
  */
-import {
-  NOT_CACHED,
-  type Problem,
-  sleep,
-  unavailable,
-} from "@balsa/raft/internal";
+import { NOT_CACHED, sleep, unavailable } from "@balsa/raft/internal";
 import type { KvMachine, KvWatchFilter } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import { nextTask } from "../util/pause.ts";
@@ -108,7 +103,7 @@ const MAX_SHARE = 1 / 4;
 const MAX_PAUSE_MS = 25;
 
 /** Headers of every stream. */
-export const WATCH_HEADERS: Readonly<Record<string, string>> = {
+export const WATCH_HEADERS = {
   "content-type": "text/event-stream",
   "cache-control": NOT_CACHED,
   // Without this header, nginx would hold back the events.
@@ -122,6 +117,7 @@ interface Feed {
   readonly watchers: Set<Watcher>;
   /** Aborts when the last client has left. */
   readonly ending: AbortController;
+  readonly commentTimer: ReturnType<typeof setInterval>;
 }
 
 /** One client. */
@@ -175,13 +171,11 @@ export class Watches {
   readonly #feeds = new Map<KvMachine, Feed>();
   /** Clients that must read more before they get further events. */
   readonly #full = new Set<Watcher>();
-  #count = 0;
   /** How much of `maxWatches` the streams use. */
   #places = 0;
   /** Number of clients that wait for a lock. */
   lockCount = 0;
   #isClosed = false;
-  #commentTimer: ReturnType<typeof setInterval> | undefined;
   #checkTimer: ReturnType<typeof setInterval> | undefined;
 
   /** The limits apply to all watches together. */
@@ -193,7 +187,8 @@ export class Watches {
 
   /** Number of clients. */
   get count(): number {
-    return this.#count;
+    return [...this.#feeds.values()]
+      .reduce((sum, { watchers }) => sum + watchers.size, 0);
   }
 
   /** Size of all events that clients have not read, in bytes. */
@@ -213,7 +208,9 @@ export class Watches {
     last: number,
     ready: object = {},
   ): Response {
-    if (this.#isClosed) throw stopping();
+    if (this.#isClosed) {
+      throw unavailable("stopping", "Cannot watch: the member is stopping");
+    }
     this.#checkRoom("watch");
     let watcher: Watcher;
     const stream = new ReadableStream<Uint8Array>({
@@ -249,9 +246,7 @@ export class Watches {
         this.#observe(watcher);
         if (this.#full.has(watcher)) this.#fill(watcher);
       },
-      cancel: () => {
-        this.#forget(watcher);
-      },
+      cancel: () => this.#forget(watcher),
     }, new ByteLengthQueuingStrategy({ highWaterMark: MAX_UNREAD_BYTES }));
     return new Response(stream, { headers: WATCH_HEADERS });
   }
@@ -321,11 +316,12 @@ export class Watches {
 
   /** Starts to send the changes of a machine. */
   #begin(machine: KvMachine): Feed {
-    const feed = {
+    const feed: Feed = {
       machine,
       encoder: new EventEncoder(machine),
-      watchers: new Set<Watcher>(),
+      watchers: new Set(),
       ending: new AbortController(),
+      commentTimer: setInterval(() => this.#comment(feed), this.#commentMs),
     };
     this.#feeds.set(machine, feed);
     void this.#run(feed);
@@ -356,27 +352,18 @@ export class Watches {
   #add(watcher: Watcher): void {
     watcher.feed.watchers.add(watcher);
     watcher.feed.machine.watchers.add(watcher);
-    this.#count++;
     this.#places += placesOf(watcher);
-    this.#commentTimer ??= setInterval(
-      () => this.#comment(),
-      this.#commentMs,
-    );
   }
 
   #remove(watcher: Watcher): void {
-    const { ending, machine, watchers } = watcher.feed;
+    const { commentTimer, ending, machine, watchers } = watcher.feed;
     if (!watchers.delete(watcher)) return;
     machine.watchers.delete(watcher);
-    this.#count--;
     this.#places -= placesOf(watcher);
-    if (watchers.size === 0) {
-      this.#feeds.delete(machine);
-      ending.abort();
-    }
-    if (this.#count > 0) return;
-    clearInterval(this.#commentTimer);
-    this.#commentTimer = undefined;
+    if (watchers.size > 0) return;
+    this.#feeds.delete(machine);
+    ending.abort();
+    clearInterval(commentTimer);
   }
 
   /**
@@ -411,6 +398,7 @@ export class Watches {
     const { filter, isOver, last, sent } = watcher;
     if (isOver || last <= sent) return;
     watcher.sent = last;
+    // Only browsers store an id without data. Other parsers need an event.
     this.#send(
       watcher,
       filter.many === undefined
@@ -467,26 +455,16 @@ export class Watches {
     }
   }
 
-  /**
-   * Sends a comment to each client that has read everything. The comment
-   * contains the current revision as an event id. The client can continue from
-   * this revision even if the last change that it received is no longer in the
-   * history.
-   */
-  #comment(): void {
-    for (const { watchers } of this.#feeds.values()) {
-      for (const watcher of watchers) {
-        if (watcher.filter.isAllowed?.() === false) {
-          this.#finish(watcher);
-          continue;
-        }
-        if (unreadBytes(watcher) > 0) continue;
-        // Parsers of events ignore an id without data. Only browsers store it.
-        if (watcher.filter.many !== undefined) this.#sendProgress(watcher);
-        if (watcher.isOver) continue;
-        const { last, sent } = watcher;
-        watcher.sent = last;
-        this.#send(watcher, last > sent ? `:\nid: ${last}\n\n` : ":\n\n");
+  /** Sends a comment to each client that has read everything. */
+  #comment({ watchers }: Feed): void {
+    for (const watcher of watchers) {
+      if (watcher.filter.isAllowed?.() === false) this.#finish(watcher);
+      else if (unreadBytes(watcher) === 0) {
+        // The progress of a single watch is a comment already.
+        const isSingle = watcher.filter.many === undefined;
+        const needsComment = !isSingle || watcher.last <= watcher.sent;
+        this.#sendProgress(watcher);
+        if (needsComment && !watcher.isOver) this.#send(watcher, ":\n\n");
       }
     }
   }
@@ -579,8 +557,4 @@ async function rest(startedAt: number, signal: AbortSignal): Promise<void> {
   await nextTask();
   const tookMs = performance.now() - startedAt;
   await sleep(Math.min(tookMs * (1 / MAX_SHARE - 1), MAX_PAUSE_MS), { signal });
-}
-
-function stopping(): Problem {
-  return unavailable("stopping", "Cannot watch: the member is stopping");
 }

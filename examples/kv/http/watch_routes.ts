@@ -39,7 +39,7 @@ const checked = z.object({
 const requested = selected.extend({ from: z.number().nullish() });
 const responses = streams("text/event-stream");
 
-export const watches: Routes = new Routes(withStore);
+export const watches = new Routes(withStore);
 
 watches.define({
   method: "get",

@@ -16,8 +16,8 @@ import {
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { type AccessTokens, messageOf } from "@balsa/raft/internal";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";
-import { HttpCertificate } from "../http/certificate.ts";
 import type { ServerCertificate } from "../http/tls.ts";
+import { HttpCertificate } from "./certificate.ts";
 
 /**
  * The credentials of a member. The functions return the newest ones. A

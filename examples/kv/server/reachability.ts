@@ -5,12 +5,12 @@
  */
 import { lookup } from "node:dns/promises";
 import { isExposed } from "@balsa/raft/internal";
+import type { ServeConfig } from "../config/config.ts";
 import {
   formatHostPort,
   type HostPort,
   parseHostPort,
-  type ServeConfig,
-} from "../config/config.ts";
+} from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 import { usage } from "@balsa/raft/internal/cli";
 

@@ -25,13 +25,10 @@ import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
-import { KvApp, type KvGroup } from "./app.ts";
-import {
-  formatHostPort,
-  lacksAddress,
-  parseHostPort,
-  type ServeConfig,
-} from "../config/config.ts";
+import type { KvGroup } from "../http/store.ts";
+import { KvApp } from "./app.ts";
+import { lacksAddress, type ServeConfig } from "../config/config.ts";
+import { formatHostPort, parseHostPort } from "../util/address.ts";
 import { reservedOf } from "../http/connections.ts";
 import {
   certificateEnd,
@@ -47,7 +44,7 @@ import {
   usage,
 } from "@balsa/raft/internal/cli";
 import { FIRST_GROUP } from "../http/group_stores.ts";
-import { httpHostsOf } from "../http/certificate.ts";
+import { httpHostsOf } from "./certificate.ts";
 import { MemberStorage } from "./member_storage.ts";
 import { listen } from "../http/listen.ts";
 import type { Log } from "../util/log.ts";

@@ -73,7 +73,8 @@ export interface KvOptions {
    * removed, in bytes. If they are larger, the store keeps fewer changes than
    * `history`. The memory is not limited exactly: a change of a short value can
    * need five times the size of its key and value. The value of the leader
-   * applies to all members, unless its `history` is `"manual"`. Default: `KV_LIMITS.maxHistoryBytes`.
+   * applies to all members, unless its `history` is `"manual"`. Default:
+   * `KV_LIMITS.maxHistoryBytes`.
    */
   readonly historyBytes?: number | undefined;
   /**

@@ -254,7 +254,7 @@ export type KvChange =
     | { readonly type: "delete"; readonly key: string }
   )
   & {
-    /** The replaced or removed data from before this revision, if the watch asks for it. */
+    /** The item from before this revision, if the watch asks for it. */
     readonly previous?: KvItem | undefined;
   };
 

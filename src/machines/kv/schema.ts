@@ -29,9 +29,7 @@ import {
 /** An ordinary or a reserved key. */
 const key = z.string().refine(
   (text) => isKvKey(withoutMark(text)),
-  {
-    error: `must be well-formed text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
-  },
+  `must be well-formed text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
 );
 
 const writable = key.refine((text) => !text.startsWith(lockKey("")), {
@@ -55,9 +53,7 @@ export const leaseOrNone: z.ZodType<KvLeaseId> = z.custom<KvLeaseId>(
 /** The id of a lease. */
 export const leaseId: z.ZodType<KvLeaseId> = leaseOrNone.refine(
   (id) => id !== 0,
-  {
-    error: "must not be 0",
-  },
+  "must not be 0",
 );
 /** A limit of the history. */
 export const historyLimit: z.ZodType<number> = z.number().min(0).or(

@@ -11,8 +11,9 @@
  * [5, revision, keys, digest of the store, digest of leases]   the end
  * ```
  *
- * All keys are sort keys (see `key_order.ts`). The items are those of the oldest revision in the history. The changes of the
- * history then lead to the current state. Equal stores have equal bytes (H127).
+ * All keys are sort keys (see `key_order.ts`). The items are those of the oldest
+ * revision in the history. The changes of the history then lead to the current
+ * state. Equal stores have equal bytes (H127).
  *
  * @module
  */

@@ -179,10 +179,9 @@ export interface KvGrant {
    */
   readonly ttlMs: number;
   /**
-   * The id of the lease. If a lease has this id,
-   * the result is `leaseExists`. Default: a new id. The new id differs from all
-   * earlier default ids. But a client may have chosen the same id for a lease
-   * that has ended.
+   * The id of the lease. If a lease has this id, the result is `leaseExists`.
+   * Default: a new id, which differs from all earlier default ids. But a client
+   * may have chosen the same id for a lease that has ended.
    *
    * Choose each id only once. The leader may be ending an expired lease while a
    * client revokes it and uses its id again. The new lease can then end early.

@@ -6,13 +6,15 @@ import { before, describe, it } from "node:test";
 import { EXIT, ExitError } from "@balsa/raft/internal/cli";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
 import {
-  formatHostPort,
-  parseHostPort,
   readClusterConfig,
   readServeConfig,
 } from "../../../../examples/kv/config/config.ts";
 import type { ConfigSources } from "../../../../examples/kv/config/sources.ts";
 import { REQUEST_LIMIT } from "../../../../examples/kv/etcd/limits.ts";
+import {
+  formatHostPort,
+  parseHostPort,
+} from "../../../../examples/kv/util/address.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const MEMBERS = "1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003";

@@ -3,17 +3,18 @@
  *
  * @module
  */
-import { X509Certificate } from "node:crypto";
 import { messageOf } from "@balsa/raft/internal";
-import type { TlsProblem } from "@balsa/raft/transports/tcp";
-import { parseHostPort, type ServeConfig } from "../config/config.ts";
-import type { ServerCertificate } from "./tls.ts";
+import { parseCertificates } from "@balsa/raft/internal/node";
+import {
+  checkTlsCredentials,
+  type TlsProblem,
+} from "@balsa/raft/transports/tcp";
+import type { ServeConfig } from "../config/config.ts";
+import type { ServerCertificate } from "../http/tls.ts";
+import { parseHostPort } from "../util/address.ts";
 
-/** A refused certificate is checked this often: it may become valid. */
+/** A refused certificate is checked this often, because it may become valid. */
 const RECHECK_MS = 10_000;
-/** A certificate in PEM. */
-const CERTIFICATE =
-  /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /** The content of the files, in PEM. */
 interface Files extends ServerCertificate {
@@ -85,8 +86,6 @@ export class HttpCertificate {
     if (isSeen && now - this.#checkedAt < RECHECK_MS) return;
     this.#seen = next;
     this.#checkedAt = now;
-    // Client commands import this module, but do not need the transport.
-    const { checkTlsCredentials } = await import("@balsa/raft/transports/tcp");
     const check = (files: Files) =>
       checkTlsCredentials({ ...files, ca: next.ca }, { hosts, mutual: false });
     const { expiresAt, problems } = await check(next);
@@ -140,10 +139,9 @@ function findGap(cert: string, old: string): string | undefined {
 
 /** Returns the quoted names of the issuers in a chain, from the leaf upwards. */
 function issuersOf(pem: string): readonly string[] {
-  const chain = (pem.match(CERTIFICATE) ?? [])
-    .map((text) => new X509Certificate(`${text}\n`));
+  const chain = parseCertificates(pem);
   const names: string[] = [];
-  let link = chain[0];
+  let link = chain.at(0);
   while (link !== undefined && !names.includes(link.issuer)) {
     const { issuer } = link;
     names.push(issuer);
