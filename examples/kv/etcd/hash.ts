@@ -17,8 +17,8 @@ const ITEM_BYTES = 1_024;
  * versions and leases.
  *
  * The hash is the sum of the hashes of the items. So the function can begin
- * with the current keys, which it can read in steps, and then undo the later
- * changes in any order.
+ * with the items that later changes have replaced, and then read the unchanged
+ * ones in steps.
  *
  * @param revision 0 selects the newest revision of this member.
  * @param pause Called before each item, with a measure of the work in bytes.
@@ -35,24 +35,25 @@ export async function hashAt(
   if (revision > 0 && revision < compactedAt(store)) {
     throw etcdError("compacted");
   }
+  const wanted = revision > 0 ? revision : now;
   let sum = 0;
-  const add = async (item: KvItem, sign: 1 | -1) => {
+  const add = async (item: KvItem | undefined) => {
+    await pause(ITEM_BYTES + (item ? item.key.length + item.value.length : 0));
+    if (item === undefined || item.revision > wanted) return;
     const { created, key, lease, revision, value, version } = item;
-    await pause(ITEM_BYTES + key.length + value.length);
     const head = hashText(`${created} ${revision} ${version} ${lease} ${key}`);
-    sum = (sum + sign * hashBytes(value, head)) >>> 0;
+    sum = (sum + hashBytes(value, head)) >>> 0;
   };
   // Capture both before the first pause.
   const items = machine.entries();
-  const later = machine.changesAfter(revision > 0 ? revision : now, {
-    previous: true,
-  });
+  const later = machine.changesAfter(wanted, { previous: true });
   for (const { changes } of later ?? []) {
-    for (const change of changes) {
-      if (change.type === "put") await add(change.item, -1);
-      if (change.previous !== undefined) await add(change.previous, 1);
-    }
+    // If a transaction writes and removes a key, both changes replace one item.
+    const replaced = new Map(
+      changes.map(({ previous }) => [previous?.key, previous]),
+    );
+    for (const item of replaced.values()) await add(item);
   }
-  for (const item of items) await add(item, 1);
+  for (const item of items) await add(item);
   return sum;
 }

@@ -30,6 +30,13 @@ describe("the hash of the keys", () => {
         () => client.call(txn, { success }),
         () => client.call(deleteRange, { key: a }),
         () => client.call(put, { key: a, value: b }),
+        // Only a removal without an end may follow a write of the same key.
+        () =>
+          client.call(txn, {
+            success: [{ requestPut: { key: b } }, {
+              requestDeleteRange: { key: b, rangeEnd: Uint8Array.of(0) },
+            }],
+          }),
       ];
       const hashes = new Map<number, number>();
       for (const write of writes) {
@@ -41,14 +48,14 @@ describe("the hash of the keys", () => {
       await client.call(compact, { revision: 3 });
       for (const { client, group } of members) {
         await group.barrier();
-        const outcomes = [2, 7].map((revision) =>
+        const outcomes = [2, 8].map((revision) =>
           outcomeOf(client.call(hashKv, { revision }))
         );
         assertEquals(await Promise.all(outcomes), [
           "11 etcdserver: mvcc: required revision has been compacted",
           "11 etcdserver: mvcc: required revision is a future revision",
         ]);
-        for (const revision of [3, 4, 5, 6]) {
+        for (const revision of [3, 4, 5, 6, 7]) {
           const { compactRevision, hash } = await client.call(hashKv, {
             revision,
           });
