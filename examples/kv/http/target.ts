@@ -11,7 +11,7 @@ import type { RequestEnv } from "./listen.ts";
 import { RECEIVER } from "./receiver.ts";
 
 /** The routes whose parameter is a key or the name of a lock. */
-const NAMED = /^(?:\/groups\/\d+)?\/(?:kv|locks)\//;
+const NAMED = /^(?:\/groups\/[^/]+)?\/(?:kv|locks)\//;
 /** Visible ASCII characters, with two hexadecimal digits after each `%`. */
 const MALFORMED = /[^\x21-\x7e]|%(?![\da-f]{2})/i;
 

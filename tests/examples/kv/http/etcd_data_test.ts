@@ -56,6 +56,8 @@ describe("data that a client of etcd has written", () => {
     for (const key of keys) revisions.push(await write(key, bytes(key)));
     assertEquals((await trio.call("/kv/e%FF")).bytes, bytes("e\xff"));
     assertEquals((await trio.call("/kv/e%25FF")).text, "e%FF");
+    // An encoded number of a group must not make the router decode a key twice.
+    assertEquals((await trio.call("/groups/%31/kv/e%25FF")).status, 404);
     const page = await trio.call("/kv?prefix=e&limit=3");
     const [, text, binary] = JSON.parse(page.text).items;
     assertEquals(Object.keys(text), ["key", "value", "revision"]);
