@@ -31,6 +31,8 @@ const ITEM_BYTES = 64;
  * change, see {@linkcode mostResultBytes}.
  */
 const RESULT_BYTES = 128;
+/** Reading a key takes time for each byte, so a long one counts as several visits. */
+const KEY_BYTES_PER_VISIT = 256;
 
 /**
  * Returns true if the expectation holds for a key with revision `found`; 0
@@ -73,11 +75,13 @@ export function isTrue(condition: KvCondition, reading: Reading): boolean {
 function holdsForAll(comparison: KvComparison, reading: Reading): boolean {
   const { field, is, than } = comparison;
   let isEmpty = true;
-  for (const [, stored] of reading.content.entries(toSortRange(comparison))) {
+  for (
+    const [key, stored] of reading.content.entries(toSortRange(comparison))
+  ) {
     isEmpty = false;
     const isValue = than instanceof Uint8Array;
     const bytes = isValue ? Math.min(than.length, stored.length) : 0;
-    reading.visit(bytes);
+    reading.visit(key, bytes);
     reading.comparedBytes += bytes;
     // The transaction is refused, so the result does not matter.
     if (reading.isTooLarge) return false;
@@ -118,8 +122,8 @@ export class Reading {
   }
 
   /** Counts a key of which the transaction reads some bytes. */
-  visit(bytes: number): void {
-    this.visits += 1;
+  visit(sortKey: string, bytes: number): void {
+    this.visits += Math.ceil(sortKey.length / KEY_BYTES_PER_VISIT);
     this.bytes += bytes;
   }
 
@@ -127,28 +131,39 @@ export class Reading {
   add(steps: readonly Step[]): void {
     /** The sizes of the values that earlier operations wrote, by sort key. */
     const written = new Map<string, number>();
+    const { store } = this.content;
+    /** Earlier operations have changed at most this many keys. */
+    let changes = 0;
     for (const step of steps) {
       if (this.isTooLarge) return;
       const sortKey = toSortKey(step.key);
       if (step.type === "get") {
-        const stored = this.content.store.get(sortKey);
-        this.bytes += written.get(sortKey) ?? stored?.length ?? 0;
+        this.bytes += written.get(sortKey) ?? store.get(sortKey)?.length ?? 0;
       } else if (step.type === "range") {
-        this.#addRange(step, written);
-      } else if ("value" in step && step.value !== undefined) {
-        written.set(sortKey, step.value.length);
-      } else if (step.type === "delete") written.set(sortKey, 0);
+        this.#addRange(step, written, changes);
+      } else if (step.type === "deleteRange") {
+        const { from, to } = toSortRange(step);
+        changes += Math.max(0, store.rank(to) - store.rank(from));
+      } else {
+        changes += 1;
+        if (step.type === "delete") written.set(sortKey, 0);
+        else if (step.value) written.set(sortKey, step.value.length);
+      }
     }
   }
 
-  #addRange(query: KvRangeQuery, written: ReadonlyMap<string, number>): void {
+  #addRange(
+    query: KvRangeQuery,
+    written: ReadonlyMap<string, number>,
+    changes: number,
+  ): void {
     const { keysOnly = false, limit = Infinity, revision } = query;
     const { store } = this.content;
     const range = toSortRange(query);
     // After a write, even the newest revision is in the past.
     const isPast = revision !== undefined &&
-      (revision !== store.revision || written.size > 0);
-    if (isPast) this.visits += store.changesAfter(revision).length;
+      (revision !== store.revision || changes > 0);
+    if (isPast) this.visits += store.changesAfter(revision).length + changes;
     let count = 0;
     for (const [key, { length }] of this.content.entries(range, revision)) {
       // Stop at the limit if the range reads the current state. A range in the
@@ -156,12 +171,13 @@ export class Reading {
       if (this.isTooLarge || count === limit && !isPast) break;
       const isFound = count < limit;
       const bytes = key.length + (keysOnly ? 0 : length) + ITEM_BYTES;
-      this.visit(isFound ? bytes : 0);
+      this.visit(key, isFound ? bytes : 0);
       if (isFound) count += 1;
     }
-    if (limit === 0 || keysOnly || isPast) return;
+    if (limit === 0 || isPast) return;
     for (const [sortKey, bytes] of written) {
-      if (contains(range, sortKey)) this.bytes += bytes;
+      if (!contains(range, sortKey)) continue;
+      this.visit(sortKey, sortKey.length + (keysOnly ? 0 : bytes) + ITEM_BYTES);
     }
   }
 }

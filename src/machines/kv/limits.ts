@@ -58,8 +58,9 @@ export const KV_LIMITS = {
 
   /**
    * Maximum number of keys and past changes that the comparisons and ranges of one
-   * transaction visit, because all members wait while it runs. Each KiB of
-   * compared values counts as one more. Must never change.
+   * transaction visit. A key counts once for each 256 bytes or part of them, and
+   * each KiB of compared values counts as one more. All members wait while a
+   * transaction runs. Must never change.
    */
   maxTxnVisits: 200_000,
 

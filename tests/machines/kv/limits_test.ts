@@ -57,7 +57,7 @@ describe("limits of KvMachine, which must be equal in all releases", () => {
             { type: "range", ...all },
           ],
         },
-        2_264,
+        2_329,
       ],
       [{ type: "txn", then: [{ type: "txn" }] }, 256],
     ];

@@ -207,6 +207,46 @@ describe("transactions in transactions of KvMachine", () => {
     assertEquals(store.txn(past).type, "txn");
   });
 
+  it("counts the keys that the transaction has written towards its result", () => {
+    const key = "k".repeat(32_768);
+    const write = { type: "put", key, value: new Uint8Array() } as const;
+    const keys = { type: "range", key: "", end: null, keysOnly: true } as const;
+    const run = (count: number) =>
+      new Store().run({
+        type: "txn",
+        then: [write, ...Array(count).fill(keys)],
+        maxResultBytes: 100_000,
+      }).type;
+    assertEquals([run(3), run(4)], ["txn", "tooLarge"]);
+  });
+
+  it("counts a long key as several visits", () => {
+    const store = new Store();
+    for (const letter of "abcdefghijklm") {
+      store.run({
+        type: "put",
+        key: letter.repeat(32_768),
+        value: new Uint8Array(),
+      });
+    }
+    const all = { key: "", end: null, field: "version", is: "equal", than: 1 };
+    const run = (count: number) =>
+      store.run({ type: "txn", if: Array(count).fill(all) }).type;
+    assertEquals([run(120), run(121)], ["txn", "tooLarge"]);
+  });
+
+  it("counts the removals of the transaction that a read of the past must undo", () => {
+    const store = new Store();
+    for (let at = 0; at < 2_000; at++) {
+      store.run({ type: "put", key: `k${at}`, value: new Uint8Array() });
+    }
+    const removal = { type: "deleteRange", key: "k", end: null } as const;
+    const past = { type: "range", key: "a", revision: 2_000 } as const;
+    const run = (count: number) =>
+      store.txn(removal, ...Array(count).fill(past)).type;
+    assertEquals([run(101), run(100)], ["tooLarge", "txn"]);
+  });
+
   it("can count or limit a range whose values are too large to return", () => {
     const store = new Store();
     const value = new Uint8Array(1 << 20);
