@@ -259,13 +259,17 @@ describe("EtcdServer", () => {
       stream.send({ createRequest: ALL });
       await stream.until((responses) => responses.length === 1);
       stream.pause();
-      // The history has 100 changes. The client loses the others.
+      // The store removes 100 changes at a time, and keeps them for a slow watch
+      // until the next removal. So the watch ends only after the second one.
       const value = new Uint8Array(20_000);
       for (let at = 0; at < 400; at++) {
         await client.call(put, { key: bytes("k"), value });
       }
       stream.resume();
-      await stream.until((responses) => responses.at(-1)?.canceled === true);
+      await stream.until((responses) =>
+        responses.at(-1)?.canceled === true ||
+        eventsOf(responses).length === 400
+      );
       assert((stream.responses.at(-1)?.compactRevision ?? 0) > 100);
       lazy.close();
     }, { history: 100 }),
