@@ -14,6 +14,7 @@ import {
 } from "./cbor_writer.ts";
 import { parseConfChange, parseConfState } from "./schema.ts";
 import { copyBytes, toHex } from "../util/bytes.ts";
+import { fromCodeUnits } from "../util/utf8_text.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
 
 const OPTIONS = {
@@ -60,12 +61,10 @@ function longBigint(bytes: Uint8Array): bigint {
 /** Decodes text that was written as UTF-16 code units. */
 function rawText(bytes: Uint8Array): string {
   const { buffer, byteLength, byteOffset } = bytes;
-  const units = new DataView(buffer, byteOffset, byteLength);
-  let text = "";
-  for (let at = 0; at + 1 < byteLength; at += 2) {
-    text += String.fromCharCode(units.getUint16(at));
-  }
-  return text;
+  const view = new DataView(buffer, byteOffset, byteLength);
+  const units = new Uint16Array(byteLength >> 1);
+  for (let at = 0; at < units.length; at++) units[at] = view.getUint16(2 * at);
+  return fromCodeUnits(units);
 }
 
 /** These limits allow the largest membership change that the schema accepts. */

@@ -40,7 +40,6 @@ export { Slab } from "../codec/slab.ts";
 export { messageOf } from "../contracts/errors.ts";
 export {
   contains,
-  keyFilter,
   reservedKey,
   type SortRange,
   toSortKey,

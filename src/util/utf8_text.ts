@@ -18,3 +18,18 @@ export function isUtf8Text(text: string): boolean {
 export function toUtf8Text(message: string, maxLength: number): string {
   return message.replace(/^\ufeff+/, "").slice(0, maxLength).toWellFormed();
 }
+
+/** Runtimes limit the number of arguments of a call. */
+const UNITS_PER_CALL = 4_096;
+
+/** Returns the text with these code units, even if it is not well-formed. */
+export function fromCodeUnits(units: Uint8Array | Uint16Array): string {
+  let text = "";
+  for (let at = 0; at < units.length; at += UNITS_PER_CALL) {
+    // Spreading a typed array takes twice as long as this copy.
+    const part = new Array<number>(Math.min(UNITS_PER_CALL, units.length - at));
+    for (let to = 0; to < part.length; to++) part[to] = units[at + to] ?? 0;
+    text += String.fromCharCode(...part);
+  }
+  return text;
+}

@@ -12,7 +12,7 @@ import type { KvLeaseId } from "@balsa/raft/machines/kv";
  * follows the type. `repeated` marks a list.
  *
  * Integers are JavaScript numbers, which lose their last digits beyond 2^53. The
- * type `id` is an `int64` that keeps them: it is a `KvLeaseId`.
+ * type `id` is an `int64` that keeps them, in the same form as a `KvLeaseId`.
  */
 export const MESSAGES = {
   ResponseHeader: {
@@ -116,14 +116,14 @@ export const MESSAGES = {
     progressNotify: "4 bool",
     filters: "5 repeated FilterType",
     prevKv: "6 bool",
-    watchId: "7 int64",
+    watchId: "7 id",
     fragment: "8 bool",
   },
-  WatchCancelRequest: { watchId: "1 int64" },
+  WatchCancelRequest: { watchId: "1 id" },
   WatchProgressRequest: {},
   WatchResponse: {
     header: "1 ResponseHeader",
-    watchId: "2 int64",
+    watchId: "2 id",
     created: "3 bool",
     canceled: "4 bool",
     compactRevision: "5 int64",

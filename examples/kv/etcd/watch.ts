@@ -3,7 +3,13 @@
  *
  * @module
  */
-import { keyFilter, type KvWatcher } from "@balsa/raft/internal";
+import {
+  contains,
+  type KvWatcher,
+  type SortRange,
+  toSortKey,
+  toSortRange,
+} from "@balsa/raft/internal";
 import {
   keyToBytes,
   type KvChange,
@@ -45,6 +51,7 @@ const NO_WATCH = -1;
 const ZERO = new Uint8Array(1);
 
 type WatchResponse = Reply<"WatchResponse">;
+type WatchId = Message<"WatchCancelRequest">["watchId"];
 type Event = Reply<"Event">;
 
 /** The next changes, up to a size limit. */
@@ -54,11 +61,14 @@ interface Batch {
   readonly through: number;
 }
 
+/** A change with the sort key that all watches compare with their ranges. */
+type SortedChange = readonly [sortKey: string, change: KvChange];
+
 interface Watch {
-  readonly id: number;
+  readonly id: WatchId;
   /** Approximate memory that the watch needs without its events. */
   readonly size: number;
-  readonly contains: (key: string) => boolean;
+  readonly range: SortRange;
   /** The first revision that the client wants. */
   readonly from: number;
   /**
@@ -133,7 +143,7 @@ export class Watches {
     }
   }
 
-  /** Returns `null` if the keys are unknown, or too many for one turn. */
+  /** Returns sort keys, or `null` if they are unknown or too many for one turn. */
   #keysAfter(revision: number): string[] | null {
     const revisions = this.store.machine.changesAfter(revision);
     if (revisions === null) return null;
@@ -141,7 +151,7 @@ export class Watches {
     for (const { changes } of revisions) {
       const count = keys.length + changes.length;
       if (count * Math.max(this.count, 1) > CHECKS_PER_TURN) return null;
-      for (const change of changes) keys.push(changedKey(change));
+      for (const change of changes) keys.push(toSortKey(changedKey(change)));
     }
     return keys;
   }
@@ -160,7 +170,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #store: EtcdStore;
   readonly #client: Client<WatchResponse>;
   readonly #turns: Turns;
-  readonly #watches = new Map<number, Watch>();
+  readonly #watches = new Map<WatchId, Watch>();
   /** Approximate size of the events of all watches. */
   #pendingBytes = 0;
   #nextId = 0;
@@ -195,12 +205,12 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   /**
    * Continues after the machine has changed.
    *
-   * @param keys The keys of all changes after the revision `after`, if known.
+   * @param keys The sort keys of all changes after the revision `after`, if known.
    */
   advance(after: number, keys: readonly string[] | null): void {
     const { revision } = this.#store.machine;
     const concerns = (watch: Watch) =>
-      keys === null || keys.some(watch.contains) ||
+      keys === null || keys.some((key) => contains(watch.range, key)) ||
       this.#needsProgress(watch, revision);
     if (
       this.#queued === 0 && this.last >= after &&
@@ -272,7 +282,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   }
 
   /** Returns false if the stream has no such watch. */
-  #remove(id: number): boolean {
+  #remove(id: WatchId): boolean {
     const watch = this.#watches.get(id);
     if (watch === undefined) return false;
     this.#all.count -= 1;
@@ -334,7 +344,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     const watch: Watch = {
       id,
       size: WATCH_BYTES + 2 * (key.length + rangeEnd.length),
-      contains: keyFilter(range),
+      range: toSortRange(range),
       from,
       progressFrom: startRevision || now,
       excluded: new Set(
@@ -371,7 +381,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       const batch = takeBatch(revisions, machine.revision);
       for (const { changes, revision } of batch.revisions) {
         if (revision > this.last) break;
-        await this.#add(watch, changes, revision);
+        await this.#add(watch, withSortKeys(changes), revision);
       }
       last = Math.min(batch.through, this.last);
       await this.#flush(watch, last);
@@ -391,8 +401,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
       this.last = batch.through;
       const watches = [...this.#watches.values()];
       for (const { changes, revision } of batch.revisions) {
+        const sorted = withSortKeys(changes);
         for (const watch of watches) {
-          if (revision >= watch.from) await this.#add(watch, changes, revision);
+          if (revision >= watch.from) await this.#add(watch, sorted, revision);
         }
       }
       for (const watch of watches) await this.#flush(watch);
@@ -428,16 +439,15 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   /** Adds the changes of one revision to the events of a watch. */
   async #add(
     watch: Watch,
-    changes: readonly KvChange[],
+    changes: readonly SortedChange[],
     revision: number,
   ): Promise<void> {
-    const { bytes: before, contains, excluded, prevKv } = watch;
+    const { bytes: before, excluded, prevKv, range } = watch;
     await this.#turns.take(changes.length);
-    for (const change of changes) {
+    for (const [sortKey, change] of changes) {
       const { previous, type } = change;
+      if (!contains(range, sortKey) || excluded.has(type)) continue;
       const key = changedKey(change);
-      if (!contains(key)) continue;
-      if (excluded.has(type)) continue;
       const kv = type === "put"
         ? keyValue(change.item)
         : { key: keyToBytes(key), modRevision: revision };
@@ -530,7 +540,8 @@ function takeBatch(revisions: Iterable<KvRevision>, now: number): Batch {
   for (const next of revisions) {
     taken.push(next);
     for (const change of next.changes) {
-      bytes += EVENT_BYTES + (change.previous?.value.length ?? 0);
+      bytes += EVENT_BYTES + changedKey(change).length +
+        (change.previous?.value.length ?? 0);
       if (change.type === "put") bytes += change.item.value.length;
     }
     if (bytes >= BATCH_BYTES) {
@@ -544,6 +555,11 @@ function changedKey(change: KvChange): string {
   return change.type === "put" ? change.item.key : change.key;
 }
 
-function isEmpty({ end, key }: KvRange): boolean {
-  return end !== undefined && end !== null && !keyFilter({ key, end })(key);
+function withSortKeys(changes: readonly KvChange[]): SortedChange[] {
+  return changes.map((change) => [toSortKey(changedKey(change)), change]);
+}
+
+function isEmpty(range: KvRange): boolean {
+  const { from, to } = toSortRange(range);
+  return from >= to;
 }

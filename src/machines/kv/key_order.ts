@@ -16,6 +16,7 @@
  *
  * @module
  */
+import { fromCodeUnits } from "../../util/utf8_text.ts";
 import { KV_LIMITS } from "./limits.ts";
 
 const ESCAPE = 0xdc00;
@@ -25,18 +26,8 @@ const RESERVED_SORT_KEY = "\u0100";
 const AFTER_RESERVED = "\u0101";
 
 const NOT_ASCII = /[\x80-\uffff]/;
-const CHARACTERS = /[\x80-\u{10ffff}]/gu;
-/** The well-formed sequences of RFC 3629, section 4, or else one high byte. */
-const SEQUENCES = new RegExp(
-  [
-    /[\xc2-\xdf][\x80-\xbf]/,
-    /(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]/,
-    /[\xe1-\xec\xee\xef][\x80-\xbf]{2}/,
-    /(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{2}/,
-    /[\x80-\xff]/,
-  ].map(({ source }) => source).join("|"),
-  "g",
-);
+/** The lowest code point for each length of a sequence of UTF-8. */
+const LOWEST = [0, 0, 0x80, 0x800, 0x1_0000] as const;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -57,17 +48,12 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
  */
 export function keyFromBytes(bytes: Uint8Array): string {
   const text = decoder.decode(bytes);
-  if (!text.includes("\ufffd")) return text;
-  let sortKey = "";
-  for (const byte of bytes) sortKey += String.fromCharCode(byte);
-  return fromSortKey(sortKey);
+  return text.includes("\ufffd") ? keyOf(fromCodeUnits(bytes)) : text;
 }
 
 /** Returns the bytes of a key. The inverse of {@linkcode keyFromBytes}. */
 export function keyToBytes(key: string): Uint8Array<ArrayBuffer> {
-  if (key.isWellFormed()) return encoder.encode(key);
-  const sortKey = toSortKey(key);
-  return new Uint8Array(sortKey.length).map((_, at) => sortKey.charCodeAt(at));
+  return key.isWellFormed() ? encoder.encode(key) : bytesOf(key);
 }
 
 /** Returns the sort key of a key, a prefix or the bound of a range. */
@@ -75,7 +61,7 @@ export function toSortKey(key: string): string {
   if (!NOT_ASCII.test(key)) return key;
   return isReserved(key)
     ? RESERVED_SORT_KEY + toSortKey(key.slice(1))
-    : key.replace(CHARACTERS, encodeCharacter);
+    : fromCodeUnits(bytesOf(key));
 }
 
 /** The inverse of {@linkcode toSortKey}. */
@@ -83,7 +69,7 @@ export function fromSortKey(sortKey: string): string {
   if (!NOT_ASCII.test(sortKey)) return sortKey;
   return sortKey >= RESERVED_SORT_KEY
     ? RESERVED + fromSortKey(sortKey.slice(1))
-    : sortKey.replace(SEQUENCES, decodeSequence);
+    : keyOf(sortKey);
 }
 
 /** Returns true for the sort key of an ordinary or a reserved key. */
@@ -93,27 +79,55 @@ export function isSortKey(text: string): boolean {
     !/[\u0100-\uffff]/.test(bytes);
 }
 
-function encodeCharacter(character: string): string {
-  const code = character.codePointAt(0) ?? 0;
-  if (!character.isWellFormed()) return String.fromCharCode(code & 0xff);
-  const length = code < 0x800 ? 2 : code < 0x1_0000 ? 3 : 4;
-  let shift = 6 * (length - 1);
-  // The first byte begins with as many ones as the sequence has bytes.
-  let sequence = String.fromCharCode((0xf00 >> length | code >> shift) & 0xff);
-  while ((shift -= 6) >= 0) {
-    sequence += String.fromCharCode(0x80 | code >> shift & 0x3f);
+// All members wait while keys are converted. The next two functions are loops,
+// because `replace` with a function needs milliseconds for a long key.
+
+function bytesOf(key: string): Uint8Array<ArrayBuffer> {
+  const bytes = new Uint8Array(3 * key.length);
+  let end = 0;
+  for (let at = 0; at < key.length; at++) {
+    const code = key.codePointAt(at) ?? 0;
+    if (code < 0x80 || isSurrogate(code)) {
+      bytes[end++] = code;
+      continue;
+    }
+    const length = code < 0x800 ? 2 : code < 0x1_0000 ? 3 : 4;
+    if (length === 4) at++;
+    let shift = 6 * (length - 1);
+    // The first byte begins with as many ones as the sequence has bytes.
+    bytes[end++] = 0xf00 >> length | code >> shift;
+    while ((shift -= 6) >= 0) bytes[end++] = 0x80 | code >> shift & 0x3f;
   }
-  return sequence;
+  return bytes.slice(0, end);
 }
 
-function decodeSequence(sequence: string): string {
-  const first = sequence.charCodeAt(0);
-  if (sequence.length === 1) return String.fromCharCode(ESCAPE + first);
-  let code = first & 0x7f >> sequence.length;
-  for (let at = 1; at < sequence.length; at++) {
-    code = code << 6 | sequence.charCodeAt(at) & 0x3f;
+/** Decodes the well-formed sequences of RFC 3629, and escapes all other bytes. */
+function keyOf(bytes: string): string {
+  const units = new Uint16Array(bytes.length);
+  let end = 0;
+  for (let at = 0; at < bytes.length; at++) {
+    const first = bytes.charCodeAt(at);
+    const length = Math.clz32(~first << 24);
+    let code = first & 0x7f >> length;
+    let count = 1;
+    while (count < length && bytes.charCodeAt(at + count) >> 6 === 2) {
+      code = code << 6 | bytes.charCodeAt(at + count++) & 0x3f;
+    }
+    const isValid = count === length && length >= 2 && length <= 4 &&
+      code >= (LOWEST[length] ?? 0) && code <= 0x10_ffff && !isSurrogate(code);
+    if (isValid) at += length - 1;
+    if (!isValid) units[end++] = length === 0 ? first : ESCAPE + first;
+    else if (length < 4) units[end++] = code;
+    else {
+      units[end++] = 0xd7c0 + (code >> 10);
+      units[end++] = 0xdc00 | code & 0x3ff;
+    }
   }
-  return String.fromCodePoint(code);
+  return fromCodeUnits(units.subarray(0, end));
+}
+
+function isSurrogate(code: number): boolean {
+  return code >= 0xd800 && code < 0xe000;
 }
 
 /** Returns the length of well-formed text in UTF-8 bytes. */
@@ -124,7 +138,7 @@ export function utf8Length(text: string): number {
     if (unit >= 0x80) {
       // Two surrogates form a code point of four bytes, so each counts as two
       // bytes.
-      bytes += unit < 0x800 || (unit >= 0xd800 && unit < 0xe000) ? 1 : 2;
+      bytes += unit < 0x800 || isSurrogate(unit) ? 1 : 2;
     }
   }
   return bytes;
@@ -145,8 +159,8 @@ export function standsForBytes(text: string, most: number): boolean {
   if (text.isWellFormed()) {
     return text.length * 3 <= most || utf8Length(text) <= most;
   }
-  const sortKey = text.replace(CHARACTERS, encodeCharacter);
-  return sortKey.length <= most && fromSortKey(sortKey) === text;
+  const bytes = bytesOf(text);
+  return bytes.length <= most && keyOf(fromCodeUnits(bytes)) === text;
 }
 
 /** Returns the reserved key or prefix with this name. */
@@ -227,10 +241,4 @@ export function prefixRange(prefix: string): SortRange {
 /** Returns true if a range contains a sort key. */
 export function contains({ from, to }: SortRange, sortKey: string): boolean {
   return sortKey >= from && sortKey < to;
-}
-
-/** Returns a function that tells whether a range contains a key. */
-export function keyFilter(range: KvRange): (key: string) => boolean {
-  const sortRange = toSortRange(range);
-  return (key) => contains(sortRange, toSortKey(key));
 }

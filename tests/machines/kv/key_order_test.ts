@@ -79,6 +79,16 @@ describe("toSortKey()", () => {
     }
   });
 
+  it("converts the longest keys, also if a character crosses a multiple of 4,096", () => {
+    for (const part of ["\udcff", "é", "鍵", "\u{1f600}", "\udce0\udc80"]) {
+      const count = Math.floor(32_767 / keyToBytes(part).length);
+      const key = `a${part.repeat(count)}`;
+      assert(isKvKey(key));
+      assertEquals(fromSortKey(toSortKey(key)), key);
+      assertEquals(keyFromBytes(keyToBytes(key)), key);
+    }
+  });
+
   it("has one code unit for each byte of any key", () => {
     const random = seededRandom(6);
     const some = [

@@ -18,6 +18,24 @@ const removal = {
 
 describe("watches of EtcdServer", () => {
   it(
+    "keep all 64 bits of the ids that the client chooses",
+    onOneMember(async ({ client }) => {
+      const stream = client.stream(watch);
+      const ids = [2n ** 63n - 1n, 2n ** 63n - 2n] as const;
+      for (const watchId of ids) {
+        stream.send({ createRequest: { ...ALL, watchId } });
+      }
+      stream.send({ cancelRequest: { watchId: ids[0] } });
+      await stream.until((responses) => responses.length === 3);
+      assertEquals(stream.responses.map(({ watchId }) => watchId), [
+        ...ids,
+        ids[0],
+      ]);
+      stream.close();
+    }),
+  );
+
+  it(
     "tell quiet watches how far they have come before the server stops",
     onOneMember(async ({ client, group, server }) => {
       const stream = client.stream(watch);
