@@ -21,8 +21,6 @@ import {
 } from "./settings.ts";
 import { type ConfigSources, readSettings } from "./sources.ts";
 
-export { SCHEME } from "../util/address.ts";
-
 /** The values of a schema, of which the settings `K` are never missing. */
 type With<S, K extends keyof z.output<S>> = Readonly<
   z.output<S> & { [name in K]-?: NonNullable<z.output<S>[name]> }

@@ -24,7 +24,6 @@ import type {
   KvQuery,
   KvSingleCommand,
 } from "@balsa/raft/machines/kv";
-import { nextTask } from "../util/pause.ts";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
 import { expect, storeFull } from "./problems.ts";
@@ -109,7 +108,7 @@ async function writeAll(
     }
     bytes += operation.length;
     if (bytes < STEP_BYTES) continue;
-    await nextTask();
+    await sleep(0);
     bytes = 0;
   }
   if (commands.length === 0) return refusals;

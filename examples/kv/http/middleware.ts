@@ -97,14 +97,17 @@ export const requireAdmin: Middleware = createMiddleware((c, next) => {
 /** Returns a function that tells whether the token of a request is still valid. */
 export function tokenCheck(c: KvContext): () => boolean {
   const [{ tokens }, sent] = [c.env, c.req.header("authorization")];
-  return () => {
-    try {
-      checkAccess(tokens, sent, "client");
-      return true;
-    } catch {
-      return false;
-    }
-  };
+  return () => hasAccess(tokens, sent, "client");
+}
+
+/** Returns true if `checkAccess` accepts the header `Authorization`. */
+export function hasAccess(...args: Parameters<typeof checkAccess>): boolean {
+  try {
+    checkAccess(...args);
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 /** Sets `store` to the group in the path, and waits for the group if needed. */

@@ -17,7 +17,7 @@ import type {
   KvQuery,
   KvResult,
 } from "@balsa/raft/machines/kv";
-import { SCHEME } from "../config/config.ts";
+import { SCHEME } from "../util/address.ts";
 import type { KvContext } from "./context.ts";
 import { expect } from "./problems.ts";
 import { addressTo } from "./receiver.ts";

@@ -46,8 +46,6 @@ import { Watches, type WatchLimits } from "../http/watch.ts";
 import { watches } from "../http/watch_routes.ts";
 import { ETCD_PATH } from "./etcd.ts";
 
-export type { KvGroup } from "../http/store.ts";
-
 /** Settings of {@linkcode KvApp}. */
 export interface KvAppOptions extends BodyLimits, WatchLimits {
   /** How long a request waits for a leader and a quorum, in milliseconds. */

@@ -7,8 +7,9 @@ import type { KvMachine } from "@balsa/raft/machines/kv";
 import { EtcdServer } from "../etcd/mod.ts";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
-import { checkAccess, messageOf } from "@balsa/raft/internal";
+import { messageOf } from "@balsa/raft/internal";
 import type { ServeConfig } from "../config/config.ts";
+import { hasAccess } from "../http/middleware.ts";
 import { formatHostPort, SCHEME } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 import type { KvGroup } from "../http/store.ts";
@@ -58,14 +59,8 @@ export async function startEtcd(
   if (etcd === undefined) return undefined;
   const { tokens } = credentials;
   const urls = new MemberUrls(parts, credentials, deployment);
-  const allows = (need: "client" | "admin") => (password: string) => {
-    try {
-      checkAccess(tokens, `Bearer ${password}`, need);
-      return true;
-    } catch {
-      return false;
-    }
-  };
+  const allows = (need: "client" | "admin") => (password: string) =>
+    hasAccess(tokens, `Bearer ${password}`, need);
   try {
     const server = await EtcdServer.listen({
       ...parts,

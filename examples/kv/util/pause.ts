@@ -33,8 +33,9 @@ export async function withLimit<T>(
 let next: Promise<void> | undefined;
 
 /**
- * Lets the process do its other work first, for example read from sockets. All
- * calls in the same turn of the event loop return the same promise.
+ * Lets the process finish the work of this turn of the event loop first. All calls
+ * in the same turn return the same promise. Long work needs a timer instead,
+ * because Deno can run about 60 such turns before it reads its sockets again.
  */
 export function nextTask(): Promise<void> {
   return next ??= new Promise((resolve) => {

@@ -10,7 +10,8 @@ import { startCatalog, type StartedGroup } from "@balsa/raft/catalog";
 import type { MemberAddress } from "@balsa/raft/core";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import { KvApp, type KvGroup } from "../../../../examples/kv/server/app.ts";
+import type { KvGroup } from "../../../../examples/kv/http/store.ts";
+import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
 import { sleep } from "../../../support/waiting.ts";
 

@@ -12,8 +12,8 @@ import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import {
   KvApp,
   type KvAppOptions,
-  type KvGroup,
 } from "../../../../examples/kv/server/app.ts";
+import type { KvGroup } from "../../../../examples/kv/http/store.ts";
 
 /** One member. */
 export interface TrioMember {
