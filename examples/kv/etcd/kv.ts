@@ -29,12 +29,6 @@ type Request = Message<"RequestOp">;
 const KEYS_PER_TURN = 2_000;
 /** etcd does not limit what a transaction reads, so allow as much as possible. */
 const UNLIMITED = { maxResultBytes: KV_LIMITS.highestTxnResultBytes } as const;
-/**
- * Kubernetes writes this key before each compaction, and gives up if the write
- * fails. A store that is full of history would then stay full forever, so the
- * refused write counts as the request to compact.
- */
-const COMPACT_KEY = "compact_rev_key";
 
 /** Returns the methods of the service. */
 export function kvMethods(store: EtcdStore): Readonly<Record<string, Method>> {
@@ -156,18 +150,7 @@ async function txn(
   const operation = txnOperation(request);
   checkWrites(request.success);
   checkWrites(request.failure);
-  const result = await store.propose({ ...operation, ...UNLIMITED })
-    .catch(async (error) => {
-      const [first] = operation.then ?? [];
-      const isCompaction = first?.type === "put" && first.key === COMPACT_KEY;
-      if (isCompaction && store.machine.isFull) {
-        await store.propose({
-          type: "compact",
-          revision: store.machine.revision,
-        });
-      }
-      throw error;
-    });
+  const result = await store.propose({ ...operation, ...UNLIMITED });
   if (result.type !== "txn") throw unexpected(result);
   return withHeader(store, txnResponse(request, result));
 }

@@ -7,12 +7,10 @@ import type { KvLeaseId } from "../../../../src/machines/kv/mod.ts";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { Message, Reply } from "../../../../examples/kv/etcd/messages.ts";
-import { until } from "../../../support/waiting.ts";
 import {
   CallError,
   compact,
   leaseGrant,
-  outcomeOf,
   range,
   type Rpc,
   type TestClient,
@@ -90,25 +88,6 @@ class Registry {
 }
 
 describe("The calls of the Kubernetes API server", () => {
-  it("compact a store that is full of history, although it refuses their write", () =>
-    withMembers(1, async ({ client, machine }) => {
-      const putOf = (key: string, value = bytes("0")) =>
-        outcomeOf(
-          client.call(txn, {
-            success: [{ requestPut: { key: bytes(key), value } }],
-          }),
-        );
-      await putOf("/registry/pods/a", new Uint8Array(200_000));
-      await until(() => machine.isFull);
-      await client.call(txn, { success: [{ requestDeleteRange: PODS }] });
-      const full = "8 etcdserver: mvcc: database space exceeded";
-      assertEquals([await putOf("other"), machine.oldestRevision], [full, 0]);
-      assertEquals(await putOf("compact_rev_key"), full);
-      assert(machine.bytes < machine.maxBytes);
-      await until(() => !machine.isFull);
-      assertEquals(await putOf("compact_rev_key"), "ok");
-    }, { history: "manual", maxBytes: 100_000 }));
-
   it("create, update, list, watch and delete objects, and compact the history", () =>
     withMembers(1, async ({ client }) => {
       const registry = new Registry(client);
