@@ -17,12 +17,14 @@ import {
   anyKey,
   binary,
   integer,
+  isWritable,
   itemBody,
   itemSchema,
   leaseId,
   prefix,
   readQuery,
   segment,
+  WRITABLE,
   writableKey,
   writeHeaders,
   writeQuery,
@@ -35,6 +37,17 @@ const value = {
   description: "The value",
   content: { "application/octet-stream": { schema: { type: "string" } } },
 } as const;
+
+/**
+ * Only clients of etcd can write such a key. If none has, the path is more likely
+ * a mistake, for example text that was not encoded as UTF-8.
+ */
+function refuseUnwritable(missingKey: string): void {
+  if (isWritable(missingKey)) return;
+  const message =
+    `Cannot use the key: no client of etcd has written it, expected ${WRITABLE}`;
+  throw new Problem(400, "badKey", message);
+}
 
 export const keys: Routes = new Routes(withStore);
 
@@ -92,6 +105,7 @@ keys.define({
   const past = revision === undefined ? undefined : { revision };
   const { item } = await read(c, { type: "get", key, ...past }, query);
   if (item === null) {
+    refuseUnwritable(key);
     const what = JSON.stringify(key);
     const message = `Cannot read ${what}: the key does not exist`;
     throw new Problem(404, "noSuchKey", message);
@@ -155,6 +169,7 @@ keys.define({
   const once = header["idempotency-key"];
   const result = await write(c, command, c.req.valid("query"), once);
   const { deleted, revision } = expect(result, "delete");
+  if (!deleted) refuseUnwritable(key);
   return c.json({ revision, deleted }, 200);
 });
 

@@ -31,6 +31,10 @@ export const MAX_VALUE_BYTES = 1 << 20;
 const MAX_KEY_BYTES = 1_024;
 const LOCKS = lockKey("");
 
+/** Describes the keys that clients may write, in error messages. */
+export const WRITABLE: string =
+  `UTF-8 text of 1 to ${MAX_KEY_BYTES} bytes without a byte order mark at the start`;
+
 /** Returns true for the keys that clients may write. */
 export function isWritable(key: string): boolean {
   return isText(key, MAX_KEY_BYTES) && !key.startsWith("\ufeff");
@@ -49,8 +53,7 @@ export function anyKey(code = "badRequest"): z.ZodString {
 
 /** A key to write. */
 export function writableKey(code = "badRequest"): z.ZodString {
-  const error =
-    `expected UTF-8 text of 1 to ${MAX_KEY_BYTES} bytes without a byte order mark at the start`;
+  const error = `expected ${WRITABLE}`;
   return z.string().refine(isWritable, { error, params: { code } });
 }
 

@@ -348,11 +348,11 @@ describe("the HTTP API for keys", () => {
       `/kv/${"%C3%A9".repeat(513)}`,
     ];
     for (const path of unwritable) {
-      it(`can be read and deleted, but not written: ${path.slice(0, 40)}`, async () => {
+      it(`are refused unless a client of etcd has written them: ${path.slice(0, 40)}`, async () => {
         const written = await trio.call(path, { method: "PUT", body: "x" });
         assertError(written, 400, "badKey");
-        assertError(await trio.call(path), 404, "noSuchKey");
-        assertEquals((await trio.call(path, { method: "DELETE" })).status, 200);
+        assertError(await trio.call(path), 400, "badKey");
+        assertError(await trio.call(path, { method: "DELETE" }), 400, "badKey");
       });
     }
     for (const path of bad) {
