@@ -40,7 +40,10 @@ export function returns<Schema extends z.ZodType>(schema: Schema): {
 
 /** Describes the response of a route that returns other content. */
 export function streams(type: string): { 200: { description: string } } {
-  return { 200: { description: `The content, as ${type}` } };
+  // The return type omits the content, so that handlers may return any `Response`.
+  const response = { description: "The content", content: { [type]: {} } };
+  const responses = { 200: response, default: json(errorSchema, "An error") };
+  return responses;
 }
 
 /** The request of a route without parameters. */

@@ -55,13 +55,16 @@ export class Routes extends OpenAPIHono<KvEnv> {
     handler: RouteHandler<R, KvEnv>,
   ): void {
     const { limits, pattern, ...documented }: Route = route;
+    const body = route.request?.body;
     this.openAPIRegistry.registerPath({
       security: [{ token: [] }],
       ...documented,
+      // In OpenAPI, a body is optional by default.
+      ...body &&
+        { request: { ...route.request, body: { required: true, ...body } } },
     });
     const parameter = pattern === undefined ? ":$1" : `:$1{${pattern}}`;
     const path = route.path.replace(/\{(\w+)\}/, parameter);
-    const body = route.request?.body;
     const steps = [...this.#middleware, validateHead(route)];
     if (body !== undefined) steps.push(validateBody(body, limits));
     const all: H[] = [...steps, handler];

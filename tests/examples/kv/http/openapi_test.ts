@@ -3,9 +3,13 @@ import { after, before, describe, it } from "node:test";
 import * as z from "zod";
 import { revisionOf, Trio } from "../support/trio.ts";
 
-const content = z.record(z.string(), z.object({ schema: z.looseObject({}) }));
+const content = z.record(
+  z.string(),
+  z.object({ schema: z.looseObject({}).optional() }),
+);
 const operation = z.object({
-  requestBody: z.object({ content }).optional(),
+  requestBody: z.object({ content, required: z.boolean().optional() })
+    .optional(),
   responses: z.record(z.string(), z.object({ content: content.optional() })),
 });
 const documentSchema = z.object({
@@ -41,6 +45,23 @@ describe("GET /openapi.json", () => {
     routes.delete("GET /dashboard/stream");
     routes.delete("GET /*");
     assertEquals(documented().sort(), [...routes].sort());
+  });
+
+  it("names the type of every response, the errors, and the bodies that are required", () => {
+    for (const route of documented()) {
+      const [method = "", path = ""] = route.split(" ");
+      const { responses } = operation.parse(
+        paths[path]?.[method.toLowerCase()],
+      );
+      assert((responses[200] ?? responses[201])?.content, route);
+      assert(responses.default?.content, route);
+    }
+    const isRequired = (path: string) =>
+      operation.parse(paths[path]?.post).requestBody?.required;
+    assertEquals(["/txn", "/leases/{id}/keepalive"].map(isRequired), [
+      true,
+      false,
+    ]);
   });
 
   it("has schemas that match real requests and responses of all JSON routes", async () => {
@@ -115,7 +136,7 @@ describe("GET /openapi.json", () => {
     const [method = "", path = ""] = route.split(" ");
     const { responses } = operation.parse(paths[path]?.[method.toLowerCase()]);
     const success = responses[200] ?? responses[201];
-    return success?.content?.["application/json"] !== undefined;
+    return success?.content?.["application/json"]?.schema !== undefined;
   }
 });
 
