@@ -55,7 +55,8 @@ const agent = new Agent({ keepAlive: true, timeout: 4_000 });
  *
  * @throws {Error} If the server does not respond, or if its certificate is not
  *   valid for the host in `url`.
- * @throws {RangeError} If only one of `cert` and `key` is set.
+ * @throws {RangeError} If only one of `cert` and `key` is set, or if one of them
+ *   or `ca` is not PEM text.
  */
 export async function fetchWithCa(
   url: string | URL,
@@ -66,6 +67,13 @@ export async function fetchWithCa(
     const missing = key === undefined ? "key" : "cert";
     throw new RangeError(
       `Cannot present a certificate: \`${missing}\` is missing, expected both \`cert\` and \`key\``,
+    );
+  }
+  for (const [name, pem] of Object.entries({ ca, cert, key })) {
+    if (pem === undefined) continue;
+    if (typeof pem === "string" && pem.includes("-----BEGIN ")) continue;
+    throw new RangeError(
+      `Cannot use \`${name}\`: expected the content of a PEM file as a string, not its path or its bytes`,
     );
   }
   const target = new URL(url);

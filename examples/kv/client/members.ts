@@ -252,9 +252,13 @@ export class Members {
       if (error instanceof KvError) throw error;
       // After a timeout, the member may only be slow.
       if (!request.signal.aborted) this.#untried?.delete(url);
+      // `fetch` says only that it has failed. Its cause tells why.
+      const reason = error instanceof TypeError && error.cause || error;
       throw new KvError({
         code: "unreachable",
-        message: `Cannot use the member at ${url}: ${messageOf(error)}`,
+        message: `Cannot use the member at ${url}: ${
+          messageOf(reason) || messageOf(error)
+        }`,
         outcome,
         retryable: this.#untried?.size !== 0,
       }, error);

@@ -80,7 +80,7 @@ export class EtcdServer {
 /** Serves an API with gRPC and with the JSON gateway. */
 export function openPort(
   api: Api,
-  { clientCa, host, maxConnections = 10_000, port, tls }: Omit<
+  { clientCa, host, maxConnections = 10_000, onRefused, port, tls }: Omit<
     EtcdServerOptions,
     keyof ApiOptions
   >,
@@ -89,6 +89,7 @@ export function openPort(
   return listen({ host, port }, createGateway(api, budgets), {
     tls,
     clientCa,
+    onRefused,
     maxConnections,
     admitsHealthChecks: false,
     maxPipelined: 100,

@@ -172,7 +172,10 @@ export async function listen(
       connections.forget(socket);
       if (!add(secure)) return;
       if (distrust === null) return serve(secure);
-      if (!limits.admitsHealthChecks) return void secure.destroy();
+      if (!limits.admitsHealthChecks) {
+        options.onRefused?.(`${socket.remoteAddress}`, distrust);
+        return void secure.destroy();
+      }
       distrusts.set(secure, distrust);
       http.emit("connection", secure);
     });

@@ -32,6 +32,11 @@ export interface PortTlsOptions {
    * authority is removed. Needs `tls`. Default: clients need no certificate.
    */
   readonly clientCa?: (() => string) | undefined;
+  /**
+   * Called with the IP address of a client and the reason when the port closes a
+   * connection because of its certificate. The client does not learn the reason.
+   */
+  readonly onRefused?: ((address: string, reason: string) => void) | undefined;
 }
 
 /** `distrust` explains why the client's certificate is refused, or is `null`. */

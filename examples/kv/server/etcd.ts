@@ -7,7 +7,7 @@ import type { KvMachine } from "@balsa/raft/machines/kv";
 import { EtcdServer } from "../etcd/mod.ts";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
-import { messageOf } from "@balsa/raft/internal";
+import { messageOf, Throttle } from "@balsa/raft/internal";
 import type { ServeConfig } from "../config/config.ts";
 import { hasAccess } from "../http/middleware.ts";
 import { formatHostPort, SCHEME } from "../util/address.ts";
@@ -59,6 +59,8 @@ export async function startEtcd(
   if (etcd === undefined) return undefined;
   const { tokens } = credentials;
   const urls = new MemberUrls(parts, credentials, deployment);
+  // Clients of etcd connect again and again.
+  const refusals = new Throttle((line) => parts.warn(line));
   const allows = (need: "client" | "admin") => (password: string) =>
     hasAccess(tokens, `Bearer ${password}`, need);
   try {
@@ -71,6 +73,8 @@ export async function startEtcd(
       noLeaderMs: 3 * Math.max(config["election-timeout"], ETCD_ELECTION_MS),
       tls: credentials.http,
       clientCa: credentials.clientCa,
+      onRefused: (address, reason) =>
+        refusals.line(`refused a client of etcd at ${address}: ${reason}`),
       authenticate: tokens.client && allows("client"),
       authenticateAdmin: tokens.admin && allows("admin"),
       clientUrls: (member) => urls.get(member),

@@ -563,3 +563,15 @@ describe("the session of a client", () => {
     assertNotEquals(first, second);
   });
 });
+
+describe("A request that cannot be sent", () => {
+  it("fails with the reason, which fetch has only in the cause of its error", async () => {
+    const cause = new Error("self-signed certificate");
+    const kv = new KvClient({
+      endpoints: ["https://member"],
+      failFast: true,
+      fetch: () => Promise.reject(new TypeError("fetch failed", { cause })),
+    });
+    await assertRejects(() => kv.get("a"), KvError, cause.message);
+  });
+});

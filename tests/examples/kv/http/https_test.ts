@@ -92,6 +92,11 @@ describe("fetchWithCa()", () => {
     await until(() => server.connections.open === 0, { everyMs: 50 });
   });
 
+  it("refuses the path of a file in place of its content", async () => {
+    const options = { ca, cert: "client.pem", key: "client.key" };
+    await assertRejects(() => fetchWithCa(url, options), RangeError, "`cert`");
+  });
+
   it("refuses a server of another authority", async () => {
     await (await fetchWithCa(url, { ca })).text();
     await assertRejects(() => fetchWithCa(url, { ca: OTHER_CA }));
