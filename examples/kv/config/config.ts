@@ -74,6 +74,11 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
       } without --advertise: redirects need an address of this member, expected ${REACHABLE}`,
     );
   }
+  if (settings.history === "manual" && settings.etcd === undefined) {
+    throw usage(
+      "Cannot use --history manual without --etcd: only clients of etcd can compact, so the history would fill the store",
+    );
+  }
   return { ...settings, ...places, data, http };
 }
 

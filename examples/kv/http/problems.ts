@@ -84,7 +84,7 @@ export function storeFull(): Problem {
   return new Problem(
     507,
     "storeFull",
-    "Cannot write: the store has reached --max-store-bytes; delete some keys first, and use a new Idempotency-Key",
+    "Cannot write: the store has reached --max-store-bytes; delete some keys first, compact if the members have --history manual, and use a new Idempotency-Key",
   );
 }
 

@@ -22,7 +22,7 @@ import {
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
 import { messageOf, sleep, Throttle } from "@balsa/raft/internal";
 import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
-import { KvMachine } from "@balsa/raft/machines/kv";
+import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
 import type { KvGroup } from "../http/store.ts";
@@ -54,6 +54,7 @@ import {
   stopRequested,
 } from "../util/process_io.ts";
 import { keepRecording, PLANNED_STOPS } from "./recordings.ts";
+import { compareHistory } from "./history.ts";
 import {
   findOpenAddresses,
   isUnreachable,
@@ -221,6 +222,7 @@ export async function serve(
     maxConnections: shares.etcd,
     warn,
   }).catch(undo);
+  void compareHistory(group, machine, config.history === "manual", warn);
   if (config.autopilot !== undefined) {
     // The other groups follow the members of the first one.
     void runAutopilot(group, {
@@ -382,9 +384,9 @@ async function startMember(
       ),
     )
   );
-  const newMachine = () =>
+  const newMachine = (history: KvOptions["history"]) =>
     new KvMachine({
-      history: config.history,
+      history,
       historyBytes: config["history-bytes"],
       maxBytes: config["max-store-bytes"],
       shareValues: true,
@@ -394,7 +396,7 @@ async function startMember(
     io.log.warn(`member ${ownId}: ${line}`)
   );
   try {
-    const machine = newMachine();
+    const machine = newMachine(config.history);
     const catalog = await startCatalog(host, {
       id,
       // With `--id` and `--join`, the list only tells this member's address.
@@ -403,7 +405,9 @@ async function startMember(
       signal: waiting.signal,
       ...optionsOf(config, FIRST_GROUP),
       machine,
-      newMachine,
+      // Clients of etcd reach only the first group, so nobody could compact these.
+      newMachine: () =>
+        newMachine(config.history === "manual" ? undefined : config.history),
       groupOptions: (name) => optionsOf(config, Number(name)),
       onStart(group) {
         const { member, name } = group;

@@ -186,6 +186,14 @@ export class KvMachine
     return this.#store.oldest;
   }
 
+  /**
+   * True if the store keeps all changes until a client compacts. The option
+   * `history` of the leader decides this.
+   */
+  get hasManualHistory(): boolean {
+    return this.#store.limits.changes === Infinity;
+  }
+
   /** Number of keys, including the reserved ones. */
   get size(): number {
     return this.#store.size;

@@ -1,0 +1,60 @@
+/** Tests `--history manual`, with members as processes. */
+import { assertEquals } from "@std/assert";
+import { join } from "node:path";
+import { afterEach, describe, it } from "node:test";
+import { KvClient } from "../../../examples/kv/client/mod.ts";
+import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
+import { ServerProcess } from "./server_process.ts";
+
+describe("--history manual", () => {
+  let members: ServerProcess[] = [];
+  afterEach(() => Promise.all(members.map((it) => it.signal("SIGKILL"))));
+
+  /** Starts a member for each value of `--history`. Returns the URL of the first. */
+  async function start(...histories: string[]): Promise<string> {
+    const directory = temporaryDirectory();
+    const ports = await freePorts(histories.length);
+    const list = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`);
+    members = histories.map((history, at) =>
+      new ServerProcess([
+        ...["serve", `--id=${at + 1}`, `--members=${list}`, "--timeout=1m"],
+        ...["--http=127.0.0.1:0", "--etcd=127.0.0.1:0"],
+        ...[`--history=${history}`, "--max-store-bytes=1MiB"],
+        `--data=${join(directory, `${at}`)}`,
+      ])
+    );
+    const [, http] = await members[0]?.line(/^ready .*http=(\S+)/) ?? [];
+    return `http://${http}`;
+  }
+
+  it("does not fill the groups that clients of etcd cannot compact", async () => {
+    const url = await start("manual");
+    const request = { method: "POST", body: '{"group":7}' };
+    await (await fetch(`${url}/groups`, request)).text();
+    const overwrite = async (group: number) => {
+      const kv = new KvClient({ endpoints: [url], group, timeoutMs: 60_000 });
+      for (let count = 0; count < 20; count++) {
+        await kv.put("a", new Uint8Array(400_000));
+      }
+    };
+    await overwrite(7);
+    assertEquals(await overwrite(1).catch(({ code }) => code), "storeFull");
+  });
+
+  it("causes a warning on each member that differs from the leader", async () => {
+    const url = await start("manual", "100");
+    const lead = async (to: number) => {
+      const request = { method: "POST", body: JSON.stringify({ to }) };
+      await until(async () => {
+        const response = await fetch(`${url}/leader`, request);
+        return JSON.parse(await response.text()).leader === to;
+      });
+    };
+    await lead(1);
+    await members[1]?.errorLine(/this member will compact the store/);
+    await lead(2);
+    await members[0]?.errorLine(/the leader lacks --history manual/);
+  });
+});
