@@ -18,9 +18,13 @@ import {
   TOKEN_FILE,
   WAIT,
 } from "@balsa/raft/internal/cli";
-import { readClusterConfig, readServeConfig } from "../config/config.ts";
+import {
+  type ClusterConfig,
+  readClusterConfig,
+  readServeConfig,
+} from "../config/config.ts";
 import { CLUSTER, SERVE } from "../config/settings.ts";
-import { flagsOf } from "../config/sources.ts";
+import { flagsOf, type Settings, unknownVariables } from "../config/sources.ts";
 import manifest from "../deno.json" with { type: "json" };
 import { runCluster } from "../server/launcher.ts";
 import { processIo } from "../util/process_io.ts";
@@ -78,6 +82,11 @@ const IF_REVISION: FlagSpec = {
   value: "REVISION",
   help: "write only if the key has this revision; 0: if it does not exist",
 };
+const ESCAPED: FlagSpec = {
+  name: "escaped",
+  help:
+    "keys and values have escapes such as \\t and \\xff, as kv list prints them",
+};
 const TTL: FlagSpec = {
   name: "ttl",
   value: "TIME",
@@ -98,6 +107,19 @@ settings; 3 data directory in use, damaged, or from another member or an
 unsupported version, or member was removed or its state was wrong; 4 cannot
 listen on an address; 130 and 143 stopped at once by a second SIGINT or SIGTERM.`;
 
+/** A misspelled variable would silently leave a port without protection. */
+function warnOfVariables(
+  { shape }: Settings,
+  config: Pick<ClusterConfig, "log-format" | "log-level">,
+): void {
+  const { log } = processIo;
+  log.settings = { format: config["log-format"], level: config["log-level"] };
+  const names = [...Object.keys(shape), ...CONNECTION.map(({ name }) => name)];
+  for (const variable of unknownVariables(names, process.env)) {
+    log.warn(`the server ignores ${variable}, which is none of its settings`);
+  }
+}
+
 const SECTIONS: Program["sections"] = {
   "Servers": {
     cluster: {
@@ -107,8 +129,11 @@ const SECTIONS: Program["sections"] = {
       examples: ["", "--data /tmp/kv --http-port 7001"],
       notes: SOURCES,
       isServer: true,
-      run: ({ flags }) =>
-        runCluster(readClusterConfig({ flags, env: process.env }), processIo),
+      run: ({ flags }) => {
+        const config = readClusterConfig({ flags, env: process.env });
+        warnOfVariables(CLUSTER, config);
+        return runCluster(config, processIo);
+      },
     },
     serve: {
       takes: "",
@@ -123,6 +148,7 @@ const SECTIONS: Program["sections"] = {
       isServer: true,
       run: async ({ flags }) => {
         const config = readServeConfig({ flags, env: process.env });
+        warnOfVariables(SERVE, config);
         const { serve } = await import("../server/serve.ts");
         return await serve(config, processIo);
       },
@@ -132,7 +158,7 @@ const SECTIONS: Program["sections"] = {
     get: {
       takes: "KEY",
       help: "write the value of a key to standard output",
-      flags: [CONSISTENCY, REVISION, ...USUAL],
+      flags: [CONSISTENCY, REVISION, ESCAPED, ...USUAL],
       examples: ["greeting", "greeting --revision 17", "photo > photo.jpg"],
       run: withClient(getKey),
     },
@@ -147,6 +173,7 @@ const SECTIONS: Program["sections"] = {
         },
         IF_REVISION,
         IDEMPOTENCY_KEY,
+        ESCAPED,
         ...USUAL,
       ],
       examples: [
@@ -167,6 +194,7 @@ const SECTIONS: Program["sections"] = {
         },
         IF_REVISION,
         IDEMPOTENCY_KEY,
+        ESCAPED,
         ...USUAL,
       ],
       examples: ["greeting", "greeting --if-revision 17", "--prefix cache/"],
@@ -186,13 +214,14 @@ const SECTIONS: Program["sections"] = {
         { name: "after", value: "KEY", help: "begin after this key" },
         CONSISTENCY,
         REVISION,
+        ESCAPED,
         ...USUAL,
       ],
       examples: ["", "config/ --limit 10", "config/ --after config/color"],
       notes:
         `The list shows all keys at the same revision. If the store changes so much that
 the servers no longer keep this revision (--history), the command fails. Then
-continue with --after and the last key.
+continue with --escaped, --after and the last key.
 
 ${ESCAPES}`,
       run: withClient(listKeys),
@@ -215,6 +244,7 @@ ${ESCAPES}`,
           value: "REVISION",
           help: "begin after this revision (the newest one)",
         },
+        ESCAPED,
         ...USUAL,
       ],
       examples: ["config/", "--lock report", "--from 17"],
@@ -293,7 +323,8 @@ export const KV: Program = {
   defaultCommand: "cluster",
   defaultEndpoint: DEFAULT_ENDPOINT,
   advice: {
-    unauthorized: "use --admin-token-file or --token-file",
+    unauthorized:
+      "use --token-file or --admin-token-file for a token, or --cert for a certificate",
     forbidden: "use --admin-token-file",
     noSuchLease: "kv lease list lists the leases",
     compacted: "servers with a higher --history keep more changes",

@@ -1,11 +1,12 @@
 /**
- * Turns keys and values into single lines of text.
+ * Turns keys and values into single lines of text, and back.
  *
  * @module
  */
 import { Buffer, isUtf8 } from "node:buffer";
 import { escapeControls } from "@balsa/raft/internal";
-import { keyToBytes } from "@balsa/raft/machines/kv";
+import { type Call, usage } from "@balsa/raft/internal/cli";
+import { keyFromBytes, keyToBytes } from "@balsa/raft/machines/kv";
 
 /**
  * Returns bytes as one line of text, with escaped backslashes and control
@@ -25,4 +26,41 @@ export function escapeValue(value: Uint8Array): string {
 /** Like {@linkcode escapeValue}, for the bytes that a key stands for. */
 export function escapeKey(key: string): string {
   return escapeValue(keyToBytes(key));
+}
+
+/**
+ * Returns the bytes of an argument. With `--escaped`, it has the form of
+ * {@linkcode escapeValue}.
+ *
+ * @throws {ExitError} Code 2, if an escape is malformed or the bytes are unclear.
+ */
+export function bytesOf({ flags }: Call, text: string): Uint8Array {
+  const refuse = (why: string) => usage(`Cannot use "${text}": ${why}`);
+  // The runtimes put this character in place of each byte that is not UTF-8, so
+  // the command would read or delete another key.
+  if (text.includes("\ufffd")) {
+    throw refuse(
+      "it is not UTF-8 or contains U+FFFD, expected --escaped and escapes such as \\xff",
+    );
+  }
+  if (!flags.has("escaped")) return Buffer.from(text);
+  const parts = text.split(/(\\(?:x[\da-f]{2}|u00[\da-f]{2}|.?))/is);
+  return Buffer.concat(parts.map((part) => {
+    if (!part.startsWith("\\")) return Buffer.from(part);
+    if (/^\\x../.test(part)) return Buffer.from(part.slice(2), "hex");
+    if (/^\\([\\bfnrt]|u....)$/.test(part)) {
+      return Buffer.from(JSON.parse(`"${part}"`));
+    }
+    throw refuse(
+      `${part} is no escape, expected one such as \\\\, \\t or \\xff`,
+    );
+  }));
+}
+
+/** Like {@linkcode bytesOf}, for a key or a prefix that may be missing. */
+export function keyOf(
+  call: Call,
+  text: string | undefined,
+): string | undefined {
+  return text && keyFromBytes(bytesOf(call, text));
 }

@@ -21,7 +21,7 @@ import { binary, itemBody } from "../http/schemas.ts";
 import { txnBody, txnSchema } from "../http/txn_format.ts";
 import { parseJson } from "../util/json.ts";
 import { consistencyOf, refusal } from "./connection.ts";
-import { escapeKey, escapeValue } from "./escapes.ts";
+import { bytesOf, escapeKey, escapeValue, keyOf } from "./escapes.ts";
 import { leaseOf } from "./lease_commands.ts";
 
 /** A list is printed in parts of at most this many keys, or about this size. */
@@ -30,7 +30,8 @@ const PART_BYTES = 1 << 20;
 
 /** `kv get`: writes the bytes of a value. */
 export async function getKey(kv: KvClient, call: Call): Promise<void> {
-  const { args: [key = ""], form, io } = call;
+  const { args, form, io } = call;
+  const key = keyOf(call, args[0]) ?? "";
   const revision = call.number("revision");
   const item = await kv.get(key, { ...consistencyOf(call), revision });
   if (item === null) {
@@ -45,9 +46,12 @@ export async function getKey(kv: KvClient, call: Call): Promise<void> {
 
 /** `kv put` */
 export async function putKey(kv: KvClient, call: Call): Promise<void> {
-  const { args: [key = "", text = ""], flags } = call;
+  const { args: [name, text = ""], flags } = call;
+  const key = keyOf(call, name) ?? "";
   const lease = flags.has("lease") ? leaseOf(flags.get("lease")) : undefined;
-  const value = text === "-" ? await buffer(process.stdin) : text;
+  const value = text === "-"
+    ? await buffer(process.stdin)
+    : bytesOf(call, text);
   const revision = await kv.put(key, value, {
     lease,
     expect: expectationOf(call),
@@ -58,8 +62,9 @@ export async function putKey(kv: KvClient, call: Call): Promise<void> {
 
 /** `kv delete` */
 export async function deleteKey(kv: KvClient, call: Call): Promise<void> {
-  const { args: [key], flags } = call;
-  const prefix = flags.get("prefix");
+  const { args, flags } = call;
+  const key = keyOf(call, args[0]);
+  const prefix = keyOf(call, flags.get("prefix"));
   const expect = expectationOf(call);
   const idempotencyKey = flags.get("idempotency-key");
   if (key !== undefined && prefix === undefined) {
@@ -114,12 +119,12 @@ function expectationOf(call: Call): KvExpectation | undefined {
 
 /** `kv list` */
 export async function listKeys(kv: KvClient, call: Call): Promise<void> {
-  const { args: [prefix], flags, form, io } = call;
+  const { args, flags, form, io } = call;
   const limit = call.number("limit");
   const items = kv.list({
     ...consistencyOf(call),
-    prefix,
-    after: flags.get("after"),
+    prefix: keyOf(call, args[0]),
+    after: keyOf(call, flags.get("after")),
     revision: call.number("revision"),
     // A further key shows whether the list continues.
     limit: limit && form === "json" ? limit + 1 : limit,

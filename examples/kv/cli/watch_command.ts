@@ -15,15 +15,16 @@ import type { KvClient, KvWatchEvent } from "../client/mod.ts";
 import { lockOf } from "../http/schemas.ts";
 import { changeBody } from "../http/watch_events.ts";
 import { clientOf } from "./connection.ts";
-import { escapeKey, escapeValue } from "./escapes.ts";
+import { escapeKey, escapeValue, keyOf } from "./escapes.ts";
 
 /**
  * Prints one line for each change of a key, or as JSON, one line for each
  * revision. Ends when standard output is closed.
  */
 export async function watchKeys(kv: KvClient, call: Call): Promise<void> {
-  const { args: [prefix], flags, form, io } = call;
-  const [key, lock] = [flags.get("key"), flags.get("lock")];
+  const { args, flags, form, io } = call;
+  const prefix = keyOf(call, args[0]);
+  const [key, lock] = [keyOf(call, flags.get("key")), flags.get("lock")];
   if ([prefix, key, lock].filter((it) => it !== undefined).length > 1) {
     throw usage("Cannot watch: expected only one of PREFIX, --key and --lock");
   }

@@ -60,26 +60,38 @@ export function choice<const T extends readonly string[]>(
 }
 
 /** A whole number between the limits, which are inclusive. */
-export function count(
-  least: number,
-  most = Infinity,
-  value = "N",
-): z.ZodType<number> {
+export function count(least: number, most = Infinity): z.ZodType<number> {
   const digits = z.string().regex(/^\d{1,15}$/).transform(Number);
   const limits = z.int().min(least).max(most);
   const range = most === Infinity
     ? `at least ${least}`
     : `from ${least} to ${most}`;
   return form(z.union([z.int(), digits]).pipe(limits), {
-    value,
+    value: "N",
     range,
     expected: `a whole number ${most === Infinity ? "of " : ""}${range}`,
   });
 }
 
-/** A size in bytes. */
-export function bytes(least: number, most = Infinity): z.ZodType<number> {
-  return count(least, most, "BYTES");
+/** A size such as `1.5MiB`. The result is in bytes. */
+export function bytes(least: string, most?: string): z.ZodType<number> {
+  const text = z.string().regex(/^\d{1,15}((\.\d{1,3})?[KMG]iB)?$/)
+    .transform(parseSize);
+  const limits = z.int().min(parseSize(least))
+    .max(most === undefined ? Infinity : parseSize(most));
+  const range = most ? `from ${least} to ${most}` : `at least ${least}`;
+  return form(z.union([z.number(), text]).pipe(limits), {
+    range,
+    value: "SIZE",
+    expected: `a size ${
+      most ? "" : "of "
+    }${range} (KiB, MiB or GiB; a plain number is in bytes)`,
+  });
+}
+
+function parseSize(text: string): number {
+  const power = ["KiB", "MiB", "GiB"].indexOf(text.slice(-3)) + 1;
+  return Math.round(parseFloat(text) * 1024 ** power);
 }
 
 /** The first of `size` consecutive ports. */

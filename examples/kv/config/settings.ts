@@ -12,10 +12,6 @@ import * as form from "./forms.ts";
 /** Number of members that the launcher starts. */
 export const CLUSTER_SIZE = 3;
 
-const KIB = 2 ** 10;
-const MIB = 2 ** 20;
-const GIB = 2 ** 30;
-
 /** Files with certificates, tokens and secrets. */
 export const CREDENTIAL_FILES = z.object({
   "token-file": form.file.optional().describe(
@@ -75,15 +71,15 @@ export const SHARED = z.object({
   ),
   ...CREDENTIAL_FILES.shape,
   "history": form.history.default(10_000).describe(
-    "changes to keep for watches and reads of the past; manual keeps all until a client of etcd compacts; the value of the leader counts",
+    "changes to keep for watches and reads of the past; manual needs --etcd, and keeps all changes of group 1 until a client of etcd compacts; the value of the leader counts",
   ),
-  "history-bytes": form.bytes(1).default(256 * MIB).describe(
+  "history-bytes": form.bytes("1MiB").prefault("256MiB").describe(
     "limit for the size of the old values in --history; above it, a group keeps fewer changes; the value of the leader counts",
   ),
-  "max-store-bytes": form.bytes(1).default(2 * GIB).describe(
+  "max-store-bytes": form.bytes("1MiB").prefault("2GiB").describe(
     "memory for keys and values at which a group refuses new data; must be equal on all members",
   ),
-  "etcd-max-request-bytes": form.bytes(KIB, 10 * MIB).default(1.5 * MIB)
+  "etcd-max-request-bytes": form.bytes("1KiB", "10MiB").prefault("1.5MiB")
     .describe("largest request from a client of etcd"),
   "etcd-progress-ms": form.time("100ms", "1440m").prefault("5s").describe(
     "time between progress notifications for idle watches of etcd clients",
@@ -94,7 +90,7 @@ export const SHARED = z.object({
   "log-level": form.choice(...LOG_LEVELS).default("info").describe(
     "write only log lines of this level or a more important one",
   ),
-  "segment-bytes": form.bytes(4 * KIB, GIB).default(64 * MIB).describe(
+  "segment-bytes": form.bytes("4KiB", "1GiB").prefault("64MiB").describe(
     "size of a log segment",
   ),
   "config": form.file.optional().describe(

@@ -16,6 +16,9 @@ export interface ConfigSources {
   readonly env: Readonly<Record<string, string | undefined>>;
 }
 
+/** The variables that Kubernetes sets for a service whose name begins with balsa. */
+const SERVICE_LINK = /_SERVICE_(HOST|PORT)|_PORT(_\d+_\w+)?$/;
+
 /** A form with a description, and with or without a default. */
 type Setting = z.ZodOptional | z.ZodDefault | z.ZodPrefault;
 
@@ -73,6 +76,22 @@ export function readSettings<T extends Settings>(
     `Cannot use --${name}${from}: it is ${
       JSON.stringify(value)
     }, expected ${flag?.expected}`,
+  );
+}
+
+/**
+ * Returns the `BALSA_` variables that are none of these settings, and so may be
+ * misspelled. They are no error, because the variables of clients have the same
+ * prefix.
+ */
+export function unknownVariables(
+  names: readonly string[],
+  env: ConfigSources["env"],
+): string[] {
+  const known = new Set(names.map(variableOf));
+  return Object.keys(env).filter((name) =>
+    name.startsWith("BALSA_") && env[name] && !known.has(name) &&
+    !SERVICE_LINK.test(name)
   );
 }
 

@@ -1,5 +1,10 @@
 /** Tests a cluster with `--client-ca`, as processes. */
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
 import { fetchWithCa } from "@balsa/raft/tools";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -74,9 +79,18 @@ describe("a cluster with a client CA", () => {
     const token = `--token-file=${join(directory, "token-file")}`;
     const refused = await kv("get", "a", token);
     assertStringIncludes(refused.text, "the client has no certificate");
+    assertStringIncludes(refused.text, "--cert");
     const backup = ["backup", join(directory, "backup"), ...certificate];
     assertStringIncludes((await kv(...backup)).text, "administrator's token");
     assertEquals((await kv(...backup, admin)).code, 0);
+  });
+
+  it("logs why it refuses a client of etcd, which gets no response", async () => {
+    const url = `https://127.0.0.1:${etcd[0]}/version`;
+    await assertRejects(() => fetchWithCa(url, { ca: CA }));
+    await members[0]?.errorLine(
+      /client of etcd at 127.0.0.1: .* no certificate/,
+    );
   });
 
   it("refuses a certificate without its key", async () => {

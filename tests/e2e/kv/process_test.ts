@@ -247,7 +247,12 @@ describe("serve", () => {
     );
     const server = start(["serve", "--config", config], {
       BALSA_DATA: join(directory, "by-env"),
+      BALSA_ENDPOINT: "127.0.0.1:8001",
+      BALSA_PORT_8001_TCP: "tcp://10.0.0.1:8001",
+      BALSA_TOKENFILE: "token",
     });
+    const [, ignored] = await server.errorLine(/ignores (\w+)/);
+    assertEquals(ignored, "BALSA_TOKENFILE");
     const [, http = ""] = await server.line(/^ready id=1 http=(\S+) raft=/);
     assertEquals(await put(`http://${http}/kv/a`, "x"), 200);
   });

@@ -182,6 +182,41 @@ describe("The commands of kv", () => {
     assertEquals(await json("delete --prefix e/"), { deleted: 2 });
   });
 
+  it("take keys and values as a list prints them with --escaped", async () => {
+    await text("put --escaped x/\\t\\\\\\u0090é \\x00\\xff");
+    const { key, value } = await json("get x/\t\\\u0090é");
+    assertEquals([key, value], ["x/\t\\\u0090é", "AP8="]);
+    const { revision } = await json("put --escaped x/\\xef\\xbf\\xbd other");
+    await propose({
+      type: "put",
+      key: "x/\udcff",
+      value: new Uint8Array([49]),
+    });
+    assertEquals(await text("get --escaped x/\\xff"), "1");
+    const line = "x/\\xff\t1";
+    assertEquals(
+      await text("list --escaped x/ --after x/\\xfe"),
+      `${revision + 1}\t${line}`,
+    );
+    assertEquals(
+      await firstChange(`--escaped --key x/\\xff --from ${revision}`),
+      `${revision + 1}\tput\t${line}\n`,
+    );
+    // The first one is what a runtime makes of the byte 0xff in an argument.
+    for (
+      const key of [
+        "x/\ufffd",
+        "--escaped x/\\",
+        "--escaped x/\\xf",
+        "--escaped x/\\U0041",
+      ]
+    ) {
+      assertEquals((await kv(`delete ${key}`)).code, 2, key);
+    }
+    assertEquals((await json("delete --escaped x/\\xff")).deleted, true);
+    assertEquals(await json("delete --prefix x/"), { deleted: 2 });
+  });
+
   it("grant, renew, list and revoke a lease", async () => {
     assertEquals(await text("lease list"), "no leases");
     const { lease, ttlMs } = await json("lease grant 10m");

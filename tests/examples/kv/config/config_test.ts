@@ -158,10 +158,30 @@ describe("readServeConfig()", () => {
   });
 
   it("reads a number or manual in --history", () => {
+    const flags = { id: "1", members: MEMBERS, etcd: "127.0.0.1:2379" };
     const read = (history: string) =>
-      readServeConfig(sources({ id: "1", members: MEMBERS, history })).history;
+      readServeConfig(sources({ ...flags, history })).history;
     assertEquals([read("50"), read("manual")], [50, "manual"]);
     assertUsage(() => read("all"), "at least 1, or manual");
+  });
+
+  it("refuses a manual history that no client can compact", () => {
+    const flags = { id: "1", members: MEMBERS, history: "manual" };
+    assertUsage(() => readServeConfig(sources(flags)), "without --etcd");
+  });
+
+  it("reads sizes with units, and refuses one whose unit was forgotten", () => {
+    const read = (size: string) =>
+      readServeConfig(
+        sources({ id: "1", members: MEMBERS, "max-store-bytes": size }),
+      )["max-store-bytes"];
+    assertEquals(
+      ["8GiB", "1.5MiB", "2048KiB", "3000000"].map(read),
+      [2 ** 33, 3 * 2 ** 19, 2 ** 21, 3_000_000],
+    );
+    for (const size of ["8", "2048", "8GB", "2000000.5", "MiB"]) {
+      assertUsage(() => read(size), "a size of at least 1MiB (KiB, MiB or GiB");
+    }
   });
 
   it("treats an empty variable as unset", () => {
@@ -278,7 +298,10 @@ describe("readServeConfig()", () => {
     [{ "http-tls-cert": "a" }, "--http-tls-cert without --http-tls-key"],
     [{ "tls-ca": "a", "tls-key": "a" }, "--tls-key without --tls-cert"],
     [{ "client-ca": "a" }, "--client-ca without --http-tls-cert"],
-    [{ "etcd-max-request-bytes": "10485761" }, `to ${REQUEST_LIMIT.highest}`],
+    [
+      { "etcd-max-request-bytes": "10485761" },
+      `to ${REQUEST_LIMIT.highest / 2 ** 20}MiB`,
+    ],
     [{ "autopilot-keep": "4" }, "--autopilot-keep without --autopilot"],
     [{ "autopilot-after": "10m" }, "--autopilot-after without --autopilot"],
     [
@@ -304,7 +327,7 @@ describe("readServeConfig()", () => {
     [{ "election-timeout": "50ms" }, "expected a time from 100ms to 5s"],
     [{ "snapshot-entries": "0" }, "Cannot use --snapshot-entries"],
     [{ "snapshot-trailing": "-1" }, "Cannot use --snapshot-trailing"],
-    [{ "segment-bytes": "100" }, "expected a whole number from 4096"],
+    [{ "segment-bytes": "100" }, "expected a size from 4KiB"],
     [{ "log-format": "xml" }, "expected text or json"],
     [{ "log-level": "debug" }, "expected one of error, warn, info"],
     [{ deployment: "two words" }, "Cannot use --deployment"],
