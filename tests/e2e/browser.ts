@@ -18,7 +18,7 @@ import chromium from "npm:@sparticuz/chromium@153.0.0";
 console.log(await chromium.executablePath());`;
 
 /**
- * Starts the browser in `BALSA_BROWSER`, or an installed one. If there is none,
+ * Starts the browser in `TEST_BROWSER`, or an installed one. If there is none,
  * installs Chromium, which works on Linux for x64.
  *
  * @throws {Error} If this is impossible, so that the tests fail.
@@ -26,7 +26,7 @@ console.log(await chromium.executablePath());`;
 async function startBrowser(): Promise<Browser> {
   const names = ["chromium", "chromium-browser", "google-chrome", "chrome"];
   const folders = (Deno.env.get("PATH") ?? "").split(":");
-  const found = Deno.env.get("BALSA_BROWSER") ??
+  const found = Deno.env.get("TEST_BROWSER") ??
     folders.flatMap((folder) => names.map((name) => join(folder, name)))
       .find((path) => existsSync(path));
   const args = ["--no-sandbox"];
@@ -47,7 +47,7 @@ async function installBrowser(): Promise<string> {
   }).output();
   if (success) return new TextDecoder().decode(stdout).trim();
   throw new Error(
-    `Cannot find a browser: install Chromium, or set BALSA_BROWSER to its path. ${
+    `Cannot find a browser: install Chromium, or set TEST_BROWSER to its path. ${
       new TextDecoder().decode(stderr)
     }`,
   );

@@ -1,5 +1,5 @@
 /**
- * Scales the long loops of tests by `BALSA_TEST_EFFORT`. The default of 0.2
+ * Scales the long loops of tests by `TEST_EFFORT`. The default of 0.2
  * keeps `deno task test` short. CI and the mutants run with 1, and a larger
  * value tries more seeds.
  *
@@ -7,8 +7,8 @@
  */
 import process from "node:process";
 
-const EFFORT = Number(process.env["BALSA_TEST_EFFORT"] ?? 0.2);
-if (!(EFFORT > 0)) throw new RangeError("BALSA_TEST_EFFORT must be above 0");
+const EFFORT = Number(process.env["TEST_EFFORT"] ?? 0.2);
+if (!(EFFORT > 0)) throw new RangeError("TEST_EFFORT must be above 0");
 
 /** Returns the share of `count` seeds or iterations that this run performs. */
 export function scaled(count: number): number {

@@ -23,7 +23,7 @@ export interface Loss {
 }
 
 /** Set in the environment of processes in the sandbox. */
-const SANDBOX_VARIABLE = "BALSA_CHAOS_SANDBOX";
+const SANDBOX_VARIABLE = "CHAOS_SANDBOX";
 /** The first three bytes of all addresses. The last byte is the member's id. */
 const SUBNET = "10.87.0";
 /** The address of the test, whose clients connect to all members. */

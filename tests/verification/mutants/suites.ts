@@ -178,7 +178,7 @@ async function collect(
   const child = spawn(process.execPath, [...args], {
     cwd: folder,
     stdio: ["ignore", "pipe", "pipe"],
-    env: { ...process.env, NO_COLOR: "1", BALSA_TEST_EFFORT: "1" },
+    env: { ...process.env, NO_COLOR: "1", TEST_EFFORT: "1" },
   });
   let hung = false;
   const hang = () => {
