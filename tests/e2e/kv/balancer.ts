@@ -137,12 +137,9 @@ export class Connection {
     const end = this.#text.indexOf("\r\n\r\n");
     if (end < 0) return undefined;
     const head = this.#text.slice(0, end);
-    const body = this.#text.slice(end + 4);
     const status = Number(head.slice(9, 12));
-    const length = status === 204
-      ? 0
-      : Number(/^content-length: (\d+)$/im.exec(head)?.[1]);
-    if (!(body.length >= length)) return undefined;
+    const body = status === 204 ? "" : bodyOf(head, this.#text.slice(end + 4));
+    if (body === undefined) return undefined;
     this.#answers += 1;
     if (/^connection: close$/im.test(head)) this.end();
     return { status, body };
@@ -161,5 +158,22 @@ export class Connection {
     return isRefused || isClosedBetween
       ? new NotSeen(message, { cause: this.#error })
       : new Error(message);
+  }
+}
+
+/** Returns the body of a response, or `undefined` if a part is still missing. */
+function bodyOf(head: string, received: string): string | undefined {
+  if (!/^transfer-encoding: chunked$/im.test(head)) {
+    const length = Number(/^content-length: (\d+)$/im.exec(head)?.[1]);
+    return received.length >= length ? received : undefined;
+  }
+  let body = "";
+  for (let rest = received;;) {
+    const start = rest.indexOf("\r\n") + 2;
+    const end = start + Number.parseInt(rest, 16);
+    if (start < 2 || !(rest.length >= end + 2)) return undefined;
+    if (end === start) return body;
+    body += rest.slice(start, end);
+    rest = rest.slice(end + 2);
   }
 }
