@@ -91,7 +91,7 @@ export function halfHandshakes(): Promise<Attack> {
       read() {},
       write(hello: Uint8Array) {
         resolve({ connections: 2_000, bytes: new Uint8Array(hello) });
-        client.destroy();
+        queueMicrotask(() => client.destroy());
       },
     });
     const client = connectTls({ socket, rejectUnauthorized: false });

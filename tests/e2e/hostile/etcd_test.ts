@@ -6,7 +6,7 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import { describe, it } from "node:test";
 import { sleep } from "../../../src/util/timers.ts";
-import { chooseConfig } from "../../../tools/choose_config.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import {
   type Attack,
   attack,
@@ -14,6 +14,7 @@ import {
   halfHandshakes,
 } from "./etcd_attacks.ts";
 
+const VICTIM = "tests/e2e/hostile/etcd_victim.ts";
 /** Each of 2,000 connections may hold 16 KiB of headers. */
 const MAX_GROWTH_BYTES = 64 << 20;
 /** The server may still be reading when the attackers have sent everything. */
@@ -21,10 +22,12 @@ const LAST_SAMPLES = 8;
 
 /** Returns by how many bytes the memory of a new server grows at most. */
 async function growthOf(what: Attack, ...flags: string[]): Promise<number> {
-  const child = spawn(process.execPath, [
-    ...["run", "-A", "--v8-flags=--expose-gc", `--config=${chooseConfig()}`],
-    ...["tests/e2e/hostile/etcd_victim.ts", ...flags],
-  ], { stdio: ["pipe", "pipe", "inherit"] });
+  const args = "Deno" in globalThis
+    ? ["run", "-A", "--v8-flags=--expose-gc"]
+    : ["--expose-gc"];
+  const child = spawn(process.execPath, [...args, bundleOf(VICTIM), ...flags], {
+    stdio: ["pipe", "pipe", "inherit"],
+  });
   const closed = once(child, "close");
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   const nextNumber = async () => {

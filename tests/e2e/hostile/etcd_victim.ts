@@ -5,20 +5,41 @@
  * @module
  */
 import process from "node:process";
+import { EtcdServer } from "@balsa/kv/etcd";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { startMember } from "@balsa/raft/member";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { HOSTS } from "../../support/certificates.ts";
-import { withMembers } from "../../examples/kv/etcd/cluster.ts";
 
-await withMembers(1, (member) => {
-  console.log(`port ${member?.server.port}`);
-  let count = 0;
-  process.stdin.on("data", () => {
-    // The second collection waits until the first has freed its buffers.
-    for (let times = 0; times < 2; times++) Reflect.get(globalThis, "gc")();
-    const { external, heapUsed } = process.memoryUsage();
-    console.log(`sample ${++count}: ${heapUsed + external}`);
-  });
-  return new Promise((resolve) => process.stdin.on("end", resolve));
-}, {
+const machine = new KvMachine();
+const group = await startMember({
+  id: 1,
+  members: ["host-1:1"],
+  machine,
+  storage: new MemoryStorage(),
+  transport: new MemoryNetwork().transport(),
+});
+await group.ready;
+const { port } = await EtcdServer.listen({
+  group,
+  machine,
+  host: "127.0.0.1",
+  port: 0,
   authenticate: () => false,
   tls: process.argv.includes("--tls") ? () => HOSTS.host : undefined,
 });
+// Attacks on a port that is not ready yet would prove nothing.
+const url = `http://127.0.0.1:${port}/version`;
+if (!process.argv.includes("--tls")) await (await fetch(url)).text();
+
+console.log(`port ${port}`);
+let count = 0;
+process.stdin.on("data", () => {
+  // The second collection waits until the first has freed its buffers.
+  for (let times = 0; times < 2; times++) Reflect.get(globalThis, "gc")();
+  const { external, heapUsed } = process.memoryUsage();
+  // On Bun, the heap already includes the buffers.
+  const bytes = "Bun" in globalThis ? heapUsed : heapUsed + external;
+  console.log(`sample ${++count}: ${bytes}`);
+});
+process.stdin.on("end", () => process.exit());

@@ -1,3 +1,4 @@
+import { until } from "../../../support/waiting.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { connect, Socket } from "node:net";
 import { describe, it } from "node:test";
@@ -369,8 +370,10 @@ describe("EtcdServer", () => {
       await stream.until((responses) => responses.length === 1);
       await group.stop();
       assertEquals((await stream.ended)?.code, 14);
-      await assertRejects(() =>
+      // The port first takes the connections that already wait for it.
+      await until(() =>
         fetch(`http://127.0.0.1:${server.port}/health`)
+          .then((response) => response.text()).then(() => false, () => true)
       );
     }),
   );
